@@ -160,7 +160,7 @@ impl RocksDisk {
             db.set_options_cf(&family(&db, name)?, &REWRITE_LATER).map_err(|error| failed("set options", &error))?;
         }
         let loader = Loader::new(path, family_options(Table::State, options, &cache))
-            .map_err(|error| failed("prepare the folder for new table files", &error))?;
+            .map_err(|error| failed("remove unfinished table files", &error))?;
         let (db, names) = (Arc::new(db), Arc::new(names));
         Ok(Self {
             db,

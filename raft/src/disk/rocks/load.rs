@@ -16,8 +16,9 @@ use rocksdb::{BoundColumnFamily, DB, DBCompressionType, IngestExternalFileOption
 
 use crate::disk::{Batch, Op, Table};
 
-/// Folder below the database for files that are being written.
-const FOLDER: &str = "loading";
+/// Begins the name of a file that is being written. It is in the folder of the database, which has no folders of its own.
+/// RocksDB ignores files with such names.
+const UNFINISHED: &str = "LOADING-";
 
 /// Writes table files for the state, and adds them to the database.
 pub(super) struct Loader {
@@ -28,21 +29,22 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    /// Removes what a process left behind that was killed while it wrote a file.
-    pub(super) fn new(database: &Path, mut options: Options) -> io::Result<Self> {
+    /// Removes what a process left behind that was killed while it wrote a file. `folder` is that of the database.
+    pub(super) fn new(folder: &Path, mut options: Options) -> io::Result<Self> {
         // Zstd would take a third of the time that a file needs (measured). Later merges compress the rows more.
         options.set_bottommost_compression_type(DBCompressionType::Lz4);
-        let folder = database.join(FOLDER);
-        match fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => fs::create_dir(&folder)?,
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
+                fs::remove_file(entry.path())?;
+            }
         }
-        Ok(Self { folder, options, files: AtomicU64::new(0) })
+        Ok(Self { folder: folder.to_owned(), options, files: AtomicU64::new(0) })
     }
 
     /// See [`crate::disk::Disk::load`]. `state` is the column family of the state.
     pub(super) fn load(&self, db: &DB, state: &Arc<BoundColumnFamily<'_>>, rows: &Batch) -> Result<(), rocksdb::Error> {
-        let path = self.folder.join(format!("{}.sst", self.files.fetch_add(1, Ordering::Relaxed)));
+        let path = self.folder.join(format!("{UNFINISHED}{}", self.files.fetch_add(1, Ordering::Relaxed)));
         let mut file = SstFileWriter::create(&self.options);
         file.open(&path)?;
         for op in rows.ops() {
@@ -56,11 +58,20 @@ impl Loader {
         // If keys of this range were changed lately, their memtable must be flushed first. RocksDB would stop all writes
         // meanwhile.
         options.set_allow_blocking_flush(false);
-        if db.ingest_external_file_cf_opts(state, &options, vec![&path]).is_ok() {
+        let add = |options: &IngestExternalFileOptions| db.ingest_external_file_cf_opts(state, options, vec![&path]);
+        if add(&options).is_ok() {
             return Ok(());
         }
         db.flush_cf(state)?;
         options.set_allow_blocking_flush(true);
-        db.ingest_external_file_cf_opts(state, &options, vec![&path])
+        if add(&options).is_ok() {
+            return Ok(());
+        }
+        // RocksDB moves a file with a hard link, which some file systems don't have.
+        options.set_move_files(false);
+        add(&options)?;
+        // If this fails, the next start removes the file.
+        let _left = fs::remove_file(&path);
+        Ok(())
     }
 }

@@ -36,9 +36,7 @@ fn copy(folder: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_file() {
-            fs::copy(&path, copy.path().join(path.file_name().unwrap())).unwrap();
-        }
+        fs::copy(&path, copy.path().join(path.file_name().unwrap())).unwrap();
     }
     copy
 }
@@ -83,6 +81,20 @@ fn loaded_rows_survive_a_crash_that_loses_earlier_writes_and_need_no_merge() {
     let disk = open(copied.path()).unwrap();
     assert_eq!(all(&disk).first().unwrap().0, 500_u32.to_be_bytes());
     assert_eq!((all(&disk).len(), disk.get(Table::Log, b"unsynced").unwrap()), (1000, None));
+}
+
+#[test]
+fn a_table_file_that_a_killed_process_did_not_finish_is_removed() {
+    let folder = tempfile::tempdir().unwrap();
+    let unfinished = folder.path().join("LOADING-0");
+    drop(open(folder.path()).unwrap());
+    fs::write(&unfinished, "half of a file").unwrap();
+    let disk = open(folder.path()).unwrap();
+    assert!(!unfinished.exists());
+    let mut batch = Batch::new();
+    batch.put(Table::State, "key", "value");
+    disk.load(batch).unwrap();
+    assert!(!unfinished.exists(), "a finished file has another name");
 }
 
 /// The rows of a range, read from the disk or a view of it.
