@@ -477,8 +477,9 @@ async fn a_follower_that_could_not_apply_what_it_deferred_tries_it_again() {
     let machine = FailingMachine { records: Records { group }, failures: failures.clone() };
     let config = GroupConfig { replica: 2, initialize: false, ..config };
     let following = cluster.nodes[&2].host.open(config, Box::new(machine)).await.unwrap();
-    leading.add_learner(2, 2).await.unwrap();
+    // A learner is refused until the first membership is committed. It is as soon as a record is.
     leading.propose(term, Bytes::from("one")).await.unwrap();
+    leading.add_learner(2, 2).await.unwrap();
     following.leadership().wait_for(|leadership| leadership.leader == Some(1)).await.unwrap();
     following.read_barrier().await.unwrap();
 
