@@ -10,7 +10,6 @@ use super::{
     Stage,
     play::{LinkSource, connect, endpoints, label},
 };
-use crate::disk::wipe::wipe;
 
 impl Stage {
     /// Starts a node that joins the cluster. Returns its number.
@@ -26,13 +25,15 @@ impl Stage {
         self.begin(node).await
     }
 
-    /// Deletes the data of a node that was killed, and starts a new node at its addresses, which
-    /// joins the cluster. Returns its number.
+    /// Starts a node with an empty data folder at the addresses of one that was killed. It joins the cluster. Returns its
+    /// number.
+    ///
+    /// The old data folder is not deleted. All nodes share one file system, and deleting some GiB can block their fsyncs for
+    /// 20 s (measured on ext4 with `discard`). The loss of a real disk does not affect other machines.
     pub async fn wipe(&mut self, lost: u64) -> anyhow::Result<u64> {
         if self.cables.is_some() {
             bail!("a node at the end of a cable can't be wiped, since the cable has its number; use `replace`");
         }
-        wipe(&self.cluster.data_of(lost))?;
         let node = self.cluster.succeed(lost)?;
         self.advertised.pass_on(lost, node);
         self.places.pass_on(lost, node);
