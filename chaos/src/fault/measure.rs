@@ -24,14 +24,13 @@ use std::{
 use anyhow::Context as _;
 use quorus_client::Client;
 use quorus_node::http_client;
-use quorus_proto::v1::{StartRunRequest, run_service_client::RunServiceClient};
+use quorus_proto::v1::StartRunRequest;
 use tokio::{
     sync::Semaphore,
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
-use tonic::transport::Endpoint;
 
 use super::view::View;
 use crate::{
@@ -45,12 +44,15 @@ use crate::{
 const PROBES_MAX: usize = if cfg!(debug_assertions) { 1 } else { 3 };
 /// How long the shards are measured before the fault begins, and after it is over.
 const AROUND: Duration = Duration::from_millis(500);
-/// Time limit for a node to return its metrics, and to start a run.
+/// Time limit for a node to return its metrics.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Pause between two batches of runs that are started as load, and how many of their starts may be unanswered at the
-/// same time.
+/// Pause between two batches of runs that are started as load.
 const LOAD_EVERY: Duration = Duration::from_millis(10);
-const UNDER_WAY_MAX: usize = 256;
+/// How many of their starts may be unanswered at the same time. With fewer, the load would fall whenever the cluster
+/// is slow for a moment.
+const UNDER_WAY_MAX: usize = 2_048;
+/// Number of clients that start these runs. A node accepts a limited number of calls on each connection.
+const LOAD_CLIENTS: usize = 12;
 /// The metric that counts the copies of shards.
 const SNAPSHOTS: &str = "quorus_raft_snapshots_total{";
 
@@ -158,11 +160,9 @@ fn snapshots(metrics: &str) -> Vec<(String, u64)> {
 
 impl Load {
     fn start(endpoints: &[String], per_second: u64) -> anyhow::Result<Self> {
-        let mut nodes = Vec::new();
-        for endpoint in endpoints {
-            let endpoint = Endpoint::from_shared(endpoint.clone())?;
-            nodes.push(RunServiceClient::new(endpoint.connect_timeout(PATIENCE).timeout(PATIENCE).connect_lazy()));
-        }
+        // Each client begins with another node, and changes to the next one if the fault hits that node.
+        let client = |first| Client::with_endpoints(endpoints.iter().cycle().skip(first).take(endpoints.len()).cloned());
+        let clients = (0..LOAD_CLIENTS).map(client).collect::<Result<Vec<_>, _>>()?;
         let started = Arc::new(AtomicU64::new(0));
         let counted = started.clone();
         let task = async move {
@@ -178,10 +178,10 @@ impl Load {
                     // If too many starts are unanswered, because the cluster is slow, this one is left out.
                     let Ok(place) = places.clone().try_acquire_owned() else { break };
                     turn += 1;
-                    let (mut node, counted) = (nodes[turn % nodes.len()].clone(), counted.clone());
+                    let (client, counted) = (clients[turn % clients.len()].clone(), counted.clone());
                     calls.spawn(async move {
                         let request = StartRunRequest { workflow: MEASURING.to_owned(), ..StartRunRequest::default() };
-                        if node.start_run(request).await.is_ok() {
+                        if client.start_run(request).await.is_ok() {
                             counted.fetch_add(1, Ordering::Relaxed);
                         }
                         drop(place);
