@@ -24,7 +24,7 @@ const BYTES: usize = (1 << 20) / 4 * 3;
 /// Give every shard more data, so that copying a shard takes a while
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Data for each shard
+    /// Inputs for each shard, which stores them twice
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     mebibytes: u64,
     /// Seed of the data
