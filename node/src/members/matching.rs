@@ -48,7 +48,8 @@ impl Wanted {
     }
 
     /// The replicas of group 0: one on each node, with the number of the node. Voters keep their vote as long as their
-    /// nodes stay. Other nodes get a vote if there are too few voters, or in place of a voter whose node is `lost`.
+    /// nodes stay, except for the last of four: four voters need three answers, and survive no more losses than three
+    /// voters. Other nodes get a vote if there are too few voters, or in place of a voter whose node is `lost`.
     pub(super) fn of_system(cluster: &ClusterInfo, group: &GroupStatus, lost: impl Fn(NodeId) -> bool) -> Self {
         let nodes = cluster.nodes.iter();
         let staying: BTreeSet<NodeId> = nodes.filter(|(_, node)| node.state != NodeState::Removing).map(|(node, _)| *node).collect();
@@ -58,7 +59,8 @@ impl Wanted {
             even if even % 2 == 0 => even.saturating_sub(1),
             odd => odd,
         };
-        let current = alive.iter().filter(|node| vote(node));
+        // Two voters stay, so that the data of group 0 are on two disks before they are acknowledged.
+        let current = alive.iter().filter(|node| vote(node)).take(enough.max(2));
         let others = alive.iter().filter(|node| !vote(node));
         let mut voters: BTreeSet<NodeId> =
             current.chain(others.take(enough.saturating_sub(alive.iter().filter(|node| vote(node)).count()))).copied().collect();
@@ -202,6 +204,8 @@ mod tests {
         assert_eq!(voters(3, &[1], &[]), [1, 2, 3]);
         assert_eq!(voters(4, &[1, 2, 3], &[]), [1, 2, 3]);
         assert_eq!(voters(4, &[1, 2, 3], &[3]), [1, 2, 4]);
+        assert_eq!(voters(4, &[1, 2, 3, 4, 5], &[]), [1, 2, 3], "one of five nodes has left");
+        assert_eq!(voters(4, &[1, 2, 3, 4], &[1]), [2, 3, 4]);
         assert_eq!(voters(3, &[1, 2, 3], &[3]), [1, 2, 3], "nobody could take its place");
         assert_eq!(voters(9, &[1, 2, 3], &[]), [1, 2, 3, 4, 5]);
     }
