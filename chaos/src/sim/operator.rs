@@ -2,7 +2,7 @@
 //! that is accepted.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -13,6 +13,7 @@ use quorus_client::{
     v1::{ChangeNodeRequest, NodeChange},
 };
 use quorus_raft::NodeId;
+use tokio::task::JoinHandle;
 
 use super::{
     net::SimulatedNet,
@@ -67,10 +68,21 @@ pub(super) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
         connector: Some(Arc::new(SimulatedNet)),
         ..Options::default()
     })?;
+    let mut drains: BTreeMap<NodeId, Vec<JoinHandle<()>>> = BTreeMap::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(order) = orders.0.lock().pop_front() else { continue };
-        tokio::task::spawn_local(carry_out(client.clone(), order, story.clone()));
+        let (node, change) = (order.node, order.change);
+        let carried_out = carry_out(client.clone(), order, story.clone());
+        // A drain that is still being repeated could be accepted after its `undrain`, and would never end.
+        let before = if change == NodeChange::Undrain { drains.remove(&node).unwrap_or_default() } else { Vec::new() };
+        let task = tokio::task::spawn_local(async move {
+            futures::future::join_all(before).await;
+            carried_out.await;
+        });
+        if change == NodeChange::Drain {
+            drains.entry(node).or_default().push(task);
+        }
     }
 }
 
