@@ -88,13 +88,19 @@ fn merge(disk: &RocksDisk) -> Result<(), DiskError> {
     })
 }
 
+/// Writes until a merge has failed, and returns its error. Merges have a low priority, so on a busy machine they begin late.
+fn failed_merge(disk: &RocksDisk) -> DiskError {
+    // RocksDB stops the writes, and waits for the merge, before there are this many files.
+    (0..10).find_map(|_| merge(disk).err()).unwrap()
+}
+
 #[test]
 fn a_damaged_file_stays_while_its_rows_are_needed_and_is_removed_afterwards() {
     let (folder, file) = damaged();
     let path = file.display().to_string();
     let disk = open(&folder);
     assert!(disk.damaged().is_empty(), "nothing has read the file yet");
-    let error = merge(&disk).unwrap_err();
+    let error = failed_merge(&disk);
     assert!(matches!(error, DiskError::Failed { .. }) && error.to_string().contains(&path), "{error}");
     drop(disk);
 
