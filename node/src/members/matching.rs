@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_raft::{GroupStatus, NodeId, ReplicaId};
 
-use crate::system::{ClusterInfo, NodeState, PlacementInfo};
+use super::voters::{self, Contact};
+use crate::system::{ClusterInfo, PlacementInfo};
 
 /// A learner that lacks more log entries than this is not ready to vote.
 const LAG_MAX: u64 = 64;
-/// Group 0 has at most this many voters. All other nodes have learners.
-const SYSTEM_VOTERS_MAX: usize = 5;
 
 /// The replicas that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,29 +46,9 @@ impl Wanted {
         Self { voters: placement.staying().collect(), learners: BTreeMap::new(), is_moving: placement.is_moving() }
     }
 
-    /// The replicas of group 0: one on each node, with the number of the node. Voters keep their vote as long as their
-    /// nodes stay, except for the last of four: four voters need three answers, and survive no more losses than three
-    /// voters. Other nodes get a vote if there are too few voters, or in place of a voter whose node is `lost`.
-    pub(super) fn of_system(cluster: &ClusterInfo, group: &GroupStatus, lost: impl Fn(NodeId) -> bool) -> Self {
-        let nodes = cluster.nodes.iter();
-        let staying: BTreeSet<NodeId> = nodes.filter(|(_, node)| node.state != NodeState::Removing).map(|(node, _)| *node).collect();
-        let vote = |node: &NodeId| group.voters.iter().any(|(_, voter)| voter == node);
-        let (alive, lost): (Vec<NodeId>, Vec<NodeId>) = staying.iter().copied().partition(|node| !lost(*node));
-        let enough = match staying.len().min(SYSTEM_VOTERS_MAX) {
-            even if even % 2 == 0 => even.saturating_sub(1),
-            odd => odd,
-        };
-        // Two voters stay, so that the data of group 0 are on two disks before they are acknowledged.
-        let current = alive.iter().filter(|node| vote(node)).take(enough.max(2));
-        let others = alive.iter().filter(|node| !vote(node));
-        let mut voters: BTreeSet<NodeId> =
-            current.chain(others.take(enough.saturating_sub(alive.iter().filter(|node| vote(node)).count()))).copied().collect();
-        // A lost voter keeps its vote if no other node can replace it.
-        for node in lost.iter().filter(|node| vote(node)) {
-            if voters.len() < enough {
-                voters.insert(*node);
-            }
-        }
+    /// The replicas of group 0: one on each node, with the number of the node.
+    pub(super) fn of_system(cluster: &ClusterInfo, group: &GroupStatus, contact: impl Fn(NodeId) -> Contact) -> Self {
+        let voters = voters::choose(cluster, &group.voters.iter().map(|(_, node)| *node).collect(), contact);
         let learners = cluster.nodes.keys().filter(|node| !voters.contains(node)).map(|node| (*node, *node)).collect();
         Self { voters: voters.into_iter().map(|node| (node, node)).collect(), learners, is_moving: false }
     }
@@ -189,24 +168,5 @@ mod tests {
     #[test]
     fn a_move_that_was_taken_back_leaves_no_learner() {
         assert_eq!(next_step(&wanted(&[1, 2, 3]), &group(&[1, 2, 3], &[(4, 9)]), 1, |_| true), Step::RemoveLearners([40].into()));
-    }
-
-    #[test]
-    fn group_0_has_an_odd_number_of_voters_among_the_living() {
-        let voters = |nodes: u64, current: &[NodeId], lost: &[NodeId]| -> Vec<NodeId> {
-            let nodes = (1..=nodes).map(|node| (node, crate::system::NodeInfo::default())).collect();
-            let cluster = ClusterInfo { nodes, ..ClusterInfo::default() };
-            Wanted::of_system(&cluster, &group(current, &[]), |node| lost.contains(&node)).voters.into_keys().collect()
-        };
-        assert_eq!(voters(1, &[1], &[]), [1]);
-        assert_eq!(voters(2, &[1], &[]), [1], "two voters are worse than one");
-        assert_eq!(voters(2, &[1, 2], &[]), [1, 2], "but they are not taken back");
-        assert_eq!(voters(3, &[1], &[]), [1, 2, 3]);
-        assert_eq!(voters(4, &[1, 2, 3], &[]), [1, 2, 3]);
-        assert_eq!(voters(4, &[1, 2, 3], &[3]), [1, 2, 4]);
-        assert_eq!(voters(4, &[1, 2, 3, 4, 5], &[]), [1, 2, 3], "one of five nodes has left");
-        assert_eq!(voters(4, &[1, 2, 3, 4], &[1]), [2, 3, 4]);
-        assert_eq!(voters(3, &[1, 2, 3], &[3]), [1, 2, 3], "nobody could take its place");
-        assert_eq!(voters(9, &[1, 2, 3], &[]), [1, 2, 3, 4, 5]);
     }
 }

@@ -13,7 +13,7 @@
 //! So if a node dies in the middle of a move, its successor continues.
 //!
 //! [`join`] is how a new node gets into the record, [`refusal`] says which requests of operators are
-//! refused. [`keeper`] keeps the certificates of a node.
+//! refused. [`keeper`] keeps the certificates of a node. [`voters`] chooses the nodes that vote in group 0.
 //!
 //! Invariant: a shard never has fewer voters than before a move, unless one of its replicas can't be
 //! read. An old replica leaves only when the new one has caught up.
@@ -25,6 +25,7 @@ mod mover;
 mod plan;
 mod planner;
 mod refusal;
+mod voters;
 
 pub use join::Registrar;
 pub use keeper::{Keeper, follow};

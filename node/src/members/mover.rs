@@ -6,7 +6,10 @@ use parking_lot::Mutex;
 use quorus_raft::{Group, GroupId, Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
-use super::matching::{Step, Wanted, next_step};
+use super::{
+    matching::{Step, Wanted, next_step},
+    voters::Contact,
+};
 use crate::{
     crash_point::{self, CrashPoint},
     formats::Format,
@@ -91,8 +94,11 @@ impl Mover {
         let Inner { me, liveness, repair_after, .. } = &*self.inner;
         let status = group.status();
         let wanted = if group.id() == SYSTEM_GROUP {
-            let lost = |node: NodeId| liveness.silent_since(node).is_some_and(|since| since.elapsed() >= *repair_after);
-            Wanted::of_system(cluster, &status, lost)
+            Wanted::of_system(cluster, &status, |node| match liveness.silent_since(node) {
+                Some(since) if since.elapsed() >= *repair_after => Contact::Lost,
+                _ if node == *me || liveness.seen(node).is_some() => Contact::Answers,
+                _ => Contact::Silent,
+            })
         } else {
             Wanted::of_shard(cluster.placements.get(&group.id())?)
         };
