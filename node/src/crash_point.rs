@@ -22,6 +22,8 @@ pub(crate) enum CrashPoint {
     /// The shard of a parent has recorded the end of a child run, but the child's shard does not
     /// know this yet.
     ParentTold,
+    /// A new node has stored its number, but has no state of the cluster yet.
+    Joined,
     /// Group 0 has recorded that a replica moves, but its Raft group has not changed yet.
     MoveBegun,
     /// A replica that joins a shard was added without a vote, but has no data yet.
@@ -50,6 +52,7 @@ pub(crate) fn reached(point: CrashPoint) {
         CrashPoint::OutcomeApplied => "outcome-applied",
         CrashPoint::ChildAccepted => "child-accepted",
         CrashPoint::ParentTold => "parent-told",
+        CrashPoint::Joined => "joined",
         CrashPoint::MoveBegun => "move-begun",
         CrashPoint::LearnerAdded => "learner-added",
         CrashPoint::LearnerCaughtUp => "learner-caught-up",

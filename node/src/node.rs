@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::error::Error;
 use self::{
-    error::newer_format,
+    error::{newer_format, not_joined},
     record::{follow_members, has_left, shards_placed, until_ready},
 };
 use crate::{
@@ -176,7 +176,7 @@ pub async fn run_on(
         let known = system.cluster();
         let ready = readiness.check("cluster");
         let Some(joined) = shutdown.run_until_cancelled(joining.enter(known.as_deref(), &ready)).await else { return Ok(()) };
-        let Membership { node, addresses } = joined?;
+        let Membership { node, addresses } = joined.map_err(|error| not_joined(&config, error))?;
         (config.node.id, config.peers) = (node, addresses);
     } else if let Some(node) = platform::node_of_folder(&*platform.disk, &config)? {
         // Without the state of group 0, this node would make a second cluster.

@@ -2,7 +2,8 @@
 //! number.
 //!
 //! Invariant: the new node stores the incarnation of its folder before it asks. So if it dies on the way
-//! and asks again, it gets the same number.
+//! and asks again, it gets the same number. Once it has stored a number, it says so when it asks, and is not added again:
+//! it would never answer under a second number.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,6 +20,7 @@ use crate::{
     causes,
     clock::Clock,
     connection::ConnectedPeer,
+    crash_point::{self, CrashPoint},
     formats::Format,
     identity::{Identity, IdentityError},
     observe::Check,
@@ -57,6 +59,9 @@ pub enum JoinError {
         /// Why the cluster refuses the node.
         reason: String,
     },
+    /// The cluster has removed the node before the node had received any state.
+    #[error("the cluster has removed node {0}")]
+    Removed(u64),
     /// The folder belongs to another cluster.
     #[error(
         "the data folder belongs to cluster {own}, but {address} is a node of cluster {other}: correct --join, or start with an empty data folder (--data-dir) to join that one"
@@ -112,7 +117,7 @@ impl Joining<'_> {
     /// Waits until a node of the cluster answers.
     ///
     /// # Errors
-    /// If the cluster refuses this node, or the folder belongs to another one.
+    /// If the cluster refuses this node or has removed it, or if the folder belongs to another cluster.
     pub async fn enter(&self, known: Option<&ClusterInfo>, ready: &Check) -> Result<Membership, JoinError> {
         let own = Identity::stored(self.disk)?;
         if let Some((Identity { node_id, .. }, cluster)) = own.as_ref().zip(known) {
@@ -128,10 +133,12 @@ impl Joining<'_> {
         if !self.trust.is_certified() {
             self.trust.joins(self.token.map(|token| token.root));
         }
-        let (address, answer) = self.ask(&incarnation).await?;
+        let joined = own.and_then(|own| Some((own.cluster_id?, own.node_id)));
+        let (address, answer) = self.ask(&incarnation, joined.is_some()).await?;
         let JoinResponse { cluster_id, node_id: node, addresses, trust } = answer;
-        match own.and_then(|own| own.cluster_id) {
-            Some(own) if own != cluster_id => return Err(JoinError::OtherCluster { own, address, other: cluster_id }),
+        match joined {
+            Some((own, _)) if own != cluster_id => return Err(JoinError::OtherCluster { own, address, other: cluster_id }),
+            Some((_, own)) if own != node => return Err(JoinError::Removed(own)),
             Some(_) => {}
             // The certificates are stored first. Without them, the node could not ask again after a crash.
             None => {
@@ -142,6 +149,7 @@ impl Joining<'_> {
                 Identity { node_id: node, incarnation, cluster_id: Some(cluster_id.clone()) }.store(self.disk)?;
             }
         }
+        crash_point::reached(CrashPoint::Joined);
         tracing::info!(node, cluster = cluster_id, "joined the cluster");
         Ok(Membership { node, addresses: addresses.into_iter().collect() })
     }
@@ -158,12 +166,13 @@ impl Joining<'_> {
     }
 
     /// Asks one node after another until one has added this node.
-    async fn ask(&self, incarnation: &str) -> Result<(String, JoinResponse), JoinError> {
+    async fn ask(&self, incarnation: &str, has_joined: bool) -> Result<(String, JoinResponse), JoinError> {
         let request = JoinRequest {
             address: self.advertise.to_owned(),
             incarnation: incarnation.to_owned(),
             formats: Format::readable().map(Format::number).collect(),
             labels: self.labels.clone().into_iter().collect(),
+            has_joined,
             token: self.token.map(JoinToken::secret).unwrap_or_default(),
         };
         for round in 1u32.. {
@@ -246,12 +255,12 @@ impl Registrar {
         Self { system, port, peers, trust }
     }
 
-    /// Adds a node, unless it is a member already.
+    /// Adds a node, unless it is a member already, or was one of this or another cluster.
     ///
     /// # Errors
     /// If the node can't be added, or no leader was found.
     pub async fn add(&self, request: JoinRequest, peer: &ConnectedPeer) -> Result<JoinResponse, Status> {
-        let JoinRequest { address, incarnation, formats, labels, token } = request;
+        let JoinRequest { address, incarnation, formats, labels, has_joined, token } = request;
         let labels = labels.into_iter().collect();
         let violation = |field: &str, what: &str| errors::invalid(vec![(field.to_owned(), what.to_owned())]);
         if incarnation.is_empty() {
@@ -262,6 +271,11 @@ impl Registrar {
         }
         self.port.read_barrier().await?;
         let cluster = self.system.cluster().ok_or_else(|| errors::no_leader(0))?;
+        let member = cluster.nodes.iter().find(|(_, info)| info.incarnation == incarnation).map(|(node, _)| *node);
+        if has_joined && member.is_none() {
+            // This needs no token, because the answer to a probe says as much.
+            return Ok(JoinResponse { cluster_id: cluster.cluster_id.clone(), ..JoinResponse::default() });
+        }
         let refused = |reason, message: String| errors::status(Code::FailedPrecondition, reason, message);
         if cluster.format < Format::V3 {
             return Err(errors::format_not_active("nodes can join", Format::V3, cluster.format));
@@ -283,8 +297,11 @@ impl Registrar {
             self.let_in(&token, &incarnation, peer).await?;
         }
         let trust = if gets_certificate { self.bundle() } else { None };
-        let command = SystemCommand::ChangeMembers(MembersChange::AddNode { address, incarnation, labels });
-        let SystemAnswer::NodeAdded { node, .. } = self.port.propose(&command).await? else { return Err(errors::outcome_unknown()) };
+        // The command would add a member again if it was removed since the read barrier.
+        let node = match member {
+            Some(node) => node,
+            None => self.record(MembersChange::AddNode { address, incarnation, labels }).await?,
+        };
         if gets_certificate {
             // Other nodes accept connections of the new node only once group 0 lists its certificate. The new
             // node gets the newest key, and signs its certificate with it.
@@ -297,6 +314,14 @@ impl Registrar {
         let cluster = self.system.cluster().ok_or_else(|| errors::no_leader(0))?;
         let addresses = cluster.nodes.iter().map(|(node, info)| (*node, info.address.clone())).collect();
         Ok(JoinResponse { cluster_id: cluster.cluster_id.clone(), node_id: node, addresses, trust })
+    }
+
+    /// Records a new node in group 0, and returns its number.
+    async fn record(&self, addition: MembersChange) -> Result<u64, Status> {
+        match self.port.propose(&SystemCommand::ChangeMembers(addition)).await? {
+            SystemAnswer::NodeAdded { node, .. } => Ok(node),
+            _ => Err(errors::outcome_unknown()),
+        }
     }
 
     /// Gives the keys of the issuers to a node that may have them.

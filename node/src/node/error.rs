@@ -103,6 +103,14 @@ pub(super) fn newer_format(config: &Config, reason: CodecError) -> Error {
     Error::NewerFormat { path: config.node.data_dir.clone(), reason }
 }
 
+/// Creates the error for a node that can't join. A removed node ends in the same way however it learns of its removal.
+pub(super) fn not_joined(config: &Config, error: JoinError) -> Error {
+    match error {
+        JoinError::Removed(node) => FolderError::Removed { node, folder: config.node.data_dir.display().to_string() }.into(),
+        error => error.into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

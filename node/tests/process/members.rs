@@ -243,3 +243,37 @@ async fn leaders_can_be_sent_to_a_region_as_soon_as_the_nodes_are_ready() {
     assert!(set("").await.unwrap().changed);
     eventually("no region is preferred", || async { client.cluster_status().await.ok()?.leader_regions.is_empty().then_some(()) }).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_0_survives_the_loss_of_the_region_with_the_first_nodes() {
+    let mut cluster = Cluster::start_with(2, &[("QUORUS_LABELS", "region=eu")]).await;
+    for (id, region) in [(3, "region=us"), (4, "region=ap")] {
+        cluster.set("QUORUS_LABELS", region);
+        cluster.join(id).await;
+    }
+    let is_spread = || (1..=4).any(|id| cluster.log(id).contains("SetVoters({1, 3, 4})"));
+    eventually("one node of each region votes in group 0", || async { is_spread().then_some(()) }).await;
+    cluster.kill(1);
+    cluster.kill(2);
+    apply(&cluster.client_of(4), &chain("chain", 1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_was_replaced_before_it_had_any_state_is_not_added_again() {
+    let marker = tempfile::tempdir().unwrap();
+    let wanted = format!("joined@{}", marker.path().join("died").display());
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted), ("QUORUS_SHARDS", "2")]).await;
+    let client = cluster.client_of(1);
+    cluster.begin_to_join(4);
+    assert_eq!(cluster.crashed().await, 4);
+    eventually("node 4 may be replaced", || async { change(&client, 4, NodeChange::Replace).await.ok() }).await;
+    fewest_replicas(&client, 4).await;
+
+    cluster.restart(4);
+    assert_eq!(cluster.ended(4), Some(3), "{}", cluster.log(4));
+    assert!(cluster.log(4).contains("the cluster has removed node 4"));
+    // If the cluster had added it again, the next node would not get the number 5.
+    cluster.wipe(4);
+    cluster.rejoin(4, 5).await;
+    assert_eq!(whole(&cluster).await.into_keys().collect::<Vec<_>>(), [1, 2, 3, 5]);
+}
