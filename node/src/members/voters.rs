@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(voters(4, &[1, 2, 3], &[3]), [1, 2, 4]);
         assert_eq!(voters(4, &[1, 2, 3, 4, 5], &[]), [1, 2, 3], "one of five nodes has left");
         assert_eq!(voters(4, &[1, 2, 3, 4], &[1]), [2, 3, 4]);
-        assert_eq!(voters(3, &[1, 2, 3], &[3]), [1, 2, 3], "nobody could take its place");
+        assert_eq!(voters(3, &[1, 2, 3], &[3]), [1, 2, 3], "a lost voter stays if there is no other node");
         assert_eq!(voters(9, &[1, 2, 3], &[]), [1, 2, 3, 4, 5]);
     }
 
