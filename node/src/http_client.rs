@@ -1,7 +1,7 @@
 //! The HTTP client for all calls to other services.
 
 use reqwest::ClientBuilder;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 
 /// Starts to build a client.
 pub fn builder() -> ClientBuilder {
@@ -13,5 +13,5 @@ pub fn builder() -> ClientBuilder {
 /// client by itself.
 pub fn choose_cryptography() {
     // An error means that the process has already chosen a cryptography library. It stays in use.
-    drop(ring::default_provider().install_default());
+    drop(aws_lc_rs::default_provider().install_default());
 }

@@ -1,4 +1,4 @@
-//! Verifies the signatures of tokens with ring, which the whole program uses. `jsonwebtoken` has no cryptography of
+//! Verifies the signatures of tokens with aws-lc-rs, which the whole program uses. `jsonwebtoken` has no cryptography of
 //! its own here.
 //!
 //! Only algorithms with public keys exist, so a token that was "signed" with a published key as a shared secret
@@ -12,7 +12,8 @@ use jsonwebtoken::{
     errors::{Error, ErrorKind},
     signature::{self, Verifier},
 };
-use ring::signature::{
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384,
     RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters,
     RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
@@ -69,15 +70,15 @@ impl Verifier<Vec<u8>> for WithKey {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
         let rsa = |parameters: &'static RsaParameters| match self.key.kind() {
             DecodingKeyKind::RsaModulusExponent { n, e } => {
-                // Some OIDC issuers write a zero before the modulus, which ring refuses.
+                // Some OIDC issuers write a zero before the modulus, which aws-lc-rs refuses.
                 let n = &n[n.iter().take_while(|byte| **byte == 0).count()..];
                 RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signature)
             }
-            DecodingKeyKind::SecretOrDer(_) => Err(ring::error::Unspecified),
+            DecodingKeyKind::SecretOrDer(_) => Err(Unspecified),
         };
         let other = |algorithm: &'static dyn VerificationAlgorithm| match self.key.kind() {
             DecodingKeyKind::SecretOrDer(key) => UnparsedPublicKey::new(algorithm, key).verify(message, signature),
-            DecodingKeyKind::RsaModulusExponent { .. } => Err(ring::error::Unspecified),
+            DecodingKeyKind::RsaModulusExponent { .. } => Err(Unspecified),
         };
         let verified = match self.algorithm {
             Algorithm::RS256 => rsa(&RSA_PKCS1_2048_8192_SHA256),
@@ -89,7 +90,7 @@ impl Verifier<Vec<u8>> for WithKey {
             Algorithm::ES256 => other(&ECDSA_P256_SHA256_FIXED),
             Algorithm::ES384 => other(&ECDSA_P384_SHA384_FIXED),
             Algorithm::EdDSA => other(&ED25519),
-            _ => Err(ring::error::Unspecified),
+            _ => Err(Unspecified),
         };
         verified.map_err(|_| signature::Error::new())
     }

@@ -106,7 +106,7 @@ fn reason(error: &ErrorKind, issuer: &Issuer) -> String {
 mod tests {
     use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
     use quorus_proto::v1::{Access, AccessSpec, TokenIssuer};
-    use ring::{
+    use aws_lc_rs::{
         rand::SystemRandom,
         signature::{Ed25519KeyPair, KeyPair as _},
     };

@@ -18,7 +18,7 @@ use quorus_proto::{
         task_outcome::Result as Ending,
     },
 };
-use ring::{
+use aws_lc_rs::{
     rand::SystemRandom,
     signature::{Ed25519KeyPair, KeyPair as _},
 };

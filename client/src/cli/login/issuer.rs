@@ -134,7 +134,7 @@ async fn wait(http: &Client, address: &str, client: &ClientId, device: &Device) 
 
 fn http() -> Result<Client, Failure> {
     // This fails if the process has already chosen a cryptography provider. That one is as good.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let built = Client::builder().timeout(ANSWER_WITHIN).redirect(Policy::none()).build();
     built.map_err(|error| Failure::error(format!("can't call issuers: {error}")))
 }

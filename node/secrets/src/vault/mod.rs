@@ -102,7 +102,7 @@ impl Vault {
 
     fn new(settings: Settings, keep: Duration) -> Result<Self, String> {
         // The call fails if the process has already chosen its cryptography. Then that choice stays.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
         let mut builder = Client::builder().no_proxy().timeout(TIMEOUT).redirect(redirects());
         if let Some(file) = &settings.authorities {
             let unusable = |why: String| format!("QUORUS_VAULT_CA: {} can't be used: {why}", file.display());
