@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Compiles the C++ code of RocksDB once for all profiles and checkouts, and prints the folder with
-# librocksdb.a.
+# Compiles the C++ code of RocksDB once for all checkouts, and prints the folder with librocksdb.a.
+#
+#   scripts/rocksdb.sh          optimised, for the profiles `release` and `measure`
+#   scripts/rocksdb.sh debug    hardly optimised, which compiles in half the time
 #
 # The build script of librocksdb-sys compiles 343 files one by one, and spends most of the time on
 # reading the same headers again. This script combines many files into one translation unit, which
@@ -11,10 +13,13 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 files_per_unit=43
+level=(-O2)
+# With -Og, GCC refuses to inline what xxHash demands.
+if [[ ${1:-} == debug ]]; then level=(-Og -DXXH_NO_INLINE_HINTS=1); fi
 
 # RocksDB's defines for jemalloc are left out. Programs that link jemalloc use it for malloc anyway,
 # and nothing here needs its other functions.
-flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -include cstdint -w
+flags=(-std=c++20 "${level[@]}" -fPIC -ffunction-sections -fdata-sections -include cstdint -w
     -DNDEBUG -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DLZ4=1 -DZSTD=1 -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX)
 case $(uname -s) in
 Linux) flags+=(-DOS_LINUX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT) ;;
