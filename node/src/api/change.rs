@@ -4,6 +4,7 @@ use quorus_engine::Command;
 use quorus_proto::v1;
 use tonic::{Request, Response, Status};
 
+use super::run_view;
 use crate::{
     service::{self, Answered, ChangeRun, RunChange, ServiceContext, change_run},
     wire::RequestContext,
@@ -17,7 +18,7 @@ pub(super) async fn change_and_show(
 ) -> Result<Option<v1::Run>, Status> {
     let size_limit = request_context.size_limit()?;
     match change_run(context, request_context, &mut request).await? {
-        Answered::Here(shard) => context.read_run(shard, &request.namespace, &request.run_id, size_limit),
+        Answered::Here(shard) => run_view::read_run(context, shard, &request.namespace, &request.run_id, size_limit),
         Answered::Elsewhere(run) => Ok(run),
     }
 }
@@ -37,7 +38,7 @@ pub(super) async fn change_once<M: RunChange>(
     let changed = match service::change_once(context, &request_context, &mut message, &command).await? {
         Answered::Here(shard) => {
             let (namespace, run_id) = message.run();
-            answer(context.read_run(shard, namespace, run_id, size_limit)?)
+            answer(run_view::read_run(context, shard, namespace, run_id, size_limit)?)
         }
         Answered::Elsewhere(answer) => answer,
     };

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use super::{
     Api, approvals,
     change::{change_and_show, change_once},
-    explain,
+    explain, run_view,
 };
 use crate::{
     formats::Format,
@@ -42,7 +42,7 @@ impl LifecycleService for Api {
             Answered::Here(signalled) => signalled,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
-        let run = self.context.read_run(shard, &request.start.namespace, &request.start.run_id, size_limit)?;
+        let run = run_view::read_run(&self.context, shard, &request.start.namespace, &request.start.run_id, size_limit)?;
         Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing }))
     }
 
@@ -127,7 +127,7 @@ impl LifecycleService for Api {
         let command = migration.command(from_proto::principal(message.principal.clone()), message.reason.clone());
         let answer = |run| v1::MigrateRunResponse { run, ..v1::MigrateRunResponse::default() };
         if message.dry_run {
-            let shown = self.context.show_run(&self.context.store(migration.shard), migration.shard, &migration.run)?;
+            let shown = run_view::show_run(&self.context, &self.context.store(migration.shard), migration.shard, &migration.run)?;
             let mut answer = answer(Some(shown));
             describe(&migration, &mut answer, size_limit);
             migration.try_out(&self.context, &command)?;

@@ -94,7 +94,7 @@ impl Api {
 }
 
 /// Converts a pause or a drain to the message for clients.
-pub(crate) fn switched(switch: &Switch) -> v1::Switched {
+pub(super) fn switched(switch: &Switch) -> v1::Switched {
     v1::Switched { since: Some(to_proto::time(switch.since)), by: Some(to_proto::principal(&switch.by)), reason: switch.reason.clone() }
 }
 

@@ -7,7 +7,7 @@ use futures::Stream;
 use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
-use super::{Api, change::change_and_show, history, items, reference::Reference, steps, watch};
+use super::{Api, change::change_and_show, history, items, reference::Reference, run_view, steps, watch};
 use crate::{
     service::{
         Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, other_nodes, read_barrier, read_fresh, start_run, uid_of,
@@ -26,11 +26,11 @@ impl RunService for Api {
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
         if let Some(run) = run {
-            let mut run = self.context.show_run(&self.context.store(shard), shard, &run)?;
+            let mut run = run_view::show_run(&self.context, &self.context.store(shard), shard, &run)?;
             size_limit.run(&mut run);
             return Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing }));
         }
-        let run = self.context.read_uid(shard, uid, size_limit)?;
+        let run = run_view::read_uid(&self.context, shard, uid, size_limit)?;
         let run = run.ok_or_else(|| errors::run_purged(&start.run_id, uid))?;
         Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing }))
     }
@@ -58,7 +58,7 @@ impl RunService for Api {
         };
         self.context.name_leader(&group, &request_context);
         let uid = uid_of(&self.context.store(shard), &message.namespace, &message.run_id, &message.run_uid)?;
-        let run = self.context.whole_run(shard, uid)?;
+        let run = run_view::whole_run(&self.context, shard, uid)?;
         let mut run = run.ok_or_else(|| errors::run_not_found(&message.namespace, &message.run_id))?;
         if !message.page_token.is_empty() {
             run.steps = steps::after(run.steps, &message.page_token);

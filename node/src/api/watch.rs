@@ -9,7 +9,7 @@ use quorus_proto::v1;
 use quorus_raft::{AwaitedCommits, GroupId};
 use tonic::{Code, Status};
 
-use super::write_only;
+use super::{run_view, write_only};
 use crate::{
     admission::Permit,
     service::ServiceContext,
@@ -98,7 +98,7 @@ pub(super) fn watch(
                     let run = Some(run).filter(|_| ended || !is_over);
                     // Beside events there may be no room for the whole run.
                     let shows_whole = wants_whole && ended && wire.is_empty();
-                    let whole = if shows_whole { watching.context.read_uid(shard, uid, size_limit)? } else { None };
+                    let whole = if shows_whole { run_view::read_uid(&watching.context, shard, uid, size_limit)? } else { None };
                     // A repair may have reopened the run since its end was read above.
                     let whole = whole.filter(|whole| whole.sequence == summary.head.seq);
                     let (whole_run, run) = (whole.is_some(), whole.or(run));

@@ -29,6 +29,8 @@ pub(crate) mod arbitrary;
 #[cfg(test)]
 pub(crate) mod golden;
 #[cfg(test)]
+mod history_tests;
+#[cfg(test)]
 pub(crate) mod kinds;
 #[cfg(test)]
 pub(crate) mod released;

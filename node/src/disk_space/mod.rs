@@ -103,8 +103,7 @@ impl DiskSpace {
         Some(Self { inner: Some(Arc::new(inner)) })
     }
 
-    /// A disk with 3 GiB of 100 GiB free, as node 7 has seen it.
-    #[cfg(test)]
+    /// For tests: a disk with 3 GiB of 100 GiB free, as node 7 has seen it.
     pub(crate) fn almost_full() -> Self {
         let space = Space { free: 3 << 30, total: 100 << 30 };
         let last = Mutex::new(Last { space: Some(space), outlook: Outlook::at_start(space) });

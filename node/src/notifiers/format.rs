@@ -20,14 +20,14 @@ const SUMMARY_MAX: usize = 1024;
 const JSON: &str = "application/json; charset=utf-8";
 
 /// A POST request. It may contain secrets.
-pub(super) struct Post {
-    pub(super) url: String,
-    pub(super) headers: BTreeMap<String, String>,
-    pub(super) body: Value,
+pub(crate) struct Post {
+    pub(crate) url: String,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) body: Value,
 }
 
 /// The texts of a receiver that may contain references to secrets.
-pub(super) fn texts(receiver: &mut Receiver) -> Vec<&mut String> {
+pub(crate) fn texts(receiver: &mut Receiver) -> Vec<&mut String> {
     match receiver {
         Receiver::Pagerduty(PagerDutyReceiver { key, url }) => vec![key, url],
         Receiver::Slack(SlackReceiver { url, channel, token }) => vec![url, channel, token],
@@ -36,7 +36,7 @@ pub(super) fn texts(receiver: &mut Receiver) -> Vec<&mut String> {
 }
 
 /// Describes a receiver for people, without anything that may be secret.
-pub(super) fn shown(receiver: Option<&Receiver>) -> String {
+pub(crate) fn shown(receiver: Option<&Receiver>) -> String {
     match receiver {
         Some(Receiver::Pagerduty(_)) => "pagerduty".to_owned(),
         Some(Receiver::Slack(SlackReceiver { channel, .. })) if channel.is_empty() => "slack webhook".to_owned(),
@@ -47,7 +47,7 @@ pub(super) fn shown(receiver: Option<&Receiver>) -> String {
 }
 
 /// Builds the request that sends a message. In `receiver`, the secrets must already be replaced by their values.
-pub(super) fn post(receiver: &Receiver, message: &Message) -> Post {
+pub(crate) fn post(receiver: &Receiver, message: &Message) -> Post {
     let or = |url: &str, default: &str| if url.is_empty() { default.to_owned() } else { url.to_owned() };
     let of_json = || BTreeMap::from([("content-type".to_owned(), JSON.to_owned())]);
     match receiver {
@@ -74,7 +74,7 @@ pub(super) fn post(receiver: &Receiver, message: &Message) -> Post {
 ///
 /// # Errors
 /// If the body says that the receiver refuses the message.
-pub(super) fn accepted(receiver: &Receiver, body: &[u8]) -> Result<(), String> {
+pub(crate) fn accepted(receiver: &Receiver, body: &[u8]) -> Result<(), String> {
     match receiver {
         // Slack's API also responds with status 200 if it refuses a message. Webhooks respond with the text `ok`.
         Receiver::Slack(SlackReceiver { channel, .. }) if !channel.is_empty() => {

@@ -25,39 +25,39 @@ const REASON_MAX: usize = 800;
 
 /// A message to a receiver of a notifier.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Message {
+pub(crate) struct Message {
     /// The kind of event. Unspecified for a test message.
-    pub(super) event: NotifierEvent,
+    pub(crate) event: NotifierEvent,
     /// Identifies the condition that the message reports. All messages about its begin and its end have the same key,
     /// no matter which node sends them.
-    pub(super) key: String,
+    pub(crate) key: String,
     /// True if the message reports that the condition is over.
-    pub(super) over: bool,
+    pub(crate) over: bool,
     /// When the condition began or ended.
-    pub(super) time: Timestamp,
+    pub(crate) time: Timestamp,
     /// The condition that the message reports, in one line.
-    pub(super) title: String,
+    pub(crate) title: String,
     /// The cause of the condition. Empty if it is not known.
-    pub(super) reason: String,
+    pub(crate) reason: String,
     /// More details of the condition, by name.
-    pub(super) facts: BTreeMap<String, String>,
+    pub(crate) facts: BTreeMap<String, String>,
     /// An address with more information. Empty if the notifier defines none.
-    pub(super) link: String,
+    pub(crate) link: String,
 }
 
 /// The name of an event in definitions, such as `slo_burns`.
-pub(super) fn name_of(event: NotifierEvent) -> String {
+pub(crate) fn name_of(event: NotifierEvent) -> String {
     event.as_str_name().trim_start_matches("NOTIFIER_EVENT_").to_ascii_lowercase()
 }
 
 impl Message {
     /// The title, marked if the condition is over.
-    pub(super) fn headline(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         if self.over { format!("Over: {}", self.title) } else { self.title.clone() }
     }
 
     /// Creates the message about a run. `link` is the template in the notifier's definition.
-    pub(super) fn of_run(notice: &Notice, store: &ShardStore, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
+    pub(crate) fn of_run(notice: &Notice, store: &ShardStore, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
         let info = &run.info;
         let definition = store.definition(digest(info, &run.head))?;
         let metadata = definition.and_then(|definition| Workflow::decode(definition).ok()?.metadata).unwrap_or_default();
@@ -78,7 +78,7 @@ impl Message {
     }
 
     /// Creates the message about a schedule or an objective.
-    pub(super) fn of_subject(notice: &Notice, subject: &NoticeSubject) -> Self {
+    pub(crate) fn of_subject(notice: &Notice, subject: &NoticeSubject) -> Self {
         let event = event_of(notice.cause());
         Self {
             event,
@@ -93,7 +93,7 @@ impl Message {
     }
 
     /// Creates the message of `quorus notifiers test`.
-    pub(super) fn test(notifier: &str, now: Timestamp) -> Self {
+    pub(crate) fn test(notifier: &str, now: Timestamp) -> Self {
         Self {
             key: key(&format!("quorus/test/{notifier}/{}", now.0)),
             time: now,

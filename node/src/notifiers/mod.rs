@@ -17,15 +17,13 @@
 //! - [`lanes`]: finds the notices of the groups that this node leads, and sends them.
 //! - [`alarm`]: creates notices about schedules and objectives.
 //! - [`objectives`]: raises an alarm when the error budget of an objective is spent.
-//! - [`service`]: the gRPC service.
 
 mod alarm;
-mod format;
+pub(crate) mod format;
 mod lanes;
-mod message;
+pub(crate) mod message;
 mod objectives;
-mod sender;
-mod service;
+pub(crate) mod sender;
 
 pub(crate) use alarm::{Alarm, raise};
 pub(crate) use message::known_facts;

@@ -8,7 +8,7 @@
 //!
 //! [`mod@verify`] does the first three, to check whether a backup can be restored.
 //!
-//! Then [`superseded`] makes the old cluster stop, if it still runs. [`service`] is the gRPC service with which
+//! Then [`superseded`] makes the old cluster stop, if it still runs. With `RestoreService`,
 //! operators see what is in doubt, and release the new cluster.
 //!
 //! The new cluster has its own id, so nodes and workers of the old one are refused, and it begins held: see
@@ -21,7 +21,6 @@ mod choose;
 mod doubt;
 mod load;
 mod read;
-mod service;
 mod superseded;
 mod verify;
 

@@ -27,7 +27,7 @@ const STARTING_MAX: usize = 100;
 const TIMES_MAX: u64 = 5000;
 
 /// A longer message is cut before it is recorded with a firing, in characters.
-pub(super) const MESSAGE_CHARS_MAX: usize = 500;
+pub(crate) const MESSAGE_CHARS_MAX: usize = 500;
 
 /// Why a firing was skipped. These texts are recorded.
 pub(crate) mod reason {

@@ -10,7 +10,7 @@
 //! - [`missing`]: detects firings that should have started a run and did not.
 //! - [`replace`]: decides about due times before a definition is replaced.
 //! - [`release`]: skips the times of paused schedules before a held cluster is released.
-//! - [`service`], with [`view`] and [`calendar`]: the gRPC service.
+//! - [`view`]: schedules and firings as clients see them.
 //!
 //! Only the leader of group 0 starts runs of schedules. It records a firing as `starting` before it
 //! starts the run. Run id and request id are computed from the schedule and the nominal time. If
@@ -18,15 +18,13 @@
 //! it again with the same ids. The run's shard recognises the request. So no firing is lost, and
 //! none starts two runs.
 
-mod calendar;
-mod decide;
+pub(crate) mod decide;
 mod driver;
-mod firing;
+pub(crate) mod firing;
 mod missing;
 mod release;
-mod replace;
-mod service;
-mod view;
+pub(crate) mod replace;
+pub(crate) mod view;
 
 #[cfg(test)]
 mod tests;

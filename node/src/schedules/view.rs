@@ -21,12 +21,12 @@ use crate::{
 };
 
 /// How many of the next times are returned with a schedule if the request names no number.
-pub(super) const NEXT_DEFAULT: u32 = 5;
+pub(crate) const NEXT_DEFAULT: u32 = 5;
 /// Maximum number of next times that are returned with a schedule.
-pub(super) const NEXT_MAX: u32 = 1000;
+pub(crate) const NEXT_MAX: u32 = 1000;
 
 /// Converts the state of a schedule. Adds the next times and the latest firings.
-pub(super) fn view(
+pub(crate) fn view(
     context: &ServiceContext,
     key: &ScheduleKey,
     state: &StoredSchedule,
@@ -80,7 +80,7 @@ pub(super) fn view(
 }
 
 /// Converts a stored firing.
-pub(super) fn view_of_firing(firing: log::Firing) -> v1::Firing {
+pub(crate) fn view_of_firing(firing: log::Firing) -> v1::Firing {
     let status = match firing.status() {
         log::FiringStatus::Unspecified => v1::FiringStatus::Unspecified,
         log::FiringStatus::Starting => v1::FiringStatus::Starting,
@@ -146,7 +146,7 @@ fn read(context: &ServiceContext, state: &StoredSchedule) -> Result<(v1::Schedul
 }
 
 /// Returns the first `count` times of a schedule after an instant, but none after `until`.
-pub(super) fn local_times(
+pub(crate) fn local_times(
     definition: &Definition,
     uid: u64,
     after: Timestamp,
@@ -166,6 +166,6 @@ pub(super) fn local_times(
 }
 
 /// Converts a time to milliseconds since the Unix epoch.
-pub(super) fn millis(time: &prost_types::Timestamp) -> i64 {
+pub(crate) fn millis(time: &prost_types::Timestamp) -> i64 {
     time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)
 }

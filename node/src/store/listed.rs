@@ -8,7 +8,7 @@
 //! The fields that filters ask for are only in the list entry, which these keys lead to. The
 //! indexes are cheap: a start writes two more keys of about 60 bytes, and an end deletes one, in
 //! batches that are written anyway. Without them, a search for the few active runs, or for the runs
-//! of a rare workflow, reads the entries of all stored runs (measured: see docs/performance.md,
+//! of a rare workflow, reads the entries of all stored runs (see docs/performance.md,
 //! "Lists and retention").
 
 use std::{collections::BTreeMap, ops::ControlFlow};

@@ -55,10 +55,8 @@ pub(crate) mod reader;
 pub(crate) mod request;
 pub(crate) mod signal;
 pub(crate) mod step;
-pub(crate) mod timer;
-
-#[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod timer;
 
 pub use epoch::Epoch;
 pub use error::StoreError;

@@ -1,4 +1,6 @@
-//! In-memory disks for tests.
+//! In-memory disks for tests, also for those of other crates.
+
+#![expect(clippy::unwrap_used, reason = "a disk in memory does not fail")]
 
 use std::sync::Arc;
 
@@ -17,6 +19,7 @@ pub(crate) fn disk_with(rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Arc<d
 }
 
 /// Copies the state of a group to another disk, as the installation of a snapshot does.
+#[cfg(test)]
 pub(crate) fn copy_group(from: &dyn Disk, to: &dyn Disk, group: quorus_raft::GroupId) {
     let prefix = group.to_be_bytes();
     let end = super::key::prefix_end(&prefix);

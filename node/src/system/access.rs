@@ -86,7 +86,7 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeAc
 }
 
 /// The method that makes a change, and the name or id that it is about.
-pub(super) fn deed(command: &ChangeAccess) -> (&'static str, &str) {
+pub(super) fn audited_call(command: &ChangeAccess) -> (&'static str, &str) {
     let (kind, id) = command.name.split_at(command.name.find('/').map_or(0, |end| end + 1));
     let what = match (kind, &command.entry) {
         (ACCESS, Some(_)) => "ApplyAccess",

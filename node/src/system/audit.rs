@@ -99,16 +99,16 @@ impl Change {
                 Some(Self { reason: reason.clone(), ..named("SetUnverifiedApprovals", "", name, by(principal))? })
             }
             SystemCommand::ChangeAccess(command) => {
-                let (what, name) = access::deed(command);
+                let (what, name) = access::audited_call(command);
                 named(what, "", name, command.principal.clone().unwrap_or_default())
             }
             SystemCommand::ChangeObjective(command) => {
-                let (what, name, reason) = objectives::deed(command);
+                let (what, name, reason) = objectives::audited_call(command);
                 let by = command.principal.clone().unwrap_or_default();
                 Some(Self { reason: reason.to_owned(), ..named(what, &command.namespace, name, by)? })
             }
             SystemCommand::ChangeResource(command) => {
-                let (what, name, reason) = resource::deed(command)?;
+                let (what, name, reason) = resource::audited_call(command)?;
                 Some(Self { reason, ..named(what, "", name, command.principal.clone().unwrap_or_default())? })
             }
             SystemCommand::ChangeTrust(change) => Self::of_trust(change),

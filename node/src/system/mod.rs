@@ -83,9 +83,7 @@ pub use port::SystemPort;
 pub(crate) use port::propose_here;
 pub use recovery::Recovery;
 pub use replica::SystemReplica;
-#[cfg(test)]
-pub(crate) use resource::Kept;
-pub(crate) use resource::{ResourceBook, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};
+pub(crate) use resource::{Kept, ResourceBook, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};
 pub use restored::write_restored;
 pub use schedule::{FIRINGS_KEPT, ScheduleKey, SchedulePage};
 pub use secret::{SecretBook, SecretRules};

@@ -175,7 +175,7 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeOb
 }
 
 /// For the audit log: the API method behind a change, the name of the objective or maintenance, and the reason.
-pub(super) fn deed(command: &ChangeObjective) -> (&'static str, &str, &str) {
+pub(super) fn audited_call(command: &ChangeObjective) -> (&'static str, &str, &str) {
     let (kind, name) = command.name.split_at(command.name.find('/').map_or(0, |end| end + 1));
     match (kind, command.entry.as_ref().and_then(|entry| entry.entry.as_ref())) {
         (SLO, Some(_)) => ("ApplySlo", name, ""),

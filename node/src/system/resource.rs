@@ -142,7 +142,7 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeRe
 
 /// For the audit log: the API method behind a change, the name of the resource, and the reason. `None` for notices and
 /// spent budgets, which the cluster writes itself.
-pub(super) fn deed(command: &ChangeResource) -> Option<(&'static str, &str, String)> {
+pub(super) fn audited_call(command: &ChangeResource) -> Option<(&'static str, &str, String)> {
     let (kind, name) = command.name.split_at(command.name.find('/').map_or(0, |end| end + 1));
     let what = match (kind, command.resource.is_empty()) {
         (NOTIFIER, false) => "ApplyNotifier",

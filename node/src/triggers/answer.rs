@@ -20,24 +20,24 @@ const LISTED_MAX: usize = 50;
 
 /// Why an event or a whole request is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HookError {
-    pub(super) status: StatusCode,
-    pub(super) reason: String,
-    pub(super) message: String,
+pub(crate) struct HookError {
+    pub(crate) status: StatusCode,
+    pub(crate) reason: String,
+    pub(crate) message: String,
 }
 
 impl HookError {
-    pub(super) fn new(status: StatusCode, reason: &str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: StatusCode, reason: &str, message: impl Into<String>) -> Self {
         Self { status, reason: reason.to_owned(), message: message.into() }
     }
 
     /// The event, or the whole request, is not what the trigger expects.
-    pub(super) fn invalid(message: String) -> Self {
+    pub(crate) fn invalid(message: String) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, reason::INVALID_EVENT, message)
     }
 
     /// This node handles too many requests at the moment.
-    pub(super) fn busy() -> Self {
+    pub(crate) fn busy() -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, reason::OVERLOADED, "this node has as many posts as it takes")
     }
 
@@ -70,7 +70,7 @@ impl From<Status> for HookError {
 
 /// The result of a posted event.
 #[derive(Clone, Debug)]
-pub(super) enum EventEffect {
+pub(crate) enum EventEffect {
     /// The event has no effect, because the trigger's filter ignores it.
     Ignored,
     /// A run was started. `existing` is true if an earlier request with the same event has started
@@ -82,19 +82,19 @@ pub(super) enum EventEffect {
 
 /// The result of one event.
 #[derive(Clone, Debug)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// Position of the event in the request, from 0.
-    pub(super) index: usize,
-    pub(super) event_id: Option<String>,
-    pub(super) result: Result<EventEffect, HookError>,
+    pub(crate) index: usize,
+    pub(crate) event_id: Option<String>,
+    pub(crate) result: Result<EventEffect, HookError>,
 }
 
 /// An answer, and the value of the metric's label `outcome` for it.
 #[derive(Debug)]
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    pub(super) outcome: &'static str,
-    pub(super) body: Value,
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) outcome: &'static str,
+    pub(crate) body: Value,
 }
 
 impl From<HookError> for Answer {
@@ -117,7 +117,7 @@ impl IntoResponse for Answer {
 /// Makes one answer for all events of a request. It is a refusal if one of them may succeed later,
 /// or if all of them failed. If the sender then repeats the request, the events that have succeeded
 /// start nothing again.
-pub(super) fn answer(outcomes: &[Outcome]) -> Answer {
+pub(crate) fn answer(outcomes: &[Outcome]) -> Answer {
     let (mut runs, mut failures) = (Vec::new(), Vec::new());
     let (mut new, mut ignored, mut failed) = (0, 0, 0);
     let mut refusal: Option<&HookError> = None;

@@ -30,7 +30,7 @@ const TOLERANCE_MS: i64 = 5 * 60 * 1000;
 /// How many signatures of a request are checked. Further ones are ignored.
 const SIGNATURES_MAX: usize = 16;
 /// Prefix of secrets of Standard Webhooks. The rest of such a secret is base64.
-pub(super) const SECRET_PREFIX: &[u8] = b"whsec_";
+pub(crate) const SECRET_PREFIX: &[u8] = b"whsec_";
 /// Names of the headers with signature, id and time, for Standard Webhooks and for Svix.
 const STANDARD_HEADERS: &[[&str; 3]] =
     &[["webhook-signature", "webhook-id", "webhook-timestamp"], ["svix-signature", "svix-id", "svix-timestamp"]];

@@ -26,7 +26,7 @@ const PART_WITHIN: Duration = Duration::from_secs(10);
 
 /// Reads a body. `held` is the permit for its first bytes. More permits are added to it as the body
 /// grows.
-pub(super) async fn read<'r>(
+pub(crate) async fn read<'r>(
     headers: &HeaderMap,
     body: Body,
     room: &'r Semaphore,

@@ -4,7 +4,7 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use serde_json::Value;
 
 /// Parses JSON in any charset. The error message continues a sentence that begins with "the body".
-pub(super) fn json(content_type: &str, bytes: &[u8]) -> Result<Value, String> {
+pub(crate) fn json(content_type: &str, bytes: &[u8]) -> Result<Value, String> {
     let encoding = match bytes {
         // JSON begins with an ASCII character. If one of the first two bytes is zero, they are one
         // unit of UTF-16.
@@ -23,7 +23,7 @@ pub(super) fn json(content_type: &str, bytes: &[u8]) -> Result<Value, String> {
 }
 
 /// Decodes text. `None` if the bytes are not text.
-pub(super) fn text(content_type: &str, bytes: &[u8]) -> Option<String> {
+pub(crate) fn text(content_type: &str, bytes: &[u8]) -> Option<String> {
     let (text, _, malformed) = match named(content_type, bytes) {
         Some(encoding) => encoding.decode(bytes),
         // Without a named charset, only UTF-8 counts as text. Other bytes may begin like a

@@ -9,21 +9,20 @@
 //! - [`map`]: makes the request to start a run or to send a signal. The node's API carries it out.
 //! - [`answer`]: tells the sender whether to repeat the event.
 //!
-//! The gRPC service for triggers is [`service`]. Their definitions are in [`crate::definitions`].
+//! The definitions of triggers are in [`crate::definitions`].
 //!
 //! The request id of a start is computed from the event's id. So if an event is sent again, to any
 //! node, the run that it has started is found. The run's shard remembers request ids for 7 days.
 
 mod answer;
-mod auth;
+pub(crate) mod auth;
 mod body;
 mod charset;
-mod event;
-mod hook;
-mod map;
-mod post;
+pub(crate) mod event;
+pub(crate) mod hook;
+pub(crate) mod map;
+pub(crate) mod post;
 mod refresh;
 mod secret;
-mod service;
 
 pub use hook::Hooks;

@@ -38,32 +38,32 @@ impl Post {
     }
 
     /// All headers of the request, ordered by name.
-    pub(super) fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Removes headers that only the check of the sender may read.
-    pub(super) fn forget(&mut self, names: &[&str]) {
+    pub(crate) fn forget(&mut self, names: &[&str]) {
         self.headers.retain(|name, _| !names.contains(&name.as_str()));
     }
 
     /// A parameter in the URL's query.
-    pub(super) fn parameter(&self, name: &str) -> Option<String> {
+    pub(crate) fn parameter(&self, name: &str) -> Option<String> {
         form_field(&self.query, name)
     }
 
     /// The headers that expressions can read.
-    pub(super) fn visible_headers(&self) -> Value {
+    pub(crate) fn visible_headers(&self) -> Value {
         let visible = self.headers().filter(|(name, _)| !HIDDEN_HEADERS.contains(name));
         Value::Object(visible.map(|(name, value)| (name.to_owned(), value.into())).collect())
     }
 
-    pub(super) fn content_type(&self) -> &str {
+    pub(crate) fn content_type(&self) -> &str {
         self.header("content-type").unwrap_or_default()
     }
 
     /// Parses the body of the request as JSON.
-    pub(super) fn json(&self) -> Result<Value, String> {
+    pub(crate) fn json(&self) -> Result<Value, String> {
         // GitHub and other senders can put the document into the only field of a form. JSON never
         // begins like such a form.
         let form = std::str::from_utf8(&self.body).ok().filter(|body| body.starts_with("payload="));

@@ -10,7 +10,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Lets requests wait until this node's replica of group 0 is up to date.
 #[derive(Default)]
-pub(super) struct Refresh(Mutex<Reads>);
+pub(crate) struct Refresh(Mutex<Reads>);
 
 #[derive(Default)]
 struct Reads {
@@ -23,7 +23,7 @@ struct Reads {
 impl Refresh {
     /// Returns true once the replica has everything that had committed before the call. `read` is a
     /// quorum read. It is not begun if the read of another request can be shared.
-    pub(super) async fn wait(&self, read: impl Future<Output = bool>) -> bool {
+    pub(crate) async fn wait(&self, read: impl Future<Output = bool>) -> bool {
         let asked = Instant::now();
         let mut reads = self.0.lock().await;
         if let Some((began, succeeded)) = reads.done

@@ -311,21 +311,3 @@ fn outcome_into(wire: &mut v1::HistoryEvent, outcome: &Outcome) {
     wire.outcome = name.to_owned();
     wire.step_status = status.into();
 }
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::codec::arbitrary;
-
-    proptest! {
-        #[test]
-        fn every_event_has_a_type_and_names_its_step(event in arbitrary::event()) {
-            let wire = super::event(7, &event);
-            prop_assert_ne!(wire.r#type(), EventType::Unspecified);
-            prop_assert_eq!(wire.step, event.step().map(StepId::to_string).unwrap_or_default());
-            prop_assert_eq!(wire.sequence, 7);
-        }
-    }
-}

@@ -20,7 +20,7 @@ use crate::{
 
 /// If a run has more keys of a family than this, they are deleted as a range, otherwise one by one.
 /// Each deleted range slows down later reads of the table until it is compacted, so ranges are only
-/// for runs whose keys would fill a batch (measured: see docs/performance.md, "Lists and
+/// for runs whose keys would fill a batch (see docs/performance.md, "Lists and
 /// retention").
 const PURGED_BY_KEY_MAX: usize = 1_000;
 

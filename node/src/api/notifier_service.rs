@@ -5,9 +5,9 @@ use prost::Message as _;
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
 
-use super::{format::shown, message::Message, sender::Sender};
+use super::Api;
 use crate::{
-    api::Api,
+    notifiers::{format::shown, message::Message, sender::Sender},
     service::system_change::change_resource,
     system::notifier_entry,
     wire::{

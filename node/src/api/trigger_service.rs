@@ -13,15 +13,8 @@ use quorus_proto::{
 use quorus_raft::Group;
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use super::{
-    auth,
-    event::{Event, events},
-    hook::owned,
-    map::{Owner, map},
-    post::Post,
-};
+use super::Api;
 use crate::{
-    api::Api,
     codec,
     definitions::{
         resource,
@@ -33,6 +26,13 @@ use crate::{
         version_of,
     },
     system::{SystemAnswer, SystemCommand},
+    triggers::{
+        auth,
+        event::{Event, events},
+        hook::owned,
+        map::{Owner, map},
+        post::Post,
+    },
     wire::{
         MESSAGE_BYTES_MAX, RequestContext, SizeLimit,
         errors::{self, reason},

@@ -5,8 +5,8 @@ use prost::Message as _;
 use quorus_proto::v1;
 use tonic::{Code, Request, Response, Status};
 
+use super::Api;
 use crate::{
-    api::Api,
     service::{overrides, system_change::change_resource},
     system::{calendar_entry, calendar_override_entry},
     wire::{

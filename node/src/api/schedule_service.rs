@@ -11,18 +11,18 @@ use quorus_proto::{
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use super::{
-    calendar, decide,
-    firing::owned,
-    replace::settle,
-    view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
-};
+use super::{Api, calendars};
 use crate::{
-    api::Api,
     codec,
     definitions::{
         resource,
         schedule::{self, Definition},
+    },
+    schedules::{
+        decide,
+        firing::owned,
+        replace::settle,
+        view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
     },
     service::{
         LeaderCall,
@@ -287,22 +287,22 @@ impl ScheduleService for Api {
     }
 
     async fn apply_calendar(&self, request: Request<v1::ApplyCalendarRequest>) -> Result<Response<v1::ApplyCalendarResponse>, Status> {
-        calendar::apply(self, request).await
+        calendars::apply(self, request).await
     }
 
     async fn delete_calendar(&self, request: Request<v1::DeleteCalendarRequest>) -> Result<Response<v1::DeleteCalendarResponse>, Status> {
-        calendar::delete(self, request).await
+        calendars::delete(self, request).await
     }
 
     async fn list_calendars(&self, request: Request<v1::ListCalendarsRequest>) -> Result<Response<v1::ListCalendarsResponse>, Status> {
-        calendar::list(self, request).await
+        calendars::list(self, request).await
     }
 
     async fn override_calendar(
         &self,
         request: Request<v1::OverrideCalendarRequest>,
     ) -> Result<Response<v1::OverrideCalendarResponse>, Status> {
-        calendar::override_days(self, request).await
+        calendars::override_days(self, request).await
     }
 }
 

@@ -7,8 +7,8 @@ use quorus_proto::{
 };
 use tonic::{Code, Request, Response, Status};
 
+use super::{Api, queue_service::switched};
 use crate::{
-    api::{Api, switched},
     archive::SupersededFile,
     backup::successor,
     schedules::skip_paused,

@@ -1,0 +1,18 @@
+//! Every event that can be stored can be shown to clients.
+
+use proptest::prelude::*;
+use quorus_engine::StepId;
+use quorus_proto::v1::EventType;
+
+use super::arbitrary;
+use crate::wire::history_event;
+
+proptest! {
+    #[test]
+    fn every_event_has_a_type_and_names_its_step(event in arbitrary::event()) {
+        let wire = history_event::event(7, &event);
+        prop_assert_ne!(wire.r#type(), EventType::Unspecified);
+        prop_assert_eq!(wire.step, event.step().map(StepId::to_string).unwrap_or_default());
+        prop_assert_eq!(wire.sequence, 7);
+    }
+}
