@@ -349,15 +349,8 @@ async fn live(
         boot_id: folder.boot_id(),
     });
     http.guard.open(api.access.clone(), api.audit.clone());
-    http.console.open(api.clone());
-    let server = Server {
-        api: api.clone(),
-        prober: prober.clone(),
-        dispatcher: dispatcher.clone(),
-        times,
-        draining: draining.clone(),
-        cluster_id: cluster_id.clone(),
-    };
+    http.console.open(server::in_process(&api));
+    let server = Server { api: api.clone(), prober: prober.clone(), times, draining: draining.clone(), cluster_id: cluster_id.clone() };
     let mut server = server.start(&*listener, &stop).await?;
     // The server has the socket now, and closes it when it stops. If this handle stayed open, the
     // system would accept connections that are never served.

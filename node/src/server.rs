@@ -1,35 +1,29 @@
 //! The gRPC server of a node: all services on one port, with health checks and reflection.
 
-use std::{sync::Arc, time::Duration};
+mod routes;
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use quorus_proto::{
     DESCRIPTORS,
-    peer::{
-        courier_service_server::CourierServiceServer, dispatch_service_server::DispatchServiceServer,
-        node_service_server::NodeServiceServer,
-    },
-    v1::{
-        access_service_server::AccessServiceServer, audit_log_service_server::AuditLogServiceServer,
-        audit_service_server::AuditServiceServer, backup_service_server::BackupServiceServer, cluster_service_server::ClusterServiceServer,
-        concurrency_service_server::ConcurrencyServiceServer, index_service_server::IndexServiceServer,
-        lifecycle_service_server::LifecycleServiceServer, limit_service_server::LimitServiceServer, log_service_server::LogServiceServer,
-        notifier_service_server::NotifierServiceServer, queue_service_server::QueueServiceServer,
-        restore_service_server::RestoreServiceServer, run_service_server::RunServiceServer, schedule_service_server::ScheduleServiceServer,
-        secret_service_server::SecretServiceServer, slo_service_server::SloServiceServer, trigger_service_server::TriggerServiceServer,
-        trust_service_server::TrustServiceServer, worker_admin_service_server::WorkerAdminServiceServer,
-        worker_service_server::WorkerServiceServer, workflow_service_server::WorkflowServiceServer,
-    },
+    peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
+    v1::worker_service_server::WorkerServiceServer,
 };
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
+use tonic::{
+    body::Body,
+    codegen::http::{Request, Response},
+    service::Routes,
+};
 use tonic_health::{ServingStatus, server::HealthReporter};
+use tower::{Layer as _, util::BoxCloneSyncService};
 
 use crate::{
-    api::{Api, Prober, Workers},
+    api::{Prober, Workers},
     audit::{AttributeCalls, WriteCalls},
     connection::Listen,
-    dispatch::{Dispatcher, LinkService, Times},
+    dispatch::{LinkService, Times},
     gate::Gate,
     gateway::ShortenOutcomes,
     marks::ShareMarks,
@@ -94,8 +88,6 @@ pub struct Server {
     pub api: Arc<ServiceContext>,
     /// The service that answers the probes of other nodes.
     pub prober: Prober,
-    /// The dispatcher, for the links from gateways of other nodes.
-    pub dispatcher: Dispatcher,
     /// The durations of leases and heartbeats.
     pub times: Times,
     /// This token is cancelled when the node is about to stop.
@@ -131,11 +123,18 @@ impl Health {
 pub fn serve_probes(listener: &dyn Listen, prober: Prober, trust: &Trust, stop: &CancellationToken) -> Result<Running, Error> {
     let stop = stop.child_token();
     let incoming = listener.incoming()?;
-    let later = || async { errors::no_leader(0).into_http::<tonic::body::Body>() };
+    let later = || async { errors::no_leader(0).into_http::<Body>() };
     let routes = Routes::new(NodeServiceServer::new(prober)).into_axum_router().fallback(later);
     let router = tonic::transport::Server::builder().layer(RequireTls(trust.clone())).add_routes(routes.into());
     let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
     Ok(Running { stop, task, health: Health(None) })
+}
+
+/// The API for calls from within this process. They pass the same checks as calls from the network, in the order of
+/// [`Server::start`].
+pub fn in_process(api: &Arc<ServiceContext>) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
+    let allowed = Gate(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api).prepare()));
+    BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(WriteCalls(api.audit.clone()).layer(allowed)))
 }
 
 impl Server {
@@ -145,7 +144,7 @@ impl Server {
     /// If the socket can't be used.
     pub async fn start(self, listener: &dyn Listen, stop: &CancellationToken) -> Result<Running, Error> {
         let stop = stop.child_token();
-        let Self { api, prober, dispatcher, times, draining, cluster_id } = self;
+        let Self { api, prober, times, draining, cluster_id } = self;
         let (health, health_service) = tonic_health::server::health_reporter();
         // The status must be set before the first health check, because a new health reporter answers "serving".
         set_serving(&health, false).await;
@@ -165,13 +164,9 @@ impl Server {
                 move || system.cluster().is_some_and(|cluster| cluster.is_drained(node, boot_id))
             }),
         };
-        let replication = api.host.services();
-        let services = Api { context: api.clone() };
-        macro_rules! sized {
-            ($service:expr) => {
-                $service.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
-            };
-        }
+        let workers =
+            WorkerServiceServer::new(workers).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let links = DispatchServiceServer::new(LinkService::new(api.dispatcher.clone(), api.system.marks().clone()));
         let router = tonic::transport::Server::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -187,41 +182,16 @@ impl Server {
             .layer(Gate(api.access.clone()))
             .layer(ShareMarks(api.system.marks().clone()))
             .layer(AttributeCalls)
+            .add_routes(routes::of_api(&api))
             .add_service(health_service)
             .add_service(reflect().build_v1()?)
             .add_service(reflect().build_v1alpha()?)
-            .add_service(sized!(WorkflowServiceServer::new(services.clone())))
-            .add_service(sized!(RunServiceServer::new(services.clone())))
-            .add_service(sized!(IndexServiceServer::new(services.clone())))
-            .add_service(sized!(LifecycleServiceServer::new(services.clone())))
-            .add_service(ShortenOutcomes(sized!(WorkerServiceServer::new(workers))))
-            .add_service(sized!(ScheduleServiceServer::new(services.clone())))
-            .add_service(sized!(TriggerServiceServer::new(services.clone())))
-            .add_service(sized!(NotifierServiceServer::new(services.clone())))
+            .add_service(ShortenOutcomes(workers))
             .add_service(api.port.service())
-            .add_service(sized!(CourierServiceServer::new(services.clone())))
-            .add_service(sized!(LogServiceServer::new(services.clone())))
             .add_service(api.permits.service())
-            .add_service(QueueServiceServer::new(services.clone()))
-            .add_service(WorkerAdminServiceServer::new(services.clone()))
-            .add_service(LimitServiceServer::new(services.clone()))
-            .add_service(SecretServiceServer::new(services.clone()))
-            .add_service(SloServiceServer::new(services.clone()))
-            .add_service(ConcurrencyServiceServer::new(services.clone()))
-            .add_service(AuditServiceServer::new(services.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(sized!(AuditLogServiceServer::new(services.clone())))
-            .add_service(BackupServiceServer::new(services.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(RestoreServiceServer::new(services.clone()))
-            .add_service(TrustServiceServer::new(services.clone()))
-            .add_service(AccessServiceServer::new(services.clone()))
-            .add_service(ClusterServiceServer::new(services))
             .add_service(NodeServiceServer::new(prober))
-            .add_service(
-                DispatchServiceServer::new(LinkService::new(dispatcher, api.system.marks().clone()))
-                    .max_decoding_message_size(LINK_BYTES_MAX)
-                    .max_encoding_message_size(LINK_BYTES_MAX),
-            )
-            .add_service(replication);
+            .add_service(links.max_decoding_message_size(LINK_BYTES_MAX).max_encoding_message_size(LINK_BYTES_MAX))
+            .add_service(api.host.services());
         let incoming = listener.incoming()?;
         let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
         Ok(Running { stop, task, health: Health(Some(health)) })

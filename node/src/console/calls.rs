@@ -5,66 +5,29 @@
 
 use std::{
     convert::Infallible,
-    sync::Arc,
     task::{Context, Poll},
 };
 
 use axum::http::{HeaderValue, header::AUTHORIZATION};
 use futures::future::BoxFuture;
 use quorus_proto::v1::{
-    access_service_client::AccessServiceClient, access_service_server::AccessServiceServer,
-    audit_log_service_client::AuditLogServiceClient, audit_log_service_server::AuditLogServiceServer,
-    cluster_service_client::ClusterServiceClient, cluster_service_server::ClusterServiceServer, index_service_client::IndexServiceClient,
-    index_service_server::IndexServiceServer, lifecycle_service_client::LifecycleServiceClient,
-    lifecycle_service_server::LifecycleServiceServer, limit_service_client::LimitServiceClient, limit_service_server::LimitServiceServer,
-    log_service_client::LogServiceClient, log_service_server::LogServiceServer, queue_service_client::QueueServiceClient,
-    queue_service_server::QueueServiceServer, run_service_client::RunServiceClient, run_service_server::RunServiceServer,
-    schedule_service_client::ScheduleServiceClient, schedule_service_server::ScheduleServiceServer, slo_service_client::SloServiceClient,
-    slo_service_server::SloServiceServer, trigger_service_client::TriggerServiceClient, trigger_service_server::TriggerServiceServer,
-    worker_admin_service_client::WorkerAdminServiceClient, worker_admin_service_server::WorkerAdminServiceServer,
-    workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowServiceServer,
+    access_service_client::AccessServiceClient, audit_log_service_client::AuditLogServiceClient,
+    cluster_service_client::ClusterServiceClient, index_service_client::IndexServiceClient,
+    lifecycle_service_client::LifecycleServiceClient, limit_service_client::LimitServiceClient, log_service_client::LogServiceClient,
+    queue_service_client::QueueServiceClient, run_service_client::RunServiceClient, schedule_service_client::ScheduleServiceClient,
+    slo_service_client::SloServiceClient, trigger_service_client::TriggerServiceClient,
+    worker_admin_service_client::WorkerAdminServiceClient, workflow_service_client::WorkflowServiceClient,
 };
 use tonic::{
     body::Body,
     codegen::http::{Request, Response},
-    service::Routes,
 };
-use tower::{Layer as _, Service, util::BoxCloneSyncService};
+use tower::{Service, util::BoxCloneSyncService};
 
-use crate::{
-    api::Api,
-    audit::{AttributeCalls, WriteCalls},
-    connection::ConnectedPeer,
-    gate::Gate,
-    service::ServiceContext,
-    tls_required::RequireTls,
-};
+use crate::connection::ConnectedPeer;
 
 /// The API services that pages call, with the layers that requests from the network pass.
-pub(super) type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
-
-/// Builds the services of this node.
-pub(super) fn services(context: Arc<ServiceContext>) -> Services {
-    let (trust, audit, access) = (context.trust.clone(), context.audit.clone(), context.access.clone());
-    let api = Api { context };
-    let services = Routes::new(AccessServiceServer::new(api.clone()))
-        .add_service(AuditLogServiceServer::new(api.clone()))
-        .add_service(ClusterServiceServer::new(api.clone()))
-        .add_service(IndexServiceServer::new(api.clone()))
-        .add_service(LifecycleServiceServer::new(api.clone()))
-        .add_service(LimitServiceServer::new(api.clone()))
-        .add_service(LogServiceServer::new(api.clone()))
-        .add_service(QueueServiceServer::new(api.clone()))
-        .add_service(RunServiceServer::new(api.clone()))
-        .add_service(ScheduleServiceServer::new(api.clone()))
-        .add_service(SloServiceServer::new(api.clone()))
-        .add_service(TriggerServiceServer::new(api.clone()))
-        .add_service(WorkerAdminServiceServer::new(api.clone()))
-        .add_service(WorkflowServiceServer::new(api))
-        .prepare();
-    // The order is that of `server.rs`: the outermost layer comes first.
-    BoxCloneSyncService::new(RequireTls(trust).layer(WriteCalls(audit).layer(Gate(access).layer(AttributeCalls.layer(services)))))
-}
+pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 /// API clients that send the credential of one visitor.
 #[derive(Clone)]

@@ -59,8 +59,9 @@ use std::sync::{Arc, OnceLock};
 
 use axum::{Router, http::StatusCode, middleware::map_response, response::Redirect, routing::get};
 
-use self::{answer::Refusal, calls::Services};
-use crate::{config::ConsoleMode, service::ServiceContext};
+use self::answer::Refusal;
+pub use self::calls::Services;
+use crate::config::ConsoleMode;
 
 /// The console of a node. It exists from the start of the process. It responds with 503 until [`Console::open`] is
 /// called.
@@ -77,11 +78,9 @@ impl Console {
     }
 
     /// Begins to serve pages. Until then, the node's API does not exist.
-    pub fn open(&self, context: Arc<ServiceContext>) {
-        if self.mode != ConsoleMode::Off {
-            // If the context is already set, it stays. It is the same, because a process has one node.
-            drop(self.services.set(calls::services(context)));
-        }
+    pub fn open(&self, services: Services) {
+        // If the services are already set, they stay. They are the same, because a process has one node.
+        drop(self.services.set(services));
     }
 
     /// The routes for the HTTP port.
