@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorus_proto::peer::raft_service_server::RaftServiceServer;
 use tokio::sync::watch;
@@ -92,8 +93,9 @@ impl Host {
     /// # Errors
     /// If the group is already open, its configuration is not valid, or its stored data are
     /// damaged.
-    pub async fn open(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> Result<Group, Error> {
-        self.start(config, machine, false).await
+    pub fn open(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> BoxFuture<'_, Result<Group, Error>> {
+        // An `async fn` would compile all of openraft again in each crate that awaits it.
+        Box::pin(self.start(config, machine, false))
     }
 
     /// Like [`Self::open`]. But if the replica can't be started because its stored data are damaged, it is open all the
@@ -102,8 +104,8 @@ impl Host {
     ///
     /// # Errors
     /// If the group is already open, its configuration is not valid, or the disk fails.
-    pub async fn open_even_if_damaged(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> Result<Group, Error> {
-        self.start(config, machine, true).await
+    pub fn open_even_if_damaged(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> BoxFuture<'_, Result<Group, Error>> {
+        Box::pin(self.start(config, machine, true))
     }
 
     async fn start(&self, config: GroupConfig, machine: Box<dyn StateMachine>, even_if_damaged: bool) -> Result<Group, Error> {

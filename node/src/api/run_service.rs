@@ -43,11 +43,8 @@ impl RunService for Api {
         let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
-            let ask = |channel| {
-                let request = request_context.relay(message.clone());
-                async { other_nodes::runs(channel).get_run(request).await }
-            };
-            return self.context.ask_holder(shard, &request_context, ask).await;
+            let ask = |channel, request| async { other_nodes::runs(channel).get_run(request).await };
+            return self.context.relay(shard, &request_context, &message, ask).await;
         };
         let takes_any_age = message.max_staleness.is_none() && message.consistency() == v1::Consistency::Stale;
         let as_of = if takes_any_age {
@@ -77,11 +74,8 @@ impl RunService for Api {
         let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(reference.namespace, reference.run_id)?;
         let Some(group) = group else {
-            let ask = |channel| {
-                let request = request_context.relay(message.clone());
-                async { other_nodes::runs(channel).get_payload(request).await }
-            };
-            return self.context.ask_holder(shard, &request_context, ask).await;
+            let ask = |channel, request| async { other_nodes::runs(channel).get_payload(request).await };
+            return self.context.relay(shard, &request_context, &message, ask).await;
         };
         read_barrier(&group, &request_context).await?;
         reference.resolve(&self.context, shard, size_limit).map(Response::new)
@@ -126,11 +120,8 @@ impl RunService for Api {
         let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
-            let ask = |channel| {
-                let request = request_context.relay(message.clone());
-                async { other_nodes::runs(channel).get_run_history(request).await }
-            };
-            return self.context.ask_holder(shard, &request_context, ask).await;
+            let ask = |channel, request| async { other_nodes::runs(channel).get_run_history(request).await };
+            return self.context.relay(shard, &request_context, &message, ask).await;
         };
         let as_of = read_fresh(&self.context, &group, &request_context, message.max_staleness).await?;
         self.context.name_leader(&group, &request_context);
@@ -145,11 +136,8 @@ impl RunService for Api {
         let _permit = self.context.admission.read()?;
         let (shard, group) = self.context.shard_of(&message.namespace, &message.run_id)?;
         let Some(group) = group else {
-            let ask = |channel| {
-                let request = request_context.relay(message.clone());
-                async { other_nodes::runs(channel).list_items(request).await }
-            };
-            return self.context.ask_holder(shard, &request_context, ask).await;
+            let ask = |channel, request| async { other_nodes::runs(channel).list_items(request).await };
+            return self.context.relay(shard, &request_context, &message, ask).await;
         };
         read_barrier(&group, &request_context).await?;
         items::page(&self.context, shard, &message, request_context.size_limit()?).map(Response::new)

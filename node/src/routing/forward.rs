@@ -9,8 +9,13 @@
 //! Invariant: every request that waits holds a permit. So an outage of any length gathers a bounded
 //! number of waiting requests, and all others are refused at once.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::Future,
+    pin::{Pin, pin},
+    time::Duration,
+};
 
+use futures::FutureExt as _;
 use quorus_raft::{Group, GroupId, Leadership, NodeId, Peers};
 use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Status, transport::Channel};
@@ -93,62 +98,114 @@ fn permit_to_wait(admission: &Admission, group: GroupId, forwarded: bool, leader
 /// # Errors
 /// The leader's error; NO_LEADER if no leader was found before the deadline, or if too many
 /// requests wait for one; OVERLOADED if too many requests wait for answers of other nodes.
-pub(crate) async fn by_leader<T, Here, There>(
-    mut route: Route<'_>,
+pub(crate) async fn by_leader<T: Send, Here, There>(
+    route: Route<'_>,
     request_context: &RequestContext,
     idempotent: bool,
     here: impl Fn() -> Here,
     there: impl Fn(Channel) -> There,
 ) -> Result<T, Status>
 where
-    Here: Future<Output = Option<Result<T, Status>>>,
-    There: Future<Output = Result<T, Status>>,
+    Here: Future<Output = Option<Result<T, Status>>> + Send,
+    There: Future<Output = Result<T, Status>> + Send,
 {
-    let mut leadership = route.group.leadership();
-    let give_up =
-        if request_context.forwarded { request_context.deadline.min(Instant::now() + OPENS_WITHIN) } else { request_context.deadline };
-    let mut maybe_executed = MaybeExecuted::default();
-    let mut permit = None;
+    // This function is compiled once for each method of the API, so all that does not need `T` is in `Tries`.
+    let mut tries = Tries::new(route, request_context, idempotent);
     loop {
-        let leader = leadership.borrow_and_update().leader;
-        // Mark this before asking, so that no later change is missed.
-        route.opened.iter_mut().for_each(watch::Receiver::mark_unchanged);
-        let Ok(answered) = tokio::time::timeout_at(request_context.deadline, here()).await else {
-            // The request waits for a majority that may come back, so it may still be carried out.
-            return Err(errors::outcome_unknown());
-        };
-        if answered.is_none() && permit.is_none() {
-            permit = route.permit(request_context, leader).map_err(|status| maybe_executed.record(status))?;
-        }
-        let answer = match answered {
-            Some(answer) => answer,
-            None => match NextHop::of(leader, route.me, request_context.forwarded) {
-                NextHop::Leader(node) => match route.peers.channel(node) {
-                    Ok(channel) => {
-                        let answer =
-                            tokio::time::timeout_at(request_context.deadline, while_leading(node, &mut leadership, there(channel))).await;
-                        // The request was sent, and no answer came.
-                        answer.ok().flatten().unwrap_or_else(|| Err(errors::outcome_unknown()))
-                    }
-                    Err(error) => return Err(errors::internal(&error)),
-                },
-                NextHop::Sender => return Err(maybe_executed.record(errors::no_leader(route.group.id()))),
-                NextHop::Wait => Err(errors::no_leader(route.group.id())),
-            },
-        };
-        match answer {
-            Err(status) if may_repeat(&status, idempotent) => {
-                let status = maybe_executed.record(status);
-                if Instant::now() + ASK_AGAIN >= give_up {
-                    return Err(status);
-                }
-                if permit.is_none() {
-                    permit = route.permit(request_context, leader).map_err(|status| maybe_executed.record(status))?;
-                }
-                tokio::time::timeout(ASK_AGAIN, route.changed(&mut leadership)).await.ok();
+        let mut answer = None;
+        tries.begin();
+        tries.ask_here(pin!(here().map(|answered| answer = answered))).await?;
+        if answer.is_none() {
+            match tries.next_hop()? {
+                Some((node, channel)) => tries.ask_leader(node, pin!(there(channel).map(|answered| answer = Some(answered)))).await,
+                None => answer = Some(Err(errors::no_leader(tries.route.group.id()))),
             }
-            answer => return answer.map_err(|status| maybe_executed.record(status)),
         }
+        let status = match answer {
+            Some(Ok(answer)) => return Ok(answer),
+            Some(Err(status)) => status,
+            // The request was sent, and no answer came.
+            None => errors::outcome_unknown(),
+        };
+        tries.wait_to_repeat(status).await?;
+    }
+}
+
+/// One try of a request. It leaves its answer with the caller.
+type Try<'a> = Pin<&'a mut (dyn Future<Output = ()> + Send + 'a)>;
+
+/// The state of a request between its tries.
+struct Tries<'a> {
+    route: Route<'a>,
+    request_context: &'a RequestContext,
+    idempotent: bool,
+    leadership: watch::Receiver<Leadership>,
+    /// The leader when the current try began.
+    leader: Option<NodeId>,
+    give_up: Instant,
+    maybe_executed: MaybeExecuted,
+    permit: Option<Permit>,
+}
+
+impl<'a> Tries<'a> {
+    fn new(route: Route<'a>, request_context: &'a RequestContext, idempotent: bool) -> Self {
+        let leadership = route.group.leadership();
+        let deadline = request_context.deadline;
+        let give_up = if request_context.forwarded { deadline.min(Instant::now() + OPENS_WITHIN) } else { deadline };
+        Self {
+            route,
+            request_context,
+            idempotent,
+            leadership,
+            leader: None,
+            give_up,
+            maybe_executed: MaybeExecuted::default(),
+            permit: None,
+        }
+    }
+
+    fn begin(&mut self) {
+        self.leader = self.leadership.borrow_and_update().leader;
+        // Mark this before asking, so that no later change is missed.
+        self.route.opened.iter_mut().for_each(watch::Receiver::mark_unchanged);
+    }
+
+    async fn ask_here(&self, ask: Try<'_>) -> Result<(), Status> {
+        // After the deadline, the request waits for a majority that may come back, so it may still be carried out.
+        tokio::time::timeout_at(self.request_context.deadline, ask).await.map_err(|_| errors::outcome_unknown())
+    }
+
+    /// The leader to which this node forwards the request, and a channel to it. `None` if the request has to wait.
+    fn next_hop(&mut self) -> Result<Option<(NodeId, Channel)>, Status> {
+        self.hold_permit()?;
+        match NextHop::of(self.leader, self.route.me, self.request_context.forwarded) {
+            NextHop::Leader(node) => Ok(Some((node, self.route.peers.channel(node).map_err(|error| errors::internal(&error))?))),
+            NextHop::Sender => Err(self.maybe_executed.record(errors::no_leader(self.route.group.id()))),
+            NextHop::Wait => Ok(None),
+        }
+    }
+
+    async fn ask_leader(&mut self, node: NodeId, ask: Try<'_>) {
+        tokio::time::timeout_at(self.request_context.deadline, while_leading(node, &mut self.leadership, ask)).await.ok();
+    }
+
+    /// Waits until the request can be tried again. Fails with the error for the whole request if it can't.
+    async fn wait_to_repeat(&mut self, status: Status) -> Result<(), Status> {
+        let repeats = may_repeat(&status, self.idempotent);
+        let status = self.maybe_executed.record(status);
+        if !repeats || Instant::now() + ASK_AGAIN >= self.give_up {
+            return Err(status);
+        }
+        self.hold_permit()?;
+        tokio::time::timeout(ASK_AGAIN, self.route.changed(&mut self.leadership)).await.ok();
+        Ok(())
+    }
+
+    fn hold_permit(&mut self) -> Result<(), Status> {
+        if self.permit.is_none() {
+            self.permit = self.route.permit(self.request_context, self.leader).map_err(|status| self.maybe_executed.record(status))?;
+        }
+        Ok(())
     }
 }
 

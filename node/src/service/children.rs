@@ -101,13 +101,14 @@ async fn by_leader<M, A, Here, There>(
     request_context: &RequestContext,
     key: RunKey,
     message: M,
-    here: impl Fn(LedShard, RunKey, M) -> Here,
-    there: impl Fn(Channel, Request<M>) -> There,
+    here: impl Fn(LedShard, RunKey, M) -> Here + Sync,
+    there: impl Fn(Channel, Request<M>) -> There + Sync,
 ) -> Result<A, Status>
 where
-    M: Clone,
-    Here: Future<Output = Result<A, Status>>,
-    There: Future<Output = Result<Response<A>, Status>>,
+    M: Clone + Send + Sync,
+    A: Send,
+    Here: Future<Output = Result<A, Status>> + Send,
+    There: Future<Output = Result<Response<A>, Status>> + Send,
 {
     let (shard, group) = context.shard_of(&key.namespace, &key.run_id)?;
     let here = || async {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorus_engine::{Plan, Timestamp};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
-use tonic::{Status, transport::Channel};
+use tonic::{Request, Status, transport::Channel};
 
 use super::OpenRuns;
 use crate::{
@@ -150,6 +150,20 @@ impl ServiceContext {
             }
             maybe_executed.record(errors::outcome_unknown());
         }
+    }
+
+    /// Like [`Self::ask_holder`], for a message that is passed on as it is.
+    pub(crate) async fn relay<M: Clone, T, F>(
+        &self,
+        shard: GroupId,
+        request_context: &RequestContext,
+        message: &M,
+        ask: impl Fn(Channel, Request<M>) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        self.ask_holder(shard, request_context, |channel| ask(channel, request_context.relay(message.clone()))).await
     }
 
     /// A node that has a replica of the shard, and a channel to it. Fails with NO_LEADER if the request was already

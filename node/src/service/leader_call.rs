@@ -28,7 +28,7 @@ pub(crate) struct LeaderCall<'a, M> {
     only_reads: bool,
 }
 
-impl<'a, M: Clone> LeaderCall<'a, M> {
+impl<'a, M: Clone + Send + Sync> LeaderCall<'a, M> {
     /// A request that takes a permit when it has to wait, and that has the same effect if it is
     /// carried out twice.
     pub(crate) fn new(context: &'a ServiceContext, request_context: &'a RequestContext, message: &'a M) -> Self {
@@ -55,16 +55,16 @@ impl<'a, M: Clone> LeaderCall<'a, M> {
     /// that has a replica gets the request. For `here` and `there` see [`LeaderCall::of_group`]. The
     /// request context then knows the leader, see [`RequestContext::answer`]. The error is CLUSTER_HELD
     /// while the cluster is held, because no shard has a leader that decides then.
-    pub(crate) async fn of_shard<A, Here, There>(
+    pub(crate) async fn of_shard<A: Send, Here, There>(
         self,
         shard: GroupId,
         group: Option<&Group>,
         here: impl Fn() -> Here,
-        there: impl Fn(Channel, Request<M>) -> There,
+        there: impl Fn(Channel, Request<M>) -> There + Sync,
     ) -> Result<Response<A>, Status>
     where
-        Here: Future<Output = Option<Result<A, Status>>>,
-        There: Future<Output = Result<Response<A>, Status>>,
+        Here: Future<Output = Option<Result<A, Status>>> + Send,
+        There: Future<Output = Result<Response<A>, Status>> + Send,
     {
         let (context, request_context) = (self.context, self.request_context);
         if !self.only_reads
@@ -93,15 +93,15 @@ impl<'a, M: Clone> LeaderCall<'a, M> {
 
     /// Lets the leader of a group answer. `here` answers on this node, and returns `None` if this
     /// node does not lead. `there` calls the same method on another node.
-    pub(crate) async fn of_group<A, Here, There>(
+    pub(crate) async fn of_group<A: Send, Here, There>(
         self,
         group: &Group,
         here: impl Fn() -> Here,
-        there: impl Fn(Channel, Request<M>) -> There,
+        there: impl Fn(Channel, Request<M>) -> There + Sync,
     ) -> Result<Response<A>, Status>
     where
-        Here: Future<Output = Option<Result<A, Status>>>,
-        There: Future<Output = Result<Response<A>, Status>>,
+        Here: Future<Output = Option<Result<A, Status>>> + Send,
+        There: Future<Output = Result<Response<A>, Status>> + Send,
     {
         let Self { context, request_context, message, has_permit, is_idempotent, only_reads: _ } = self;
         let route = if has_permit { context.route_with_permit(group) } else { context.route(group) };

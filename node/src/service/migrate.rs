@@ -50,11 +50,8 @@ pub(crate) async fn prepare_migration(
     let (shard, group) = context.shard_of(&message.namespace, &message.run_id)?;
     let Some(group) = group else {
         let _permit = context.admission.waiting()?;
-        let ask = |channel| {
-            let request = request_context.relay(message.clone());
-            async { other_nodes::lifecycle(channel).migrate_run(request).await }
-        };
-        let answer = context.ask_holder(shard, request_context, ask).await?;
+        let ask = |channel, request| async { other_nodes::lifecycle(channel).migrate_run(request).await };
+        let answer = context.relay(shard, request_context, &*message, ask).await?;
         return Ok(Answered::Elsewhere(answer.into_inner()));
     };
     let _permit = context.admission.read()?;

@@ -56,11 +56,8 @@ pub(crate) async fn presence(
     let Some(group) = group else {
         let (namespace, run_id, run_uid) = (namespace.to_owned(), run_id.to_owned(), run_uid.to_owned());
         let message = v1::GetRunRequest { namespace, run_id, run_uid, ..v1::GetRunRequest::default() };
-        let ask = |channel| {
-            let request = request_context.relay(message.clone());
-            async { other_nodes::runs(channel).get_run(request).await }
-        };
-        return match context.ask_holder(shard, request_context, ask).await {
+        let ask = |channel, request| async { other_nodes::runs(channel).get_run(request).await };
+        return match context.relay(shard, request_context, &message, ask).await {
             Ok(answer) => Ok(answer.into_inner().run.map_or(RunPresence::Missing, |run| of(run.ended_at.is_some()))),
             Err(status) => missing(status),
         };
