@@ -84,7 +84,6 @@ pub mod service;
 pub mod api;
 
 // Parts of the node that use these functions without a request: schedules, triggers and notifications.
-pub mod attention;
 mod audit_hashes;
 mod notifiers;
 pub mod schedules;

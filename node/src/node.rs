@@ -33,7 +33,7 @@ use crate::{
     addresses::AllowedAddresses,
     admission::Admission,
     api::{Prober, Running},
-    attention, audit_hashes, backup,
+    audit_hashes, backup,
     balance::Balancer,
     bootstrap::{self, Bootstrap},
     changes::Changes,
@@ -460,10 +460,7 @@ async fn live(
         schedules::start(api.clone(), group, clock_doubt, draining.clone());
     }
     audit_hashes::start(api.clone(), draining.clone());
-    if let Some(url) = config.attention_url.clone() {
-        attention::start(url, api.clone(), draining.clone());
-    }
-    notifiers::start(api.clone(), draining.clone());
+    notifiers::start(api.clone(), config.attention_url.clone(), draining.clone());
     start_builtin_worker(&config, times.lease, &api, &stop);
     tokio::select! {
         () = until_ready(config.node.id, &groups, &system, described, &shutdown) => {}

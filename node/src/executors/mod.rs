@@ -37,7 +37,7 @@ mod testing;
 
 pub(crate) use cloud_event::{CloudEvent, STRUCTURED};
 pub use emit::{SignalError, SignalRequest, Signals};
-pub(crate) use operator::{NotTaken, OperatorClient, OperatorSink};
+pub(crate) use operator::{NotTaken, OperatorClient};
 pub use services::Services;
 pub use session::{Arguments, start};
 

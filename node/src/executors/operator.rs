@@ -26,12 +26,6 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct OperatorClient(Outgoing);
 
-/// The configured address that gets the events.
-pub(crate) struct OperatorSink {
-    client: OperatorClient,
-    url: Url,
-}
-
 /// Why an event was not accepted. The text never contains the whole URL, which may contain a
 /// secret.
 #[derive(Debug, thiserror::Error)]
@@ -44,12 +38,13 @@ pub(crate) enum NotTaken {
     Refused { status: u16, hint: &'static str, body: Bytes },
 }
 
-impl OperatorClient {
-    /// Creates a client for the operator's services.
-    pub(crate) fn new() -> Self {
+impl Default for OperatorClient {
+    fn default() -> Self {
         Self(Outgoing::of_operator())
     }
+}
 
+impl OperatorClient {
     /// Posts a body. Returns the body of the response.
     ///
     /// # Errors
@@ -74,21 +69,14 @@ impl OperatorClient {
             status => Err(NotTaken::Refused { status, hint, body: answer.body }),
         }
     }
-}
-
-impl OperatorSink {
-    /// Creates a sink for a URL.
-    pub(crate) fn new(url: Url) -> Self {
-        Self { client: OperatorClient::new(), url }
-    }
 
     /// Posts an event.
     ///
     /// # Errors
     /// If the event was not accepted.
-    pub(crate) async fn post(&self, event: &CloudEvent) -> Result<(), NotTaken> {
+    pub(crate) async fn post_event(&self, url: &Url, event: &CloudEvent) -> Result<(), NotTaken> {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(STRUCTURED))]);
-        self.client.post(self.url.clone(), headers, event.structured().to_string().into()).await.map(drop)
+        self.post(url.clone(), headers, event.structured().to_string().into()).await.map(drop)
     }
 }
 
@@ -112,7 +100,7 @@ mod tests {
     }
 
     async fn post(url: &str) -> Result<(), NotTaken> {
-        OperatorSink::new(url.parse().unwrap()).post(&event()).await
+        OperatorClient::default().post_event(&url.parse().unwrap(), &event()).await
     }
 
     #[tokio::test]

@@ -25,12 +25,11 @@ use crate::{
     system::{SYSTEM_GROUP, SystemCommand},
 };
 
-/// Minimum pause between two searches for notices. If a search takes long, the pause is twenty times as long as the
-/// search.
+/// Minimum pause between two searches for notices.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of notices that are read from the store at a time.
-const PART: usize = 500;
+/// Maximum number of rows that are read from the store at a time.
+pub(super) const PART: usize = 500;
 /// Maximum number of messages that a lane gets at a time.
 const MESSAGES_MAX: usize = 100;
 /// Pause of a lane after its first failure. It doubles with each further one.
@@ -58,7 +57,7 @@ pub(super) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
         loop {
             let began = Instant::now();
             look(&api, &sender, &mut lanes, &stop).await;
-            let pause = (began.elapsed() * 20).clamp(LOOK_EVERY, LOOK_EVERY_MAX);
+            let pause = pause_after(began, LOOK_EVERY);
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 // A change of group 0 may be a new notice, so the search begins at once.
@@ -71,6 +70,11 @@ pub(super) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
         }
     };
     tokio::spawn(async move { ended.run_until_cancelled(send).await });
+}
+
+/// The pause after a search: `shortest`, or twenty times as long as a search that took long.
+pub(super) fn pause_after(began: Instant, shortest: Duration) -> Duration {
+    (began.elapsed() * 20).clamp(shortest, LOOK_EVERY_MAX)
 }
 
 /// The state of sending to one receiver.
@@ -232,7 +236,10 @@ impl Owed {
             None => "dropped",
             Some((receiver, message)) => match sender.send(&receiver, &message).await {
                 Ok(()) => {
-                    count_page(api, &receiver, &message);
+                    if pages(&receiver, &message) {
+                        let fact = |name: &str| message.facts.get(name).map_or("", String::as_str);
+                        count_page(api, fact("namespace"), fact("workflow"));
+                    }
                     "sent"
                 }
                 Err(error) if api.clock.now().0.saturating_sub(self.last.time_ms) > GIVE_UP_AFTER_MS => {
@@ -292,13 +299,14 @@ impl Owed {
     }
 }
 
-/// Counts a message that pages a person: one to PagerDuty, unless it reports the end of a problem.
-fn count_page(api: &ServiceContext, receiver: &NotifierReceiver, message: &Message) {
-    if message.over || !matches!(receiver.receiver, Some(Receiver::Pagerduty(_))) {
-        return;
-    }
-    let fact = |name: &str| message.facts.get(name).map_or("", String::as_str);
-    let workflow = api.system.objectives().workflow_label(fact("namespace"), fact("workflow"));
+/// True if a message pages a person: one to PagerDuty, unless it reports the end of a problem.
+fn pages(receiver: &NotifierReceiver, message: &Message) -> bool {
+    !message.over && matches!(receiver.receiver, Some(Receiver::Pagerduty(_)))
+}
+
+/// Counts a message that pages a person.
+pub(super) fn count_page(api: &ServiceContext, namespace: &str, workflow: &str) {
+    let workflow = api.system.objectives().workflow_label(namespace, workflow);
     metrics::counter!(names::PAGES, "workflow" => workflow).increment(1);
 }
 

@@ -17,8 +17,10 @@
 //! - [`lanes`]: finds the notices of the groups that this node leads, and sends them.
 //! - [`alarm`]: creates notices about schedules and objectives.
 //! - [`objectives`]: raises an alarm when the error budget of an objective is spent.
+//! - [`attention`]: the receiver that needs no notifier, only a setting.
 
 mod alarm;
+mod attention;
 pub(crate) mod format;
 mod lanes;
 pub(crate) mod message;
@@ -30,12 +32,16 @@ pub(crate) use message::known_facts;
 
 use std::sync::Arc;
 
+use reqwest::Url;
 use tokio_util::sync::CancellationToken;
 
 use crate::service::ServiceContext;
 
 /// Starts the tasks that create notices about objectives and send all messages. They run until `stop` is cancelled.
-pub(crate) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
+pub(crate) fn start(api: Arc<ServiceContext>, attention_url: Option<Url>, stop: CancellationToken) {
+    if let Some(url) = attention_url {
+        attention::start(url, api.clone(), stop.clone());
+    }
     objectives::start(api.clone(), stop.clone());
     lanes::start(api, stop);
 }

@@ -53,7 +53,7 @@ impl NotSent {
 impl Sender {
     /// Creates a sender of messages.
     pub(crate) fn new(context: &ServiceContext) -> Self {
-        Self { client: OperatorClient::new(), secrets: context.secrets.clone(), system: context.system.clone() }
+        Self { client: OperatorClient::default(), secrets: context.secrets.clone(), system: context.system.clone() }
     }
 
     /// Sends a message to a receiver.

@@ -1,4 +1,6 @@
-//! Posts a CloudEvent to a URL of the operator for each run that needs a person.
+//! The setting `attention_url`: posts a CloudEvent to that address for each run that needs a person.
+//!
+//! It stores no notices, because it is a setting of one node, and it also reports runs that waited before it was set.
 //!
 //! Each round reads the dead letters of the shards that this node leads, and posts the runs that it has not posted yet.
 //! Posted runs are remembered only in memory, so a new leader posts all waiting runs once more. The id of an event
@@ -13,31 +15,27 @@ use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::lanes::{PART, count_page, pause_after};
 use crate::{
-    executors::{CloudEvent, NotTaken, OperatorSink},
+    executors::{CloudEvent, NotTaken, OperatorClient},
     leader::{DeadLetter, PlanError},
-    observe::names,
     service::ServiceContext,
 };
 
-/// Pause between two searches for new runs that need a person. It gets longer if a search takes
-/// more than a twentieth of it.
+/// Minimum pause between two searches for new runs that need a person.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of dead letters that are read from the store at a time.
-const PART: usize = 500;
 
 /// Posts events to `url` until `stop` is cancelled.
-pub fn start(url: Url, api: Arc<ServiceContext>, stop: CancellationToken) {
+pub(super) fn start(url: Url, api: Arc<ServiceContext>, stop: CancellationToken) {
     let tell = async move {
-        let sink = OperatorSink::new(url);
+        let client = OperatorClient::default();
         let mut told = BTreeSet::new();
         let mut pause = LOOK_EVERY;
         loop {
             tokio::time::sleep(pause).await;
             let began = Instant::now();
-            told = look(&sink, &api, &told).await;
-            pause = (began.elapsed() * 20).clamp(LOOK_EVERY, LOOK_EVERY_MAX);
+            told = look(&client, &url, &api, &told).await;
+            pause = pause_after(began, LOOK_EVERY);
         }
     };
     tokio::spawn(async move { stop.run_until_cancelled(tell).await });
@@ -45,7 +43,7 @@ pub fn start(url: Url, api: Arc<ServiceContext>, stop: CancellationToken) {
 
 /// Posts the events whose ids are not in `told`. Returns the ids of all posted events whose runs
 /// still wait.
-async fn look(sink: &OperatorSink, api: &ServiceContext, told: &BTreeSet<String>) -> BTreeSet<String> {
+async fn look(client: &OperatorClient, url: &Url, api: &ServiceContext, told: &BTreeSet<String>) -> BTreeSet<String> {
     let mut known = BTreeSet::new();
     let mut answers = true;
     for (shard, _) in api.led.terms() {
@@ -58,15 +56,14 @@ async fn look(sink: &OperatorSink, api: &ServiceContext, told: &BTreeSet<String>
                 if !answers {
                     continue;
                 }
-                if let Err(error) = sink.post(&event).await {
+                if let Err(error) = client.post_event(url, &event).await {
                     // If the URL does not answer, the other events would fail, too.
                     answers = matches!(error, NotTaken::Refused { .. });
                     tracing::warn!(run = event.source, %error, "can't tell `attention_url` that a run needs attention");
                     continue;
                 }
                 let text = |name: &str| event.data.as_ref().and_then(|data| data[name].as_str()).unwrap_or_default();
-                let workflow = api.system.objectives().workflow_label(text("namespace"), text("workflow"));
-                metrics::counter!(names::PAGES, "workflow" => workflow).increment(1);
+                count_page(api, text("namespace"), text("workflow"));
             }
             known.insert(event.id);
         }
