@@ -85,6 +85,7 @@ pub mod api;
 
 // Parts of the node that use these functions without a request: schedules, triggers and notifications.
 mod audit_hashes;
+pub mod automation;
 mod notifiers;
 pub mod schedules;
 pub mod triggers;

@@ -9,8 +9,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use quorus_raft::{Group, GroupId, Leadership};
-use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
+use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
 use crate::{
     balance,
@@ -24,6 +25,17 @@ use crate::{
 
 /// Pause before a failed supervisor is started again, if this node still leads the shard.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// The root actor, and a handle that resolves when it has ended.
+pub type Root = (ActorRef<NodeMessage>, JoinHandle<()>);
+
+/// Starts the root actor.
+///
+/// # Errors
+/// If the actor can't be started.
+pub fn start(context: LeaderContext) -> BoxFuture<'static, Result<Root, SpawnErr>> {
+    Box::pin(Actor::spawn(None, NodeSupervisor, Arc::new(context)))
+}
 
 /// A message to the root actor.
 pub enum NodeMessage {
@@ -49,10 +61,10 @@ pub enum NodeMessage {
 }
 
 /// The root actor of a node, which starts and kills the supervisors of its shards.
-pub struct NodeSupervisor;
+struct NodeSupervisor;
 
 /// The state of the root actor.
-pub struct NodeState {
+struct NodeState {
     context: Arc<LeaderContext>,
     groups: BTreeMap<GroupId, Group>,
     led: BTreeMap<GroupId, (u64, ActorRef<ShardMessage>)>,

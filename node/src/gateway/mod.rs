@@ -12,6 +12,7 @@
 //!
 //! The gRPC service for workers is in [`crate::api`]. The leaders' side is [`crate::dispatch`].
 
+mod flow;
 #[expect(clippy::module_inception, reason = "the file has the main type of this folder, `Gateway`")]
 mod gateway;
 mod oversized;
@@ -21,6 +22,7 @@ mod step_logs;
 mod step_printer;
 mod validation;
 
+pub use flow::follow_flow;
 pub use gateway::Gateway;
 pub use oversized::ShortenOutcomes;
 pub use registry::{LeaderSender, SessionView, WorkerRegistry, WorkerSender};

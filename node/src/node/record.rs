@@ -1,19 +1,26 @@
 //! Follows the record of the cluster: who its members are, whether its shards are placed, and whether this
 //! node was removed.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorus_raft::{Group, Peers};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::recorded_addresses;
 use crate::{
     clock_bound::ClockBound,
     folder::Folder,
     observe::Check,
     system::{ClusterInfo, NodeState, SystemStore},
 };
+
+/// The addresses of all nodes that group 0 has recorded.
+pub(super) fn recorded_addresses(cluster: &ClusterInfo) -> BTreeMap<u64, String> {
+    cluster.nodes.iter().map(|(node, info)| (*node, info.address.clone())).collect()
+}
 
 /// Passes the nodes of the cluster on to those that have to know them, whenever they change. Nodes that are `lost` for
 /// ever don't count, although they may still be recorded.
@@ -119,7 +126,7 @@ pub(super) async fn until_ready(
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, pin::pin, time::Duration};
+    use std::{pin::pin, time::Duration};
 
     use quorus_raft::{
         GroupConfig, Host, Options,

@@ -1,6 +1,6 @@
 //! Tests of a node on a disk that fails.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use quorus_raft::disk::{Batch, Disk, DiskError, Durability, Op, Order, Table, View, Visit};
@@ -54,6 +54,6 @@ async fn a_node_ends_if_its_disk_fails_before_it_is_ready() {
     let mut platform = Platform::of_machine(&config, DiskSpace::unlimited(), platform::trust(&config).unwrap()).unwrap();
     platform.disk = Arc::new(FailingDisk(platform.disk.clone()));
     let run = run_on(platform, config, Readiness::default(), HttpParts::default(), CancellationToken::new());
-    let ended = tokio::time::timeout(Duration::from_secs(60), Box::pin(run)).await;
+    let ended = tokio::time::timeout(Duration::from_secs(60), run).await;
     assert!(matches!(&ended, Ok(Err(Error::Fault(reason))) if reason.contains("the disk is broken")), "{ended:?}");
 }

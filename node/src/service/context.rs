@@ -1,18 +1,22 @@
 //! The dependencies of the service layer: one context for each node.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
 use quorus_engine::{Plan, Timestamp};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
 
-use super::OpenRuns;
+use super::{OpenRuns, delivered_messages::DeliveredMessages};
 use crate::{
     access::Access,
     admission::Admission,
     audit::AuditLog,
     backup,
+    balance::Balancer,
     changes::Changes,
     clock::Clock,
     clock_bound::ClockBound,
@@ -21,7 +25,7 @@ use crate::{
     fitness::Fitness,
     formats::Format,
     gateway::Gateway,
-    leader::{PlanCache, Retention},
+    leader::{LeaderContext, PlanCache, Retention},
     leadership::LedShards,
     liveness::Liveness,
     members::Planner,
@@ -31,6 +35,7 @@ use crate::{
     },
     store::ShardStore,
     system::{SystemPort, SystemStore},
+    traces::Traces,
     trust::Trust,
     wire::{RequestContext, errors},
 };
@@ -94,6 +99,32 @@ pub struct ServiceContext {
 }
 
 impl ServiceContext {
+    /// What the leaders of shards need of this node.
+    pub fn for_leaders(self: &Arc<Self>, cancel_grace: Duration, traces: Traces) -> LeaderContext {
+        LeaderContext {
+            node_id: self.node_id,
+            boot_id: format!("{:032x}", self.boot_id),
+            clock: self.clock.clone(),
+            disk: self.disk.clone(),
+            dispatcher: self.dispatcher.clone(),
+            plans: self.plans.clone(),
+            system: self.system.clone(),
+            cancel_grace,
+            retention: self.retention.clone(),
+            port: self.port.clone(),
+            messages: Arc::new(DeliveredMessages::new(self.clone())),
+            fitness: self.fitness.clone(),
+            liveness: self.liveness.clone(),
+            traces,
+            seeds: AtomicU64::new(u64::try_from(self.clock.unique() >> 64).unwrap_or(0)),
+        }
+    }
+
+    /// Moves the leaderships of this node.
+    pub fn balancer(&self) -> Balancer {
+        Balancer { me: self.node_id, host: self.host.clone(), system: self.system.clone(), liveness: self.liveness.clone() }
+    }
+
     /// The number of shards, which is fixed when the cluster is created. NO_LEADER until this node
     /// knows it.
     pub fn shards(&self) -> Result<u32, Status> {

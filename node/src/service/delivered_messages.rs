@@ -15,13 +15,13 @@ use crate::{
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Delivers the messages of runs to the leaders of the runs that get them.
-pub struct DeliveredMessages {
+pub(super) struct DeliveredMessages {
     context: Arc<ServiceContext>,
 }
 
 impl DeliveredMessages {
     /// Delivers messages as this node.
-    pub fn new(context: Arc<ServiceContext>) -> Self {
+    pub(super) fn new(context: Arc<ServiceContext>) -> Self {
         Self { context }
     }
 }

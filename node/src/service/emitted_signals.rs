@@ -17,13 +17,13 @@ use crate::{
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 /// Sends the signals of `emit` steps to the leaders of the runs that get them.
-pub struct EmittedSignals {
+pub(super) struct EmittedSignals {
     context: Arc<ServiceContext>,
 }
 
 impl EmittedSignals {
     /// Sends signals as this node.
-    pub fn new(context: Arc<ServiceContext>) -> Self {
+    pub(super) fn new(context: Arc<ServiceContext>) -> Self {
         Self { context }
     }
 

@@ -12,6 +12,7 @@
 //! - [`workflow_pause`]: pauses and resumes workflows.
 //! - [`start_and_signal`]: signals a run, and starts it first if it is not active.
 //! - [`emitted_signals`]: gives the signals of `emit` steps to these functions.
+//! - [`builtin_worker`]: starts the worker that executes these steps.
 //! - [`children`]: what runs on different shards tell each other.
 //! - [`delivered_messages`]: gives the messages of the courier to these functions.
 //! - [`approvals`]: finds the steps that wait for an approval.
@@ -33,6 +34,7 @@
 //! - [`run_request`]: the way to the run itself.
 
 mod approvals;
+mod builtin_worker;
 mod change;
 mod change_once;
 pub(crate) mod children;
@@ -64,11 +66,10 @@ pub(crate) mod workflow_pause;
 mod workflows;
 
 pub(crate) use approvals::waiting_approvals;
+pub use builtin_worker::start_builtin_worker;
 pub(crate) use change::{Change, ChangeRun, Signal, change_here, change_run};
 pub(crate) use change_once::{RunChange, change_once};
 pub use context::ServiceContext;
-pub use delivered_messages::DeliveredMessages;
-pub use emitted_signals::EmittedSignals;
 pub(crate) use leader_call::{Answered, LeaderCall};
 pub(crate) use list_runs::list_runs;
 pub(crate) use migrate::{Differences, Migration, prepare_migration};

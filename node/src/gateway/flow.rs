@@ -1,0 +1,22 @@
+//! Passes limits, pauses and drained workers on to the dispatcher and the gateway.
+
+use tokio_util::sync::CancellationToken;
+
+use super::Gateway;
+use crate::{dispatch::Dispatcher, system::SystemStore};
+
+/// Passes each change on, until `stop` is cancelled.
+pub fn follow_flow(system: SystemStore, dispatcher: Dispatcher, gateway: Gateway, stop: &CancellationToken) {
+    let (mut flow, stop) = (system.subscribe_flow(), stop.clone());
+    let follow = async move {
+        loop {
+            let now = flow.borrow_and_update().clone();
+            gateway.set_drained(now.drained_workers.keys().cloned().collect());
+            dispatcher.set_flow(now);
+            if flow.changed().await.is_err() {
+                break;
+            }
+        }
+    };
+    tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+}

@@ -1,0 +1,91 @@
+//! Opens the replicas of a node.
+//!
+//! In this order: the check that the data folder is the latest one; group 0; the nodes and shards of the cluster; the
+//! replicas of the shards.
+
+use quorus_raft::{Group, GroupConfig};
+
+use super::{
+    Error,
+    parts::Node,
+    record::{follow_members, shards_placed},
+};
+use crate::{
+    bootstrap::{self, Bootstrap},
+    folder,
+    members::{Keeper, Mover},
+    recover,
+    replicas::{ChangedReplicas, Replicas},
+    service::ServiceContext,
+    system::{SYSTEM_GROUP, SystemReplica},
+};
+
+impl Node {
+    /// Opens group 0 and the replicas that it has recorded for this node. Returns the groups of the shards.
+    pub(super) async fn open_groups(&self) -> Result<Vec<Group>, Error> {
+        let Self { config, context, member, nodes, folder, ready, .. } = self;
+        folder::confirm(folder, &member.cluster_id, nodes, &config.peers.keys().copied().collect(), &context.peers, ready).await?;
+        self.open_system_group().await?;
+        self.start_membership();
+        let cluster = shards_placed(&context.system, ready).await;
+        ready.wait_for("the shards' replicas");
+        let mut changed = ChangedReplicas::default();
+        self.replicas().match_record(&cluster, &mut changed).await?;
+        Ok(changed.opened)
+    }
+
+    /// Opens group 0, and waits until it knows the cluster.
+    async fn open_system_group(&self) -> Result<(), Error> {
+        let Self { config, member, nodes, folder, ready, stop, .. } = self;
+        let ServiceContext { host, disk, peers, system, port, clock, clock_bound, trust, .. } = &*self.context;
+        let recovery = recover::stored(&**disk)?.unwrap_or_default();
+        follow_members(config.node.id, system, peers, clock_bound, folder, recovery.lost.clone(), stop);
+        // The first nodes create group 0 together. A node that joins later receives group 0 from its leader.
+        let members = nodes.iter().map(|node| (*node, *node)).collect();
+        let group = GroupConfig { group: SYSTEM_GROUP, replica: config.node.id, members, initialize: config.join.is_empty() };
+        let group = host.open(group, Box::new(SystemReplica::new(system.clone()))).await?;
+        // The cluster replaces damaged replicas of shards, but not those of group 0.
+        group.read_log().await?;
+        recover::follow(recovery, port.clone(), system, stop);
+        ready.wait_for("a leader of group 0");
+        let bootstrap = Bootstrap { config, nodes, peers, support: &member.support, trust };
+        let cluster = bootstrap::register(&bootstrap, &member.identity, &member.cluster_id, &group, system, clock).await?;
+        if cluster.shard_count != config.shards && config.join.is_empty() {
+            tracing::warn!(configured = config.shards, actual = cluster.shard_count, "the number of shards was fixed at bootstrap");
+        }
+        Ok(())
+    }
+
+    /// Starts the tasks that keep certificates valid, admit nodes and move replicas.
+    fn start_membership(&self) {
+        let Self { config, member, draining, stop, .. } = self;
+        let ServiceContext { host, peers, system, port, clock, trust, liveness, planner, .. } = &*self.context;
+        let keeper = Keeper {
+            me: config.node.id,
+            incarnation: member.identity.incarnation.clone(),
+            trust: trust.clone(),
+            system: system.clone(),
+            port: port.clone(),
+            peers: peers.clone(),
+            clock: clock.clone(),
+            invites: member.invites,
+            address: config.advertise.clone(),
+        };
+        keeper.start(stop.clone());
+        Mover::new(config.node.id, host.clone(), system.clone(), port.clone(), liveness.clone(), config.repair_after)
+            .start(draining.clone());
+        planner.start(host.clone(), system.clone(), draining.clone());
+    }
+
+    pub(super) fn replicas(&self) -> Replicas {
+        let ServiceContext { node_id, host, disk, changes, system, .. } = &*self.context;
+        Replicas {
+            me: *node_id,
+            host: host.clone(),
+            disk: disk.clone(),
+            changes: changes.clone(),
+            system: system.clone(),
+            needs_restart: self.needs_restart.clone(),
+        }
+    }
+}

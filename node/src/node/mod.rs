@@ -1,0 +1,127 @@
+//! A node from its start to its end. Begin with [`run_on`] and [`live`].
+//!
+//! - [`open`]: the data folder, and which node of which cluster this is.
+//! - [`parts`]: builds the parts of the node.
+//! - [`groups`]: opens group 0, and then the replicas of the shards.
+//! - [`tasks`]: starts the server, the leaders and the tasks in the background.
+//! - [`stop`]: waits for the end, and stops the parts in order.
+//! - [`record`]: follows what group 0 has recorded about this node.
+
+mod error;
+mod groups;
+mod open;
+mod parts;
+mod record;
+mod stop;
+mod tasks;
+
+use std::sync::Arc;
+
+use futures::future::LocalBoxFuture;
+use tokio_util::sync::CancellationToken;
+
+pub use self::error::Error;
+use self::{open::Opened, parts::Node};
+use crate::{
+    access::HttpGuard,
+    config::Config,
+    console::Console,
+    disk_space::DiskSpace,
+    observe::{Http, Readiness},
+    platform::{self, Platform, listen_error},
+    triggers::Hooks,
+    zones,
+};
+
+/// Runs a node on this machine until `shutdown` is cancelled, or until a fault.
+///
+/// # Errors
+/// Why the node could not start or had to stop. After a fault, the process must end, because its memory can't be
+/// trusted.
+pub async fn run(config: Config, shutdown: CancellationToken) -> Result<(), Error> {
+    let stop = CancellationToken::new();
+    let _guard = stop.clone().drop_guard();
+    let readiness = Readiness::default();
+    // Other checks may pass earlier. Until this check passes, too, the node is not ready.
+    readiness.check("cluster");
+    let http = Http::bind(config.http_listen).map_err(|source| listen_error(config.http_listen, source))?;
+    let hooks = Hooks::new(config.trigger_secrets_dir.as_deref());
+    let console = Console::new(config.console);
+    let routes = hooks.router().merge(console.router());
+    let trust = platform::trust(&config)?;
+    let guard = HttpGuard::new(trust.clone(), config.metrics_without_key);
+    http.spawn(readiness.clone(), routes, Arc::new(guard.clone()), trust.clone(), stop)
+        .map_err(|source| listen_error(config.http_listen, source))?;
+    let Some(space) = DiskSpace::open(config.node.id, &config.node.data_dir, &readiness, &shutdown).await else { return Ok(()) };
+    let platform = Platform::of_machine(&config, space, trust)?;
+    zones::use_machine();
+    run_on(platform, config, readiness, HttpParts { hooks, guard, console }, shutdown).await
+}
+
+/// The parts of the HTTP server beside probes and metrics. They exist from the start of the process, and begin to
+/// serve when the node opens them.
+#[derive(Clone, Default)]
+pub struct HttpParts {
+    /// Receives posted events.
+    pub hooks: Hooks,
+    /// Decides who may see metrics and details.
+    pub guard: HttpGuard,
+    /// The web console.
+    pub console: Console,
+}
+
+/// Runs a node on a platform until `shutdown` is cancelled, or until a fault. This function serves
+/// no HTTP, so `readiness` and `http` have an effect only if the caller does.
+///
+/// # Errors
+/// The same as those of [`run`].
+pub fn run_on(
+    platform: Platform,
+    config: Config,
+    readiness: Readiness,
+    http: HttpParts,
+    shutdown: CancellationToken,
+) -> LocalBoxFuture<'static, Result<(), Error>> {
+    // An `async fn` would be compiled again in each crate that awaits it.
+    Box::pin(async move {
+        let Some(opened) = open::open(&platform, config, readiness, &shutdown).await? else { return Ok(()) };
+        let (folder, space) = (opened.folder.clone(), platform.space.clone());
+        tokio::select! {
+            ended = live(platform, opened, http, shutdown.child_token()) => ended.and_then(|()| space.check().map_err(Error::from)),
+            error = folder.failed() => Err(error.into()),
+        }
+    })
+}
+
+/// Starts the parts of a node in order, serves, and stops them.
+async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: CancellationToken) -> Result<(), Error> {
+    let stop = CancellationToken::new();
+    let _guard = stop.clone().drop_guard();
+    let Some((node, listener)) = Node::build(platform, opened, shutdown, stop).await? else { return Ok(()) };
+
+    // The server comes first, so that this node can vote while it waits for a cluster.
+    let mut server = node.start_server(listener, &http).await?;
+    let shards = tokio::select! {
+        shards = node.open_groups() => shards?,
+        () = node.has_left() => return Err(node.folder.removed().into()),
+        fault = node.disk_failed() => return Err(fault),
+        () = node.shutdown.cancelled() => return Ok(()),
+    };
+    let mut leaders = node.start_leaders(&shards).await?;
+    let described = node.start_tasks(&leaders);
+    tokio::select! {
+        () = record::until_ready(node.config.node.id, &shards, &node.context.system, described, &node.shutdown) => {}
+        // A removed node never learns who leads its shards, so this branch ends the wait. The node stops below.
+        () = node.has_left() => {}
+        fault = node.disk_failed() => return Err(fault),
+    }
+    http.hooks.open(node.context.clone());
+    let health = node.report_ready(&server, shards.len()).await;
+
+    node.until_end(&mut server, &mut leaders).await?;
+    health.abort();
+    node.stop_in_order(server, leaders).await
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,111 @@
+//! Starts the server, the leaders of shards, and the tasks in the background.
+
+use std::sync::Arc;
+
+use quorus_raft::Group;
+use ractor::ActorRef;
+use tokio::{sync::watch, task::JoinHandle};
+
+use super::{Error, HttpParts, parts::Node};
+use crate::{
+    automation, backup,
+    clock_bound::UntrustedClock,
+    clock_guard,
+    connection::Listen,
+    damaged_files::DamagedFiles,
+    disk_guard, drain,
+    gateway::follow_flow,
+    health, indicators, restore,
+    server::{self, Running, Server},
+    service::{ServiceContext, start_builtin_worker},
+    supervisor::{self, NodeMessage},
+};
+
+/// The root of the actors that lead shards, and what decides whether they may.
+pub(super) struct Leaders {
+    pub(super) root: ActorRef<NodeMessage>,
+    /// Resolves if the root has ended.
+    pub(super) ended: JoinHandle<()>,
+    pub(super) damaged: DamagedFiles,
+    clock_doubt: watch::Receiver<Option<UntrustedClock>>,
+}
+
+impl Node {
+    /// Starts the gRPC server, and opens the console.
+    ///
+    /// It takes the listener, because the system would accept connections that are never served if a handle of the socket
+    /// outlived the server.
+    pub(super) async fn start_server(&self, listener: Arc<dyn Listen>, http: &HttpParts) -> Result<Running, Error> {
+        let api = self.context.clone();
+        http.guard.open(api.access.clone(), api.audit.clone());
+        http.console.open(server::in_process(&api));
+        let (prober, cluster_id) = (self.member.prober.clone(), self.member.cluster_id.clone());
+        let server = Server { api, prober, times: self.times, draining: self.draining.clone(), cluster_id };
+        Ok(server.start(&*listener, &self.stop).await?)
+    }
+
+    /// Lets this node lead its shards.
+    pub(super) async fn start_leaders(&self, shards: &[Group]) -> Result<Leaders, Error> {
+        let Self { config, context, readiness, shutdown, draining, stop, .. } = self;
+        let ServiceContext { host, disk, fitness, clock_bound, .. } = &**context;
+        let started = supervisor::start(context.for_leaders(config.cancel_grace, self.traces.clone())).await;
+        let (root, ended) = started.map_err(|error| Error::Supervisor(error.to_string()))?;
+        host.groups().into_iter().for_each(|group| fitness.opened(group));
+        fitness.start(disk.clone(), readiness.check("shards"), stop.clone());
+        let damaged = DamagedFiles::watch(disk, host, fitness, readiness, self.needs_restart.clone(), shutdown, draining);
+        // Until the clock is confirmed, the supervisor starts no actors for shards on this node.
+        let clock_doubt = clock_bound.outside();
+        clock_guard::start(clock_bound.clone(), readiness, context.balancer(), root.clone(), draining);
+        for group in shards {
+            root.cast(NodeMessage::Opened(group.clone())).map_err(|error| Error::Supervisor(error.to_string()))?;
+        }
+        Ok(Leaders { root, ended, damaged, clock_doubt })
+    }
+
+    /// Starts the tasks in the background. The result becomes true when group 0 has this node's address and labels.
+    pub(super) fn start_tasks(&self, leaders: &Leaders) -> watch::Receiver<bool> {
+        let Self { config, context, readiness, draining, stop, .. } = self;
+        let ServiceContext { host, system, port, clock, gateway, .. } = &**context;
+        follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), stop);
+        indicators::follow(system.clone(), clock.clone(), stop);
+        self.start_permits();
+        let progress = context.backups.clone();
+        backup::start(
+            backup::Parts { host: host.clone(), system: system.clone(), port: port.clone(), clock: clock.clone(), progress },
+            draining.clone(),
+        );
+        context.balancer().start(draining.clone());
+        context.finalizer.start(host.clone(), system.clone(), draining.clone());
+        self.replicas().follow(context.fitness.clone(), leaders.root.clone(), draining.clone());
+        drain::start(context.balancer(), context.boot_id, gateway.clone(), draining.clone());
+        let described = port.describe_node(&config.advertise, &self.member.identity.incarnation, &config.labels, draining);
+        disk_guard::start(context.clone(), context.balancer(), self.space.clone(), readiness, self.shutdown.clone(), draining.clone());
+        if let Ok(group) = context.system_group() {
+            restore::follow(port.clone(), system.clone(), group, draining.clone());
+        }
+        automation::start(context, config, leaders.clock_doubt.clone(), draining);
+        start_builtin_worker(config, self.times.lease, context, stop);
+        described
+    }
+
+    /// Asks for the permits of limits and reports them, once the clock is confirmed.
+    fn start_permits(&self) {
+        let (clock_bound, permits, stop) = (self.context.clock_bound.clone(), self.context.permits.clone(), self.stop.clone());
+        let report = async move {
+            clock_bound.inside().await;
+            permits.run().await;
+        };
+        tokio::spawn(async move { stop.run_until_cancelled(report).await });
+    }
+
+    /// Says that the node is ready. Returns the task that takes this back while no shard has a leader.
+    pub(super) async fn report_ready(&self, server: &Running, shards: usize) -> JoinHandle<()> {
+        self.ready.pass();
+        server.health().set(true).await;
+        let led = self.readiness.check("leaders");
+        led.pass();
+        let following = tokio::spawn(health::follow(self.context.host.clone(), led, server.health().clone()));
+        tracing::info!(node = self.config.node.id, cluster = %self.member.cluster_id, shards, "ready");
+        following
+    }
+}
