@@ -1,8 +1,6 @@
 //! Tests one small text for each kind of mistake. `«` and `»` mark the text that must be
 //! underlined.
 
-#![allow(clippy::unwrap_used)]
-
 use quorus_spec::{load, render_all};
 
 /// Checks that the text has exactly this one mistake, at the marked position.

@@ -1,7 +1,5 @@
 //! Tests that untrusted texts take bounded time and memory, and never cause a panic.
 
-#![allow(clippy::unwrap_used)]
-
 use proptest::prelude::*;
 use quorus_spec::{TEXT_BYTES_MAX, load, read, read_all, render_all};
 

@@ -2,8 +2,6 @@
 //! from the descriptors and constants (`UPDATE=1` writes them), its examples compile, and it lists
 //! all error codes and reserved failure types.
 
-#![allow(clippy::unwrap_used)]
-
 use std::{
     collections::BTreeSet,
     fmt::Write as _,

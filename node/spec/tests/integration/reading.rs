@@ -1,7 +1,5 @@
 //! Tests the meaning of all forms in which values can be written.
 
-#![allow(clippy::unwrap_used)]
-
 use quorus_engine::{Kind, Millis, TaskDefinition, Wait};
 use quorus_proto::v1::{Jitter, Step, Workflow, step, wait_step};
 use quorus_spec::{compile, load_all, read, read_all, to_json_value};

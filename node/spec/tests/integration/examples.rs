@@ -1,8 +1,6 @@
 //! Tests the examples of the repository, which users copy first. Each must load without a warning,
 //! and read back after printing.
 
-#![allow(clippy::unwrap_used)]
-
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -1,12 +1,10 @@
 //! Tests the definition language: a complete example compiles, and mistakes in each kind of step
 //! are found at the right position.
 
-#![allow(clippy::unwrap_used)]
-
 use quorus_engine::{PlannedKind, Role};
 use quorus_spec::{load, render_all};
 
-const RELEASE: &str = include_str!("data/release.yaml");
+const RELEASE: &str = include_str!("../data/release.yaml");
 
 fn workflow(spec: &str) -> String {
     format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: x}}\nspec: {spec}\n")

@@ -1,7 +1,5 @@
 //! Tests what users see: whole texts with several mistakes, and their rendered diagnostics.
 
-#![allow(clippy::unwrap_used)]
-
 use quorus_spec::{Diagnostic, load, render_all};
 
 const FIVE: &str = r#"api_version: quorus/v1

@@ -1,8 +1,6 @@
 //! Tests that a printed message reads back as the same message. The messages are generated from the
 //! protobuf descriptors, so all fields are covered.
 
-#![allow(clippy::unwrap_used)]
-
 use proptest::{prelude::*, strategy::ValueTree as _};
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Wire};
 use quorus_proto::v1::{Workflow, WorkflowSpec};

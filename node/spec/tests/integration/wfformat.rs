@@ -1,8 +1,6 @@
 //! Tests the import of recorded scientific workflows. It must keep all tasks and edges, or fail
 //! with a clear error.
 
-#![allow(clippy::unwrap_used)]
-
 use std::{collections::BTreeSet, env, fs, path::PathBuf};
 
 use quorus_spec::wfformat::{Contradiction, Error, import};

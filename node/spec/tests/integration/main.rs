@@ -1,0 +1,14 @@
+//! Tests of the definition language through the public interface of this crate.
+
+#![allow(clippy::unwrap_used, reason = "a test that can't go on says so by panicking")]
+
+mod diagnostics;
+mod examples;
+mod language;
+mod limits;
+mod mistakes;
+mod reading;
+mod reference;
+mod round_trip;
+mod surface;
+mod wfformat;
