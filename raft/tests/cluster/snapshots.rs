@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    Cluster, FailingMachine,
+    hosts::{Cluster, FailingMachine},
     support::{self, Addresses, GROUP, Records, Running, leader, open_disk, propose},
 };
 

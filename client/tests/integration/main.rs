@@ -1,0 +1,18 @@
+//! Tests of the library and of the program `quorus`, with fake nodes or with none.
+
+#![allow(clippy::unwrap_used, unreachable_pub, reason = "a test that can't go on says so by panicking")]
+
+mod bench;
+mod cli;
+mod client;
+mod definitions;
+mod exec;
+mod export;
+mod fake;
+mod near;
+mod nodes;
+mod objectives;
+mod process;
+mod scenarios;
+mod tools;
+mod worker;

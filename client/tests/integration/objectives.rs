@@ -1,0 +1,121 @@
+//! Tests the alert rules that `quorus slo rules` writes, with the real `promtool` and in its virtual time.
+//! Without that program, only the text is checked.
+
+use std::{fs, path::Path, process::Command};
+
+/// Input of `promtool test rules`: the counters of one node over time, and the alerts that must fire.
+const TESTS: &str = r#"
+rule_files: [slos.rules]
+evaluation_interval: 30s
+tests:
+  - name: one bad run in an hour pages nobody
+    interval: 1m
+    input_series:
+      - {series: 'quorus_slo_runs_total{slo="release-success",workflow="release",result="good"}', values: '0x200'}
+      - {series: 'quorus_slo_runs_total{slo="release-success",workflow="release",result="bad"}', values: '0x60 1x140'}
+    alert_rule_test:
+      - {eval_time: 62m, alertname: QuorusSloBurnsFast, exp_alerts: []}
+      - {eval_time: 100m, alertname: QuorusSloBurnsFast, exp_alerts: []}
+      - {eval_time: 100m, alertname: QuorusSloBurnsSlowly, exp_alerts: []}
+
+  - name: when ten of twenty runs are bad, somebody is paged within six minutes, and not when they are good again
+    interval: 1m
+    input_series:
+      - {series: 'quorus_slo_runs_total{slo="release-success",workflow="release",result="good"}', values: '0x60 0+2x5 10x60 10+2x60'}
+      - {series: 'quorus_slo_runs_total{slo="release-success",workflow="release",result="bad"}', values: '0x60 0+2x5 10x121'}
+    alert_rule_test:
+      - eval_time: 66m
+        alertname: QuorusSloBurnsFast
+        exp_alerts: [PAGE]
+      - eval_time: 100m
+        alertname: QuorusSloBurnsFast
+        exp_alerts: [PAGE]
+      - {eval_time: 170m, alertname: QuorusSloBurnsFast, exp_alerts: []}
+
+  - name: nobody is paged during maintenance
+    interval: 1m
+    input_series:
+      - {series: 'quorus_slo_runs_total{slo="release-success",workflow="release",result="good"}', values: '0x60 0+2x5 10x60'}
+      - {series: 'quorus_slo_runs_total{slo="release-success",workflow="release",result="bad"}', values: '0x60 0+2x5 10x60'}
+      - {series: 'quorus_maintenance{workflow="release",instance="a"}', values: '1x130'}
+      - {series: 'quorus_maintenance{workflow="release",instance="b"}', values: '1x130'}
+    alert_rule_test:
+      - {eval_time: 66m, alertname: QuorusSloBurnsFast, exp_alerts: []}
+      - {eval_time: 66m, alertname: QuorusSloBurnsSlowly, exp_alerts: []}
+
+  - name: missing data are no success
+    interval: 1m
+    input_series:
+      - {series: 'quorus_slo_runs_total{slo="release-in-time",workflow="release",result="good"}', values: '0x60'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorusSloWithoutData
+        exp_alerts: [MISSING]
+"#;
+
+/// The labels and annotations that the alerts of an objective have in `examples/observability/slos.yaml`.
+fn alert(severity: &str, summary: &str, description: &str) -> String {
+    let labels =
+        format!("{{namespace: default, owner: platform, severity: {severity}, slo: release-success, team: platform, workflow: release}}");
+    let links = "runbook_url: 'https://runbooks.example.org/release', link: 'https://grafana.example.org/d/quorus-on-call'";
+    format!("{{exp_labels: {labels}, exp_annotations: {{summary: '{summary}', description: '{description}', {links}}}}}")
+}
+
+fn rules(arguments: &[&str]) -> String {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/observability/slos.yaml");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorus"));
+    let output = command.args(["slo", "rules", "-f"]).arg(file).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn people_are_paged_when_many_runs_are_bad_and_not_for_one() {
+    let text = rules(&[]);
+    assert_eq!(text.matches("alert: QuorusSloBurnsFast\n").count(), 2, "one for each objective: {text}");
+    let page = alert(
+        "page",
+        "release-success uses up its error budget fast",
+        "50% of the runs of release were bad. The objective is that 99.5% are good in 7d.",
+    );
+    let missing = alert(
+        "ticket",
+        "release-success has no data",
+        "No node of the cluster is scraped, or the objective was deleted. Without data it looks as if all were well.",
+    );
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("slos.rules"), text).unwrap();
+    fs::write(folder.path().join("test.yml"), TESTS.replace("PAGE", &page).replace("MISSING", &missing)).unwrap();
+    for arguments in [["check", "rules", "slos.rules"], ["test", "rules", "test.yml"]] {
+        match Command::new("promtool").args(arguments).current_dir(folder.path()).output() {
+            Ok(output) => {
+                let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+                assert!(output.status.success(), "{arguments:?}: {stdout}{stderr}");
+            }
+            Err(error) => eprintln!("no promtool on this machine ({error}): the rules are not tried out"),
+        }
+    }
+}
+
+#[test]
+fn prometheus_and_alertmanager_accept_the_examples() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/observability");
+    for (program, arguments) in
+        [("promtool", &["check", "rules", "quorus.rules"][..]), ("amtool", &["check-config", "alertmanager.conf"][..])]
+    {
+        match Command::new(program).args(arguments).current_dir(&folder).output() {
+            Ok(output) => {
+                let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+                assert!(output.status.success(), "{program} {arguments:?}: {stdout}{stderr}");
+            }
+            Err(error) => eprintln!("no {program} on this machine ({error}): the files are not checked"),
+        }
+    }
+}
+
+#[test]
+fn other_programs_get_openslo() {
+    let text = rules(&["--format", "openslo"]);
+    assert_eq!(text.matches("apiVersion: openslo/v1\n").count(), 2, "{text}");
+    assert!(text.contains("target: 0.995\n") && text.contains("duration: 7d\n"), "{text}");
+}

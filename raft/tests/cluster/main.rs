@@ -1,0 +1,11 @@
+//! Tests of whole hosts, with real or simulated connections and disks.
+
+#![allow(clippy::unwrap_used, unreachable_pub, reason = "a test that can't go on says so by panicking")]
+
+mod hanging_disk;
+mod hosts;
+mod kill;
+mod learners;
+mod snapshots;
+mod support;
+mod turmoil;
