@@ -97,7 +97,7 @@ pub struct FakeNode {
 impl FakeNode {
     pub fn start(mut script: Script) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = std::net::TcpListener::bind(reserved_address()).unwrap();
         listener.set_nonblocking(true).unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let (sender, sessions) = unbounded_channel();
@@ -136,8 +136,20 @@ impl Drop for FakeNode {
 
 /// An address on which no server listens.
 pub fn dead_endpoint() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+    format!("http://{}", reserved_address())
+}
+
+/// An address of loopback that no other test gets until this process ends, also after its server
+/// was killed. A socket that does not listen keeps the port. Only Linux lets a server listen beside it.
+fn reserved_address() -> std::net::SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap();
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    address
 }
 
 /// The stream of a worker, on the side of the node.

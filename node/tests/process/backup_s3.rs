@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    net::TcpListener,
     path::Path,
     process::{Command, Stdio},
     time::{SystemTime, UNIX_EPOCH},
@@ -34,9 +33,7 @@ impl Drop for Storage {
 impl Storage {
     /// Starts the storage. `None` if it is not installed.
     async fn start(dir: &Path) -> Option<Self> {
-        let listeners: Vec<_> = (0..8).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let ports: Vec<u16> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
-        drop(listeners);
+        let ports = [(); 8].map(|()| reserved_port());
         let (id, secret) = KEY;
         let keys = serde_json::json!([{"accessKey": id, "secretKey": secret}]);
         let identities = serde_json::json!({"identities": [{"name": "test", "credentials": keys, "actions": ["Admin"]}]});

@@ -40,7 +40,7 @@ impl Browser {
             eprintln!("SKIPPED: no Chromium with ChromeDriver on this machine; install the packages chromium and chromium-driver");
             return None;
         };
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = reserved_port();
         let mut command = Command::new(driver);
         command.arg(format!("--port={port}")).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let driver = Running(command.spawn().unwrap());

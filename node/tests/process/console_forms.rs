@@ -142,7 +142,7 @@ async fn a_key_opens_the_console_until_it_is_revoked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn people_log_in_at_a_real_issuer() {
     let folder = tempfile::tempdir().unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = reserved_port();
     let Some(_server) = logins::serve(port, &folder.path().join("keys.json"), 0).await else { return };
     let cluster = secure().await;
     logins::accept(&cluster.local_admin(), port, "quorus-cli").await;

@@ -7,12 +7,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// Returns two ports of loopback that were free a moment ago.
-fn free_ports() -> (u16, u16) {
-    let held = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let [first, second] = held.map(|listener| listener.local_addr().unwrap().port());
-    (first, second)
-}
+use crate::harness::reserved_port;
 
 fn dev(port: u16, http_port: u16) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorusd"));
@@ -51,7 +46,7 @@ fn interrupt(child: &Child) {
 
 #[test]
 fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
-    let (port, http_port) = free_ports();
+    let (port, http_port) = (reserved_port(), reserved_port());
     let mut child = dev(port, http_port).spawn().unwrap();
     let banner = banner(&mut child);
     assert!(banner.contains(&format!("export QUORUS_ENDPOINTS=http://127.0.0.1:{port}")), "{banner}");
@@ -75,7 +70,7 @@ fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
 
 #[test]
 fn a_cluster_that_others_can_reach_warns_that_it_has_no_encryption() {
-    let (port, http_port) = free_ports();
+    let (port, http_port) = (reserved_port(), reserved_port());
     let mut child = dev(port, http_port).args(["--", "--listen", &format!("0.0.0.0:{port}")]).spawn().unwrap();
     banner(&mut child);
     let details = get(http_port, "/readyz?verbose");

@@ -113,7 +113,7 @@ pub fn shorter(text: &str) -> String {
 pub async fn prometheus(text: &str, dir: &Path) -> Option<(Running, String)> {
     let (config, data) = (dir.join("prometheus.conf"), dir.join("prometheus"));
     fs::write(&config, text).unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = reserved_port();
     let mut command = Command::new("prometheus");
     command.arg(format!("--config.file={}", config.display())).arg(format!("--storage.tsdb.path={}", data.display()));
     command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stdout(Stdio::null()).stderr(Stdio::null());

@@ -1,11 +1,7 @@
 //! A real cluster for tests: `quorusd` processes on loopback, each with its own data folder. Tests
 //! can kill and restart each node.
-//!
-//! Every wait is for a condition, with a time limit that only a broken cluster reaches.
 
 use std::{
-    future::Future,
-    net::TcpListener,
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -14,14 +10,9 @@ use std::{
 
 use quorus_client::Client;
 use quorus_proto::v1;
-use sha2::{Digest, Sha256};
-use tokio::{io::AsyncReadExt, io::AsyncWriteExt, net::TcpStream};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
-pub use crate::worker::*;
-
-/// The time limit of a wait. Nothing takes that long, even on a slow machine.
-pub const LONG: Duration = Duration::from_secs(60);
+pub use crate::{calls::*, ports::*, worker::*};
 
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -33,8 +24,8 @@ pub struct Cluster {
 
 struct Node {
     id: u64,
-    grpc: u16,
-    http: u16,
+    grpc: Port,
+    http: Port,
     data: PathBuf,
     child: Option<Child>,
     begins: Begins,
@@ -66,19 +57,15 @@ impl Cluster {
     /// Like [`Self::start_with`], but with existing data if `dir` has any: that of node 1 is in the
     /// folder `node-1`.
     pub async fn start_in(dir: tempfile::TempDir, count: usize, settings: &[(&str, &str)]) -> Self {
-        // All listeners stay open until every port is chosen, so that no port is chosen twice.
-        let listeners: Vec<_> = (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let port = |index: usize| listeners[index].local_addr().unwrap().port();
         let node = |index: usize| Node {
             id: index as u64 + 1,
-            grpc: port(2 * index),
-            http: port(2 * index + 1),
+            grpc: Port::reserve(),
+            http: Port::reserve(),
             data: dir.path().join(format!("node-{}", index + 1)),
             child: None,
             begins: Begins::WithPeers,
         };
         let nodes = (0..count).map(node).collect();
-        drop(listeners);
         let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let mut cluster = Self { nodes, settings, key: None, _dir: dir };
         for id in 1..=count as u64 {
@@ -134,7 +121,8 @@ impl Cluster {
         (cluster, token)
     }
 
-    /// A client of node 1 with a key of root, which can give roles and nothing else.
+    /// A client of node 1 with the key that `quorusd trust admin` prints. That key may manage access,
+    /// for example create other keys. It may not read or change workflows and runs.
     pub fn local_admin(&self) -> Client {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorusd"));
         let made = command.args(["trust", "admin", "--data-dir"]).arg(self.data(1)).stderr(Stdio::inherit()).output().unwrap();
@@ -204,11 +192,8 @@ impl Cluster {
     }
 
     fn add(&mut self, id: u64, begins: Begins) {
-        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [grpc, http] = [0, 1].map(|index| listeners[index].local_addr().unwrap().port());
-        drop(listeners);
         let data = self._dir.path().join(format!("node-{id}"));
-        self.nodes.push(Node { id, grpc, http, data, child: None, begins });
+        self.nodes.push(Node { id, grpc: Port::reserve(), http: Port::reserve(), data, child: None, begins });
         self.restart(id);
     }
 
@@ -223,7 +208,8 @@ impl Cluster {
 
     /// Forgets a node that has left the cluster.
     pub fn forget(&mut self, id: u64) {
-        self.nodes.retain(|node| node.id != id);
+        // Clients and other nodes may still call its ports, so no other test may get them.
+        self.nodes.extract_if(.., |node| node.id == id).for_each(|node| std::mem::forget((node.grpc, node.http)));
     }
 
     /// Changes a setting of every node. It takes effect at the next start of a node.
@@ -256,8 +242,8 @@ impl Cluster {
 
     fn program(&self, node: &Node, data: &Path) -> Command {
         let founders = self.nodes.iter().filter(|node| node.begins == Begins::WithPeers);
-        let peers: Vec<_> = founders.map(|node| format!("{}=127.0.0.1:{}", node.id, node.grpc)).collect();
-        let others = self.nodes.iter().filter(|other| other.id != node.id).map(|node| format!("127.0.0.1:{}", node.grpc));
+        let peers: Vec<_> = founders.map(|node| format!("{}=127.0.0.1:{}", node.id, node.grpc.number)).collect();
+        let others = self.nodes.iter().filter(|other| other.id != node.id).map(|node| format!("127.0.0.1:{}", node.grpc.number));
         let id = node.id.to_string();
         std::fs::create_dir_all(data).unwrap();
         let log = std::fs::File::options().create(true).append(true).open(data.join("log")).unwrap();
@@ -265,8 +251,8 @@ impl Cluster {
         program
             .arg("serve")
             .env("QUORUS_DATA_DIR", data)
-            .env("QUORUS_LISTEN", format!("127.0.0.1:{}", node.grpc))
-            .env("QUORUS_HTTP_LISTEN", format!("127.0.0.1:{}", node.http))
+            .env("QUORUS_LISTEN", format!("127.0.0.1:{}", node.grpc.number))
+            .env("QUORUS_HTTP_LISTEN", format!("127.0.0.1:{}", node.http.number))
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
@@ -285,7 +271,7 @@ impl Cluster {
     /// Waits until every node that is up is ready.
     pub async fn ready(&self) {
         for node in self.nodes.iter().filter(|node| node.child.is_some()) {
-            eventually(&format!("node {} is ready", node.id), || async { http_ok(node.http, "/readyz").await.then_some(()) }).await;
+            eventually(&format!("node {} is ready", node.id), || async { http_ok(node.http.number, "/readyz").await.then_some(()) }).await;
         }
     }
 
@@ -404,23 +390,23 @@ impl Cluster {
 
     /// The text of a node's `/metrics`.
     pub async fn metrics(&self, id: u64) -> String {
-        let port = self.nodes.iter().find(|node| node.id == id).unwrap().http;
+        let port = self.nodes.iter().find(|node| node.id == id).unwrap().http.number;
         http_get(port, "/metrics").await.unwrap()
     }
 
     pub fn endpoints(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| endpoint(node.grpc)).collect()
+        self.nodes.iter().map(|node| endpoint(node.grpc.number)).collect()
     }
 
     /// The HTTP address of a node.
     pub fn http_address(&self, id: u64) -> String {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
-        format!("127.0.0.1:{}", node.http)
+        format!("127.0.0.1:{}", node.http.number)
     }
 
     /// The gRPC address of a node.
     pub fn endpoint_of(&self, id: u64) -> String {
-        endpoint(self.nodes.iter().find(|node| node.id == id).unwrap().grpc)
+        endpoint(self.nodes.iter().find(|node| node.id == id).unwrap().grpc.number)
     }
 
     /// A client of all nodes.
@@ -431,13 +417,13 @@ impl Cluster {
     /// A client of one node.
     pub fn client_of(&self, id: u64) -> Client {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
-        Client::with_endpoints([endpoint(node.grpc)]).unwrap()
+        Client::with_endpoints([endpoint(node.grpc.number)]).unwrap()
     }
 
     /// The health of a node, from its gRPC health service. `None` if it does not answer.
     pub async fn health_of(&self, id: u64) -> Option<ServingStatus> {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
-        let channel = tonic::transport::Endpoint::from_shared(endpoint(node.grpc)).unwrap().connect().await.ok()?;
+        let channel = tonic::transport::Endpoint::from_shared(endpoint(node.grpc.number)).unwrap().connect().await.ok()?;
         let answer = HealthClient::new(channel).check(HealthCheckRequest::default()).await.ok()?;
         Some(answer.into_inner().status())
     }
@@ -509,87 +495,10 @@ pub fn quorus(cluster: &Cluster) -> Command {
     command
 }
 
-/// Makes a key, and returns it. `id` has 16 hexadecimal digits.
-pub async fn key(admin: &Client, id: &str, describe: impl FnOnce(&mut v1::AccessKey)) -> String {
-    let secret = format!("quorus_{id}_{}", "5".repeat(64));
-    let expires = std::time::SystemTime::now() + Duration::from_secs(3600);
-    let mut key = v1::AccessKey { id: id.into(), owner: "program".into(), expires_at: Some(expires.into()), ..Default::default() };
-    describe(&mut key);
-    let hash = Sha256::digest(secret.as_bytes()).to_vec().into();
-    admin.create_key(v1::CreateKeyRequest { key: Some(key), hash, principal: None }).await.unwrap();
-    secret
-}
-
 fn endpoint(port: u16) -> String {
     format!("http://127.0.0.1:{port}")
 }
 
 async fn http_ok(port: u16, path: &str) -> bool {
     http_get(port, path).await.is_some_and(|answer| answer.starts_with("HTTP/1.1 200"))
-}
-
-/// Sends a GET request to a server on loopback. Returns the answer with its headers.
-pub async fn http_get(port: u16, path: &str) -> Option<String> {
-    let ask = async {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").as_bytes()).await.ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.ok()?;
-        Some(answer)
-    };
-    tokio::time::timeout(Duration::from_secs(2), ask).await.ok().flatten()
-}
-
-/// Calls `ask` until it returns a value. `what` names the condition in the error after [`LONG`].
-pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
-    let asked = tokio::time::timeout(LONG, async {
-        loop {
-            if let Some(answer) = ask().await {
-                return answer;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    });
-    asked.await.unwrap_or_else(|_| panic!("it never came true that {what}"))
-}
-
-/// Applies a workflow written as YAML, and returns the revision.
-pub async fn apply(client: &Client, yaml: &str) -> u64 {
-    let source = v1::Source { text: yaml.to_owned(), name: "test.yaml".to_owned() };
-    let definition = Some(v1::apply_workflow_request::Definition::Source(source));
-    client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.unwrap().revision
-}
-
-/// Starts a run and returns it.
-pub async fn start(client: &Client, workflow: &str, run_id: &str, revision: u64) -> v1::Run {
-    let request = v1::StartRunRequest {
-        workflow: workflow.to_owned(),
-        run_id: run_id.to_owned(),
-        request_id: format!("request-{run_id}"),
-        min_revision: revision,
-        ..Default::default()
-    };
-    client.start_run(request).await.unwrap().run.unwrap()
-}
-
-/// Waits for the end of a run, and returns the run with its steps.
-pub async fn end(client: &Client, run_id: &str) -> v1::Run {
-    let get = || client.get_run(v1::GetRunRequest { run_id: run_id.to_owned(), ..Default::default() });
-    match tokio::time::timeout(LONG, client.wait_run("default", run_id)).await {
-        Ok(ended) => {
-            ended.unwrap();
-            get().await.unwrap()
-        }
-        Err(_) => panic!("run {run_id} did not end: {:#?}", get().await),
-    }
-}
-
-/// A workflow of tasks that are executed one after another.
-pub fn chain(name: &str, steps: usize) -> String {
-    let mut yaml = format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec:\n  steps:\n");
-    for step in 0..steps {
-        let needs = if step == 0 { String::new() } else { format!(", needs: [s{}]", step - 1) };
-        yaml.push_str(&format!("    - {{id: s{step}, task: {{type: work}}{needs}}}\n"));
-    }
-    yaml
 }

@@ -146,7 +146,7 @@ fn attribute<'t>(element: &'t str, name: &str) -> Option<&'t str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_at_a_real_issuer_counts_and_other_tokens_do_not() {
     let folder = tempfile::tempdir().unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = reserved_port();
     let keys = folder.path().join("keys.json");
     let Some(server) = serve(port, &keys, 0).await else { return };
     let (cluster, _) = Cluster::start_secure(1).await;

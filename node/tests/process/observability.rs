@@ -123,7 +123,7 @@ async fn alertmanager(receiver: &str, dir: &Path) -> Option<(Running, String)> {
     let config = fs::read_to_string(examples().join("observability/alertmanager.conf")).unwrap();
     let config = config.replace("https://", &format!("{receiver}/")).replace("group_wait: 30s", "group_wait: 1s");
     fs::write(dir.join("alertmanager.conf"), config).unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = reserved_port();
     let mut command = Command::new("prometheus-alertmanager");
     // Without `cluster.listen-address`, it would listen for others of its kind on all addresses of the machine.
     command.current_dir(dir).args(["--config.file=alertmanager.conf", "--storage.path=data", "--cluster.listen-address="]);

@@ -166,7 +166,7 @@ async fn items_over_something_else_than_a_list_fail_before_anything_begins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gate_whose_endpoint_is_down_is_tried_again_and_then_fails_with_the_cause() {
     let cluster = Cluster::start_with(1, &[("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = reserved_port();
     let gate = format!(
         "api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: gated}}\nspec:\n  steps:\n    \
          - {{id: open, gate: {{prometheus: {{url: \"http://127.0.0.1:{port}\", query: up, allow_private: true}}, condition: \"value > 0\", interval: 1s}}, \

@@ -95,6 +95,19 @@ impl Net for Addresses {
     }
 }
 
+/// An address of loopback that no other test gets until this process ends, also after its server
+/// was killed. A socket that does not listen keeps the port. Only Linux lets a server listen beside it.
+fn reserved_address() -> std::net::SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap();
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    address
+}
+
 /// A host that listens on loopback, and has its own tokio runtime.
 pub struct Running {
     pub host: Host,
@@ -134,7 +147,7 @@ impl Running {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let (addresses, shared) = (Arc::clone(addresses), Arc::clone(&disk));
         let opening = runtime.spawn(async move {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = TcpListener::bind(reserved_address()).await.unwrap();
             addresses.set(node, listener.local_addr().unwrap().to_string());
             let options = Options { node_id: node, cluster_id: "test".to_owned(), ..options };
             let host = Host::new(options, shared, Arc::new(Peers::new(addresses))).unwrap();
