@@ -22,8 +22,13 @@ use crate::{
 
 /// How long nodes may take after a start to give the right answers.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The time between two looks at all runs.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// The clock moves by this much, after which all timers in the data are due.
 const LATER_MS: i64 = 3 * 3_600_000;
+/// The test waits this long for the lease of the worker that is gone. The leases of the new worker must not
+/// expire, also on a busy machine: the expected ends name attempts, and some steps have only one.
+const LEASE: &str = "10s";
 
 /// Commands of people, for the runs that wait for them.
 const ACTS: &[&str] = &[
@@ -87,16 +92,55 @@ async fn goes_on(archive: &str) {
     // The worker that held a lease is gone, and the clock moves by hours.
     (1..=3).for_each(|node| cluster.kill(node));
     set_clock(&clock, stopped_at + LATER_MS);
-    cluster.set("QUORUS_LEASE", "1s");
+    cluster.set("QUORUS_LEASE", LEASE);
     (1..=3).for_each(|node| cluster.restart(node));
     cluster.ready().await;
     let _worker = Worker::start(&cluster);
     for repair in REPAIRS {
         ask(&cluster, repair).unwrap();
     }
-    let ends = ends(&cluster.client()).await;
-    let expected = include_str!("../golden/ends.txt");
-    assert!(ends == expected, "the runs ended otherwise. Expected:\n{expected}\nNow:\n{ends}");
+    until_ended_as(&cluster, include_str!("../golden/ends.txt")).await;
+}
+
+/// Waits until the runs and firings are as expected. It is not enough to wait until no run is open: a
+/// schedule may not have fired yet, and the replica that answers a list may not know the latest runs.
+async fn until_ended_as(cluster: &Cluster, expected: &str) {
+    let client = cluster.client();
+    let began = Instant::now();
+    loop {
+        let now = ends(&client).await;
+        if now == expected {
+            return;
+        }
+        assert!(
+            began.elapsed() < LONG,
+            "the runs ended otherwise:
+{}",
+            explain(cluster, expected, &now)
+        );
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// The lines that differ, and the history of each run that is not as expected.
+fn explain(cluster: &Cluster, expected: &str, now: &str) -> String {
+    let count = |text: &str, line: &str| text.lines().filter(|other| *other == line).count();
+    let missing = expected.lines().filter(|line| count(now, line) < count(expected, line));
+    let mut lines: Vec<_> = missing.map(|line| format!("missing: {line}")).collect();
+    let runs = ask(cluster, "runs list --limit 1000").unwrap_or_default();
+    for line in now.lines().filter(|line| count(now, line) > count(expected, line)) {
+        lines.push(format!("not expected: {line}"));
+        for run in runs["runs"].as_array().into_iter().flatten() {
+            let id = text(&run["run_id"]);
+            if line.starts_with(&format!("{} {}:", text(&run["workflow"]), without_chance(id))) {
+                lines.push(ask(cluster, &format!("runs history {id}")).map_or_else(|error| error, |history| format!("{history:#}")));
+            }
+        }
+    }
+    lines.join(
+        "
+",
+    )
 }
 
 fn unpack(archive: &str) -> tempfile::TempDir {
@@ -195,30 +239,23 @@ fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Waits until all runs have ended, including those that schedules have started meanwhile. Returns
-/// a line for each run and each firing.
+/// Lets the runs of the schedule `one-by-one` end. Returns a line for each run and each firing.
 async fn ends(client: &Client) -> String {
     let list = |filter: &str| client.list_runs(v1::ListRunsRequest { filter: filter.into(), page_size: 1000, ..Default::default() });
-    eventually("all runs have ended", || async {
-        // The schedule starts its second run only after the first one has ended.
-        for run in list("status=open label.quorus.schedule=one-by-one").await.ok()?.runs {
-            let go = v1::SignalRunRequest { run_id: run.run_id, name: "go".into(), signal_id: "go".into(), ..Default::default() };
-            client.signal_run(go).await.ok();
-        }
-        let firings = firings(client, "one-by-one").await?;
-        let waits = firings.iter().any(|firing| matches!(firing.status(), v1::FiringStatus::Waiting | v1::FiringStatus::Starting));
-        (!waits && list("status=open").await.ok()?.runs.is_empty()).then_some(())
-    })
-    .await;
+    // The schedule starts its second run only after the first one has ended.
+    for run in eventually("open runs are listed", || async { list("status=open label.quorus.schedule=one-by-one").await.ok() }).await.runs {
+        let go = v1::SignalRunRequest { run_id: run.run_id, name: "go".into(), signal_id: "go".into(), ..Default::default() };
+        client.signal_run(go).await.ok();
+    }
     let mut lines = Vec::new();
-    for run in list("").await.unwrap().runs {
+    for run in eventually("all runs are listed", || async { list("").await.ok() }).await.runs {
         let run = client.get_run(v1::GetRunRequest { run_id: run.run_id, ..Default::default() }).await.unwrap();
         let whole = quorus_spec::render::value(&run);
         let result = if whole["output"].is_null() { &whole["failure"]["type"] } else { &whole["output"] };
         lines.push(format!("{} {}: {} {result}", run.workflow, without_chance(&run.run_id), text(&whole["status"])));
     }
     for schedule in ["hourly", "once", "one-by-one"] {
-        for firing in firings(client, schedule).await.unwrap() {
+        for firing in eventually("the firings are listed", || firings(client, schedule)).await {
             let firing = quorus_spec::render::value(&firing);
             let when = if firing["cause"] == "time" { text(&firing["scheduled_at"]) } else { "by hand" };
             let line = format!("schedule {schedule} {when}: {} {}", text(&firing["status"]), text(&firing["reason"]));
@@ -247,7 +284,7 @@ struct Worker(Child);
 impl Worker {
     fn start(cluster: &Cluster) -> Self {
         let mut command = quorus(cluster);
-        command.args(["worker", "exec", "--queue", "default,elsewhere,closed", "--concurrency", "20"]);
+        command.args(["worker", "exec", "--queue", "default,elsewhere,closed", "--concurrency", "20"]).stderr(Stdio::inherit());
         Self(command.env("LATER", "yes").env("QUORUS_SECRET_TOKEN", "not-a-secret").spawn().unwrap())
     }
 }
