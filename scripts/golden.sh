@@ -82,7 +82,7 @@ echo "golden: defines and starts" >&2
 quietly apply -f definitions --set golden --yes
 quietly apply -n other -f definitions/workflows.yaml --yes
 
-start hello done --input '{"word": "hi"}' --label color=green
+start hello "done" --input '{"word": "hi"}' --label color=green
 start hello done-other -n other --input '{}'
 start timer timer
 start timer cancelled
@@ -156,8 +156,8 @@ until_run skipped needs_attention
 quietly runs skip skipped rollout --reason "done by hand" --value '"by hand"'
 until_run compensated needs_attention
 quietly runs compensate compensated --reason "give up"
-until_run done succeeded
-quietly runs restart done --from shout --reason "louder"
+until_run "done" succeeded
+quietly runs restart "done" --from shout --reason "louder"
 until_true "run budget-raised has used up its budget" has_event budget-raised budget_exceeded
 quietly runs resume budget-raised --raise-budget 5 --reason "it is worth it"
 quietly apply -f second-version.yaml --yes
@@ -165,7 +165,7 @@ quietly runs migrate migrated --reason "second thoughts"
 quietly runs signal rounds answer --payload '{"enough": false}'
 
 echo "golden: waits until all is as it is to be" >&2
-for run in done skipped budget-raised long letters calls; do until_run "$run" succeeded; done
+for run in "done" skipped budget-raised long letters calls; do until_run "$run" succeeded; done
 for run in undone lifted rejected child-undone compensated; do until_run "$run" failed; done
 for run in cancelled cancelled-parent; do until_run "$run" cancelled; done
 for run in held stuck no-return; do until_run "$run" needs_attention; done
