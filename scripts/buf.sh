@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Lints the .proto files with buf, and compares them with the released ones. Uses the buf in PATH,
-# or else one that npx can fetch. If there is neither, this script says so and succeeds.
+# or else one that npx can fetch. If there is neither, this script says so. It then succeeds,
+# except with QUORUS_SKIP_NOTHING=1.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -11,6 +12,7 @@ elif command -v npx >/dev/null && timeout 120 npx --yes "@bufbuild/buf@$version"
     buf=(npx --yes "@bufbuild/buf@$version")
 else
     echo "  skipped: neither buf nor an npx that can fetch it is here"
+    [[ -z ${QUORUS_SKIP_NOTHING:-} ]] || exit 1
     exit 0
 fi
 "${buf[@]}" lint

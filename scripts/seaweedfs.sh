@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the folder with `weed`, the program of SeaweedFS. SeaweedFS is a storage with an S3 API. The test of backups
-# to S3 runs if `weed` is in PATH. micromamba installs it from conda-forge into the target folder, once. Without
+# to S3 finds `weed` there or in PATH. micromamba installs it from conda-forge into the target folder, once. Without
 # micromamba, this script fails.
 set -euo pipefail
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks that bash can parse every script. Also runs shellcheck if it is installed.
+# Checks that bash can parse every script. Also runs shellcheck if it is installed. With
+# QUORUS_SKIP_NOTHING=1, it must be.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -10,5 +11,6 @@ done
 if command -v shellcheck >/dev/null; then
     shellcheck "${scripts[@]}"
 else
-    echo "  skipped shellcheck: it is not installed (scripts were only parsed)"
+    echo "  skipped shellcheck: the scripts were only parsed; to run it: apt-get install shellcheck"
+    [[ -z ${QUORUS_SKIP_NOTHING:-} ]]
 fi

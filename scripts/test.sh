@@ -1,22 +1,71 @@
 #!/usr/bin/env bash
-# Runs all tests of the workspace, with nextest if it is installed, else with cargo test.
-# Documentation tests always run with cargo test.
+# Runs the tests of the workspace, with nextest if it is installed, else with cargo test.
+#
+#   scripts/test.sh [--quick] [NAME...]
+#
+# --quick leaves out the programs whose tests start clusters, and the documentation tests. With names,
+# only the tests run whose names contain one of them.
+#
+# A test is skipped if this machine lacks what it needs (scripts/needs.sh). With QUORUS_SKIP_NOTHING=1,
+# that is a failure.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
+export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin
 # Tests compare snapshots, but never write them.
-export INSTA_UPDATE=no CI=${CI:-1}
+export INSTA_UPDATE=no
 
-# Passing tests print nothing, so these lines say what the tests skip.
-command -v prometheus >/dev/null || echo "test: without Prometheus, gates are tested against stubs alone; install the package prometheus"
-[[ -d $HOME/.cache/quorus/oidc/node_modules ]] || echo "test: without an OIDC server, quorus login is not tested; run scripts/oidc.sh"
-command -v chromedriver >/dev/null || echo "test: without a browser, the web console is tested in part; install the packages chromium and chromium-driver"
-[[ -d $HOME/.cache/quorus/axe/node_modules ]] || echo "test: without axe, nobody looks whether people can use the web console; run scripts/axe.sh"
-command -v weed >/dev/null || echo "test: without SeaweedFS, no backup to S3 is tested; run PATH=\$(scripts/seaweedfs.sh):\$PATH make test"
-
-if cargo nextest --version >/dev/null 2>&1; then
-    scripts/cargo nextest run --workspace --locked "$@"
-    scripts/cargo test --workspace --locked --doc
-else
-    scripts/cargo test --workspace --locked "$@"
+targets=(--tests)
+quick=
+if [[ ${1:-} == --quick ]]; then
+    shift
+    quick=1
+    targets=(--lib --bin quorus --bin quorus-bench --test integration --test surface --test vectors)
 fi
+
+# Prints a line "NEED TEST" for each need of each test. Fails if a test is ignored without a need.
+needs() {
+    find . \( -name target -o -name .git -o -name node_modules \) -prune -o -name '*.rs' -exec awk '
+        /^ *#\[ignore/ {
+            if (!sub(/^ *#\[ignore = "needs /, "")) { print FILENAME ": an ignored test must say what it needs" > "/dev/stderr"; exit 1 }
+            sub(/"\]$/, "")
+            count = split($0, needs, ", ")
+        }
+        count && match($0, /fn [a-z0-9_]+/) { for (; count; count--) print needs[count], substr($0, RSTART + 3, RLENGTH - 3) }
+    ' {} +
+}
+
+needs=$(needs)
+filters=("$@")
+notes=()
+refused=
+names=$(cut -d' ' -f1 <<<"$needs" | sort -u)
+for need in $names; do
+    remedy=$(scripts/needs.sh remedy "$need")
+    [[ -n $remedy ]] || continue
+    count=0
+    while read -r _ test; do
+        filters+=(--skip "$test")
+        count=$((count + 1))
+    done < <(grep "^$need " <<<"$needs")
+    notes+=("test: $count skipped without $need; to run them: $remedy")
+    # The recorded instances are no part of the project, and no script can install them.
+    if [[ -n ${QUORUS_SKIP_NOTHING:-} && $need != wfinstances ]]; then
+        echo "test: $need is missing, and no test may be skipped: $remedy" >&2
+        refused=1
+    fi
+done
+[[ -z $refused ]] || exit 1
+
+status=0
+if cargo nextest --version >/dev/null 2>&1; then
+    scripts/cargo nextest run --workspace --locked "${targets[@]}" --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
+else
+    scripts/cargo test --workspace --locked "${targets[@]}" --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
+fi
+if [[ -z $quick ]]; then
+    scripts/cargo test --workspace --locked --doc -- "$@" || status=$?
+fi
+((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"
+exit "$status"

@@ -1,7 +1,4 @@
 //! Tests that a pulled cable of a stage loses packets and has no other effect.
-//!
-//! Needs the right to create network namespaces. Without it, the test prints the reason and does
-//! nothing.
 #![cfg(target_os = "linux")]
 
 use std::{
@@ -16,10 +13,12 @@ use quorus_chaos::stage::network::{self, Cables, Pull};
 /// Environment variable with the address on which the helper process listens in a node's namespace.
 const SERVE: &str = "QUORUS_TEST_SERVE";
 
-/// Not a test: this is the helper process at the other end of the cable.
-#[test]
-fn server() {
-    let Ok(address) = std::env::var(SERVE) else { return };
+/// The test starts itself again: in a network namespace, and as the helper process.
+const TEST: &str = "network::a_pulled_cable_loses_packets_and_nothing_is_refused_or_reset";
+
+/// The helper process at the other end of the cable.
+#[expect(clippy::print_stdout, reason = "the test that started this process reads its output")]
+fn serve(address: &str) {
     let listener = TcpListener::bind(address).unwrap();
     println!("listens");
     for stream in listener.incoming() {
@@ -56,17 +55,18 @@ fn hear(stream: &mut TcpStream, patience: Duration) -> std::io::Result<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_pulled_cable_loses_packets_and_nothing_is_refused_or_reset() {
+    if let Ok(address) = std::env::var(SERVE) {
+        return serve(&address);
+    }
     if !network::is_inside() {
-        if let Err(error) = network::can_make() {
-            eprintln!("not tested here: {error:#}");
-            return;
-        }
-        let this = std::env::current_exe().unwrap();
-        let name = "network::a_pulled_cable_loses_packets_and_nothing_is_refused_or_reset";
+        network::can_make().unwrap();
         let mut inside = Command::new("unshare");
-        inside.arg("--net").arg(this).args(["--exact", name, "--nocapture"]).env(network::INSIDE, "1");
-        assert!(inside.status().unwrap().success());
+        inside.arg("--net").arg(std::env::current_exe().unwrap()).args(["--exact", TEST, "--ignored"]).env(network::INSIDE, "1");
+        let output = inside.stderr(Stdio::inherit()).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -76,7 +76,7 @@ async fn a_pulled_cable_loses_packets_and_nothing_is_refused_or_reset() {
     let node = Command::new(&home.enter[0])
         .args(&home.enter[1..])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "network::server", "--nocapture"])
+        .args(["--exact", TEST, "--ignored", "--nocapture"])
         .env(SERVE, address.to_string())
         .stdout(Stdio::piped())
         .spawn();

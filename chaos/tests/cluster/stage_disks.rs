@@ -42,11 +42,9 @@ fn becomes(folder: &Path, count: usize) {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_stage_that_is_killed_leaves_no_mount_behind() {
-    if let Some(reason) = unavailable() {
-        eprintln!("skipped: {reason}");
-        return;
-    }
+    assert_eq!(unavailable(), None);
     let folder = tempfile::tempdir().unwrap();
     let mut stage = stage(folder.path(), "exec sleep 1000");
     becomes(folder.path(), 3);
@@ -56,11 +54,9 @@ fn a_stage_that_is_killed_leaves_no_mount_behind() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_stage_that_does_not_come_up_leaves_no_mount_behind() {
-    if let Some(reason) = unavailable() {
-        eprintln!("skipped: {reason}");
-        return;
-    }
+    assert_eq!(unavailable(), None);
     let folder = tempfile::tempdir().unwrap();
     let mut stage = stage(folder.path(), "exit 3");
     assert!(!stage.wait().unwrap().success());

@@ -1,5 +1,4 @@
 //! Tests the alert rules that `quorus slo rules` writes, with the real `promtool` and in its virtual time.
-//! Without that program, only the text is checked.
 
 use std::{fs, path::Path, process::Command};
 
@@ -69,10 +68,22 @@ fn rules(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+fn accepts(program: &str, arguments: &[&str], folder: &Path) {
+    let output = Command::new(program).args(arguments).current_dir(folder).output().unwrap_or_else(|error| panic!("{program}: {error}"));
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{program} {arguments:?}: {stdout}{stderr}");
+}
+
 #[test]
+fn each_objective_has_an_alert_that_pages() {
+    let text = rules(&[]);
+    assert_eq!(text.matches("alert: QuorusSloBurnsFast\n").count(), 2, "{text}");
+}
+
+#[test]
+#[ignore = "needs prometheus"]
 fn people_are_paged_when_many_runs_are_bad_and_not_for_one() {
     let text = rules(&[]);
-    assert_eq!(text.matches("alert: QuorusSloBurnsFast\n").count(), 2, "one for each objective: {text}");
     let page = alert(
         "page",
         "release-success uses up its error budget fast",
@@ -86,31 +97,16 @@ fn people_are_paged_when_many_runs_are_bad_and_not_for_one() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("slos.rules"), text).unwrap();
     fs::write(folder.path().join("test.yml"), TESTS.replace("PAGE", &page).replace("MISSING", &missing)).unwrap();
-    for arguments in [["check", "rules", "slos.rules"], ["test", "rules", "test.yml"]] {
-        match Command::new("promtool").args(arguments).current_dir(folder.path()).output() {
-            Ok(output) => {
-                let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-                assert!(output.status.success(), "{arguments:?}: {stdout}{stderr}");
-            }
-            Err(error) => eprintln!("no promtool on this machine ({error}): the rules are not tried out"),
-        }
-    }
+    accepts("promtool", &["check", "rules", "slos.rules"], folder.path());
+    accepts("promtool", &["test", "rules", "test.yml"], folder.path());
 }
 
 #[test]
+#[ignore = "needs prometheus, alertmanager"]
 fn prometheus_and_alertmanager_accept_the_examples() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/observability");
-    for (program, arguments) in
-        [("promtool", &["check", "rules", "quorus.rules"][..]), ("amtool", &["check-config", "alertmanager.conf"][..])]
-    {
-        match Command::new(program).args(arguments).current_dir(&folder).output() {
-            Ok(output) => {
-                let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-                assert!(output.status.success(), "{program} {arguments:?}: {stdout}{stderr}");
-            }
-            Err(error) => eprintln!("no {program} on this machine ({error}): the files are not checked"),
-        }
-    }
+    accepts("promtool", &["check", "rules", "quorus.rules"], &folder);
+    accepts("amtool", &["check-config", "alertmanager.conf"], &folder);
 }
 
 #[test]

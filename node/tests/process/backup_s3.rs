@@ -1,4 +1,4 @@
-//! Tests backups to a real S3 storage: SeaweedFS, if its program `weed` is installed (`scripts/seaweedfs.sh`).
+//! Tests backups to a real S3 storage: SeaweedFS.
 
 use std::{
     fs,
@@ -31,8 +31,7 @@ impl Drop for Storage {
 }
 
 impl Storage {
-    /// Starts the storage. `None` if it is not installed.
-    async fn start(dir: &Path) -> Option<Self> {
+    async fn start(dir: &Path) -> Self {
         let ports = [(); 8].map(|()| reserved_port());
         let (id, secret) = KEY;
         let keys = serde_json::json!([{"accessKey": id, "secretKey": secret}]);
@@ -51,20 +50,14 @@ impl Storage {
             command.arg(format!("-{part}.port={}", ports[0])).arg(format!("-{part}.port.grpc={}", ports[1]));
             sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{}.sock", ports[1]));
         }
-        let server = match command.stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(child) => Running(child),
-            Err(error) => {
-                eprintln!("LEFT OUT: no backup to S3 is tested, because SeaweedFS is not installed here (weed: {error})");
-                return None;
-            }
-        };
+        let server = Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("SeaweedFS is installed"));
         eventually("the storage answers", || async { http_get(ports[6], "/status").await?.starts_with("HTTP/1.1 200").then_some(()) })
             .await;
         // A bucket is a folder of the filer.
         let bucket = format!("http://127.0.0.1:{}/buckets/backups/", ports[4]);
         let client = quorus_node::http_client::builder().no_proxy().build().unwrap();
         eventually("the bucket is made", || async { client.post(&bucket).send().await.ok()?.status().is_success().then_some(()) }).await;
-        Some(Self { _server: server, endpoint: format!("http://127.0.0.1:{}", ports[6]), sockets })
+        Self { _server: server, endpoint: format!("http://127.0.0.1:{}", ports[6]), sockets }
     }
 
     /// The environment that gives access to the storage.
@@ -75,9 +68,10 @@ impl Storage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs s3"]
 async fn a_cluster_is_backed_up_to_s3_and_restored_from_there() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(storage) = Storage::start(dir.path()).await else { return };
+    let storage = Storage::start(dir.path()).await;
     let url = "s3://backups/quorus/test";
     let settings = [&storage.environment()[..], &[("QUORUS_SHARDS", "4")]].concat();
     let mut cluster = Cluster::start_with(3, &settings).await;

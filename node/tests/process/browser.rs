@@ -34,12 +34,9 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts the browser. `None`, with a message, if it is not installed.
-    pub async fn start() -> Option<Self> {
-        let (Some(chromium), Some(driver)) = (program("chromium"), program("chromedriver")) else {
-            eprintln!("SKIPPED: no Chromium with ChromeDriver on this machine; install the packages chromium and chromium-driver");
-            return None;
-        };
+    pub async fn start() -> Self {
+        let [chromium, driver] =
+            ["chromium", "chromedriver"].map(|name| program(name).unwrap_or_else(|| panic!("{name} is not installed")));
         let port = reserved_port();
         let mut command = Command::new(driver);
         command.arg(format!("--port={port}")).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -59,7 +56,7 @@ impl Browser {
             wanted.add_arg("--no-sandbox").unwrap();
         }
         let web = WebDriver::builder(address, wanted).client(http).await.unwrap();
-        Some(Self { web, _driver: driver, _profile: profile })
+        Self { web, _driver: driver, _profile: profile }
     }
 
     /// Opens a page, and waits until it is loaded.

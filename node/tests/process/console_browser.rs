@@ -69,13 +69,11 @@ async fn serve(router: Router) -> String {
     address
 }
 
-/// Checks the accessibility of the page with axe. Skipped if `scripts/axe.sh` has not installed it.
+/// Checks the accessibility of the page with axe.
 async fn must_be_accessible(browser: &Browser, page: &str) {
     let home = std::env::var_os("HOME").unwrap_or_default();
-    let Ok(axe) = std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js")) else {
-        eprintln!("SKIPPED: axe is not installed, so nobody looks for what keeps people from using {page}; scripts/axe.sh installs it");
-        return;
-    };
+    let axe = std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js"))
+        .expect("scripts/axe.sh has installed axe");
     browser.ask(&axe).await;
     let is_serious = "problem => ['serious', 'critical'].includes(problem.impact)";
     let tell = "problem => [problem.id, ...problem.nodes.map(node => node.html)]";
@@ -93,8 +91,9 @@ async fn picture(browser: &Browser, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser, axe"]
 async fn every_page_works_without_other_hosts_in_light_and_dark() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
     for workflow in [FAILOVER, PATCH, RELEASE] {
@@ -152,8 +151,9 @@ async fn every_page_works_without_other_hosts_in_light_and_dark() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn the_keyboard_is_enough_and_nothing_is_lost_on_the_way_back() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
     apply(&client, FAILOVER).await;
@@ -227,8 +227,9 @@ async fn the_keyboard_is_enough_and_nothing_is_lost_on_the_way_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn back_and_forward_lead_to_the_same_part_of_the_list() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
     apply(&client, RELEASE).await;
@@ -268,8 +269,9 @@ async fn finds_out(browser: &Browser, cluster: &Cluster, links: &[&str], texts: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn a_few_clicks_tell_why_a_run_waits_who_can_approve_it_and_what_failed_most() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
     apply(&client, RELEASE).await;
@@ -309,8 +311,9 @@ spec: {steps: [{id: STEP, fail: {type: Full, message: no room}}]}
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn eleven_windows_with_live_runs_stay_current() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
     apply(&client, FAILOVER).await;
@@ -332,8 +335,9 @@ async fn eleven_windows_with_live_runs_stay_current() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn a_run_with_thousands_of_items_can_be_used() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     start_many(&cluster.client()).await;
     browser.open(&format!("{}run?id=r", console(&cluster))).await;
@@ -347,8 +351,9 @@ async fn a_run_with_thousands_of_items_can_be_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn a_form_of_another_site_changes_nothing() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
     apply(&client, FAILOVER).await;
@@ -398,8 +403,9 @@ async fn forward(State(proxy): State<Proxy>, request: Request) -> Response {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser"]
 async fn behind_a_proxy_people_log_in_and_every_link_works() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     let cluster = secure().await;
     let admin = cluster.local_admin();
     let id = "00000000000000c3";

@@ -140,10 +140,11 @@ async fn a_key_opens_the_console_until_it_is_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs oidc"]
 async fn people_log_in_at_a_real_issuer() {
     let folder = tempfile::tempdir().unwrap();
     let port = reserved_port();
-    let Some(_server) = logins::serve(port, &folder.path().join("keys.json"), 0).await else { return };
+    let _server = logins::serve(port, &folder.path().join("keys.json"), 0).await;
     let cluster = secure().await;
     logins::accept(&cluster.local_admin(), port, "quorus-cli").await;
     let mut browser = Browser::new(format!("https://{}", cluster.http_address(1)));

@@ -109,23 +109,25 @@ pub fn shorter(text: &str) -> String {
 }
 
 /// Starts a real Prometheus with this configuration, in the folder `dir`, where its rules are. Returns the process
-/// and its address, or `None` if Prometheus is not installed.
-pub async fn prometheus(text: &str, dir: &Path) -> Option<(Running, String)> {
+/// and its address.
+pub async fn prometheus(text: &str, dir: &Path) -> (Running, String) {
     let (config, data) = (dir.join("prometheus.conf"), dir.join("prometheus"));
     fs::write(&config, text).unwrap();
     let port = reserved_port();
     let mut command = Command::new("prometheus");
     command.arg(format!("--config.file={}", config.display())).arg(format!("--storage.tsdb.path={}", data.display()));
     command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stdout(Stdio::null()).stderr(Stdio::null());
-    let running = match command.spawn() {
-        Ok(child) => Running(child),
-        Err(error) => {
-            eprintln!("no Prometheus on this machine ({error}): its part of the test is left out");
-            return None;
-        }
-    };
+    let running = Running(command.spawn().expect("Prometheus is installed"));
     eventually("Prometheus is ready", || async { http_get(port, "/-/ready").await?.starts_with("HTTP/1.1 200").then_some(()) }).await;
-    Some((running, format!("http://127.0.0.1:{port}")))
+    (running, format!("http://127.0.0.1:{port}"))
+}
+
+/// Who answers the queries of an example.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Metrics {
+    Stub,
+    /// A real Prometheus, which collects the metrics of the stub.
+    Prometheus,
 }
 
 /// A started case, with the processes that it needs.
@@ -138,7 +140,7 @@ struct Play {
 
 impl Play {
     /// Starts a case as the README of its example says.
-    async fn start(cluster: &Cluster, dir: &Path, case: Case) -> Self {
+    async fn start(cluster: &Cluster, dir: &Path, case: Case, metrics: Metrics) -> Self {
         let path = if case.bad { "bad" } else { "good" };
         let (folder, id) = (examples().join(case.example), format!("{}-{path}", case.example));
         let file = folder.join(if case.bad { "bad.stub.yaml" } else { "stub.yaml" });
@@ -148,15 +150,11 @@ impl Play {
         for value in asked.values_mut().filter(|value| value.as_str() == Some("http://127.0.0.1:8099")) {
             *value = Value::from(stub.as_ref().unwrap().1.clone());
         }
-        // Some examples have a configuration file for Prometheus.
-        let config = Some(folder.join("prometheus.conf")).filter(|config| !case.bad && config.is_file());
         let mut collector = None;
-        // Prometheus collects the metrics of the stub. If it is not installed, the stub also answers its queries.
-        let stub_address = stub.as_ref().map(|(_, address)| address.trim_start_matches("http://").to_owned()).unwrap_or_default();
-        if let Some(config) = config
-            && let Some((running, address)) =
-                prometheus(&fs::read_to_string(config).unwrap().replace("127.0.0.1:8099", &stub_address), dir).await
-        {
+        if metrics == Metrics::Prometheus {
+            let config = fs::read_to_string(folder.join("prometheus.conf")).unwrap();
+            let stub_address = stub.as_ref().unwrap().1.trim_start_matches("http://");
+            let (running, address) = prometheus(&config.replace("127.0.0.1:8099", stub_address), dir).await;
             asked.insert("prometheus".to_owned(), address.into());
             collector = Some(running);
         }
@@ -397,7 +395,7 @@ async fn every_example_runs_to_its_expected_end_and_so_does_its_failure() {
 
     let mut plays = Vec::new();
     for case in good_cases().into_iter().chain(bad_cases()) {
-        plays.push(Play::start(&cluster, dir.path(), case).await);
+        plays.push(Play::start(&cluster, dir.path(), case, Metrics::Stub).await);
     }
 
     // Do what the READMEs ask of people.
@@ -433,4 +431,17 @@ async fn every_example_runs_to_its_expected_end_and_so_does_its_failure() {
     assert_eq!((times("create staging_2026_02_01"), times("drop staging_2026_02_01"), times("swap staging_2026_02_01")), (1, 1, 0));
     assert_eq!((times("fetch bad-a.png"), times("index 2 images")), (4, 1), "{commands}");
     assert_eq!((times("publish birds"), times("prepare cats"), times("publish cats")), (1, 1, 0), "{commands}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs prometheus"]
+async fn examples_with_a_configuration_for_prometheus_succeed_with_a_real_one() {
+    let cluster = Cluster::start_with(1, &[("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
+    let cases: Vec<_> = good_cases().into_iter().filter(|case| examples().join(case.example).join("prometheus.conf").is_file()).collect();
+    assert!(!cases.is_empty());
+    for case in cases {
+        let dir = tempfile::tempdir().unwrap();
+        workflows(dir.path());
+        Play::start(&cluster, dir.path(), case, Metrics::Prometheus).await.judge(&cluster.client()).await;
+    }
 }

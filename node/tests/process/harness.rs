@@ -121,8 +121,8 @@ impl Cluster {
         (cluster, token)
     }
 
-    /// A client of node 1 with the key that `quorusd trust admin` prints. That key may manage access,
-    /// for example create other keys. It may not read or change workflows and runs.
+    /// A client of node 1 with the key that `quorusd trust admin` prints. That key may give roles and
+    /// create other keys. It may not use workflows and runs.
     pub fn local_admin(&self) -> Client {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorusd"));
         let made = command.args(["trust", "admin", "--data-dir"]).arg(self.data(1)).stderr(Stdio::inherit()).output().unwrap();

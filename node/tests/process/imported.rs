@@ -1,15 +1,9 @@
 //! Executes scientific workflows with the steps of real executions, while two nodes die.
 //!
-//! The six files (WfFormat 1.5, WfCommons) are not part of this project. If `QUORUS_WFINSTANCES` is
-//! set, they must be in that folder. Otherwise the test looks for them beside the checkout, and
-//! prints a message if there is no such folder.
+//! The six files (WfFormat 1.5, WfCommons) are not part of this project. `QUORUS_WFINSTANCES` names
+//! their folder.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_client::{Output, Worker};
@@ -17,20 +11,13 @@ use quorus_proto::v1::{self, RunStatus};
 
 use crate::harness::*;
 
-fn folder() -> Option<PathBuf> {
-    let beside = || Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/wfinstances")).filter(|folder| folder.is_dir());
-    std::env::var_os("QUORUS_WFINSTANCES").map(PathBuf::from).or_else(beside)
-}
-
 /// The begin and the end of each execution of a step, by run and step, measured with one clock.
 type Times = Arc<Mutex<BTreeMap<(String, String), Vec<(std::time::Instant, std::time::Instant)>>>>;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs wfinstances"]
 async fn imported_workflows_execute_each_step_once_in_order_while_two_nodes_die() {
-    let Some(folder) = folder() else {
-        println!("skipped: no folder with WfFormat files; set QUORUS_WFINSTANCES to one");
-        return;
-    };
+    let folder = std::env::var_os("QUORUS_WFINSTANCES").expect("QUORUS_WFINSTANCES names the folder with the recorded instances");
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
     let times = Times::default();

@@ -18,26 +18,16 @@ use crate::{access::SIGN, examples::Running, harness::*, runs::*};
 /// A limit for the number of pages in a login. A real login has fewer.
 const PAGES_MAX: usize = 20;
 
-/// Starts the server, with a clock that is `behind` seconds late. Prints a message and returns `None` if it is not
-/// installed.
-pub async fn serve(port: u16, keys: &Path, behind: u32) -> Option<Running> {
+/// Starts the server, with a clock that is `behind` seconds late.
+pub async fn serve(port: u16, keys: &Path, behind: u32) -> Running {
     let folder = PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".cache/quorus/oidc");
-    if !folder.join("node_modules/oidc-provider").is_dir() {
-        eprintln!("SKIPPED: no OIDC server on this machine; scripts/oidc.sh installs one");
-        return None;
-    }
+    assert!(folder.join("node_modules/oidc-provider").is_dir(), "no OIDC server: scripts/oidc.sh installs one");
     let mut command = Command::new("node");
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/issuer.mjs"));
     command.arg(folder).arg(port.to_string()).arg(keys).arg(behind.to_string());
-    let server = match command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-        Ok(child) => Running(child),
-        Err(error) => {
-            eprintln!("SKIPPED: no Node.js on this machine ({error}), which runs the OIDC server");
-            return None;
-        }
-    };
+    let server = Running(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("Node.js is installed"));
     eventually("the issuer answers", || async { http_get(port, "/jwks").await?.starts_with("HTTP/1.1 200").then_some(()) }).await;
-    Some(server)
+    server
 }
 
 /// Applies access rules with the server as issuer. `client_id` is that of `quorus login`.
@@ -144,11 +134,12 @@ fn attribute<'t>(element: &'t str, name: &str) -> Option<&'t str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs oidc"]
 async fn a_login_at_a_real_issuer_counts_and_other_tokens_do_not() {
     let folder = tempfile::tempdir().unwrap();
     let port = reserved_port();
     let keys = folder.path().join("keys.json");
-    let Some(server) = serve(port, &keys, 0).await else { return };
+    let server = serve(port, &keys, 0).await;
     let (cluster, _) = Cluster::start_secure(1).await;
     let (admin, owner) = (cluster.local_admin(), cluster.secure_client());
     accept(&admin, port, "quorus-cli").await;

@@ -78,6 +78,7 @@ async fn has_data(port: u16, query: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs prometheus"]
 async fn every_panel_has_data_after_a_few_runs() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
@@ -98,7 +99,7 @@ async fn every_panel_has_data_after_a_few_runs() {
     let (global, rest) = config.split_once("alerting:").unwrap();
     let config = format!("{global}scrape_configs:{}", rest.split_once("scrape_configs:").unwrap().1);
     let config = config.replace("127.0.0.1:8401", &cluster.http_address(1)).replace("15s", "1s").replace("30s", "1s");
-    let Some((_running, address)) = prometheus(&config, dir.path()).await else { return };
+    let (_running, address) = prometheus(&config, dir.path()).await;
     let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
 
     let queries = queries();
@@ -118,8 +119,8 @@ async fn every_panel_has_data_after_a_few_runs() {
 }
 
 /// Starts a real Alertmanager in the folder `dir`, with the configuration of the example. All messages go to the address
-/// `receiver`. Returns the process and its address, or `None` if Alertmanager is not installed.
-async fn alertmanager(receiver: &str, dir: &Path) -> Option<(Running, String)> {
+/// `receiver`. Returns the process and its address.
+async fn alertmanager(receiver: &str, dir: &Path) -> (Running, String) {
     let config = fs::read_to_string(examples().join("observability/alertmanager.conf")).unwrap();
     let config = config.replace("https://", &format!("{receiver}/")).replace("group_wait: 30s", "group_wait: 1s");
     fs::write(dir.join("alertmanager.conf"), config).unwrap();
@@ -128,18 +129,13 @@ async fn alertmanager(receiver: &str, dir: &Path) -> Option<(Running, String)> {
     // Without `cluster.listen-address`, it would listen for others of its kind on all addresses of the machine.
     command.current_dir(dir).args(["--config.file=alertmanager.conf", "--storage.path=data", "--cluster.listen-address="]);
     command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stdout(Stdio::null()).stderr(Stdio::null());
-    let running = match command.spawn() {
-        Ok(child) => Running(child),
-        Err(error) => {
-            eprintln!("SKIPPED: no Alertmanager on this machine ({error})");
-            return None;
-        }
-    };
+    let running = Running(command.spawn().expect("Alertmanager is installed"));
     eventually("Alertmanager is ready", || async { http_get(port, "/-/ready").await?.starts_with("HTTP/1.1 200").then_some(()) }).await;
-    Some((running, format!("http://127.0.0.1:{port}")))
+    (running, format!("http://127.0.0.1:{port}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs alertmanager"]
 async fn two_alerts_of_one_workflow_make_one_message_with_the_runbooks() {
     let messages = Arc::<Mutex<Vec<(String, Value)>>>::default();
     let received = messages.clone();
@@ -150,7 +146,7 @@ async fn two_alerts_of_one_workflow_make_one_message_with_the_runbooks() {
     let receiver = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, Router::new().route("/{*receiver}", post(take))).await });
     let dir = tempfile::tempdir().unwrap();
-    let Some((_running, address)) = alertmanager(&receiver, dir.path()).await else { return };
+    let (_running, address) = alertmanager(&receiver, dir.path()).await;
 
     let alert = |name: &str, slo: &str, severity: &str| {
         let labels = json!({

@@ -20,14 +20,12 @@ use crate::support::{Addresses, GROUP, Records, Running, UnloggedRecords};
 
 const FOLDER: &str = "QUORUS_RAFT_KILL_FOLDER";
 
-/// Not a test, but the process that is killed. It prints the term in which it leads, the records
+/// The process that is killed. It prints the term in which it leads, the records
 /// that it found, and the records that are acknowledged.
-#[test]
-fn child() {
-    let Ok(folder) = std::env::var(FOLDER) else { return };
+fn write_until_killed(folder: &str) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        let disk = Arc::new(RocksDisk::open(Path::new(&folder), &RocksOptions::default()).unwrap());
+        let disk = Arc::new(RocksDisk::open(Path::new(folder), &RocksOptions::default()).unwrap());
         // A short log, so that there are many snapshots and purges.
         let options = Options { snapshot_every: 100, keep_logs: 10, ..Options::default() };
         let machine = Box::new(UnloggedRecords(Records { group: GROUP }));
@@ -54,11 +52,14 @@ fn child() {
 
 #[test]
 fn all_that_was_acknowledged_survives_kill_9() {
+    if let Ok(folder) = std::env::var(FOLDER) {
+        return write_until_killed(&folder);
+    }
     let folder = tempfile::tempdir().unwrap();
     let (mut acked, mut last_term): (Option<u64>, u64) = (None, 0);
     for round in 0..12_u64 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["kill::child", "--exact", "--nocapture"])
+            .args(["kill::all_that_was_acknowledged_survives_kill_9", "--exact", "--nocapture"])
             .env(FOLDER, folder.path())
             .stdout(Stdio::piped())
             .spawn()

@@ -321,19 +321,21 @@ fn two_faults(seed: u64) -> String {
 
 const SEED: &str = "QUORUS_RAFT_SEED";
 
-/// Not a test, but the process for one seed. Each seed needs a new process, because tokio has
-/// counters that continue from one simulation to the next.
-#[test]
-fn child() {
-    let Ok(seed) = std::env::var(SEED) else { return };
-    println!("{}", two_faults(seed.parse().unwrap()));
-}
-
+/// The test starts itself again for each run, because tokio has counters that continue from one
+/// simulation to the next.
 #[test]
 fn the_same_seed_gives_the_same_run() {
+    if let Ok(seed) = std::env::var(SEED) {
+        println!("{}", two_faults(seed.parse().unwrap()));
+        return;
+    }
     let run = |seed: u64| {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-        let output = child.args(["turmoil::child", "--exact", "--nocapture"]).env(SEED, seed.to_string()).output().unwrap();
+        let output = child
+            .args(["turmoil::the_same_seed_gives_the_same_run", "--exact", "--nocapture"])
+            .env(SEED, seed.to_string())
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{output:?}");
         let said = String::from_utf8(output.stdout).unwrap();
         // libtest prints how long the test took, which differs between runs.
@@ -491,20 +493,17 @@ fn nothing_acknowledged_is_lost_in_any_storm() {
 
 const LYING_SEED: &str = "QUORUS_RAFT_LYING_SEED";
 
-/// Not a test, but the process that another test starts. It must fail, because its disks lose
+/// The test starts itself again for each storm. That process must fail, because its disks lose
 /// synced writes.
 #[test]
-fn storm_on_lying_disks() {
+fn a_storm_notices_disks_that_lie_about_syncs() {
     if let Ok(seed) = std::env::var(LYING_SEED) {
         storm(seed.parse().unwrap(), MemoryDisk::lying);
+        return;
     }
-}
-
-#[test]
-fn a_storm_notices_disks_that_lie_about_syncs() {
     for seed in 0..3 {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-        child.args(["turmoil::storm_on_lying_disks", "--exact"]).env(LYING_SEED, seed.to_string());
+        child.args(["turmoil::a_storm_notices_disks_that_lie_about_syncs", "--exact"]).env(LYING_SEED, seed.to_string());
         assert!(!child.output().unwrap().status.success(), "seed {seed} passed on disks that forget what they synced");
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the import of recorded scientific workflows. It must keep all tasks and edges, or fail
 //! with a clear error.
 
-use std::{collections::BTreeSet, env, fs, path::PathBuf};
+use std::{collections::BTreeSet, env, fs};
 
 use quorus_spec::wfformat::{Contradiction, Error, import};
 use serde_json::{Value, json};
@@ -91,20 +91,10 @@ fn other_versions_and_other_files_are_refused() {
     assert!(matches!(import("not json"), Err(Error::Json(_))));
 }
 
-/// The folder with the six recorded instances, if there is one. If `QUORUS_WFINSTANCES` names a
-/// folder, it must contain them.
-fn instances() -> Option<PathBuf> {
-    let beside =
-        || Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/wfinstances")).filter(|folder| folder.is_dir());
-    env::var_os("QUORUS_WFINSTANCES").map(PathBuf::from).or_else(beside)
-}
-
 #[test]
+#[ignore = "needs wfinstances"]
 fn recorded_instances_keep_every_task_and_edge() {
-    let Some(folder) = instances() else {
-        println!("skipped: no recorded instances (QUORUS_WFINSTANCES)");
-        return;
-    };
+    let folder = env::var_os("QUORUS_WFINSTANCES").expect("QUORUS_WFINSTANCES names the folder with the recorded instances");
     let mut seen = 0;
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# Knows the programs, rights and data that some tests need. Such a test has the attribute
+# `#[ignore = "needs NAME, NAME"]`, and scripts/test.sh runs it if this machine has them all.
+#
+#   scripts/needs.sh remedy NAME    prints how to get NAME, or nothing if this machine has it
+#   scripts/needs.sh install        installs what can be installed (Debian packages only as root)
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+has() { # has PROGRAM...
+    local program
+    for program in "$@"; do
+        command -v "$program" >/dev/null || return 1
+    done
+}
+
+remedy() { # remedy NAME: prints nothing if this machine has it
+    local npm=$HOME/.cache/quorus
+    case $1 in
+    alertmanager) has prometheus-alertmanager amtool || echo "apt-get install prometheus-alertmanager" ;;
+    axe) [[ -d $npm/axe/node_modules/axe-core ]] || echo "scripts/axe.sh" ;;
+    browser) has chromium chromedriver || echo "apt-get install chromium chromium-driver" ;;
+    mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
+    namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
+    oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
+    prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
+    s3) has weed || echo "scripts/seaweedfs.sh" ;;
+    wfinstances) [[ -n ${QUORUS_WFINSTANCES:-} ]] || echo "set QUORUS_WFINSTANCES to a folder with the six recorded instances of WfCommons" ;;
+    *)
+        echo "needs: $1 is unknown" >&2
+        exit 2
+        ;;
+    esac
+}
+
+install() {
+    local packages=()
+    has prometheus promtool || packages+=(prometheus)
+    has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
+    has chromium chromedriver || packages+=(chromium chromium-driver)
+    has ip || packages+=(iproute2)
+    has shellcheck || packages+=(shellcheck)
+    has node npm || packages+=(nodejs npm)
+    if ((${#packages[@]})); then
+        echo "needs: installing ${packages[*]}"
+        apt-get update -qq || echo "needs: the package lists could not be refreshed; trying with those that are there" >&2
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
+    fi
+    scripts/oidc.sh
+    scripts/axe.sh
+    has weed || scripts/seaweedfs.sh >/dev/null
+}
+
+case ${1:-} in
+remedy) remedy "$2" ;;
+install) install ;;
+*)
+    echo "usage: scripts/needs.sh remedy NAME | install" >&2
+    exit 2
+    ;;
+esac
