@@ -46,8 +46,13 @@ gameday: setup ## All game days, long: every shipped experiment; SEEDS="1 2 3"
 	@scripts/gameday.sh long $(SEEDS)
 
 .PHONY: test
-test: setup ## All tests, doc tests included
-	@scripts/test.sh
+test: setup ## All tests, doc tests included (ONLY=golden for those whose names contain it)
+	@scripts/test.sh $(ONLY)
+
+.PHONY: check
+check: setup ## Before each commit: format, house rules, lints, and the tests without clusters
+	@scripts/verify.sh --quick
+	@scripts/test.sh --quick
 
 .PHONY: verify
 verify: setup ## Read-only gates: format, lints, docs, licences, API lint, house rules

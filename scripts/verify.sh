@@ -3,8 +3,10 @@
 #
 # After a failed check the others still run, so that one call shows every problem. The script fails
 # if any check fails.
+#
+# With --quick, only the format, the house rules and the lints are checked.
 set -uo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
 failed=()
 
@@ -12,21 +14,23 @@ gate() { # gate NAME COMMAND...
     local name=$1
     shift
     echo "verify: $name"
-    "$@" || failed+=("$name")
+    scripts/timed.sh "verify: $name" "$@" || failed+=("$name")
 }
 
 gate format cargo fmt --all --check
 # benches/peer is a workspace of its own, because the other crates must not depend on what it needs.
 gate format-peer cargo fmt --manifest-path benches/peer/Cargo.toml --check
 gate house-rules scripts/tidy.sh
-gate shell-scripts scripts/shell.sh
-gate planted-bugs scripts/planted.sh check
-gate licences scripts/licences.sh
-gate api-lint scripts/buf.sh
 gate lints scripts/cargo clippy --workspace --locked --all-targets -- -D warnings
-# Private items get documentation, too, because the list of files in a module comment may link to
-# them.
-RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
+if [[ ${1:-} != --quick ]]; then
+    gate shell-scripts scripts/shell.sh
+    gate planted-bugs scripts/planted.sh check
+    gate licences scripts/licences.sh
+    gate api-lint scripts/buf.sh
+    # Private items get documentation, too, because the list of files in a module comment may link to
+    # them.
+    RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
+fi
 
 if ((${#failed[@]})); then
     echo "verify: failed: ${failed[*]}" >&2

@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Runs a command, and prints how long it took. The line is also added to the file that QUORUS_TIMES names.
+#
+#   scripts/timed.sh NAME COMMAND...
+set -uo pipefail
+
+name=$1
+shift
+"$@"
+status=$?
+line=$(printf '%3d:%02d  %s' $((SECONDS / 60)) $((SECONDS % 60)) "$name")
+((status == 0)) || line+=" (failed)"
+echo "time: $line"
+[[ -z ${QUORUS_TIMES:-} ]] || echo "$line" >>"$QUORUS_TIMES"
+exit "$status"
