@@ -24,75 +24,73 @@
 //! println!("{}", diagnostics[0].render(text, false));
 //! ```
 //!
+//! | folder | what it does |
+//! |---|---|
+//! | `document` | parses YAML and JSON to a tree with positions |
+//! | `reader` | converts that tree to a protobuf message |
+//! | `workflow` | checks a workflow, and converts it to a plan |
+//! | `resources` | checks the other kinds of definitions, such as limits and calendars |
+//! | `values` | reads durations, sizes and `${...}`, and applies JSON Schemas to values |
+//! | `diagnostics` | reports mistakes at their places in the text |
+//! | `language` | describes the fields of definitions, for the reader, for people and for editors |
+//! | `output` | prints definitions, and has [`render`], [`export`] and [`text`] for messages of the API |
+//! | [`wfformat`] | imports recorded scientific workflows |
+//!
 //! Invariants: reading a text takes bounded time, depth and memory, and no text causes a panic. The
 //! output of [`to_yaml`] reads back as the same message. Names and types of fields come only from
 //! the protobuf descriptors, so a new field needs no code here.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod access;
-mod calendar;
-mod canonical;
-mod check;
-mod comments;
-mod compile;
-mod diagnostic;
-mod duration;
-mod engine;
-mod explain;
-pub mod export;
-mod expression;
-mod finding;
-mod header;
-mod item;
-mod json_schema;
-mod limit;
-mod load;
-mod node;
-mod notifier;
-mod parse;
-mod planned;
-mod print;
-mod read;
-mod redact;
-pub mod render;
-mod resource;
-mod scalar;
-mod schema;
-mod size;
-mod slo;
-mod source_map;
-mod span;
-pub mod text;
-mod typed;
-mod validate;
-mod walk;
+mod diagnostics;
+mod document;
+mod language;
+mod output;
+mod reader;
+mod resources;
+mod values;
 pub mod wfformat;
+mod workflow;
 
-pub use access::{CLAIMS, access_problems, login_scopes};
-pub use calendar::{calendar_days, calendar_problems};
-pub use canonical::canonical;
-pub use check::check;
-pub use compile::{DEFAULT_NAMESPACE, compile};
-pub use diagnostic::{Diagnostic, Related, Severity, render_all};
-pub use duration::{format_duration, parse_duration};
-pub use engine::{Plan, Problem};
-pub use explain::{ExplainError, Explanation, Member, about, explain, members, messages};
-pub use header::{API_VERSION, KIND};
-pub use item::{ItemWorkflow, item_workflow};
-pub use json_schema::json_schema;
-pub use limit::{KeyTemplate, limit_problems};
-pub use load::{Loaded, diagnose, load, load_all, syntax};
-pub use notifier::{NOTIFIER_ROOTS, notifier_problems, secrets_in};
-pub use parse::TEXT_BYTES_MAX;
-pub use planned::planned_step;
-pub use print::{to_json_value, to_yaml};
+pub use diagnostics::{
+    diagnostic::{Diagnostic, Related, Severity, render_all},
+    span::Span,
+};
+pub use document::{parse::TEXT_BYTES_MAX, source_map::SourceMap};
+pub use language::{
+    explain::{ExplainError, Explanation, Member, about, explain, members, messages},
+    json_schema::json_schema,
+};
+pub use output::{
+    export,
+    print::{to_json_value, to_yaml},
+    render, text,
+};
 pub use quorus_engine::DurationError;
-pub use read::{Read, read, read_all};
-pub use redact::{has_write_only, redact};
-pub use resource::{ReadResource, read_resources};
-pub use slo::{Objective, slo_problems};
-pub use source_map::SourceMap;
-pub use span::Span;
-pub use typed::{defined_twice, place, read_resource};
-pub use validate::{Schema, Violation};
+pub use reader::{
+    read::{Read, read, read_all},
+    resource::{ReadResource, read_resources},
+    typed::{defined_twice, place, read_resource},
+};
+pub use resources::{
+    access::{CLAIMS, access_problems, login_scopes},
+    calendar::{calendar_days, calendar_problems},
+    limit::{KeyTemplate, limit_problems},
+    notifier::{NOTIFIER_ROOTS, notifier_problems, secrets_in},
+    slo::{Objective, slo_problems},
+};
+pub use values::{
+    duration::{format_duration, parse_duration},
+    redact::{has_write_only, redact},
+    validate::{Schema, Violation},
+};
+pub use workflow::{
+    canonical::canonical,
+    check::check,
+    compile::{DEFAULT_NAMESPACE, compile},
+    engine::{Plan, Problem},
+    header::{API_VERSION, KIND},
+    item::{ItemWorkflow, item_workflow},
+    load::{Loaded, diagnose, load, load_all, syntax},
+    planned::planned_step,
+};

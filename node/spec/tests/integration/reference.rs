@@ -87,7 +87,7 @@ fn bounds() -> String {
         ("containers in containers", String::new(), number(constant("node/engine/src/plan/flatten.rs", "NESTING_MAX"))),
         ("payloads: input, output, `with`, checkpoint", String::new(), size(quorus_engine::Payload::BYTES_MAX as u64)),
         ("an answer that `http` takes", answer.clone(), answer),
-        ("a definition as text", String::new(), size(constant("node/spec/src/parse.rs", "TEXT_BYTES_MAX"))),
+        ("a definition as text", String::new(), size(constant("node/spec/src/document/parse.rs", "TEXT_BYTES_MAX"))),
         ("unread signals of a run", String::new(), number(quorus_engine::SIGNALS_UNREAD_MAX.into())),
     ];
     let cell = |text: &str| if text.is_empty() { " ".to_owned() } else { format!(" {text} ") };

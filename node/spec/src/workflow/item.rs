@@ -1,0 +1,156 @@
+//! Builds the workflow of a run that repeats a single item of a `for_each`.
+//!
+//! It has the steps that the item reads, which are recorded as ended when the run starts, and the
+//! `for_each` with that one item. It contains no values of a run, so all items of a container share
+//! one definition.
+
+use quorus_proto::v1::{Concurrency, FailStep, ForEachStep, Need, OnConflict, RunOn, Step, Template, Workflow, WorkflowSpec, step::Kind};
+
+use crate::output::render;
+
+/// Id of the step whose output is the list with the item. It is made longer if the workflow already
+/// has a step with this id.
+const LIST: &str = "redriven";
+
+/// The workflow that repeats an item, and the steps whose outputs it needs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ItemWorkflow {
+    /// The workflow that the new run executes.
+    pub workflow: Workflow,
+    /// Id of the step whose output is the list with the item as its only element.
+    pub list: String,
+    /// Ids of the other steps that must be recorded as ended, because the item may read them.
+    pub reads: Vec<String>,
+}
+
+/// Builds the workflow that repeats an item of a container. `None` if the workflow's steps have no
+/// such `for_each`.
+pub fn item_workflow(workflow: &Workflow, container: &str) -> Option<ItemWorkflow> {
+    let spec = workflow.spec.as_ref()?;
+    let mut all = Vec::new();
+    flatten(&spec.steps, &mut all);
+    let original = *all.iter().find(|step| step.id == container)?;
+    let Some(Kind::ForEach(each)) = &original.kind else { return None };
+    let mut inside = Vec::new();
+    flatten(&each.steps, &mut inside);
+    let text = render::value(each).to_string();
+    let is_read = |step: &&&Step| step.id != container && !inside.iter().any(|inner| inner.id == step.id) && mentions(&text, &step.id);
+    let reads: Vec<String> = all.iter().filter(is_read).map(|step| step.id.clone()).collect();
+    let mut list = LIST.to_owned();
+    while all.iter().any(|step| step.id == list) {
+        list.push('_');
+    }
+
+    let ended = reads.iter().chain([&list]);
+    let mut steps: Vec<Step> = ended.clone().map(|id| ended_before(id)).collect();
+    steps.push(Step {
+        id: original.id.clone(),
+        needs: ended.map(|id| Need { step: id.clone(), accept: Vec::new() }).collect(),
+        run_on: RunOn::Always.into(),
+        description: original.description.clone(),
+        labels: original.labels.clone(),
+        kind: Some(Kind::ForEach(ForEachStep {
+            r#in: Some(Template { json: format!("\"${{steps.{list}.output}}\"") }),
+            steps: each.steps.clone(),
+            collect: each.collect.clone(),
+            ..ForEachStep::default()
+        })),
+        ..Step::default()
+    });
+    // The new run must wait for a slot, and never replace another run or fail because of one.
+    let in_line = |concurrency: &Concurrency| Concurrency { on_conflict: OnConflict::Queue.into(), max_wait: None, ..concurrency.clone() };
+    let spec = WorkflowSpec {
+        steps,
+        concurrency: spec.concurrency.as_ref().map(in_line),
+        output: Some(Template { json: format!("\"${{steps.{container}.output}}\"") }),
+        finally: Vec::new(),
+        on_attention: Vec::new(),
+        on_failure: 0,
+        ..spec.clone()
+    };
+    Some(ItemWorkflow { workflow: Workflow { spec: Some(spec), ..workflow.clone() }, list, reads })
+}
+
+/// A placeholder for a step that has ended when the run starts. If somebody restarts the run from
+/// it, it fails with an explanation.
+fn ended_before(id: &str) -> Step {
+    let message = "it ended in the run that this one does an item of, and can only be done again there".to_owned();
+    Step { id: id.to_owned(), kind: Some(Kind::Fail(FailStep { r#type: "EndedBefore".to_owned(), message })), ..Step::default() }
+}
+
+fn flatten<'s>(steps: &'s [Step], all: &mut Vec<&'s Step>) {
+    for step in steps {
+        all.push(step);
+        match &step.kind {
+            Some(Kind::Group(group)) => flatten(&group.steps, all),
+            Some(Kind::ForEach(each)) => flatten(&each.steps, all),
+            Some(Kind::Repeat(repeat)) => flatten(&repeat.steps, all),
+            _ => {}
+        }
+    }
+}
+
+/// True if the id occurs in the text as a whole word. This may find steps that are not read, but
+/// never misses one.
+fn mentions(text: &str, id: &str) -> bool {
+    let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    text.match_indices(id).any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + id.len()..].starts_with(is_part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{check, read};
+
+    const SCAN: &str = r#"
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: scan}
+spec:
+  steps:
+    - {id: rules, task: {type: rules.read}}
+    - {id: unrelated, task: {type: other}}
+    - id: regions
+      needs: [rules, unrelated]
+      for_each:
+        in: "${input.regions}"
+        steps:
+          - {id: token, task: {type: token.get}, with: {region: "${item}"}}
+          - id: hosts
+            needs: [token]
+            for_each:
+              in: "${steps.token.output.hosts}"
+              max_failures: 100
+              steps:
+                - id: scan
+                  task: {type: host.scan}
+                  with: {host: "${item}", number: "${index}", rules: "${steps.rules.output}", token: "${steps.token.output.token}"}
+                  compensate: {task: {type: host.clean}, with: {host: "${self.item}"}}
+                - {id: report, needs: [scan], task: {type: report}, with: "${steps.scan.output}"}
+    - {id: summary, needs: [regions], set: "${steps.regions.output}"}
+  finally:
+    - {id: goodbye, task: {type: notify}}
+"#;
+
+    #[test]
+    fn an_item_is_a_workflow_with_what_it_reads() {
+        let scan = read(SCAN, "scan.yaml").workflow.unwrap();
+        let item = item_workflow(&scan, "hosts").unwrap();
+        assert_eq!((item.list.as_str(), item.reads.as_slice()), ("redriven", ["rules".to_owned(), "token".to_owned()].as_slice()));
+        let (plan, problems) = check(&item.workflow);
+        let plan = plan.unwrap_or_else(|| panic!("{problems:?}"));
+        let ids: Vec<_> = plan.body.iter().map(|&index| plan.steps[index].id.as_str()).collect();
+        assert_eq!(ids, ["rules", "token", "redriven", "hosts"]);
+        assert!(plan.finally.is_empty());
+        assert_eq!(item_workflow(&scan, "rules"), None);
+        assert_eq!(item_workflow(&scan, "goodbye"), None);
+    }
+
+    #[test]
+    fn a_name_that_is_taken_is_made_longer() {
+        let scan = read(&SCAN.replace("unrelated", "redriven"), "scan.yaml").workflow.unwrap();
+        let item = item_workflow(&scan, "hosts").unwrap();
+        assert_eq!(item.list, "redriven_");
+        assert!(check(&item.workflow).0.is_some());
+    }
+}
