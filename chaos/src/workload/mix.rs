@@ -162,9 +162,4 @@ impl Mix {
             _ => None,
         }
     }
-
-    /// The longest duration of a single wait, in milliseconds.
-    pub fn longest_wait_ms(&self) -> u64 {
-        if self.long_waits > 0.0 { self.long_wait_ms.1.max(self.wait_ms.1) } else { self.wait_ms.1 }
-    }
 }

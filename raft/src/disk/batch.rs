@@ -74,9 +74,4 @@ impl Batch {
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
-
-    /// The changes, in the order in which they were added.
-    pub fn into_ops(self) -> Vec<Op> {
-        self.ops
-    }
 }
