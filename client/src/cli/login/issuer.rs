@@ -3,7 +3,7 @@
 use std::{error::Error as _, time::Duration};
 
 use quorus_client::{exit_code, v1::LoginIssuer};
-use reqwest::{Client, RequestBuilder, Url, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{Client, RequestBuilder, header::CONTENT_TYPE, redirect::Policy};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
 
@@ -181,9 +181,7 @@ fn cause(error: &reqwest::Error) -> String {
 
 /// Encodes fields as `application/x-www-form-urlencoded`.
 fn form(fields: &[(&str, &str)]) -> String {
-    let Ok(mut url) = Url::parse("http://form/") else { return String::new() };
-    url.query_pairs_mut().extend_pairs(fields);
-    url.query().unwrap_or_default().to_owned()
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
 }
 
 #[cfg(test)]
