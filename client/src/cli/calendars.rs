@@ -1,7 +1,7 @@
 //! `quorus calendars`: manages the days on which schedules don't fire, and on which changes may have to wait.
 
 use clap::Subcommand;
-use quorus_client::v1;
+use quorus_client::{Client, v1};
 
 use super::{
     args::{Format, Globals},
@@ -57,15 +57,11 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::Apply { file } => {
-            let defined = resource::read_all::<v1::Calendar>(&file, KIND)?;
-            let client = client::connect(globals)?;
-            for one in defined {
-                let name = one.message.metadata.clone().unwrap_or_default().name;
-                let request = v1::ApplyCalendarRequest { calendar: Some(one.message.clone()), principal: None };
-                let answer = client.apply_calendar(request).await.map_err(|error| one.refused(error))?;
-                term::remark(globals, &format!("calendar {name} {}", resource::effect(answer.changed, false)));
-            }
-            Ok(())
+            let send = async |client: &Client, calendar: v1::Calendar| {
+                let request = v1::ApplyCalendarRequest { calendar: Some(calendar), principal: None };
+                client.apply_calendar(request).await.map(|answer| answer.changed)
+            };
+            resource::apply_all(globals, &file, KIND, |calendar: &v1::Calendar| calendar.metadata.as_ref(), send).await
         }
         Command::List => {
             let answer = client::connect(globals)?.list_calendars(v1::ListCalendarsRequest::default()).await?;

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use quorus_client::{
-    exit_code,
+    Client, exit_code,
     v1::{self, NotifierEvent, notifier_receiver::Receiver},
 };
 
@@ -66,15 +66,11 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::Apply { file } => {
-            let defined = resource::read_all::<v1::Notifier>(&file, KIND)?;
-            let client = client::connect(globals)?;
-            for one in defined {
-                let name = one.message.metadata.clone().unwrap_or_default().name;
-                let request = v1::ApplyNotifierRequest { notifier: Some(one.message.clone()), principal: None };
-                let answer = client.apply_notifier(request).await.map_err(|error| one.refused(error))?;
-                term::remark(globals, &format!("notifier {name} {}", resource::effect(answer.changed, false)));
-            }
-            Ok(())
+            let send = async |client: &Client, notifier: v1::Notifier| {
+                let request = v1::ApplyNotifierRequest { notifier: Some(notifier), principal: None };
+                client.apply_notifier(request).await.map(|answer| answer.changed)
+            };
+            resource::apply_all(globals, &file, KIND, |notifier: &v1::Notifier| notifier.metadata.as_ref(), send).await
         }
         Command::List => {
             let answer = client::connect(globals)?.list_notifiers(v1::ListNotifiersRequest::default()).await?;

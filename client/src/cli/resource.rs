@@ -2,12 +2,13 @@
 //! are shown at their places in the text.
 
 use prost::{Message, Name};
-use quorus_client::{Error, exit_code, v1};
+use quorus_client::{Client, Error, exit_code, v1};
 use quorus_spec::{Diagnostic, Problem, place, read_resource, read_resources, render_all};
 use serde_json::{Value, json};
 
 use super::{
     args::Globals,
+    client,
     failure::Failure,
     source::{self, Source},
     term,
@@ -49,6 +50,25 @@ pub(crate) fn read_one<M: Message + Name + Default>(path: &str, kind: &'static s
         (Some(defined), true) => Ok(defined),
         _ => Err(Failure::usage(format!("`{path}` has several definitions, expected one"))),
     }
+}
+
+/// Applies all definitions of one kind, and says for each what happened. Nothing is sent if one of them can't be read.
+/// `send` returns true if the cluster has changed the definition.
+pub(crate) async fn apply_all<M: Message + Name + Default + Clone>(
+    globals: &Globals,
+    paths: &[String],
+    kind: &'static str,
+    metadata: fn(&M) -> Option<&v1::Metadata>,
+    send: impl AsyncFn(&Client, M) -> Result<bool, Error>,
+) -> Result<(), Failure> {
+    let defined = read_all::<M>(paths, kind)?;
+    let client = client::connect(globals)?;
+    for one in defined {
+        let changed = send(&client, one.message.clone()).await.map_err(|error| one.refused(error))?;
+        let name = metadata(&one.message).map_or("", |metadata| &metadata.name);
+        term::remark(globals, &format!("{} {name} {}", kind.to_lowercase(), effect(changed, false)));
+    }
+    Ok(())
 }
 
 impl<M: Message + Name + Default> Defined<M> {

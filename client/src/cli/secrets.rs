@@ -2,7 +2,10 @@
 //! never pass through this command.
 
 use clap::Subcommand;
-use quorus_client::v1::{self, secret_spec::Source};
+use quorus_client::{
+    Client,
+    v1::{self, secret_spec::Source},
+};
 
 use super::{
     args::{Format, Globals},
@@ -47,15 +50,11 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::Apply { file } => {
-            let defined = resource::read_all::<v1::Secret>(&file, KIND)?;
-            let client = client::connect(globals)?;
-            for one in defined {
-                let name = one.message.metadata.clone().unwrap_or_default().name;
-                let request = v1::ApplySecretRequest { secret: Some(one.message.clone()), principal: None };
-                let answer = client.apply_secret(request).await.map_err(|error| one.refused(error))?;
-                term::remark(globals, &format!("secret {name} {}", if answer.changed { "applied" } else { "unchanged" }));
-            }
-            Ok(())
+            let send = async |client: &Client, secret: v1::Secret| {
+                let request = v1::ApplySecretRequest { secret: Some(secret), principal: None };
+                client.apply_secret(request).await.map(|answer| answer.changed)
+            };
+            resource::apply_all(globals, &file, KIND, |secret: &v1::Secret| secret.metadata.as_ref(), send).await
         }
         Command::List => {
             let answer = client::connect(globals)?.list_secrets(v1::ListSecretsRequest::default()).await?;
