@@ -140,8 +140,6 @@ pub mod failure_type {
     pub const NOT_A_LIST: &str = "QuorusNotAList";
     /// A `repeat` reached its maximum number of iterations before its condition held.
     pub const ITERATION_LIMIT: &str = "QuorusIterationLimit";
-    /// More items failed than the `for_each` tolerates.
-    pub const ITEMS_FAILED: &str = "QuorusItemsFailed";
     /// A child run did not succeed.
     pub const CHILD_FAILED: &str = "QuorusChildFailed";
     /// A child run could not be started.
