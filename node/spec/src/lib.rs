@@ -35,6 +35,7 @@
 //! | `language` | describes the fields of definitions, for the reader, for people and for editors |
 //! | `output` | prints definitions, and has [`render`], [`export`] and [`text`] for messages of the API |
 //! | [`wfformat`] | imports recorded scientific workflows |
+//! | `tests` | compares the lists of the manual with the source code |
 //!
 //! Invariants: reading a text takes bounded time, depth and memory, and no text causes a panic. The
 //! output of [`to_yaml`] reads back as the same message. Names and types of fields come only from
@@ -48,6 +49,8 @@ mod language;
 mod output;
 mod reader;
 mod resources;
+#[cfg(test)]
+mod tests;
 mod values;
 pub mod wfformat;
 mod workflow;
