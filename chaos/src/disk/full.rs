@@ -68,11 +68,9 @@ mod tests {
     use crate::disk::lossy::mount::unavailable;
 
     #[test]
+    #[ignore = "needs mounts"]
     fn a_small_disk_is_full_until_it_is_made_larger() {
-        if let Some(reason) = unavailable() {
-            eprintln!("skipped: {reason}");
-            return;
-        }
+        assert_eq!(unavailable(), None);
         let folder = tempfile::tempdir().unwrap();
         let at = folder.path().join("disk");
         mount(&at, 1 << 20).unwrap();

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use data_encoding::{BASE64, BASE64URL_NOPAD};
-use quorus_engine::ENCRYPTED_MARKER;
 use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hmac,
 };
+use data_encoding::{BASE64, BASE64URL_NOPAD};
+use quorus_engine::ENCRYPTED_MARKER;
 
 use super::EncryptionError;
 

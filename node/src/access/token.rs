@@ -104,12 +104,12 @@ fn reason(error: &ErrorKind, issuer: &Issuer) -> String {
 
 #[cfg(test)]
 mod tests {
-    use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-    use quorus_proto::v1::{Access, AccessSpec, TokenIssuer};
     use aws_lc_rs::{
         rand::SystemRandom,
         signature::{Ed25519KeyPair, KeyPair as _},
     };
+    use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+    use quorus_proto::v1::{Access, AccessSpec, TokenIssuer};
     use serde_json::json;
 
     use super::*;

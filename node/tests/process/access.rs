@@ -6,6 +6,10 @@ use std::{
     time::Instant,
 };
 
+use aws_lc_rs::{
+    rand::SystemRandom,
+    signature::{Ed25519KeyPair, KeyPair as _},
+};
 use axum::{Router, routing};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use bytes::Bytes;
@@ -17,10 +21,6 @@ use quorus_proto::{
         self, RunStatus, StepStatus, access_service_client::AccessServiceClient, run_service_client::RunServiceClient,
         task_outcome::Result as Ending,
     },
-};
-use aws_lc_rs::{
-    rand::SystemRandom,
-    signature::{Ed25519KeyPair, KeyPair as _},
 };
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;

@@ -306,20 +306,18 @@ fn what_was_synced_is_found_after_a_loss_of_power_and_nothing_else() {
     }
 }
 
-fn mounted(folder: &Path) -> Option<ThroughKernel> {
-    if let Some(reason) = unavailable() {
-        eprintln!("skipped: {reason}");
-        return None;
-    }
+fn mounted(folder: &Path) -> ThroughKernel {
+    assert_eq!(unavailable(), None);
     let at = folder.join("at");
-    Some(ThroughKernel { mounted: Mounted::new(&folder.join("backing"), &at).unwrap(), at })
+    ThroughKernel { mounted: Mounted::new(&folder.join("backing"), &at).unwrap(), at }
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn the_same_holds_through_the_kernel() {
     for seed in 100..103 {
         let folder = tempfile::tempdir().unwrap();
-        let Some(mut disk) = mounted(folder.path()) else { return };
+        let mut disk = mounted(folder.path());
         torture(&mut disk, seed, 1500);
         let at = disk.at.clone();
         assert!(mounted_at(&at));
@@ -449,9 +447,10 @@ fn stored(store: &RocksDisk, key: u32) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn what_a_node_synced_is_found_from_its_first_start_on() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(disk) = mounted(folder.path()) else { return };
+    let disk = mounted(folder.path());
     // The node creates its data folder itself.
     let path = disk.at.join("data").join("db");
     for key in 0..5_u32 {

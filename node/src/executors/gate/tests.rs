@@ -177,13 +177,21 @@ async fn several_queries_of_both_kinds_are_judged_together() {
     assert_eq!(Bench::new(TASK_TYPE, &request).output().await, json!({"values": {"baseline": 0.03, "canary": 0.02}}));
 }
 
-/// Starts the Prometheus that is installed on the machine. `None`, with a message, if there is
-/// none.
-async fn real_prometheus() -> Option<(tokio::process::Child, tempfile::TempDir, u16)> {
+/// Starts the Prometheus that is installed on the machine.
+async fn real_prometheus() -> (tokio::process::Child, tempfile::TempDir, u16) {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("prometheus.yml");
     std::fs::write(&config, "scrape_configs: []\n").unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    // A socket that does not listen keeps the port from other tests. Only Linux lets a server listen beside it.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let port = socket.local_addr().unwrap().port();
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    } else {
+        drop(socket);
+    }
     let started = tokio::process::Command::new("prometheus")
         .arg(format!("--config.file={}", config.display()))
         .arg(format!("--storage.tsdb.path={}", folder.path().join("data").display()))
@@ -192,18 +200,13 @@ async fn real_prometheus() -> Option<(tokio::process::Child, tempfile::TempDir, 
         .stderr(std::process::Stdio::null())
         .kill_on_drop(true)
         .spawn();
-    match started {
-        Ok(child) => Some((child, folder, port)),
-        Err(error) => {
-            eprintln!("SKIPPED: no Prometheus on this machine ({error}); install the package `prometheus` to test against a real one");
-            None
-        }
-    }
+    (started.expect("Prometheus is installed"), folder, port)
 }
 
 #[tokio::test]
+#[ignore = "needs prometheus"]
 async fn a_real_prometheus_is_understood() {
-    let Some((_child, _folder, port)) = real_prometheus().await else { return };
+    let (_child, _folder, port) = real_prometheus().await;
     let gate = |query: &str, no_data: &str| {
         let query =
             json!({"prometheus": {"url": format!("http://127.0.0.1:{port}"), "query": query, "headers": {}, "allow_private": true}});
