@@ -8,8 +8,8 @@
 //! cluster gives each number once, in ascending order.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -126,10 +126,7 @@ impl Cluster {
 
     /// Adds a node that joins the cluster when it is started. Returns its number.
     pub fn add(&mut self) -> anyhow::Result<u64> {
-        // A port also looks free while its node is down.
-        let taken: BTreeSet<u16> =
-            self.ports.values().flat_map(|(grpc, http)| [*grpc, *http]).chain(self.first.values().copied()).collect();
-        let mut free = free_ports(taken.len() + 2)?.into_iter().filter(|port| !taken.contains(port));
+        let mut free = free_ports(2)?.into_iter();
         let ports = free.next().zip(free.next()).context("finding two free ports")?;
         self.last += 1;
         self.ports.insert(self.last, ports);
@@ -399,10 +396,12 @@ pub async fn serves(endpoint: &str) -> bool {
 
 /// Finds free ports below those that the system assigns to outgoing connections. A node that is
 /// stopped for a while must get its own port again.
+///
+/// No other call returns these ports until this process ends, also not in another process. For that,
+/// this process keeps the UDP ports with the same numbers.
 pub fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     // Clusters that start at the same time begin to search at different ports.
     let first = FIRST_PORT + u16::try_from(std::process::id() % 500).unwrap_or(0) * 20;
-    // All ports stay bound until enough are found, so that none is found twice.
     let mut held = Vec::new();
     for port in (first..LAST_PORT).chain(FIRST_PORT..first) {
         if held.len() == count {
@@ -410,12 +409,15 @@ pub fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
         }
         // With the standard library's options, a port also counts as taken while old connections on
         // it time out. Such a port would delay the start of a node.
-        if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            held.push((port, listener));
+        if let Ok(claim) = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))
+            && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+        {
+            std::mem::forget(claim);
+            held.push(port);
         }
     }
     if held.len() < count {
         bail!("{count} free ports between {FIRST_PORT} and {LAST_PORT} are needed, {} were found", held.len());
     }
-    Ok(held.into_iter().map(|(port, _)| port).collect())
+    Ok(held)
 }

@@ -204,7 +204,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_connection_leaves_no_doubt() {
-        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        // The socket keeps the port from other tests, and does not listen.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let closed = socket.local_addr().unwrap();
         let channel = endpoint(&closed.to_string()).unwrap().connect_lazy();
         let refused = v1::run_service_client::RunServiceClient::new(channel).get_run(v1::GetRunRequest::default()).await;
         assert!(matches!(failed::<()>(refused.unwrap_err()), Attempt::Unsent(_)));
