@@ -14,6 +14,7 @@ pub mod addresses;
 pub mod api_key;
 pub mod caller;
 pub mod causes;
+pub mod child_process;
 pub mod clock;
 pub mod clock_bound;
 pub mod connection;

@@ -15,6 +15,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Options, console, layout::NodeLayout};
+use crate::child_process::die_with_parent;
 
 /// Log settings of the nodes, unless the environment has others. The output of a node is a pipe,
 /// but people read it. So it is text without details such as elections.
@@ -79,28 +80,6 @@ pub(super) fn start(
     }
     tokio::spawn(watch(child, node.id, stop.clone(), exits.clone()));
     Ok(pid)
-}
-
-/// Makes the kernel kill the child when the thread that starts it ends, for whatever reason.
-/// Processes must therefore be started from the main thread.
-#[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "only between fork and exec can a process ask for this")]
-pub fn die_with_parent(command: &mut Command) {
-    let parent = std::process::id();
-    let ask = move || {
-        // SAFETY: prctl and getppid are async-signal-safe and touch no memory of this process.
-        let (asked, now) = unsafe { (libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL), libc::getppid()) };
-        // The parent may have died before the call of prctl.
-        if asked == 0 && u32::try_from(now) == Ok(parent) { Ok(()) } else { Err(std::io::Error::other("the parent is gone")) }
-    };
-    // SAFETY: the closure allocates nothing unless it fails, and takes no locks.
-    unsafe { command.pre_exec(ask) };
-}
-
-/// Kills the child when its handle is dropped. Only Linux can do more.
-#[cfg(not(target_os = "linux"))]
-pub fn die_with_parent(command: &mut Command) {
-    command.kill_on_drop(true);
 }
 
 /// Copies the output of a node to its log file, and to the terminal unless `quiet` is set.

@@ -15,7 +15,6 @@ pub mod probe;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-pub use child::die_with_parent;
 
 /// The options of `quorusd dev`.
 #[derive(Clone, Debug)]
