@@ -99,7 +99,6 @@ pub mod damaged_files;
 pub mod dev;
 mod disk_guard;
 mod drain;
-mod gate;
 mod health;
 mod indicators;
 mod marks;

@@ -20,11 +20,11 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use tower::{Layer as _, util::BoxCloneSyncService};
 
 use crate::{
+    access::CheckAccess,
     api::{Prober, Workers},
     audit::{AttributeCalls, WriteCalls},
     connection::Listen,
     dispatch::{LinkService, Times},
-    gate::Gate,
     gateway::ShortenOutcomes,
     marks::ShareMarks,
     misdirected::RefuseMisdirected,
@@ -133,7 +133,7 @@ pub fn serve_probes(listener: &dyn Listen, prober: Prober, trust: &Trust, stop: 
 /// The API for calls from within this process. They pass the same checks as calls from the network, in the order of
 /// [`Server::start`].
 pub fn in_process(api: &Arc<ServiceContext>) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
-    let allowed = Gate(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api).prepare()));
+    let allowed = CheckAccess(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api).prepare()));
     BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(WriteCalls(api.audit.clone()).layer(allowed)))
 }
 
@@ -178,8 +178,8 @@ impl Server {
             // The layers between `WriteCalls` and `AttributeCalls` identify the sender, and may refuse the
             // request.
             .layer(WriteCalls(api.audit.clone()))
-            // The gate comes before `ShareMarks`, because only nodes may send backup marks.
-            .layer(Gate(api.access.clone()))
+            // `CheckAccess` comes before `ShareMarks`, because only nodes may send backup marks.
+            .layer(CheckAccess(api.access.clone()))
             .layer(ShareMarks(api.system.marks().clone()))
             .layer(AttributeCalls)
             .add_routes(routes::of_api(&api))

@@ -11,8 +11,8 @@
 //! - `http_port.rs`: identifies the callers of the HTTP port.
 //! - `rules.rs`: the access rules of group 0, in the form in which requests need them.
 //!
-//! Nothing here asks another node: each decides by its own replica of group 0. `node/src/gate.rs` calls this module for
-//! every gRPC request.
+//! Nothing here asks another node: each decides by its own replica of group 0. [`CheckAccess`] applies the
+//! rules to every gRPC request.
 
 mod admit;
 mod authentication;
@@ -20,6 +20,7 @@ mod decision;
 mod http_port;
 mod issuer;
 mod issuer_keys;
+mod layer;
 mod local_admin;
 mod methods;
 mod opened;
@@ -55,6 +56,7 @@ pub(crate) use self::{
     authentication::credential_id,
     issuer::{IssuerApi, IssuerProblem, Tokens},
 };
+pub use layer::{AccessChecked, CheckAccess};
 
 /// The access rules of the cluster, as this node knows them. Cheap to clone.
 #[derive(Clone)]

@@ -33,26 +33,26 @@ use crate::{
     caller::{CallerKind, Serving},
 };
 
-/// Adds the gate to a service.
+/// Adds the check to a service.
 #[derive(Clone)]
-pub(crate) struct Gate(pub(crate) Access);
+pub struct CheckAccess(pub Access);
 
-/// A service behind the gate.
+/// A service behind the check.
 #[derive(Clone)]
-pub(crate) struct Gated<S> {
+pub struct AccessChecked<S> {
     inner: S,
     access: Access,
 }
 
-impl<S> Layer<S> for Gate {
-    type Service = Gated<S>;
+impl<S> Layer<S> for CheckAccess {
+    type Service = AccessChecked<S>;
 
-    fn layer(&self, inner: S) -> Gated<S> {
-        Gated { inner, access: self.0.clone() }
+    fn layer(&self, inner: S) -> AccessChecked<S> {
+        AccessChecked { inner, access: self.0.clone() }
     }
 }
 
-impl<S> Service<Request<Body>> for Gated<S>
+impl<S> Service<Request<Body>> for AccessChecked<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send + 'static,
