@@ -57,28 +57,6 @@ forbid client/Cargo.toml openraft rocksdb quorus-raft quorus-node quorus-chaos q
 while IFS= read -r hit; do
     complain "$hit: a stored message must not import the API (quorus/v1)"
 done < <(grep -nE '^import .*"quorus/v1/' proto/proto/quorus/log/v1/*.proto | cut -d: -f1,2)
-# node/src/lib.rs lists the modules by layer; an empty line ends a layer. A module may import only from
-# its own layer and from those before it.
-declare -A layer
-while read -r number module; do
-    layer[$module]=$number
-done < <(awk '/^$/ { layer++ } /^(pub )?mod / { sub(";", "", $NF); print layer, $NF }' node/src/lib.rs)
-
-mapfile -t node_sources < <(printf '%s\n' "${sources[@]}" | grep '^./node/src/')
-imports=$(awk -f scripts/layers.awk pass=1 "${node_sources[@]}" pass=2 "${node_sources[@]}" | awk '$1 != $2')
-beside=''
-while read -r module imported file; do
-    if ((layer[$imported] > layer[$module])); then
-        complain "$file: \`$module\` must not import \`$imported\`, which is of a higher layer (node/src/lib.rs)"
-    elif ((layer[$imported] == layer[$module])); then
-        beside+="$module $imported"$'\n'
-    fi
-done <<<"$imports"
-
-# Nor may modules of one layer import each other in a cycle.
-if ! cycle=$(tsort <<<"$beside" 2>&1 >/dev/null); then
-    complain "node/src: these modules import each other: $(sed -n 's/^tsort: \([a-z_]*\)$/\1/p' <<<"$cycle" | sort -u | paste -sd' ')"
-fi
 
 # Every link from a document to a file must lead to an existing file.
 while IFS= read -r paper; do

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use quorus_node::child_process::die_with_parent;
+use quorus_node_base::child_process::die_with_parent;
 use tokio::{
     process::{Child, Command},
     time::timeout,

@@ -19,14 +19,11 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
+use quorus_node_base::disk_space::DiskSpace;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use crate::{
-    caller::{self, CallerKind},
-    disk_space::DiskSpace,
-    wire::errors,
-};
+use crate::{caller, caller::CallerKind, wire::errors};
 
 /// Maximum number of exports of replicas at a time. Each export reads a whole shard, and keeps a
 /// snapshot of the database open until its reader is done.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use quorus_node_base::{clock_bound::UntrustedClock, config::Config};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{audit_hashes, clock_bound::UntrustedClock, config::Config, notifiers, schedules, service::ServiceContext};
+use crate::{audit_hashes, notifiers, schedules, service::ServiceContext};
 
 /// Starts schedules, notifiers and the recording of audit hashes. They run until `stop` is cancelled.
 pub fn start(

@@ -6,14 +6,13 @@ mod preferred;
 use std::time::Duration;
 
 use futures::future::join_all;
+pub use preferred::preferred_leaders;
 use quorus_raft::{Group, Host, NodeId};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::preferred::successors;
 use crate::{liveness::Liveness, system::SystemStore};
-
-pub use preferred::preferred_leaders;
 
 /// Pause between two checks of all leaderships.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -164,6 +163,7 @@ fn takers(me: NodeId, group: &Group, liveness: &Liveness, successor: Option<Node
 mod tests {
     use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
+    use quorus_node_base::net::AddressBook;
     use quorus_proto::peer::ProbeResponse;
     use quorus_raft::{
         GroupConfig, Options, Peers,
@@ -171,10 +171,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{
-        net::AddressBook,
-        replica::{NoSink, ShardReplica},
-    };
+    use crate::replica::{NoSink, ShardReplica};
 
     #[tokio::test]
     async fn only_a_node_that_stops_waits_until_another_one_can_lead() {

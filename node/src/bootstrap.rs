@@ -12,17 +12,15 @@ use std::{
 };
 
 use data_encoding::HEXLOWER;
+use quorus_node_base::{clock::Clock, config::Config, identity::Identity, trust::Trust};
 use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{Group, Peers, ProposeError};
 use sha2::{Digest, Sha256};
 
 use crate::{
-    clock::Clock,
-    config::Config,
-    formats::{self, Format, OwnSupport},
-    identity::Identity,
+    formats,
+    formats::{Format, OwnSupport},
     system::{ClusterInfo, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, replicas_wanted},
-    trust::Trust,
 };
 
 /// Pause between two rounds of probes.

@@ -21,15 +21,16 @@ use std::{
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use quorus_node_base::{
+    addresses::{AllowedAddresses, Cidr},
+    config::{Invalid, print},
+    folder,
+    version::Version,
+};
 use quorus_raft::disk::{RocksDisk, RocksOptions};
 
 use self::{backup::BackupCommand, recover::RecoverCommand, settings::SettingArgs, trust::TrustCommand};
-use crate::{
-    addresses::{AllowedAddresses, Cidr},
-    config::{Invalid, print},
-    dev, folder, serve,
-    version::Version,
-};
+use crate::{dev, serve};
 
 /// A node of Quorus: replicated workflows without a database or a broker.
 #[derive(Debug, Parser)]
@@ -230,7 +231,7 @@ fn reach(address: IpAddr, allowed: Vec<Cidr>) -> anyhow::Result<String> {
 }
 
 /// Resolves the configuration. Writes warnings to standard error.
-fn load(settings: &SettingArgs) -> Result<crate::config::Resolved, Invalid> {
+fn load(settings: &SettingArgs) -> Result<quorus_node_base::config::Resolved, Invalid> {
     let (resolved, warnings) = settings.resolve(std::env::vars())?;
     for warning in warnings {
         anstream::eprintln!("warning: {warning}");

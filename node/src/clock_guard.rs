@@ -1,16 +1,15 @@
-//! Keeps a node from leading while its clock is not trusted (see [`crate::clock_bound`]).
+//! Keeps a node from leading while its clock is not trusted (see [`quorus_node_base::clock_bound`]).
 
 use std::time::Duration;
 
+use quorus_node_base::{
+    clock_bound::{ClockBound, LOOK_EVERY, UntrustedClock},
+    observe::Readiness,
+};
 use ractor::ActorRef;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    balance::Balancer,
-    clock_bound::{ClockBound, LOOK_EVERY, UntrustedClock},
-    observe::Readiness,
-    supervisor::NodeMessage,
-};
+use crate::{balance::Balancer, supervisor::NodeMessage};
 
 /// While the clock is not trusted, elections may make this node a leader again. It gives such
 /// leaderships away after this pause.

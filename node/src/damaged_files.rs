@@ -18,17 +18,14 @@ use std::{
     time::Duration,
 };
 
+use quorus_node_base::observe::{Check, Readiness};
 use quorus_raft::{
     Host,
     disk::{DamagedFile, Disk, DiskError, NeededRows, Obstacle, Table},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    fitness::{self, Fitness},
-    observe::{Check, Readiness},
-    system::SYSTEM_GROUP,
-};
+use crate::{fitness, fitness::Fitness, system::SYSTEM_GROUP};
 
 /// Name of the readiness check that warns of damaged files.
 const CHECK: &str = "database";

@@ -1,5 +1,5 @@
 //! Keeps a node from leading while its disk is almost full or hangs, and stops it before a write
-//! fails for lack of room (see [`crate::disk_space`]).
+//! fails for lack of room (see [`quorus_node_base::disk_space`]).
 //!
 //! A leader whose disk hangs can't apply anything, but it still answers the followers, so they elect
 //! no other one. Handing a leadership over needs no write on this node.
@@ -9,15 +9,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quorus_node_base::{
+    disk_space,
+    disk_space::{DiskSpace, Level},
+    observe::{Check, Readiness},
+};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    balance::Balancer,
-    disk_space::{self, DiskSpace, Level},
-    observe::{Check, Readiness},
-    service::ServiceContext,
-};
+use crate::{balance::Balancer, service::ServiceContext};
 
 /// Pause between two checks of the sync that is in progress.
 const LOOK_AT_SYNCS_EVERY: Duration = Duration::from_millis(100);

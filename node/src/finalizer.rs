@@ -5,17 +5,16 @@ mod progress;
 
 use std::{sync::Arc, time::Duration};
 
+use quorus_node_base::observe::names;
 use quorus_raft::{Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
+pub use self::progress::{Obstacle, Progress};
 use crate::{
     formats::{Format, OwnSupport},
     liveness::Liveness,
-    observe::names,
     system::{ClusterInfo, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemPort, SystemStore},
 };
-
-pub use self::progress::{Obstacle, Progress};
 
 /// How often the leader of group 0 checks whether the next format can be activated.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -13,6 +13,7 @@
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorus_node_base::observe::Check;
 use quorus_raft::{
     Group, GroupId,
     disk::{Disk, DiskError, Order, Table},
@@ -21,7 +22,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    observe::Check,
     routing::RunKey,
     store::{ShardStore, StoreError},
 };
@@ -238,10 +238,10 @@ pub(crate) async fn read_rows(disk: &dyn Disk, table: Table, from: &[u8], to: &[
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_base::observe::Readiness;
     use quorus_raft::disk::{Batch, Durability, MemoryDisk};
 
     use super::*;
-    use crate::observe::Readiness;
 
     #[tokio::test(start_paused = true)]
     async fn a_replica_that_could_not_be_read_is_fit_again_once_all_of_it_can_be() {

@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use quorus_node_base::observe::Check;
 use quorus_raft::Host;
 use tokio::time::{Instant, sleep};
 
-use crate::{observe::Check, server::Health};
+use crate::server::Health;
 
 /// Pause between two checks of the shards.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

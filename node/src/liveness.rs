@@ -12,12 +12,13 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
+use quorus_node_base::{clock_bound::ClockBound, folder::Folder};
 use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{GroupId, Peers};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock_bound::ClockBound, folder::Folder, formats::Support, other_nodes, system::SystemStore};
+use crate::{formats::Support, other_nodes, system::SystemStore};
 
 /// Pause between two probes to the same node.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -255,10 +256,10 @@ async fn probe(peers: &Peers, node: u64, request: ProbeRequest) -> Option<ProbeR
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use quorus_node_base::{clock::SystemClock, steady_clock::SteadyClock};
     use quorus_raft::{Net, disk::MemoryDisk};
 
     use super::*;
-    use crate::{clock::SystemClock, steady_clock::SteadyClock};
 
     /// A network that knows no address yet. It counts the probes that failed.
     #[derive(Default)]

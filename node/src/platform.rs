@@ -10,6 +10,18 @@ use std::{
     time::Duration,
 };
 
+use quorus_node_base::{
+    clock,
+    clock::Clock,
+    config::Config,
+    connection::Listen,
+    disk_space::DiskSpace,
+    identity::{Identity, IdentityError},
+    net::AddressBook,
+    observe::Readiness,
+    trust,
+    trust::{SecureListener, Security, Trust},
+};
 use quorus_raft::{
     Net, Options,
     disk::{Disk, DiskError, RocksDisk, RocksOptions},
@@ -18,15 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     audit::AuditLog,
-    clock::{self, Clock},
-    config::Config,
-    connection::Listen,
-    disk_space::DiskSpace,
     gateway::{StepLogs, StepPrinter},
-    identity::{Identity, IdentityError},
-    net::AddressBook,
-    observe::Readiness,
-    trust::{self, SecureListener, Security, Trust},
 };
 
 /// Why a part of the environment can't be used.

@@ -1,13 +1,14 @@
 //! `quorusd serve`: runs one node in this process.
 
 use anyhow::Context as _;
+use quorus_node_base::{config::Config, folder::FolderError, observe::logging, version::Version};
 use tokio::{
     runtime,
     signal::unix::{Signal, SignalKind, signal},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{config::Config, folder::FolderError, node, observe::logging, version::Version};
+use crate::node;
 
 /// Exit code for a command line, configuration or data folder that is wrong or damaged.
 pub(crate) const USAGE: u8 = 2;

@@ -4,6 +4,7 @@ mod routes;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
 use quorus_proto::{
     DESCRIPTORS,
     peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
@@ -23,15 +24,12 @@ use crate::{
     access::CheckAccess,
     api::{Prober, Workers},
     audit::{AttributeCalls, WriteCalls},
-    connection::Listen,
     dispatch::{LinkService, Times},
     gateway::ShortenOutcomes,
     marks::ShareMarks,
     misdirected::RefuseMisdirected,
-    observe::MeasureRpcs,
     service::ServiceContext,
     tls_required::RequireTls,
-    trust::Trust,
     wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
 };
 

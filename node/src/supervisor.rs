@@ -10,12 +10,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use quorus_node_base::causes::with_causes;
 use quorus_raft::{Group, GroupId, Leadership};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
 use crate::{
     balance,
-    causes::with_causes,
     dispatch::Ticker,
     leader::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor},
     leadership::ShardMessage,

@@ -5,14 +5,14 @@
 use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
+use quorus_node_base::{
+    connection::ConnectedPeer,
+    trust::{Security, Trust},
+};
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
-use crate::{
-    connection::ConnectedPeer,
-    trust::{Security, Trust},
-    wire::errors,
-};
+use crate::wire::errors;
 
 /// Adds the check to a service.
 #[derive(Clone, Debug)]
@@ -58,11 +58,11 @@ where
 #[cfg(test)]
 mod tests {
     use quorus_engine::Timestamp;
+    use quorus_node_base::trust::Options;
     use tonic::body::Body;
     use tower::{ServiceExt, service_fn};
 
     use super::*;
-    use crate::trust::Options;
 
     /// The gRPC status of a refusal; `None` if the request reached the service.
     async fn refused(security: Security, encrypted: bool) -> Option<String> {

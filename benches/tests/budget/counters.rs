@@ -41,7 +41,7 @@ impl Reader {
     /// Installs the metrics of the nodes. Call it before the nodes start, because their earlier
     /// counts are lost.
     pub(crate) fn install() -> anyhow::Result<Self> {
-        let metrics = quorus_node::observe::metrics::install()?;
+        let metrics = quorus_node_base::observe::metrics::install()?;
         Ok(Self(Box::new(move || metrics.render())))
     }
 

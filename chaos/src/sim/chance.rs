@@ -132,7 +132,7 @@ mod tests {
         time::{Instant, SystemTime},
     };
 
-    use quorus_node::clock::{Clock, SystemClock};
+    use quorus_node_base::clock::{Clock, SystemClock};
 
     use super::*;
 

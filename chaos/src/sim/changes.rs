@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorus_client::v1::NodeChange;
-use quorus_node::folder::Progress;
+use quorus_node_base::folder::Progress;
 use quorus_raft::{
     NodeId,
     disk::{Disk as _, MemoryDisk, Table},
@@ -162,7 +162,7 @@ fn empty_disk(world: &mut World, machine: u64, down_for: Duration) -> Begun {
 /// still know it after a loss of power. Only then must the copy be refused whoever is there.
 fn is_known_as_old(world: &World, machine: u64, copy: &MemoryDisk) -> bool {
     let Some(node) = node::node_of(copy).filter(|node| world.machines[&machine].node() == Some(*node)) else { return false };
-    // The key of what a node has heard of another one, see `quorus_node::folder`.
+    // The key of what a node has heard of another one, see `quorus_node_base::folder`.
     let key = [&u32::MAX.to_be_bytes()[..], format!("heard/{node}").as_bytes()].concat();
     world.inhabited().filter(|other| other.number != machine).all(|other| {
         let heard = other.disk().copy().get(Table::Meta, &key).ok().flatten();

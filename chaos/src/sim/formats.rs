@@ -2,7 +2,7 @@
 //! faults.
 //!
 //! While a file exists, nodes don't say which formats they read, like programs of the first release
-//! (`node/src/crash_point.rs`). So a new cluster begins with format 1. After the file is removed,
+//! (`node/base/src/crash_point.rs`). So a new cluster begins with format 1. After the file is removed,
 //! the next format becomes active as soon as the leader of group 0 has heard of every node
 //! that it reads it. Optimised builds of the nodes ignore the file, and begin with the newest format.
 

@@ -12,7 +12,7 @@ use futures::{StreamExt, stream::BoxStream};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorus_client::Connect;
-use quorus_node::{
+use quorus_node_base::{
     connection::{Connection, Listen},
     net::AddressBook,
 };

@@ -8,7 +8,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use anyhow::anyhow;
 use quorus_client::Connect;
-use quorus_node::config::Config;
+use quorus_node_base::config::Config;
 use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
 
 use super::{

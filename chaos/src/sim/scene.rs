@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Duration};
 
-use quorus_node::config::{Config, Raft};
+use quorus_node_base::config::{Config, Raft};
 
 use super::{
     crowd,

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD as BASE64};
 use bytes::Bytes;
 use prost::Message;
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::peer;
 use tonic::{
     Status,
@@ -25,7 +26,6 @@ use super::{
 };
 use crate::{
     caller::{Caller, CallerKind, Serving},
-    connection::ConnectedPeer,
     wire::{CALLER_METADATA, MESSAGE_BYTES_MAX, errors},
 };
 

@@ -4,6 +4,11 @@ use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
+use quorus_node_base::{
+    api_key,
+    connection::{ConnectedPeer, PeerCertificate},
+    trust::Security,
+};
 use quorus_proto::log::ApiKey;
 use quorus_raft::NodeId;
 use sha2::{Digest, Sha256};
@@ -21,11 +26,8 @@ use super::{
     token,
 };
 use crate::{
-    api_key,
     caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds},
-    connection::{ConnectedPeer, PeerCertificate},
     system::ClusterInfo,
-    trust::Security,
 };
 
 /// Services by which a node gets the record of group 0. They can't wait until that record lists the caller, which may

@@ -7,6 +7,11 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, FutureExt as _};
+use quorus_node_base::{
+    connection::ConnectedPeer,
+    observe::{Guard, Shown},
+    trust::{Security, Trust},
+};
 use tonic::{
     Code, Status,
     codegen::http::{Extensions, HeaderMap, request::Parts},
@@ -19,17 +24,14 @@ use super::{
 use crate::{
     audit::{AuditLog, Line, Verdict},
     caller::{Caller, CallerKind},
-    connection::ConnectedPeer,
-    observe::{Guard, Shown},
-    trust::{Security, Trust},
-    wire::errors::{self, reason},
+    wire::{errors, errors::reason},
 };
 
 impl Access {
     /// Identifies the caller of a request to the HTTP port, with their roles. `None` if the cluster is not in the mode
     /// `secure`: then everybody may do everything.
     ///
-    /// `extensions` are those of the request. They contain the [`ConnectedPeer`], which [`crate::observe::Http`] adds.
+    /// `extensions` are those of the request. They contain the [`ConnectedPeer`], which [`quorus_node_base::observe::Http`] adds.
     /// `headers` must have the credential as `authorization`; they can be those of the request.
     ///
     /// # Errors
@@ -129,10 +131,11 @@ fn may_see(caller: &Caller, shown: Shown) -> Result<(), Status> {
 #[cfg(test)]
 mod tests {
     use quorus_engine::Timestamp;
+    use quorus_node_base::trust::Options;
     use tonic::codegen::http::Request;
 
     use super::*;
-    use crate::{system::SystemStore, trust::Options};
+    use crate::system::SystemStore;
 
     fn request(address: &str, encrypted: bool) -> Parts {
         let mut request = Request::new(());
@@ -162,7 +165,7 @@ mod tests {
         };
         assert_eq!(codes(&stranger).await, [Some(Code::Unavailable); 3], "the rules are not known yet");
         let system = SystemStore::open(Arc::new(quorus_raft::disk::MemoryDisk::new())).unwrap();
-        let access = Access::new(system, Arc::new(crate::clock::SystemClock), folder.path().to_owned(), trust.clone());
+        let access = Access::new(system, Arc::new(quorus_node_base::clock::SystemClock), folder.path().to_owned(), trust.clone());
         guards.iter().for_each(|guard| guard.open(access.clone(), AuditLog::none()));
         assert_eq!(codes(&stranger).await, [Some(Code::Unauthenticated); 3]);
         let unencrypted = [Some(Code::FailedPrecondition), Some(Code::FailedPrecondition), None];

@@ -14,9 +14,8 @@ use std::{
 };
 
 use quorus_engine::Timestamp;
+use quorus_node_base::api_key;
 use serde::{Deserialize, Serialize};
-
-use crate::api_key;
 
 /// The longest life of a key.
 pub const LIFE_MAX: Duration = Duration::from_secs(24 * 60 * 60);

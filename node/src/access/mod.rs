@@ -33,13 +33,11 @@ mod token;
 
 use std::{path::PathBuf, sync::Arc};
 
+pub use layer::{AccessChecked, CheckAccess};
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-
-use self::{issuer_keys::IssuerKeys, rules::Rules};
-use crate::{
+use quorus_node_base::{
     clock::Clock,
-    system::{AccessBook, SystemStore},
     trust::{Security, Trust},
 };
 
@@ -56,7 +54,8 @@ pub(crate) use self::{
     authentication::credential_id,
     issuer::{IssuerApi, IssuerProblem, Tokens},
 };
-pub use layer::{AccessChecked, CheckAccess};
+use self::{issuer_keys::IssuerKeys, rules::Rules};
+use crate::system::{AccessBook, SystemStore};
 
 /// The access rules of the cluster, as this node knows them. Cheap to clone.
 #[derive(Clone)]

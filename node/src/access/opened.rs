@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
+use quorus_node_base::connection::ConnectedPeer;
 use tonic::{
     Code, Status,
     body::Body,
@@ -22,11 +23,7 @@ use super::{
 };
 use crate::{
     caller::{Caller, CallerKind},
-    connection::ConnectedPeer,
-    wire::{
-        errors::{self, reason},
-        is_sent_on,
-    },
+    wire::{errors, errors::reason, is_sent_on},
 };
 
 /// The longest time between two checks of an open stream, in milliseconds. Changes of group 0 are noticed at once;
@@ -151,6 +148,11 @@ mod tests {
     use std::pin::pin;
 
     use prost::Message;
+    use quorus_node_base::{
+        api_key,
+        clock::SystemClock,
+        trust::{Security, Trust},
+    };
     use quorus_proto::{
         log::{AccessEntry, ApiKey, ChangeAccess, access_entry::Entry},
         v1::WatchRunRequest,
@@ -163,11 +165,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        api_key,
-        clock::SystemClock,
         formats::Format,
         system::{ClusterInfo, SystemCommand, SystemReplica, SystemStore, TrustChange, key_entry},
-        trust::{Security, Trust},
     };
 
     const KEY: &str = "quorus_00000000000000a1_secret";

@@ -2,6 +2,7 @@
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_base::api_key;
 use quorus_proto::{
     log::{AccessEntry, ApiKey, ChangeAccess, Revocation, access_entry::Entry},
     v1::{self, access_service_server::AccessService},
@@ -10,17 +11,14 @@ use tonic::{Code, Request, Response, Status};
 
 use super::Api;
 use crate::{
-    access::{self, Needs, Permission, Place, ROLES, Where, decide},
-    api_key,
-    caller::{self, Caller},
+    access,
+    access::{Needs, Permission, Place, ROLES, Where, decide},
+    caller,
+    caller::Caller,
     codec,
     formats::Format,
     system::{Entered, SystemAnswer, SystemCommand, key_entry, revoked_entry, rules_entry},
-    wire::{
-        RequestContext, SizeLimit,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
+    wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
 
 /// The longest life of a key.

@@ -7,6 +7,7 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
+use quorus_node_base::{clock_bound::ClockBound, connection::ConnectedPeer, folder::Folder, identity::Identity, zones};
 use quorus_proto::peer::{
     JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, node_service_server::NodeService,
 };
@@ -14,18 +15,8 @@ use quorus_raft::{Group, Host};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    caller::{self, CallerKind},
-    clock_bound::ClockBound,
-    connection::ConnectedPeer,
-    fitness::Fitness,
-    folder::Folder,
-    formats::OwnSupport,
-    gateway::Gateway,
-    identity::Identity,
-    members::Registrar,
-    system::SystemStore,
+    caller, caller::CallerKind, fitness::Fitness, formats::OwnSupport, gateway::Gateway, members::Registrar, system::SystemStore,
     wire::errors,
-    zones,
 };
 
 /// The service that answers probes. Cheap to clone.

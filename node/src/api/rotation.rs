@@ -3,6 +3,10 @@
 //! A request can be repeated while it is unknown whether the earlier one succeeded: this node keeps the keys and
 //! certificates that it has made until group 0 has recorded them.
 
+use quorus_node_base::{
+    trust,
+    trust::{NextRoot, Security},
+};
 use quorus_proto::v1;
 use quorus_raft::NodeId;
 use rustls::pki_types::CertificateDer;
@@ -14,11 +18,7 @@ use super::{
 };
 use crate::{
     system::{ClusterInfo, RootInfo, TrustChange},
-    trust::{self, NextRoot, Security},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-    },
+    wire::{RequestContext, errors, errors::reason},
 };
 
 impl Api {

@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use quorus_engine::Timestamp;
+use quorus_node_base::{
+    connection::ConnectedPeer,
+    trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
+};
 use quorus_proto::v1::{self, trust_service_server::TrustService};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
 use crate::{
-    connection::ConnectedPeer,
     formats::Format,
     system::{ClusterInfo, RootInfo, SystemAnswer, SystemCommand, TrustChange},
-    trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-        to_proto,
-    },
+    wire::{RequestContext, errors, errors::reason, to_proto},
 };
 
 /// How long a join token is valid if the request sets no time.

@@ -10,6 +10,7 @@ use object_store::{
     local::LocalFileSystem,
     path::Path,
 };
+use quorus_node_base::http_client;
 use quorus_raft::{Entry, GroupId};
 use serde::de::DeserializeOwned;
 
@@ -18,7 +19,6 @@ use super::{
     files::{decode_json, decode_log, encode_json, hex},
     layout::{CLUSTER, SUPERSEDED},
 };
-use crate::http_client;
 
 /// How often a request to an object storage is repeated after an error that may pass. Callers that
 /// can wait try again later.

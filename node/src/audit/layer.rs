@@ -16,6 +16,7 @@ use futures::{
     future::{Either, Join, Map, Ready, join, ready as at_once},
 };
 use http_body::{Frame, SizeHint};
+use quorus_node_base::connection::ConnectedPeer;
 use tokio::task::futures::TaskLocalFuture;
 use tonic::{
     Code, Status,
@@ -31,8 +32,8 @@ use super::{
 };
 use crate::{
     caller::Caller,
-    connection::ConnectedPeer,
-    origin::{self, Call, Sender},
+    origin,
+    origin::{Call, Sender},
     wire::{errors, is_sent_on},
 };
 

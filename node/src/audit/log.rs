@@ -18,15 +18,15 @@ use std::{
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
+use quorus_node_base::{
+    clock::Clock,
+    observe::{Check, names},
+};
 use tokio::sync::{oneshot, watch};
 
 use super::{
     files::{End, Files},
     line::{Line, Verdict},
-};
-use crate::{
-    clock::Clock,
-    observe::{Check, names},
 };
 
 /// The folder of the audit log in the data folder.
@@ -358,8 +358,10 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_base::{clock::SystemClock, observe::Readiness};
+
     use super::*;
-    use crate::{audit::files::list, clock::SystemClock, observe::Readiness};
+    use crate::audit::files::list;
 
     fn log(data: &Path) -> AuditLog {
         let log = AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock)).unwrap();

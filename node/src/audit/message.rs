@@ -6,11 +6,9 @@ use std::collections::BTreeMap;
 
 use prost::encoding::decode_varint;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet, field_descriptor_proto::Type};
+use quorus_node_base::api_key;
 
-use crate::{
-    api_key,
-    origin::{Call, Told},
-};
+use crate::origin::{Call, Told};
 
 /// Names of text fields that say what a request is about. None of them contains user data.
 const TEXTS: [&str; 17] = [

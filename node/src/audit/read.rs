@@ -175,8 +175,9 @@ fn texts(file: &LogFile) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>
 mod tests {
     use std::{path::Path, sync::Arc, time::Duration};
 
+    use quorus_node_base::clock::SystemClock;
+
     use super::*;
-    use crate::clock::SystemClock;
 
     async fn log(data: &Path, subjects: &[&str]) -> AuditLog {
         let log = AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock)).unwrap();

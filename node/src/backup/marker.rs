@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
+use quorus_node_base::clock::Clock;
 use quorus_raft::Host;
 use tokio::time::Instant;
 
 use crate::{
     archive::Mark,
-    clock::Clock,
     system::{Backup, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 

@@ -3,8 +3,10 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::{access, clock};
 use anyhow::{Context as _, ensure};
+use quorus_node_base::clock;
+
+use crate::access;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct AdminArgs {

@@ -3,10 +3,9 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, builder::NonEmptyStringValueParser, value_parser};
-
-use crate::config::{
-    Invalid, Problem, Resolved, file,
-    layers::{self, Layer},
+use quorus_node_base::config::{
+    Invalid, Problem, Resolved, file, layers,
+    layers::Layer,
     resolve,
     setting::{Kind, SETTINGS, Setting},
 };

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use clap::Subcommand;
+use quorus_node_base::{
+    clock::{Clock as _, SystemClock},
+    trust,
+    trust::{JoinToken, Security, TOKEN_VARIABLE},
+};
 
 use super::admin::{self, AdminArgs};
-use crate::{
-    clock::{Clock as _, SystemClock},
-    trust::{self, JoinToken, Security, TOKEN_VARIABLE},
-};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TrustCommand {

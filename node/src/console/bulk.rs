@@ -10,6 +10,7 @@ use axum::{http::StatusCode, response::Response};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use maud::{Markup, html};
 use quorus_engine::Timestamp;
+use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
 use quorus_spec::text;
 use tokio::time::Instant;
@@ -27,8 +28,8 @@ use super::{
     visitor::{Form, Visitor},
 };
 use crate::{
-    clock::{Clock as _, SystemClock},
-    query::{self, Comparison, Condition},
+    query,
+    query::{Comparison, Condition},
     wire::{errors, room::is_item},
 };
 

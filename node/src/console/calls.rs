@@ -10,6 +10,7 @@ use std::{
 
 use axum::http::{HeaderValue, header::AUTHORIZATION};
 use futures::future::BoxFuture;
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1::{
     access_service_client::AccessServiceClient, audit_log_service_client::AuditLogServiceClient,
     cluster_service_client::ClusterServiceClient, index_service_client::IndexServiceClient,
@@ -23,8 +24,6 @@ use tonic::{
     codegen::http::{Request, Response},
 };
 use tower::{Service, util::BoxCloneSyncService};
-
-use crate::connection::ConnectedPeer;
 
 /// The API services that pages call, with the layers that requests from the network pass.
 pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;

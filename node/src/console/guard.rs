@@ -12,8 +12,7 @@
 use std::net::IpAddr;
 
 use axum::http::HeaderMap;
-
-use crate::config::ConsoleMode;
+use quorus_node_base::config::ConsoleMode;
 
 /// The header with which browsers tell whether a request comes from the same site. Pages can't change it.
 const FETCH_SITE: &str = "sec-fetch-site";

@@ -58,10 +58,10 @@ mod workflows;
 use std::sync::{Arc, OnceLock};
 
 use axum::{Router, http::StatusCode, middleware::map_response, response::Redirect, routing::get};
+use quorus_node_base::config::ConsoleMode;
 
 use self::answer::Refusal;
 pub use self::calls::Services;
-use crate::config::ConsoleMode;
 
 /// The console of a node. It exists from the start of the process. It responds with 503 until [`Console::open`] is
 /// called.

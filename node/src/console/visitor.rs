@@ -5,6 +5,7 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Request},
     http::{HeaderMap, HeaderName, StatusCode, header, request::Parts},
 };
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1;
 
 use super::{
@@ -16,7 +17,6 @@ use super::{
     params::Params,
     session,
 };
-use crate::connection::ConnectedPeer;
 
 /// The largest form, in bytes. It has room for the largest input of a run, with its escapes.
 const FORM_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use quorus_node_base::child_process::die_with_parent;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
     process::{Child, Command},
@@ -15,7 +16,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Options, console, layout::NodeLayout};
-use crate::child_process::die_with_parent;
 
 /// Log settings of the nodes, unless the environment has others. The output of a node is a pipe,
 /// but people read it. So it is text without details such as elections.

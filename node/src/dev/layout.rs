@@ -6,13 +6,14 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_node_base::{
+    clock::{Clock as _, SystemClock},
+    trust,
+    trust::Security,
+};
 use quorus_raft::disk::create_private_folder;
 
 use super::{Options, ports};
-use crate::{
-    clock::{Clock as _, SystemClock},
-    trust::{self, Security},
-};
 
 /// The addresses and paths of a node.
 #[derive(Clone, Debug)]

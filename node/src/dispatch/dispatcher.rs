@@ -20,6 +20,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Command;
+use quorus_node_base::{clock::Clock, observe::names};
 use quorus_proto::{
     peer::{self, link_response::Message},
     v1,
@@ -31,10 +32,8 @@ use super::{
     tables::{Tables, send},
 };
 use crate::{
-    clock::Clock,
     leadership::{Ask, Credit, CreditOwner, LedShard, LedShards, Reply, Request, SessionKey},
     limits::LimitRefs,
-    observe::names,
 };
 
 /// Durations of leases, heartbeats and elections.

@@ -192,13 +192,13 @@ mod tests {
     use std::sync::Arc;
 
     use quorus_engine::{AttemptRef, RunUid, Timestamp, Token, WorkerId};
+    use quorus_node_base::clock::SystemClock;
     use quorus_proto::peer::{LinkHello, LinkRequest, LinkResponse, SessionOpened, link_request};
     use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
     use crate::{
-        clock::SystemClock,
         dispatch::{LeaseEntry, SubQueue, Times, serve_link},
         leadership::LedShards,
         routing::RunKey,

@@ -9,6 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::{Millis, Timestamp};
+use quorus_node_base::clock::Clock;
 use quorus_proto::{
     peer::{
         self, InspectRequest, InspectResponse, ReportRequest, ReportResponse, ResetRequest, ResetResponse,
@@ -22,7 +23,6 @@ use tokio::{sync::Notify, time::Instant};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    clock::Clock,
     dispatch::Dispatcher,
     limits::{
         BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,

@@ -65,10 +65,10 @@ mod tests {
     use std::{collections::BTreeMap, sync::Arc};
 
     use quorus_engine::{AttemptRef, Timestamp, Token, WorkerId};
+    use quorus_node_base::clock::SystemClock;
 
     use super::*;
     use crate::{
-        clock::SystemClock,
         dispatch::{LeaseEntry, LeaseName, Session, Times},
         leadership::{LedShards, SessionKey},
         routing::RunKey,

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_node_base::observe::names;
 use quorus_proto::{
     peer::{self, LinkResponse, link_response::Message},
     v1,
@@ -12,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     LeaseEntry, LeaseName, Leases, LinkSender, Sessions, SubQueue, Waiting, WaitingTask, bound, permits::Permits, sub_queue::in_namespace,
 };
-use crate::{leadership::SessionKey, limits::LimitRules, observe::names, system::FlowState};
+use crate::{leadership::SessionKey, limits::LimitRules, system::FlowState};
 
 #[derive(Default)]
 pub(super) struct Tables {

@@ -9,6 +9,11 @@
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
+use quorus_node_base::{
+    addresses::{AllowedAddresses, Refusal},
+    causes::with_causes,
+    http_client, http_url,
+};
 use reqwest::{
     Client, ClientBuilder, Method, Response, Url,
     dns::{Addrs, Name, Resolve, Resolving},
@@ -18,11 +23,6 @@ use reqwest::{
 use tokio::time::Instant;
 
 use super::{attempt::Fault, redirect};
-use crate::{
-    addresses::{AllowedAddresses, Refusal},
-    causes::with_causes,
-    http_client, http_url,
-};
 
 /// Time limit for opening a connection.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);

@@ -11,12 +11,11 @@
 //! Credentials are only sent to the host that they are for. A request that contains secrets is
 //! never sent to another host.
 
+use quorus_node_base::http_url;
 use reqwest::{
     Method, Request, Url,
     header::{self, HeaderMap, HeaderName},
 };
-
-use crate::http_url;
 
 /// Headers that are for one host only.
 const CREDENTIALS: [HeaderName; 4] = [header::AUTHORIZATION, header::COOKIE, header::PROXY_AUTHORIZATION, header::HOST];

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorus_node_base::addresses::AllowedAddresses;
 use quorus_secrets::Secrets;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     gate, http,
     outgoing::Outgoing,
 };
-use crate::addresses::AllowedAddresses;
 
 /// HTTP client, secrets and signals for attempts.
 pub struct Services {

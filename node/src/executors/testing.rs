@@ -10,6 +10,7 @@ use axum::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorus_node_base::addresses::AllowedAddresses;
 use quorus_proto::v1;
 use quorus_secrets::Secrets;
 use serde_json::Value;
@@ -21,7 +22,6 @@ use super::{
     emit::{SignalError, SignalRequest, Signals},
     outgoing::Call,
 };
-use crate::addresses::AllowedAddresses;
 
 /// A request that the server got.
 #[derive(Clone, Debug)]

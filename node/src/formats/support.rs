@@ -9,11 +9,11 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
+use quorus_node_base::{clock::Clock, crash_point, identity};
 use quorus_proto::peer::ProbeResponse;
 use quorus_raft::disk::{Batch, Disk, DiskError, Durability, Table};
 
 use super::Format;
-use crate::{clock::Clock, crash_point, identity};
 
 /// The key of the record in the data folder.
 const KEY: &str = "reads_format";

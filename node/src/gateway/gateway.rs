@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorus_node_base::observe::names;
 use quorus_proto::{
     peer::{LinkHello, LinkRequest, LinkResponse, dispatch_service_client::DispatchServiceClient, link_request, link_response::Message},
     v1,
@@ -17,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines};
 use crate::{
     dispatch::{Dispatcher, LeaseName, serve_link},
-    observe::names,
     other_nodes,
     system::{Marks, SystemStore},
 };

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use quorus_engine::{
     AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Run, RunUid, StepId, StepState, StepStatus, TimerKind, Timestamp, Token,
 };
+use quorus_node_base::observe::{handles, names};
 use quorus_proto::v1;
 use ractor::ActorRef;
 
@@ -16,7 +17,6 @@ use super::{secrets, task, timers::TimerMessage};
 use crate::{
     dispatch::{CreditDraw, Dispatcher, LeaseEntry, LeaseName, PermitEnd},
     leadership::{Credit, SessionKey},
-    observe::{handles, names},
     routing::RunKey,
     store::Timer,
     system::{SecretBook, SloBook},
@@ -322,6 +322,7 @@ fn label(outcome: &Outcome) -> &'static str {
 #[cfg(test)]
 mod tests {
     use quorus_engine::{Definition, Kind, Millis, RunInfo, StepDefinition, TaskDefinition, WorkerId, plan};
+    use quorus_node_base::clock::SystemClock;
     use quorus_proto::peer::{LinkRequest, SessionOpened, link_request, link_response::Message};
     use ractor::{Actor, ActorProcessingErr};
     use tokio::sync::mpsc::unbounded_channel;
@@ -329,7 +330,6 @@ mod tests {
 
     use super::*;
     use crate::{
-        clock::SystemClock,
         dispatch::{Times, serve_link},
         leadership::LedShards,
     };

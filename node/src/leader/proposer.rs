@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
+use quorus_node_base::observe::handles::RECORD_BATCHES;
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    observe::handles::RECORD_BATCHES,
     replica::{BatchAnswer, RecordAnswer},
     system::SystemStore,
 };

@@ -7,10 +7,10 @@
 //! A change that ended well fails afterwards if somebody says within a day that it caused an incident.
 
 use quorus_engine::{Event, EventKind, Millis, RunHead, RunInfo, RunStatus, Timestamp};
+use quorus_node_base::observe::names;
 
 use crate::{
     limits::Meter,
-    observe::names,
     slo::{RunResult, is_change},
     system::SloBook,
 };

@@ -9,15 +9,14 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_engine::{Millis, RunUid};
+use quorus_node_base::{clock::Clock, observe::names};
 use quorus_proto::log;
 use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::{PlanCache, dead_letter, export::Exporter};
 use crate::{
-    clock::Clock,
     leadership::LedShard,
-    observe::names,
     replica::{BatchAnswer, RecordAnswer},
     store::{ShardStore, StoreError},
 };

@@ -25,6 +25,7 @@ use quorus_engine::{
     ApprovalsBehind, Command, Context, Decision, Event, EventKind, Millis, NextState, Outcome, Plan, Rejection, Run, RunUid, StepStatus,
     decide_with_state,
 };
+use quorus_node_base::{crash_point::CrashPoint, observe::names};
 use quorus_proto::log;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -42,11 +43,9 @@ use super::{
 };
 use crate::{
     codec,
-    crash_point::CrashPoint,
     dispatch::CreditDraw,
     leadership::{Answer, Ask, Decided, LedShard, Mailbox, Refusal, Reply, Request},
     limits::Meter,
-    observe::names,
     routing::RunKey,
     store::{ShardStore, StoreError},
     traces::ShardTraces,

@@ -2,9 +2,10 @@
 //! checks them each time it hands out a task, so they hold for workers of every version.
 
 use quorus_engine::{Failure, Plan, RunInfo, StepId, StepState, failure_type};
+use quorus_node_base::http_url::named_host;
 use quorus_proto::v1::{SecretPlace, SecretSpec, secret_place::Place, secret_spec::Source};
 
-use crate::{http_url::named_host, limits::hosts, system::SecretBook};
+use crate::{limits::hosts, system::SecretBook};
 
 fn spec<'b>(book: &'b SecretBook, name: &str) -> Option<&'b SecretSpec> {
     book.get(name)?.secret.spec.as_ref()

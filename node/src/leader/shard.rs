@@ -16,6 +16,7 @@ use std::{
 };
 
 use quorus_engine::StepStatus;
+use quorus_node_base::{clock::Clock, observe::names};
 use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -32,13 +33,11 @@ use super::{
     timers::{TimerMessage, Timers, TimersArguments},
 };
 use crate::{
-    clock::Clock,
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
     fitness::Fitness,
     leadership::{LedShard, ShardMessage},
     limits::LimitRefs,
     liveness::Liveness,
-    observe::names,
     replica::RecordAnswer,
     routing::RunKey,
     store::{OpenStep, ShardStore},

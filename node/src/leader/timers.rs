@@ -17,12 +17,12 @@ use std::{
 };
 
 use quorus_engine::{Command, Millis, RunUid, TimerKind, Timestamp};
+use quorus_node_base::clock::Clock;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
 use super::due::{Cursor, PAGE, ScanEnd};
 use crate::{
-    clock::Clock,
     dispatch::Dispatcher,
     leadership::{Ask, LedShard, Reply, Request},
     routing::RunKey,

@@ -7,6 +7,17 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_node_base::{
+    causes,
+    clock::Clock,
+    connection::ConnectedPeer,
+    crash_point,
+    crash_point::CrashPoint,
+    identity::{Identity, IdentityError},
+    observe::Check,
+    trust,
+    trust::{FROM_FILES, JoinToken, Roots, Security, SharedIssuer, Trust, hash_of_secret},
+};
 use quorus_proto::peer::{
     IssuerKey, JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, TrustBundle,
     node_service_client::NodeServiceClient,
@@ -17,16 +28,9 @@ use tonic::{Code, Status};
 
 use crate::{
     access::credential_id,
-    causes,
-    clock::Clock,
-    connection::ConnectedPeer,
-    crash_point::{self, CrashPoint},
     formats::Format,
-    identity::{Identity, IdentityError},
-    observe::Check,
     system::{Certified, ClusterInfo, MembersChange, SystemAnswer, SystemCommand, SystemPort, SystemStore, TokenInfo, TrustChange},
-    trust::{self, FROM_FILES, JoinToken, Roots, Security, SharedIssuer, Trust, hash_of_secret},
-    wire::errors::{self, reason},
+    wire::{errors, errors::reason},
 };
 
 /// Pause before all addresses are asked again.
@@ -266,7 +270,7 @@ impl Registrar {
         if incarnation.is_empty() {
             return Err(violation("incarnation", "is required"));
         }
-        if crate::config::value::host_port(&address).is_err() {
+        if quorus_node_base::config::value::host_port(&address).is_err() {
             return Err(violation("address", "must be a host and a port where others reach the node"));
         }
         self.port.read_barrier().await?;

@@ -12,6 +12,11 @@ use std::{
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
+use quorus_node_base::{
+    clock::Clock,
+    trust,
+    trust::{FROM_FILES, JoinToken, Security, Trust, hash_of_secret},
+};
 use quorus_proto::peer::{ShareTrustRequest, ShareTrustResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
 use tokio_util::sync::CancellationToken;
@@ -19,10 +24,8 @@ use tonic::Status;
 
 use super::join::{issuers_of, receive};
 use crate::{
-    clock::Clock,
     formats::Format,
     system::{Certified, ClusterInfo, RootInfo, SystemCommand, SystemPort, SystemStore, TrustChange, TrustInfo},
-    trust::{self, FROM_FILES, JoinToken, Security, Trust, hash_of_secret},
 };
 
 /// Pause between two checks of the certificates, if the record in group 0 does not change.
@@ -224,7 +227,7 @@ fn newest_held(trust: &Trust, record: &TrustInfo) -> u32 {
 async fn share(mut client: NodeServiceClient<tonic::transport::Channel>, request: ShareTrustRequest) -> Result<ShareTrustResponse, String> {
     match tokio::time::timeout(SHARED_WITHIN, client.share_trust(request)).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(crate::causes::of_call(&status)),
+        Ok(Err(status)) => Err(quorus_node_base::causes::of_call(&status)),
         Err(_) => Err("no answer".to_owned()),
     }
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_raft::{Group, GroupId, Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
@@ -11,7 +12,6 @@ use super::{
     voters::Contact,
 };
 use crate::{
-    crash_point::{self, CrashPoint},
     formats::Format,
     liveness::Liveness,
     system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_raft::{Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +15,6 @@ use super::{
     plan::{moves, stuck},
 };
 use crate::{
-    crash_point::{self, CrashPoint},
     fitness::Fitness,
     formats::Format,
     liveness::Liveness,

@@ -2,11 +2,12 @@
 
 use std::iter::successors;
 
+use quorus_node_base::{config::Config, disk_space::DiskFull, folder::FolderError, identity::IdentityError, trust};
 use quorus_raft::disk::DiskError;
 
 use crate::{
-    bootstrap::BootstrapError, codec::CodecError, config::Config, damaged_files::Removable, disk_space::DiskFull, folder::FolderError,
-    identity::IdentityError, members::join::JoinError, platform, restore::RestoreError, server, store::StoreError, traces, trust,
+    bootstrap::BootstrapError, codec::CodecError, damaged_files::Removable, members::join::JoinError, platform, restore::RestoreError,
+    server, store::StoreError, traces,
 };
 
 /// Why a node can't start, or has stopped by itself.

@@ -3,6 +3,7 @@
 //! In this order: the check that the data folder is the latest one; group 0; the nodes and shards of the cluster; the
 //! replicas of the shards.
 
+use quorus_node_base::folder;
 use quorus_raft::{Group, GroupConfig};
 
 use super::{
@@ -11,8 +12,8 @@ use super::{
     record::{follow_members, shards_placed},
 };
 use crate::{
-    bootstrap::{self, Bootstrap},
-    folder,
+    bootstrap,
+    bootstrap::Bootstrap,
     members::{Keeper, Mover},
     recover,
     replicas::{ChangedReplicas, Replicas},

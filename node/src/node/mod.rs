@@ -18,19 +18,22 @@ mod tasks;
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
+use quorus_node_base::{
+    config::Config,
+    disk_space::DiskSpace,
+    observe::{Http, Readiness},
+    zones,
+};
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::Error;
 use self::{open::Opened, parts::Node};
 use crate::{
     access::HttpGuard,
-    config::Config,
     console::Console,
-    disk_space::DiskSpace,
-    observe::{Http, Readiness},
-    platform::{self, Platform, listen_error},
+    platform,
+    platform::{Platform, listen_error},
     triggers::Hooks,
-    zones,
 };
 
 /// Runs a node on this machine until `shutdown` is cancelled, or until a fault.

@@ -5,6 +5,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use quorus_node_base::{
+    config::Config,
+    folder::Folder,
+    identity::{Identity, IdentityError},
+    observe::Readiness,
+    trust,
+    trust::{JoinToken, Security},
+};
 use quorus_raft::Peers;
 use tokio_util::sync::CancellationToken;
 
@@ -15,19 +23,13 @@ use super::{
 };
 use crate::{
     codec::CodecError,
-    config::Config,
-    folder::Folder,
-    identity::{Identity, IdentityError},
-    members::{
-        self,
-        join::{Joining, Membership},
-    },
-    observe::Readiness,
-    platform::{self, Platform},
+    members,
+    members::join::{Joining, Membership},
+    platform,
+    platform::Platform,
     recover, restore,
     store::StoreError,
     system::SystemStore,
-    trust::{self, JoinToken, Security},
 };
 
 /// A node whose data folder is open.

@@ -3,6 +3,16 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_engine::Millis;
+use quorus_node_base::{
+    clock_bound::ClockBound,
+    config::Config,
+    connection::Listen,
+    disk_space::DiskSpace,
+    folder::Folder,
+    identity::Identity,
+    observe::{Check, Readiness},
+    steady_clock::SteadyClock,
+};
 use quorus_raft::{Host, Options};
 use quorus_secrets::Secrets;
 use tokio_util::sync::CancellationToken;
@@ -15,26 +25,18 @@ use crate::{
     backup,
     bootstrap::Bootstrap,
     changes::Changes,
-    clock_bound::ClockBound,
-    config::Config,
-    connection::Listen,
-    disk_space::DiskSpace,
     dispatch::{Dispatcher, PermitPort, PermitPortParts, Times},
     finalizer::Finalizer,
     fitness::Fitness,
-    folder::Folder,
     formats::OwnSupport,
     gateway::Gateway,
-    identity::Identity,
     leader::{Exporter, PlanCache, Retention},
     leadership::LedShards,
     liveness::{Liveness, Probing},
     members::{Planner, Registrar, Rules},
-    observe::{Check, Readiness},
     platform::Platform,
     server,
     service::{OpenRuns, ServiceContext},
-    steady_clock::SteadyClock,
     store::StoreError,
     system::SystemPort,
     traces::Traces,

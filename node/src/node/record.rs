@@ -6,16 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use quorus_node_base::{clock_bound::ClockBound, folder::Folder, observe::Check};
 use quorus_raft::{Group, Peers};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    clock_bound::ClockBound,
-    folder::Folder,
-    observe::Check,
-    system::{ClusterInfo, NodeState, SystemStore},
-};
+use crate::system::{ClusterInfo, NodeState, SystemStore};
 
 /// The addresses of all nodes that group 0 has recorded.
 pub(super) fn recorded_addresses(cluster: &ClusterInfo) -> BTreeMap<u64, String> {
@@ -128,16 +124,14 @@ pub(super) async fn until_ready(
 mod tests {
     use std::{pin::pin, time::Duration};
 
+    use quorus_node_base::net::AddressBook;
     use quorus_raft::{
         GroupConfig, Host, Options,
         disk::{Disk, MemoryDisk},
     };
 
     use super::*;
-    use crate::{
-        net::AddressBook,
-        replica::{NoSink, ShardReplica},
-    };
+    use crate::replica::{NoSink, ShardReplica};
 
     #[tokio::test]
     async fn a_replica_that_was_moved_away_does_not_keep_its_node_from_being_ready() {

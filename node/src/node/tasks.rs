@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 
+use quorus_node_base::{clock_bound::UntrustedClock, connection::Listen};
 use quorus_raft::Group;
 use ractor::ActorRef;
 use tokio::{sync::watch, task::JoinHandle};
 
 use super::{Error, HttpParts, parts::Node};
 use crate::{
-    automation, backup,
-    clock_bound::UntrustedClock,
-    clock_guard,
-    connection::Listen,
+    automation, backup, clock_guard,
     damaged_files::DamagedFiles,
     disk_guard, drain,
     gateway::follow_flow,
-    health, indicators, restore,
-    server::{self, Running, Server},
+    health, indicators, restore, server,
+    server::{Running, Server},
     service::{ServiceContext, start_builtin_worker},
-    supervisor::{self, NodeMessage},
+    supervisor,
+    supervisor::NodeMessage,
 };
 
 /// The root of the actors that lead shards, and what decides whether they may.

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quorus_node_base::observe::names;
 use quorus_proto::{
     log::{self, ChangeResource, Notice, NoticeCause},
     v1::{NotifierReceiver, notifier_receiver::Receiver},
@@ -19,7 +20,6 @@ use super::{
 };
 use crate::{
     leadership::LedShard,
-    observe::names,
     service::ServiceContext,
     store::{NoticeKey, StoreError},
     system::{SYSTEM_GROUP, SystemCommand},

@@ -1,6 +1,7 @@
 //! Puts the values of secrets into a receiver, and posts a message to it.
 
 use bytes::Bytes;
+use quorus_node_base::http_url;
 use quorus_proto::v1::{NotifierReceiver, Task, notifier_receiver::Receiver};
 use quorus_secrets::{Resolved, Secrets, marker};
 use quorus_spec::secrets_in;
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::{
     executors::{NotTaken, OperatorClient},
-    http_url,
     leader::secret_places,
     service::ServiceContext,
     system::{SecretBook, SystemStore},

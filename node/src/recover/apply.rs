@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use quorus_node_base::identity::Identity;
 use quorus_raft::{
     disk::{Batch, Disk, Durability},
     recover::{lead_alone, stored as stored_replica},
 };
 
 use super::{End, Plan, record};
-use crate::identity::Identity;
 
 /// Changes a data folder as a plan says, as a whole or not at all. Returns the number of its node, and
 /// false if the folder was changed by this plan before.

@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::Context as _;
 use quorus_engine::RunUid;
+use quorus_node_base::identity::Identity;
 use quorus_proto::log::{Record, RunBatch};
 use quorus_raft::{
     GroupId, Index, NodeId, ReplicaId, StateMachine as _, Term,
@@ -21,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec,
     formats::Format,
-    identity::Identity,
     store::info,
     system::{ClusterInfo, SYSTEM_GROUP, SystemCommand, SystemReplica, SystemStore},
 };

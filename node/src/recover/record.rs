@@ -5,12 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quorus_node_base::{identity, identity::IdentityError};
 use quorus_raft::disk::{Batch, Disk, Table};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     formats::Format,
-    identity::{self, IdentityError},
     system::{ClusterInfo, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},
 };
 

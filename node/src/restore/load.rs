@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::{Principal, Timestamp};
+use quorus_node_base::{causes::with_causes, identity::Identity};
 use quorus_raft::{
     GroupId, StateMachine,
     disk::{Batch, Disk},
@@ -17,11 +18,9 @@ use super::{
 };
 use crate::{
     archive::{Archive, Mark, files::read_rows, layout::time_of},
-    causes::with_causes,
     codec::CodecError,
     definitions::timing::rfc3339,
     formats::Format,
-    identity::Identity,
     replica::{NoSink, ShardReplica},
     system::{
         ClusterInfo, NodeInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP, Switch, SystemReplica, SystemStore, TrustInfo, write_restored,

@@ -27,6 +27,13 @@ mod verify;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorus_node_base::{
+    clock::Clock,
+    config::{Config, Restore},
+    identity,
+    identity::{Identity, IdentityError},
+    observe::Readiness,
+};
 use quorus_raft::{
     GroupId, Index,
     disk::{Batch, Disk, DiskError, Durability, Table},
@@ -38,17 +45,9 @@ pub use self::{
     verify::{Verified, verify},
 };
 use crate::{
-    archive::{
-        Archive, ArchiveError, Damaged, SupersededFile,
-        files::encode_json,
-        layout::{self, time_of},
-    },
-    clock::Clock,
+    archive::{Archive, ArchiveError, Damaged, SupersededFile, files::encode_json, layout, layout::time_of},
     codec::CodecError,
-    config::{Config, Restore},
     definitions::timing::rfc3339,
-    identity::{self, Identity, IdentityError},
-    observe::Readiness,
     store::StoreError,
 };
 

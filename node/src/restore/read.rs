@@ -76,10 +76,11 @@ fn unreadable(group: GroupId, index: Index, error: CodecError) -> RestoreError {
 #[cfg(test)]
 mod tests {
     use quorus_engine::Timestamp;
+    use quorus_node_base::causes::with_causes;
     use quorus_proto::log::Record;
 
     use super::*;
-    use crate::{archive::GroupFiles, causes::with_causes, codec, formats::Format, restore::tests, system::SystemCommand};
+    use crate::{archive::GroupFiles, codec, formats::Format, restore::tests, system::SystemCommand};
 
     /// Writes records of a group with these backup marks; 0 is a record without one.
     async fn write(archive: &Archive, group: GroupId, marks: &[Mark]) -> RestorePlan {

@@ -1,6 +1,7 @@
 //! Restores archives that are written record by record.
 
 use quorus_engine::{Event, EventKind, Millis, RunInfo, RunUid, Timestamp, Token, WorkerId};
+use quorus_node_base::{causes::with_causes, clock::SystemClock};
 use quorus_proto::log::{BackupSettings, OpenEpoch, Record, RunBatch, SetBackup};
 use quorus_raft::{Entry, disk::MemoryDisk};
 use sha2::{Digest, Sha256};
@@ -12,8 +13,6 @@ use crate::{
         files::{encode_log, hex},
     },
     bootstrap::first_cluster,
-    causes::with_causes,
-    clock::SystemClock,
     codec,
     formats::Format,
     store::ShardStore,

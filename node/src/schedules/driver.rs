@@ -11,6 +11,7 @@ use std::{
 };
 
 use quorus_engine::Timestamp;
+use quorus_node_base::{clock_bound::UntrustedClock, observe::names};
 use quorus_proto::{
     log::{
         ChangeSchedule, DecideFirings, Firing, FiringStatus, OverlapPolicy, StoredSchedule, change_schedule::Change,
@@ -28,9 +29,7 @@ use super::{
     firing, missing,
 };
 use crate::{
-    clock_bound::UntrustedClock,
     definitions::schedule::Definition,
-    observe::names,
     service::ServiceContext,
     system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand},
 };

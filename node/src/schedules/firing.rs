@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt};
+use quorus_node_base::observe::names;
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, StoredSchedule},
     v1,
@@ -15,15 +16,10 @@ use super::decide::{MESSAGE_CHARS_MAX, starter};
 use crate::{
     definitions::{schedule::Definition, timing::rfc3339},
     leadership::{OnConflict, OnReuse},
-    observe::names,
     service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run},
     store::StoreError,
     system::{ScheduleKey, SystemStore},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
+    wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
 };
 
 /// This label has the name of the schedule that started a run.

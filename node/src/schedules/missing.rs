@@ -3,6 +3,7 @@
 //! An alarm is raised when a schedule begins to miss runs, and ended when it starts one again. The state of the
 //! schedule records whether it misses runs, so a new leader does not repeat the alarm.
 
+use quorus_node_base::observe::names;
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, NoticeCause, NoticeSubject, StoredSchedule},
     v1::Schedule,
@@ -15,7 +16,6 @@ use crate::{
     definitions::{schedule::Definition, timing::rfc3339},
     formats::Format,
     notifiers::{Alarm, known_facts, raise},
-    observe::names,
     service::ServiceContext,
     system::ScheduleKey,
 };

@@ -3,14 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use data_encoding::BASE64URL_NOPAD;
+use quorus_node_base::{addresses::AllowedAddresses, config::Config};
 use tokio_util::sync::CancellationToken;
 
 use super::{ServiceContext, emitted_signals::EmittedSignals};
-use crate::{
-    addresses::AllowedAddresses,
-    config::Config,
-    executors::{self, Services},
-};
+use crate::{executors, executors::Services};
 
 /// Starts the built-in worker, which executes `http`, `gate` and `emit` steps on every node.
 pub fn start_builtin_worker(config: &Config, lease: Duration, context: &Arc<ServiceContext>, stop: &CancellationToken) {

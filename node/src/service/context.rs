@@ -6,6 +6,7 @@ use std::{
 };
 
 use quorus_engine::{Plan, Timestamp};
+use quorus_node_base::{clock::Clock, clock_bound::ClockBound, trust::Trust};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
@@ -18,8 +19,6 @@ use crate::{
     backup,
     balance::Balancer,
     changes::Changes,
-    clock::Clock,
-    clock_bound::ClockBound,
     dispatch::{Dispatcher, PermitPort},
     finalizer::Finalizer,
     fitness::Fitness,
@@ -29,14 +28,11 @@ use crate::{
     leadership::LedShards,
     liveness::Liveness,
     members::Planner,
-    routing::{
-        self,
-        forward::{MaybeExecuted, Route},
-    },
+    routing,
+    routing::forward::{MaybeExecuted, Route},
     store::ShardStore,
     system::{SystemPort, SystemStore},
     traces::Traces,
-    trust::Trust,
     wire::{RequestContext, errors},
 };
 

@@ -9,13 +9,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorus_node_base::observe::names;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::{ServiceContext, StartRun};
 use crate::{
     leadership::LedShard,
-    observe::names,
     store::{ShardStore, StoreError},
     wire::errors,
 };

@@ -4,6 +4,7 @@
 mod request;
 
 use quorus_engine::{Payload, RunInfo, RunUid};
+use quorus_node_base::observe::names;
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use serde_json::Value;
@@ -18,7 +19,6 @@ use super::{
 };
 use crate::{
     leadership::{Ask, LedShard, StartAsk, StartedSlot},
-    observe::names,
     routing::RunKey,
     store::LoadedRun,
     wire::{RequestContext, errors},

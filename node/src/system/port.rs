@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quorus_node_base::clock::Clock;
 use quorus_proto::{
     log::Origin,
     peer::{
@@ -22,9 +23,8 @@ use tonic::{Request, Response, Status};
 
 use super::{MembersChange, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
 use crate::{
-    clock::Clock,
     formats::Format,
-    routing::forward::{self, Route},
+    routing::{forward, forward::Route},
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
 };
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorus_engine::{Principal, Timestamp};
+use quorus_node_base::crash_point;
 use quorus_raft::{ApplyError, Entry, Index, NodeId, StateMachine, disk::Batch};
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
     replicas_wanted, resource, revision, schedule, secret, trigger,
     workflow::{self, WorkflowName},
 };
-use crate::{crash_point, formats::Format, store::StoreError};
+use crate::{formats::Format, store::StoreError};
 
 /// Applies the commands of group 0.
 pub struct SystemReplica {

@@ -7,14 +7,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use quorus_engine::{RunUid, Timestamp};
+use quorus_node_base::trust::Security;
 use quorus_proto::{
     log::{self, Firing, StoredSchedule, StoredTrigger},
     v1::Schedule,
 };
 use quorus_raft::{Index, disk::Disk};
 use tokio::sync::{broadcast, watch};
-
-use quorus_engine::{RunUid, Timestamp};
 
 use super::{
     AccessBook, Backup, ClusterInfo, FlowState, Marks, ResourceBook, SYSTEM_GROUP, ScheduleKey, SchedulePage, SecretBook, SloBook, SlotKey,
@@ -23,12 +23,13 @@ use super::{
     objectives, owner, resource, revision, schedule, secret, trigger, workflow,
 };
 use crate::{
-    codec::{self, CodecError},
-    definitions::{self, schedule::Definition},
+    codec,
+    codec::CodecError,
+    definitions,
+    definitions::schedule::Definition,
     formats::Format,
     limits::Meter,
     store::{StoreError, mark},
-    trust::Security,
 };
 
 /// Reads the state of group 0. Cheap to clone.

@@ -9,14 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
+use quorus_node_base::trust::{FROM_FILES, Roots, Security, Trust};
 use quorus_proto::log::{self, change_trust::Change};
 use quorus_raft::NodeId;
 
 use super::ClusterInfo;
-use crate::{
-    codec::CodecError,
-    trust::{FROM_FILES, Roots, Security, Trust},
-};
+use crate::codec::CodecError;
 
 /// The record about certificates in group 0. Since format 3.
 #[derive(Clone, Debug, Default, PartialEq)]

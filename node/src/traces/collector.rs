@@ -11,6 +11,7 @@ use opentelemetry_proto::tonic::{
 };
 use percent_encoding::percent_decode_str;
 use prost::Message as _;
+use quorus_node_base::{causes::with_causes, config::Otlp, http_client, observe::names};
 use reqwest::{
     Client, Url,
     header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
@@ -18,7 +19,6 @@ use reqwest::{
 };
 
 use super::span;
-use crate::{causes::with_causes, config::Otlp, http_client, observe::names};
 
 /// The standard environment variable for the headers of OTLP requests.
 const HEADERS_VARIABLE: &str = "OTEL_EXPORTER_OTLP_HEADERS";

@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{RunInfo, RunUid, StepId};
+use quorus_node_base::{config::Otlp, observe::names};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -15,11 +16,7 @@ use super::{
     context::{RunTrace, Sampling},
     repeat::StoredRun,
 };
-use crate::{
-    config::Otlp,
-    observe::names,
-    store::{ShardStore, StoreError},
-};
+use crate::store::{ShardStore, StoreError};
 
 /// The largest number of spans that wait to be sent. Each takes about 1 KiB.
 const SPANS_WAITING_MAX: usize = 10_000;

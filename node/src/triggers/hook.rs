@@ -37,6 +37,7 @@ use axum::{
 use encoding_rs::mem::decode_latin1;
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
+use quorus_node_base::observe::names;
 use quorus_proto::{
     log::{Principal, StoredTrigger},
     v1::{SignalRunRequest, StartRunRequest},
@@ -55,8 +56,7 @@ use super::{
 };
 use crate::{
     access::{Permission, Where, decide},
-    definitions::trigger::{self, Definition},
-    observe::names,
+    definitions::{trigger, trigger::Definition},
     service::{
         Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
     },

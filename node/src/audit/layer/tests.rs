@@ -1,12 +1,13 @@
-use http_body::Body as _;
 use std::{convert::Infallible, fs, path::Path, time::Duration};
 
+use http_body::Body as _;
 use prost::Message as _;
+use quorus_node_base::clock::SystemClock;
 use quorus_proto::v1;
 use tower::{ServiceExt as _, service_fn};
 
 use super::*;
-use crate::{audit::read::Query, clock::SystemClock};
+use crate::audit::read::Query;
 
 fn open(data: &Path) -> AuditLog {
     AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock)).unwrap()

@@ -5,12 +5,10 @@
 //! log, as it does whenever the data of a run is shown.
 
 use prost_types::Timestamp;
+use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
 
-use crate::{
-    clock::{Clock as _, SystemClock},
-    console::{answer::fingerprint, params::Params, visitor::Visitor},
-};
+use crate::console::{answer::fingerprint, params::Params, visitor::Visitor};
 
 /// An ETag expires after this time even if the run has no new event. What the run waits for can change without an
 /// event, and so can its log lines.

@@ -5,6 +5,7 @@
 mod tries;
 
 use maud::{Markup, html};
+use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
 use quorus_spec::text;
 
@@ -14,10 +15,7 @@ use super::{
     axis::{Axis, LENGTH},
     of_run,
 };
-use crate::{
-    clock::{Clock as _, SystemClock},
-    console::{answer::Refusal, params::Params, parts::block, visitor::Visitor},
-};
+use crate::console::{answer::Refusal, params::Params, parts::block, visitor::Visitor};
 
 /// The largest number of events that are read. If the history is longer, only its last events are drawn.
 const EVENTS: u64 = 20_000;

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorus_engine::{ChildState, Command, OnConflict, Owed, Principal, RunHead, RunInfo, RunStatus, RunUid, SlotState, StepId, StepState};
+use quorus_node_base::{clock::Clock, crash_point, crash_point::CrashPoint};
 use quorus_proto::{peer, v1};
 use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::held::{HeldBack, HeldRuns};
 use crate::{
-    clock::Clock,
-    crash_point::{self, CrashPoint},
     formats::Format,
     leader::{LeaderContext, OutboxEntry, RunMessages},
     leadership::{Ask, LedShard, Refusal, Reply, Request},

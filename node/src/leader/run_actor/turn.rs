@@ -4,16 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunUid, StepId, Token};
+use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_proto::log;
 
 use crate::{
-    crash_point::{self, CrashPoint},
-    formats::Format,
-    leader::results::FirstEnd,
-    leadership::SessionKey,
-    limits::Meter,
-    routing::RunKey,
-    store::RequestDigest,
+    formats::Format, leader::results::FirstEnd, leadership::SessionKey, limits::Meter, routing::RunKey, store::RequestDigest,
     traces::Traced,
 };
 

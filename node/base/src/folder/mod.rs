@@ -29,15 +29,14 @@ use std::{
     },
 };
 
+pub use confirm::confirm;
 use parking_lot::Mutex;
+pub use progress::{Progress, Starts};
 use quorus_proto::peer::{FolderProgress, ProbeRequest};
 use quorus_raft::disk::{Batch, Disk, DiskError, Durability, Table};
 use tokio::sync::watch;
 
 use crate::identity::{self, IdentityError};
-
-pub use confirm::confirm;
-pub use progress::{Progress, Starts};
 
 /// Why a node must stop because of its data folder.
 #[derive(Clone, Debug, thiserror::Error)]

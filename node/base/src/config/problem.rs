@@ -39,7 +39,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(crate) fn new(origin: Origin, message: impl Into<String>) -> Self {
+    pub fn new(origin: Origin, message: impl Into<String>) -> Self {
         Self { origin, message: message.into() }
     }
 }

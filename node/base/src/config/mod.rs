@@ -25,12 +25,11 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use quorus_engine::Timestamp;
 use reqwest::Url;
 
-use crate::{addresses::Cidr, trust::Files};
-
 pub use self::{
     problem::{Invalid, Origin, Problem},
     resolve::{Resolved, resolve},
 };
+use crate::{addresses::Cidr, trust::Files};
 
 /// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

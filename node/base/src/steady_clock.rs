@@ -32,7 +32,7 @@ impl SteadyClock {
     }
 
     /// Sets the clock to this time.
-    pub(crate) fn adopt(&self, now: Timestamp) {
+    pub fn adopt(&self, now: Timestamp) {
         *self.base.lock() = (now, Instant::now());
     }
 }

@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn no_metric_is_recorded_under_a_literal() {
-        let mut folders = vec![std::path::PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src"))];
+        let mut folders = vec![std::path::PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))];
         while let Some(folder) = folders.pop() {
             for entry in std::fs::read_dir(folder).unwrap() {
                 let path = entry.unwrap().path();
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn every_metric_is_in_the_operators_handbook() {
-        let handbook = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/metrics.md")).unwrap();
+        let handbook = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/metrics.md")).unwrap();
         for Description { name, .. } in DESCRIPTIONS {
             assert!(handbook.contains(&format!("`{name}`")), "docs/operate/metrics.md lacks {name}");
         }

@@ -1,5 +1,5 @@
 //! The HTTP port of a node: `/livez /readyz /metrics /version`, and routes of other modules such as
-//! [`crate::triggers`].
+//! `triggers`.
 //!
 //! A node with a certificate speaks TLS on this port, too. In a secure cluster, requests without encryption get only
 //! `/livez` and `/readyz`, so that supervisors need no certificates. A [`Guard`] decides who may see the metrics and

@@ -52,12 +52,12 @@ pub enum IdentityError {
 }
 
 /// The key of one of the node's own records. Older versions ignore names that they don't know.
-pub(crate) fn key(name: &str) -> Vec<u8> {
+pub fn key(name: &str) -> Vec<u8> {
     [&PREFIX[..], name.as_bytes()].concat()
 }
 
 /// Reads one of the node's own records.
-pub(crate) fn text(disk: &dyn Disk, key: &[u8]) -> Result<Option<String>, IdentityError> {
+pub fn text(disk: &dyn Disk, key: &[u8]) -> Result<Option<String>, IdentityError> {
     let Some(bytes) = disk.get(Table::Meta, key)? else { return Ok(None) };
     String::from_utf8(bytes.to_vec()).map(Some).map_err(|_| IdentityError::Damaged("it is not text"))
 }
@@ -107,7 +107,7 @@ impl Identity {
     }
 
     /// Adds the identity of a new folder to a batch.
-    pub(crate) fn put(&self, batch: &mut Batch) {
+    pub fn put(&self, batch: &mut Batch) {
         batch.put(Table::Meta, key("node_id"), self.node_id.to_string());
         batch.put(Table::Meta, key("incarnation"), self.incarnation.clone());
         if let Some(cluster_id) = &self.cluster_id {
@@ -148,7 +148,7 @@ impl Identity {
 }
 
 /// True if nothing was written to a disk.
-pub(crate) fn is_empty(disk: &dyn Disk) -> Result<bool, DiskError> {
+pub fn is_empty(disk: &dyn Disk) -> Result<bool, DiskError> {
     let mut empty = true;
     for table in Table::ALL {
         disk.scan(table, &[], &[0xff; 16], Order::Forward, &mut |_, _| {

@@ -8,7 +8,7 @@
 
 /// A crash point. It lies between the step in its name and the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CrashPoint {
+pub enum CrashPoint {
     /// A lease was decided, but not proposed yet.
     LeaseDecided,
     /// A lease was applied, but its task was not sent yet.
@@ -38,7 +38,7 @@ pub(crate) enum CrashPoint {
 
 /// Aborts the process if a test has chosen this crash point.
 #[cfg(debug_assertions)]
-pub(crate) fn reached(point: CrashPoint) {
+pub fn reached(point: CrashPoint) {
     use std::sync::LazyLock;
     static WANTED: LazyLock<Option<(String, String)>> = LazyLock::new(|| {
         let wanted = std::env::var("QUORUS_CRASH_AT").ok()?;
@@ -66,12 +66,12 @@ pub(crate) fn reached(point: CrashPoint) {
 
 /// Does nothing, because crash points exist only in test builds.
 #[cfg(not(debug_assertions))]
-pub(crate) fn reached(_point: CrashPoint) {}
+pub fn reached(_point: CrashPoint) {}
 
 /// Stops the replica of group 0 while the file in `QUORUS_STALL_SYSTEM` contains the id of this process. So the
 /// node's view of group 0 gets out of date, while everything else continues.
 #[cfg(debug_assertions)]
-pub(crate) fn stalled() {
+pub fn stalled() {
     use std::{sync::LazyLock, thread::sleep, time::Duration};
     static FILE: LazyLock<Option<std::ffi::OsString>> = LazyLock::new(|| std::env::var_os("QUORUS_STALL_SYSTEM"));
     let Some(file) = &*FILE else { return };
@@ -87,12 +87,12 @@ pub(crate) fn stalled() {
 
 /// Does nothing, because the replica of group 0 can be stopped only in test builds.
 #[cfg(not(debug_assertions))]
-pub(crate) fn stalled() {}
+pub fn stalled() {}
 
 /// True while the file in `QUORUS_KEEP_FORMATS_QUIET` exists. Then the node does not report which
 /// formats it can read, like a program of the first release.
 #[cfg(debug_assertions)]
-pub(crate) fn keeps_formats_quiet() -> bool {
+pub fn keeps_formats_quiet() -> bool {
     static FILE: std::sync::LazyLock<Option<std::ffi::OsString>> =
         std::sync::LazyLock::new(|| std::env::var_os("QUORUS_KEEP_FORMATS_QUIET"));
     FILE.as_ref().is_some_and(|file| std::path::Path::new(file).exists())
@@ -100,7 +100,7 @@ pub(crate) fn keeps_formats_quiet() -> bool {
 
 /// Always false, because the formats can be hidden only in test builds.
 #[cfg(not(debug_assertions))]
-pub(crate) fn keeps_formats_quiet() -> bool {
+pub fn keeps_formats_quiet() -> bool {
     false
 }
 

@@ -3,10 +3,10 @@
 //!
 //! The node reads the time from a [`SteadyClock`], which hides jumps of the machine's clock.
 //! [`ClockBound`] compares the machine's clock with those of the other nodes, which are asked once
-//! a second (see [`crate::liveness`]). It adopts a jump only once a majority agrees with it. Until
+//! a second (see `liveness`). It adopts a jump only once a majority agrees with it. Until
 //! then, and as long as a majority says that this node's clock is wrong, the node is *outside*: it
 //! stops the actors of its shards, gives its leaderships away, and reports the reason (see
-//! [`crate::clock_guard`]).
+//! `clock_guard`).
 //!
 //! A node that has just started does not know whether its clock is right, because the machine's
 //! clock may have been set while the node was down. So it is outside, too, until a majority, itself

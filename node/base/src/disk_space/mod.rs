@@ -23,6 +23,7 @@ use std::{
     time::Duration,
 };
 
+pub use level::{Level, Space};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -34,8 +35,6 @@ use crate::{
     crash_point,
     observe::{Readiness, names},
 };
-
-pub use level::{Level, Space};
 
 /// Name of the readiness check for the room on the disk.
 pub const CHECK: &str = "disk";
@@ -104,7 +103,7 @@ impl DiskSpace {
     }
 
     /// For tests: a disk with 3 GiB of 100 GiB free, as node 7 has seen it.
-    pub(crate) fn almost_full() -> Self {
+    pub fn almost_full() -> Self {
         let space = Space { free: 3 << 30, total: 100 << 30 };
         let last = Mutex::new(Last { space: Some(space), outlook: Outlook::at_start(space) });
         Self {

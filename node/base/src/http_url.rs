@@ -11,7 +11,7 @@ use reqwest::Url;
 /// Why a node can't call a URL. The error never contains the text of the URL, which may have a
 /// secret in it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoHttpUrl {
+pub enum NoHttpUrl {
     /// The text can't be parsed as a URL.
     #[error("can't be read: {0}")]
     Unreadable(String),
@@ -21,27 +21,27 @@ pub(crate) enum NoHttpUrl {
 }
 
 /// Parses an http or https URL.
-pub(crate) fn parse(text: &str) -> Result<Url, NoHttpUrl> {
+pub fn parse(text: &str) -> Result<Url, NoHttpUrl> {
     let url = Url::parse(text).map_err(|error| NoHttpUrl::Unreadable(error.to_string()))?;
     if matches!(url.scheme(), "http" | "https") && url.has_host() { Ok(url) } else { Err(NoHttpUrl::NotHttp) }
 }
 
 /// The host of a URL in the form that rules use: lower case, without port, without a dot at the
 /// end, and without the brackets of an IPv6 address.
-pub(crate) fn host(url: &Url) -> String {
+pub fn host(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     host.strip_suffix('.').unwrap_or(host).to_owned()
 }
 
 /// The IP address in a URL; `None` if the URL has a host name.
-pub(crate) fn address(url: &Url) -> Option<IpAddr> {
+pub fn address(url: &Url) -> Option<IpAddr> {
     host(url).parse().ok()
 }
 
 /// Converts the host in a rule to the form of [`host`]. A text that is not a host stays as it is,
 /// and matches no URL.
-pub(crate) fn named_host(text: &str) -> String {
+pub fn named_host(text: &str) -> String {
     let is_bare_v6 = text.contains(':') && !text.starts_with('[');
     let url = if is_bare_v6 { format!("http://[{text}]/") } else { format!("http://{text}/") };
     let is_host = !text.contains(['/', '\\', '?', '#', '@']);

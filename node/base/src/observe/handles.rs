@@ -10,15 +10,15 @@ use parking_lot::RwLock;
 
 use super::names;
 
-pub(crate) static RECORD_BATCHES: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::RECORD_BATCHES));
-pub(crate) static SCHEDULE_TO_START: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::SCHEDULE_TO_START));
-pub(crate) static ATTEMPTS: Labelled<Counter, 1> = Labelled::new(|[outcome]| metrics::counter!(names::ATTEMPTS, "outcome" => outcome));
-pub(crate) static STEPS_ENDED: Labelled<Counter, 2> =
+pub static RECORD_BATCHES: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::RECORD_BATCHES));
+pub static SCHEDULE_TO_START: LazyLock<Histogram> = LazyLock::new(|| metrics::histogram!(names::SCHEDULE_TO_START));
+pub static ATTEMPTS: Labelled<Counter, 1> = Labelled::new(|[outcome]| metrics::counter!(names::ATTEMPTS, "outcome" => outcome));
+pub static STEPS_ENDED: Labelled<Counter, 2> =
     Labelled::new(|[status, kind]| metrics::counter!(names::STEPS_ENDED, "status" => status, "kind" => kind));
-pub(crate) static STEP_DURATION: Labelled<Histogram, 1> = Labelled::new(|[kind]| metrics::histogram!(names::STEP_DURATION, "kind" => kind));
+pub static STEP_DURATION: Labelled<Histogram, 1> = Labelled::new(|[kind]| metrics::histogram!(names::STEP_DURATION, "kind" => kind));
 
 /// The handles of a metric with labels, by the values of the labels.
-pub(crate) struct Labelled<M, const LABELS: usize> {
+pub struct Labelled<M, const LABELS: usize> {
     look_up: fn([&'static str; LABELS]) -> M,
     known: RwLock<BTreeMap<[&'static str; LABELS], M>>,
 }
@@ -29,7 +29,7 @@ impl<M: Clone, const LABELS: usize> Labelled<M, LABELS> {
     }
 
     /// The handle for these values of the labels, in the order of the definition above.
-    pub(crate) fn with(&self, labels: [&'static str; LABELS]) -> M {
+    pub fn with(&self, labels: [&'static str; LABELS]) -> M {
         if let Some(handle) = self.known.read().get(&labels) {
             return handle.clone();
         }

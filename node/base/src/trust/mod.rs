@@ -2,8 +2,8 @@
 //!
 //! The cluster makes its certificates itself ([`authority`]), and keeps them in the data folder
 //! ([`store`]). Every node has the key of the issuer, and signs its own certificate with it. Group 0 lists
-//! the issuers that count, and the nodes that have a certificate ([`crate::system`]);
-//! [`crate::members::Keeper`] makes this node follow that. Certificates can also come from files of the
+//! the issuers that count, and the nodes that have a certificate (`system`);
+//! `members::Keeper` makes this node follow that. Certificates can also come from files of the
 //! operator ([`files`]).
 //!
 //! Invariant: a node without a certificate behaves as if this module did not exist.
@@ -25,19 +25,18 @@ use std::{
     sync::Arc,
 };
 
-use parking_lot::Mutex;
-use quorus_tls::{KeyHash, Protocol};
-use rustls::{RootCertStore, ServerConfig};
-
-use self::{authority::Validity, keys::Issuer, store::Store};
-use crate::connection::PeerCertificate;
-
 pub use accept::{SecureListener, greeted};
 pub(crate) use dial::channel;
 pub use files::Files;
 pub use keys::{SharedIssuer, copy, found_in};
+use parking_lot::Mutex;
+use quorus_tls::{KeyHash, Protocol};
 pub use roots::{NextRoot, Roots};
+use rustls::{RootCertStore, ServerConfig};
 pub use token::{JoinToken, TOKEN_VARIABLE, hash_of_secret};
+
+use self::{authority::Validity, keys::Issuer, store::Store};
+use crate::connection::PeerCertificate;
 
 /// Stands for the number of an issuer if certificates come from files of the operator.
 pub const FROM_FILES: u32 = u32::MAX;

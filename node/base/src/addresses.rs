@@ -99,7 +99,7 @@ const METADATA_V6: &[[u16; 8]] = &[
 
 /// Why an address must not be called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The address is private. The setting `http_allow_private` can allow it.
     #[error(
         "is not a public address; to call it, the step must say `allow_private` and the node's setting `http_allow_private` must have it"
@@ -123,13 +123,13 @@ impl AllowedAddresses {
     }
 
     /// Allows every address except metadata services.
-    pub(crate) fn everywhere() -> Self {
+    pub fn everywhere() -> Self {
         let all = |address: IpAddr| Cidr { address, bits: 0 };
         Self::new(vec![all(Ipv4Addr::UNSPECIFIED.into()), all(Ipv6Addr::UNSPECIFIED.into())])
     }
 
     /// Returns an error if the address must not be called.
-    pub(crate) fn check(&self, address: IpAddr) -> Result<(), Refusal> {
+    pub fn check(&self, address: IpAddr) -> Result<(), Refusal> {
         if is_metadata(address) {
             return Err(Refusal::Metadata);
         }

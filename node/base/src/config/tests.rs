@@ -191,7 +191,7 @@ fn help_tells_files_from_folders() {
 
 #[test]
 fn every_setting_is_in_the_operators_handbook() {
-    let handbook = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/configuration.md")).unwrap();
+    let handbook = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/configuration.md")).unwrap();
     for setting in setting::SETTINGS {
         assert!(handbook.contains(&format!("`{}`", setting.key)), "docs/operate/configuration.md lacks {}", setting.key);
         assert!(handbook.contains(&format!("`{}`", setting.env())), "docs/operate/configuration.md lacks {}", setting.env());

@@ -1,0 +1,32 @@
+//! What every part of a node stands on: the machine and the process.
+//!
+//! - [`clock`]: wall time, its bound in the cluster, and time zones.
+//! - [`net`]: connections to and from other nodes, and calls to other services.
+//! - [`trust`]: certificates and keys. [`api_key`]: how the keys of people and programs look.
+//! - [`config`]: settings from flags, environment and file.
+//! - [`folder`], [`disk_space`]: the data folder, and the room on its disk.
+//! - [`observe`]: logs, metrics and probes.
+//! - [`crash_point`]: lets tests end a node between two steps.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod addresses;
+pub mod api_key;
+pub mod causes;
+pub mod child_process;
+pub mod clock;
+pub mod clock_bound;
+pub mod config;
+pub mod connection;
+pub mod crash_point;
+pub mod disk_space;
+pub mod folder;
+pub mod http_client;
+pub mod http_url;
+pub mod identity;
+pub mod net;
+pub mod observe;
+pub mod steady_clock;
+pub mod trust;
+pub mod version;
+pub mod zones;
