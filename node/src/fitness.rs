@@ -14,6 +14,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_node_base::observe::Check;
+use quorus_node_request::routing::RunKey;
 use quorus_raft::{
     Group, GroupId,
     disk::{Disk, DiskError, Order, Table},
@@ -21,10 +22,7 @@ use quorus_raft::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    routing::RunKey,
-    store::{ShardStore, StoreError},
-};
+use crate::store::{ShardStore, StoreError};
 
 /// Pause between two checks for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

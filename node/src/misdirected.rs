@@ -19,12 +19,11 @@ use futures::{
     FutureExt,
     future::{Either, Join, Map, Ready, join, ready},
 };
+use quorus_node_request::wire::errors;
 use quorus_proto::CLUSTER_METADATA;
 use quorus_raft::CLUSTER_AUTHORITY;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tower::{Layer, Service};
-
-use crate::wire::errors;
 
 /// Paths that are answered even if the request is meant for another cluster.
 const PROBES: &str = "/quorus.peer.v1.NodeService/";

@@ -22,16 +22,14 @@ use quorus_node_base::{
     trust,
     trust::{SecureListener, Security, Trust},
 };
+use quorus_node_request::audit::AuditLog;
 use quorus_raft::{
     Net, Options,
     disk::{Disk, DiskError, RocksDisk, RocksOptions},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    audit::AuditLog,
-    gateway::{StepLogs, StepPrinter},
-};
+use crate::gateway::{StepLogs, StepPrinter};
 
 /// Why a part of the environment can't be used.
 #[derive(Debug, thiserror::Error)]

@@ -5,6 +5,10 @@ mod routes;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
+use quorus_node_request::{
+    audit::{AttributeCalls, WriteCalls},
+    wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
+};
 use quorus_proto::{
     DESCRIPTORS,
     peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
@@ -23,14 +27,12 @@ use tower::{Layer as _, util::BoxCloneSyncService};
 use crate::{
     access::CheckAccess,
     api::{Prober, Workers},
-    audit::{AttributeCalls, WriteCalls},
     dispatch::{LinkService, Times},
     gateway::ShortenOutcomes,
     marks::ShareMarks,
     misdirected::RefuseMisdirected,
     service::ServiceContext,
     tls_required::RequireTls,
-    wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
 };
 
 /// HTTP/2 windows of a stream and of a connection, in bytes. One payload of the largest size must

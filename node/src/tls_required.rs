@@ -9,10 +9,9 @@ use quorus_node_base::{
     connection::ConnectedPeer,
     trust::{Security, Trust},
 };
+use quorus_node_request::wire::errors;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
-
-use crate::wire::errors;
 
 /// Adds the check to a service.
 #[derive(Clone, Debug)]

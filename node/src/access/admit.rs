@@ -8,6 +8,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD as BASE64};
 use bytes::Bytes;
 use prost::Message;
 use quorus_node_base::connection::ConnectedPeer;
+use quorus_node_request::{
+    caller::{Caller, CallerKind, Serving},
+    wire::{CALLER_METADATA, MESSAGE_BYTES_MAX, errors},
+};
 use quorus_proto::peer;
 use tonic::{
     Status,
@@ -23,10 +27,6 @@ use super::{
     methods,
     opened::{Opened, Origin, with_credential},
     target::{self, Target},
-};
-use crate::{
-    caller::{Caller, CallerKind, Serving},
-    wire::{CALLER_METADATA, MESSAGE_BYTES_MAX, errors},
 };
 
 /// Bytes before each message of a gRPC stream: whether it is compressed, and its length.

@@ -9,6 +9,7 @@ use quorus_node_base::{
     connection::{ConnectedPeer, PeerCertificate},
     trust::Security,
 };
+use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds};
 use quorus_proto::log::ApiKey;
 use quorus_raft::NodeId;
 use sha2::{Digest, Sha256};
@@ -25,10 +26,7 @@ use super::{
     rules::{self, CERTIFICATE_ISSUER, KEY_ISSUER, LOCAL_ISSUER, Roles},
     token,
 };
-use crate::{
-    caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds},
-    system::ClusterInfo,
-};
+use crate::system::ClusterInfo;
 
 /// Services by which a node gets the record of group 0. They can't wait until that record lists the caller, which may
 /// have joined while this node was down.

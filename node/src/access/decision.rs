@@ -3,16 +3,16 @@
 //! The answer depends only on the caller, the permission and the namespace, never on what exists there. So a refusal
 //! does not reveal whether a run exists.
 
+use quorus_node_request::{
+    caller::{ALL_NAMESPACES, Caller, CallerKind},
+    wire::{errors, errors::reason},
+};
 use quorus_spec::text::shell_word;
 use tonic::{Code, Status};
 
 use super::{
     permission::{self, Permission},
     rules::LOCAL_ISSUER,
-};
-use crate::{
-    caller::{ALL_NAMESPACES, Caller, CallerKind},
-    wire::errors::{self, reason},
 };
 
 /// The error message for callers without a credential.

@@ -12,6 +12,11 @@ use quorus_node_base::{
     observe::{Guard, Shown},
     trust::{Security, Trust},
 };
+use quorus_node_request::{
+    audit::{AuditLog, Line, Verdict},
+    caller::{Caller, CallerKind},
+    wire::{errors, errors::reason},
+};
 use tonic::{
     Code, Status,
     codegen::http::{Extensions, HeaderMap, request::Parts},
@@ -20,11 +25,6 @@ use tonic::{
 use super::{
     Access, Permission, Where, decide,
     decision::{STRANGER, unauthenticated},
-};
-use crate::{
-    audit::{AuditLog, Line, Verdict},
-    caller::{Caller, CallerKind},
-    wire::{errors, errors::reason},
 };
 
 impl Access {

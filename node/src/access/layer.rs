@@ -17,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, FutureExt};
 use http_body::{Body as _, Frame};
+use quorus_node_request::caller::{CallerKind, Serving};
 use tokio_util::{
     sync::{CancellationToken, WaitForCancellationFutureOwned},
     task::AbortOnDropHandle,
@@ -29,8 +30,8 @@ use tonic::{
 use tower::{Layer, Service};
 
 use crate::{
-    access::{self, Access, Admitted, Opened, Refused},
-    caller::{CallerKind, Serving},
+    access,
+    access::{Access, Admitted, Opened, Refused},
 };
 
 /// Adds the check to a service.
@@ -231,10 +232,10 @@ impl http_body::Body for Answer {
 mod tests {
     use std::future::poll_fn;
 
+    use quorus_node_request::wire::errors;
     use tonic::Code;
 
     use super::*;
-    use crate::wire::errors;
 
     /// A request body that never sends data and never ends.
     fn silent() -> Body {

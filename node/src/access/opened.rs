@@ -8,6 +8,10 @@ use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
 use quorus_node_base::connection::ConnectedPeer;
+use quorus_node_request::{
+    caller::{Caller, CallerKind},
+    wire::{errors, errors::reason, is_sent_on},
+};
 use tonic::{
     Code, Status,
     body::Body,
@@ -20,10 +24,6 @@ use super::{
     decision::{STRANGER, no_node, unauthenticated},
     methods,
     target::Target,
-};
-use crate::{
-    caller::{Caller, CallerKind},
-    wire::{errors, errors::reason, is_sent_on},
 };
 
 /// The longest time between two checks of an open stream, in milliseconds. Changes of group 0 are noticed at once;

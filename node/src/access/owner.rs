@@ -3,14 +3,12 @@
 //! Only roles from grants and keys count. Roles from the claims of a token are only known during requests with that
 //! token.
 
+use quorus_node_request::wire::{errors, errors::reason};
 use quorus_proto::log::Principal;
 use tonic::{Code, Status};
 
 use super::{Access, Permission, Where, decide};
-use crate::{
-    system::owner_of,
-    wire::errors::{self, reason},
-};
+use crate::system::owner_of;
 
 /// This text is added to the error. Without it, an owner whose token gives the missing role would not understand the
 /// refusal.

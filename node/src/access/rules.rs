@@ -6,6 +6,7 @@ use std::{
 };
 
 use quorus_engine::Formula;
+use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind};
 use quorus_proto::{
     log::ApiKey,
     v1::{AccessGrant, ClaimRule, TokenIssuer},
@@ -13,10 +14,7 @@ use quorus_proto::{
 use quorus_spec::CLAIMS;
 use serde_json::Value;
 
-use crate::{
-    caller::{ALL_NAMESPACES, Caller, CallerKind},
-    system::AccessBook,
-};
+use crate::system::AccessBook;
 
 /// The issuer of API keys, in the names of callers.
 pub(super) const KEY_ISSUER: &str = "key";

@@ -3,6 +3,11 @@
 use prost::Message;
 use quorus_engine::Timestamp;
 use quorus_node_base::api_key;
+use quorus_node_request::{
+    caller,
+    caller::Caller,
+    wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
+};
 use quorus_proto::{
     log::{AccessEntry, ApiKey, ChangeAccess, Revocation, access_entry::Entry},
     v1::{self, access_service_server::AccessService},
@@ -13,12 +18,9 @@ use super::Api;
 use crate::{
     access,
     access::{Needs, Permission, Place, ROLES, Where, decide},
-    caller,
-    caller::Caller,
     codec,
     formats::Format,
     system::{Entered, SystemAnswer, SystemCommand, key_entry, revoked_entry, rules_entry},
-    wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
 
 /// The longest life of a key.

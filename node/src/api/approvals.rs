@@ -4,16 +4,18 @@
 //! next page begins.
 
 use quorus_engine::{Plan, RunUid, StepId};
+use quorus_node_request::{
+    routing,
+    wire::{RequestContext, errors, limits, to_proto, value_location::run_name},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::steps;
 use crate::{
-    routing,
     service::{ServiceContext, apply_known, other_nodes, waiting_approvals},
     store::{LoadedRun, RunPlace},
-    wire::{RequestContext, errors, limits, to_proto, value_location::run_name},
 };
 
 /// The metadata key of forwarded requests with the number of the shard to list.

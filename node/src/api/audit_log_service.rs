@@ -3,6 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorus_engine::Timestamp;
+use quorus_node_request::{
+    audit::{Line, Position, Query, Verdict},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, limits, to_proto},
+};
 use quorus_proto::{
     log::StoredChange,
     v1::{self, audit_log_service_client::AuditLogServiceClient, audit_log_service_server::AuditLogService},
@@ -10,16 +14,7 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::{Api, fan_out::ask_others};
-use crate::{
-    audit::{Line, Position, Query, Verdict},
-    service::ServiceContext,
-    system::HashPlace,
-    wire::{
-        MESSAGE_BYTES_MAX, RequestContext,
-        errors::{self, reason},
-        limits, to_proto,
-    },
-};
+use crate::{service::ServiceContext, system::HashPlace};
 
 /// How many kept changes are read at a time.
 const CHANGES_READ: usize = 1_000;

@@ -4,11 +4,11 @@
 use std::pin::Pin;
 
 use futures::Stream;
+use quorus_node_request::wire::{errors, errors::reason};
 use quorus_proto::v1::{self, audit_service_server::AuditService};
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, ExportError, Progress, ReplicaExport};
-use crate::wire::errors::{self, reason};
 
 #[tonic::async_trait]
 impl AuditService for Api {

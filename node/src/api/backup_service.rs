@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorus_engine::Timestamp;
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_proto::{
     log,
     v1::{self, backup_service_client::BackupServiceClient, backup_service_server::BackupService},
@@ -20,11 +21,6 @@ use crate::{
     codec,
     formats::Format,
     system::{Backup, SystemAnswer, SystemCommand},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
 };
 
 /// Time between two backup copies, if the request names none.

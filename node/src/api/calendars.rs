@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
 use quorus_proto::v1;
 use tonic::{Code, Request, Response, Status};
 
@@ -9,11 +10,6 @@ use super::Api;
 use crate::{
     service::{overrides, system_change::change_resource},
     system::{calendar_entry, calendar_override_entry},
-    wire::{
-        RequestContext, SizeLimit,
-        errors::{self, reason},
-        to_proto,
-    },
 };
 
 pub(super) async fn apply(api: &Api, request: Request<v1::ApplyCalendarRequest>) -> Result<Response<v1::ApplyCalendarResponse>, Status> {

@@ -1,13 +1,14 @@
 //! Changes a run, and converts the changed run for the client.
 
 use quorus_engine::Command;
+use quorus_node_request::wire::RequestContext;
 use quorus_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::run_view;
 use crate::{
-    service::{self, Answered, ChangeRun, RunChange, ServiceContext, change_run},
-    wire::RequestContext,
+    service,
+    service::{Answered, ChangeRun, RunChange, ServiceContext, change_run},
 };
 
 /// Signals, cancels or terminates a run, and returns it.

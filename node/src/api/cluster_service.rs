@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorus_engine::Timestamp;
 use quorus_node_base::zones;
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_proto::v1::{self, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
@@ -14,7 +15,6 @@ use crate::{
     formats::Format,
     service::ServiceContext,
     system::{ClusterInfo, SystemAnswer, SystemCommand},
-    wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
 };
 
 /// How long to wait for nodes that don't answer: they may have just been started.

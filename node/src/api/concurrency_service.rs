@@ -1,13 +1,11 @@
 //! The service for concurrency keys. Lists the keys in use, from this node's replica of group 0.
 
+use quorus_node_request::wire::{SizeLimit, errors, limits, to_proto};
 use quorus_proto::v1::{self, concurrency_service_server::ConcurrencyService};
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use crate::{
-    system::{SlotKey, SlotRun},
-    wire::{SizeLimit, errors, limits, to_proto},
-};
+use crate::system::{SlotKey, SlotRun};
 
 /// Maximum number of holders, and of waiting runs, that are shown of each key.
 const SHOWN_MAX: usize = 10;

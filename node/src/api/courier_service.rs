@@ -1,14 +1,12 @@
 //! The service for messages between runs on different shards, and for pauses that leaders of shards
 //! have to know.
 
+use quorus_node_request::wire::RequestContext;
 use quorus_proto::peer::{self, courier_service_server::CourierService};
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use crate::{
-    service::{children, workflow_pause},
-    wire::RequestContext,
-};
+use crate::service::{children, workflow_pause};
 
 #[tonic::async_trait]
 impl CourierService for Api {

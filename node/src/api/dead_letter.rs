@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use quorus_engine::{RunUid, StepId};
+use quorus_node_request::{
+    routing,
+    wire::{RequestContext, SizeLimit, errors, limits, room::is_item, to_proto, value_location::run_name},
+};
 use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use tonic::Status;
@@ -13,13 +17,8 @@ use super::index_service;
 use crate::{
     leader::DeadLetter,
     query::RunFilter,
-    routing,
-    service::{
-        ServiceContext, apply_known,
-        spread::{self, Spread},
-    },
+    service::{ServiceContext, apply_known, spread, spread::Spread},
     store::{RunPlace, RunSummary, ShardStore, row_of},
-    wire::{RequestContext, SizeLimit, errors, limits, room::is_item, to_proto, value_location::run_name},
 };
 
 /// Maximum number of index entries that are read from the store at a time.

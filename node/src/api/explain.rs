@@ -7,6 +7,7 @@ use quorus_engine::{
     Plan, PlannedKind, PlannedStep, Role, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, Timestamp, UNBOUNDED_KEY,
     failed_step,
 };
+use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use quorus_spec::text::{namespace_option, plural, shell_word};
@@ -18,7 +19,6 @@ use crate::{
     slo::{Count, SloKey, is_change},
     store::LoadedRun,
     system::{FlowState, SlotStatus, Switch},
-    wire::{SizeLimit, errors, history_event::attention_cause, to_proto},
 };
 
 /// Maximum number of waiting steps in one response. People don't read more.

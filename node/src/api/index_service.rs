@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto};
 use quorus_proto::v1::{
     self, index_service_client::IndexServiceClient, index_service_server::IndexService, run_service_server::RunService as _,
 };
@@ -13,11 +14,7 @@ use super::{Api, dead_letter};
 use crate::{
     leadership::LedShard,
     query::RunFilter,
-    service::{
-        LeaderCall, dead_letters, oldest, purge_run, read_fresh_shards, redrive,
-        spread::{self, Spread},
-    },
-    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto},
+    service::{LeaderCall, dead_letters, oldest, purge_run, read_fresh_shards, redrive, spread, spread::Spread},
 };
 
 pub(super) fn client(channel: Channel) -> IndexServiceClient<Channel> {

@@ -1,6 +1,7 @@
 //! The service that changes active or failed runs, and explains what they wait for.
 
 use quorus_engine::{Command, StepId};
+use quorus_node_request::wire::{RequestContext, SizeLimit, errors, from_proto, limits};
 use quorus_proto::v1::{self, lifecycle_service_server::LifecycleService};
 use tonic::{Request, Response, Status};
 
@@ -15,7 +16,6 @@ use crate::{
         Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, other_nodes,
         prepare_migration, read_barrier, signal_with_start,
     },
-    wire::{RequestContext, SizeLimit, errors, from_proto, limits},
 };
 
 #[tonic::async_trait]

@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
 use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_service_server::LimitService};
 use quorus_raft::NodeId;
 use tonic::{Code, Request, Response, Status};
@@ -16,11 +17,6 @@ use crate::{
         system_change::{FlowChange, change_flow},
     },
     system::FlowCommand,
-    wire::{
-        MESSAGE_BYTES_MAX, RequestContext, SizeLimit,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
 };
 
 #[tonic::async_trait]

@@ -2,15 +2,15 @@
 //! it, so all nodes are asked.
 
 use quorus_engine::RunUid;
+use quorus_node_request::{
+    caller,
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
+};
 use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_server::LogService};
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Api, fan_out::ask_others};
-use crate::{
-    access::{Permission, Where, decide},
-    caller,
-    wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
-};
+use crate::access::{Permission, Where, decide};
 
 /// Maximum number of bytes of text that one node returns. The texts of all nodes have to fit into
 /// one message.

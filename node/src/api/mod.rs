@@ -1,7 +1,7 @@
 //! The gRPC services. They check a request, forward it to the node that can answer it, and translate between
 //! protobuf messages and engine types. They decide nothing.
 //!
-//! Invariant: protobuf types are used only up to the conversions of [`crate::wire`].
+//! Invariant: protobuf types are used only up to the conversions of [`quorus_node_request::wire`].
 
 mod access_service;
 mod approvals;

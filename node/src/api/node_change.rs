@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto};
 use quorus_proto::v1::{self, MoveReason, NodeChange};
 use tonic::{Code, Status};
 
@@ -10,11 +11,6 @@ use crate::{
     formats::Format,
     members::{Move, Reason, Refusal, refuse},
     system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-        from_proto,
-    },
 };
 
 impl Api {

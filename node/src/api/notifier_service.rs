@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
 
@@ -10,11 +11,6 @@ use crate::{
     notifiers::{format::shown, message::Message, sender::Sender},
     service::system_change::change_resource,
     system::notifier_entry,
-    wire::{
-        RequestContext, SizeLimit,
-        errors::{self, reason},
-        to_proto,
-    },
 };
 
 #[tonic::async_trait]

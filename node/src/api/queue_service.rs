@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
 use quorus_proto::v1::{self, queue_service_client::QueueServiceClient, queue_service_server::QueueService};
 use tonic::{Request, Response, Status};
 
@@ -10,7 +11,6 @@ use crate::{
     dispatch::{Depth, fits},
     service::system_change::change_flow,
     system::{FlowCommand, Switch},
-    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto},
 };
 
 #[tonic::async_trait]

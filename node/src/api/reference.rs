@@ -7,6 +7,12 @@
 //! never joined.
 
 use quorus_engine::{Failure, Payload, RunUid, StepId};
+use quorus_node_request::wire::{
+    SizeLimit, errors,
+    errors::reason,
+    history_event, to_proto,
+    value_location::{ValueKind, ValueLocation},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use sha2::{Digest, Sha256};
@@ -16,12 +22,6 @@ use super::write_only;
 use crate::{
     service::ServiceContext,
     store::{ShardStore, StoreError, digest},
-    wire::{
-        SizeLimit,
-        errors::{self, reason},
-        history_event, to_proto,
-        value_location::{ValueKind, ValueLocation},
-    },
 };
 
 /// Bytes reserved for the message around a part of a value.

@@ -12,6 +12,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use quorus_engine::RunUid;
+use quorus_node_request::wire::{history_event, to_proto};
 use quorus_proto::v1::{self, export_replica_response::Part};
 use quorus_raft::{
     AppliedState, GroupId, NodeId, applied_state,
@@ -29,7 +30,6 @@ use crate::{
         list,
         reader::Reader,
     },
-    wire::{history_event, to_proto},
 };
 
 /// Bytes of state that one step hashes, approximately.

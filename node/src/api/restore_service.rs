@@ -1,6 +1,7 @@
 //! The service for a cluster that was restored from a backup.
 
 use quorus_engine::Timestamp;
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_proto::{
     log,
     v1::{self, OverdueTimers, restore_service_server::RestoreService},
@@ -14,11 +15,6 @@ use crate::{
     schedules::skip_paused,
     store::StoreError,
     system::{HoldChange, SystemAnswer, SystemCommand, SystemStore},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
 };
 
 /// Maximum number of schedules that are listed. The others are only counted.

@@ -7,6 +7,7 @@ use quorus_node_base::{
     trust,
     trust::{NextRoot, Security},
 };
+use quorus_node_request::wire::{RequestContext, errors, errors::reason};
 use quorus_proto::v1;
 use quorus_raft::NodeId;
 use rustls::pki_types::CertificateDer;
@@ -16,10 +17,7 @@ use super::{
     Api,
     trust_service::{no_issuer, unfinished},
 };
-use crate::{
-    system::{ClusterInfo, RootInfo, TrustChange},
-    wire::{RequestContext, errors, errors::reason},
-};
+use crate::system::{ClusterInfo, RootInfo, TrustChange};
 
 impl Api {
     pub(super) async fn rotate(

@@ -2,6 +2,7 @@
 //! that the caller takes.
 
 use quorus_engine::{Budget, RunUid};
+use quorus_node_request::wire::{SizeLimit, errors, to_proto};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
@@ -11,7 +12,6 @@ use crate::{
     limits::Meter,
     service::ServiceContext,
     store::{LoadedRun, ShardStore},
-    wire::{SizeLimit, errors, to_proto},
 };
 
 /// Reads the current run with this id, as applied on this node, and shortens it to the size

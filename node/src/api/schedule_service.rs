@@ -2,6 +2,10 @@
 //! to the leader of group 0, which also starts the runs when they are due.
 
 use quorus_engine::Timestamp;
+use quorus_node_request::{
+    definitions::{resource, schedule, schedule::Definition},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits},
+};
 use quorus_proto::{
     log::{
         self, ApplySchedule, BackfillSchedule, ChangeSchedule, DeleteSchedule, FireSchedule, PauseSchedule, ResumeSchedule,
@@ -14,10 +18,6 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 use super::{Api, calendars};
 use crate::{
     codec,
-    definitions::{
-        resource,
-        schedule::{self, Definition},
-    },
     schedules::{
         decide,
         firing::owned,
@@ -30,11 +30,6 @@ use crate::{
         version_of,
     },
     system::{ScheduleKey, SystemAnswer, SystemCommand},
-    wire::{
-        MESSAGE_BYTES_MAX, RequestContext, SizeLimit,
-        errors::{self, reason},
-        from_proto, limits,
-    },
 };
 
 /// Maximum number of firings that one backfill can make.

@@ -2,6 +2,7 @@
 //! which steps may use it.
 
 use prost::Message;
+use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
 use quorus_proto::{
     log::ChangeSecret,
     v1::{self, secret_service_server::SecretService},
@@ -13,11 +14,6 @@ use super::Api;
 use crate::{
     codec,
     system::{SecretRules, SystemAnswer, SystemCommand},
-    wire::{
-        RequestContext, SizeLimit,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
 };
 
 #[tonic::async_trait]

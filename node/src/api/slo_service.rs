@@ -2,6 +2,10 @@
 //! runs.
 
 use prost::Message;
+use quorus_node_request::{
+    definitions::maintenance,
+    wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
+};
 use quorus_proto::{
     log::{ChangeObjective, ObjectiveEntry, objective_entry::Entry},
     v1::{self, slo_service_server::SloService},
@@ -11,7 +15,6 @@ use tonic::{Code, Request, Response, Status};
 use super::Api;
 use crate::{
     codec,
-    definitions::maintenance,
     formats::Format,
     service::{
         overrides,
@@ -19,11 +22,6 @@ use crate::{
     },
     slo::SloKey,
     system::{StoredSlo, SystemAnswer, SystemCommand, maintenance_entry, override_entry, slo_entry},
-    wire::{
-        RequestContext, SizeLimit,
-        errors::{self, reason},
-        from_proto, to_proto,
-    },
 };
 
 #[tonic::async_trait]

@@ -3,6 +3,10 @@
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_request::{
+    definitions::{resource, trigger, trigger::Definition},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
+};
 use quorus_proto::{
     log::{
         self, ApplyTrigger, ChangeTrigger, DeleteTrigger, PauseTrigger, ResumeTrigger, StoredTrigger, TriggerChanged,
@@ -16,10 +20,6 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 use super::Api;
 use crate::{
     codec,
-    definitions::{
-        resource,
-        trigger::{self, Definition},
-    },
     service::{
         LeaderCall,
         system_change::{named, propose, refused},
@@ -32,11 +32,6 @@ use crate::{
         hook::owned,
         map::{Owner, map},
         post::Post,
-    },
-    wire::{
-        MESSAGE_BYTES_MAX, RequestContext, SizeLimit,
-        errors::{self, reason},
-        from_proto, limits, to_proto,
     },
 };
 

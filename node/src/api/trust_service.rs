@@ -7,6 +7,7 @@ use quorus_node_base::{
     connection::ConnectedPeer,
     trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
 };
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
 use quorus_proto::v1::{self, trust_service_server::TrustService};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Request, Response, Status};
@@ -15,7 +16,6 @@ use super::Api;
 use crate::{
     formats::Format,
     system::{ClusterInfo, RootInfo, SystemAnswer, SystemCommand, TrustChange},
-    wire::{RequestContext, errors, errors::reason, to_proto},
 };
 
 /// How long a join token is valid if the request sets no time.

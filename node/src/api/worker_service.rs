@@ -4,6 +4,12 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures::Stream;
+use quorus_node_request::{
+    admission::Admission,
+    caller,
+    caller::WorkerBounds,
+    wire::{errors, errors::reason, limits},
+};
 use quorus_proto::v1::{
     RegisterWorker, WorkRequest, WorkResponse, WorkerRegistered, work_request, work_response, worker_service_server::WorkerService,
 };
@@ -13,14 +19,8 @@ use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    admission::Admission,
-    caller::{self, WorkerBounds},
     dispatch::{NAMESPACES, Times, bound_incarnation},
     gateway::{Gateway, WorkerSession},
-    wire::{
-        errors::{self, reason},
-        limits,
-    },
 };
 
 /// Accepts the streams of workers.
@@ -176,8 +176,9 @@ fn check(register: &RegisterWorker) -> Result<(), Status> {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_request::caller::{Caller, CallerKind, Serving};
+
     use super::*;
-    use crate::caller::{Caller, CallerKind, Serving};
 
     #[test]
     fn a_key_says_for_which_queues_and_namespaces_a_worker_is() {

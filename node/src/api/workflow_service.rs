@@ -5,21 +5,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_node_request::{
+    definitions::resource,
+    origin,
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, from_proto, limits, to_proto},
+};
 use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
 use quorus_raft::Group;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Api, queue_service::switched};
 use crate::{
-    definitions::resource,
     limits::hosts_by_step,
-    origin,
     service::{
         LeaderCall, ServiceContext, in_use, schemas, system_change, vouching,
         workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
     },
     system::{SystemAnswer, SystemCommand, WorkflowVersion},
-    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, from_proto, limits, to_proto},
 };
 
 /// Counting of parked runs stops at this number.

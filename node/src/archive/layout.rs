@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::Timestamp;
+use quorus_node_request::definitions::timing::rfc3339;
 use quorus_raft::{GroupId, Index};
-
-use crate::definitions::timing::rfc3339;
 
 /// A backup mark: a point to which the whole cluster can be restored. The number is the time at which the mark was
 /// committed, in milliseconds since 1970. Each mark is higher than all earlier ones. 0 stands for the time before the

@@ -10,12 +10,12 @@ use anyhow::Context as _;
 use clap::{Subcommand, ValueEnum};
 use quorus_engine::Timestamp;
 use quorus_node_base::config::value;
+use quorus_node_request::definitions::timing;
 use quorus_raft::disk::{Disk, RocksDisk, RocksOptions};
 use serde_json::json;
 
 use crate::{
     archive::{Archive, files::hex, layout::time_of},
-    definitions::timing,
     replica::state_digest,
     restore::{Verified, verify},
 };

@@ -18,9 +18,9 @@ use quorus_engine::{
     OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RunHead, RunInfo, RunStatus, RunUid, ScopeState, SignalKey,
     SignalState, SkipCause, SlotState, Spent, StepState, StepStatus, StepUsage, Timestamp, Token, WorkerId,
 };
+use quorus_node_request::wire::history_event;
 
 use super::*;
-use crate::wire::history_event;
 
 /// Compares `bytes` with `golden/<name>.hex`. If `QUORUS_GOLDEN` is set and there is no such file
 /// yet, writes it first.

@@ -2,10 +2,10 @@
 
 use proptest::prelude::*;
 use quorus_engine::StepId;
+use quorus_node_request::wire::history_event;
 use quorus_proto::v1::EventType;
 
 use super::arbitrary;
-use crate::wire::history_event;
 
 proptest! {
     #[test]

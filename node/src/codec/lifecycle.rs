@@ -7,13 +7,13 @@ use quorus_engine::{
     Approval, Attention, AttentionCause, ChildState, Compensation, Migrated, OnConflict, Parent, Phase, Repair, RunUid, ScopeState,
     SignalState, SlotState, StepId, Timestamp,
 };
+use quorus_node_request::wire::SameName;
 use quorus_proto::log;
 
 use super::{
     CodecError, decode, digest_from_proto, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto,
     principal_from_proto, principal_to_proto, run_status_from_proto, run_status_to_proto, status::by_number,
 };
-use crate::wire::SameName;
 
 pub(super) fn uid_to_proto(uid: RunUid) -> Bytes {
     Bytes::copy_from_slice(&uid.to_bytes())

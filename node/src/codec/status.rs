@@ -1,10 +1,10 @@
 //! Converts statuses and causes between the engine's enums and their stored numbers.
 
 use quorus_engine::{OutcomeKind, RunStatus, SkipCause, StepStatus};
+use quorus_node_request::wire::SameName;
 use quorus_proto::log;
 
 use super::CodecError;
-use crate::wire::SameName;
 
 /// Returns the stored number of a run's status.
 pub fn run_status_to_proto(status: RunStatus) -> log::RunStatus {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorus_engine::Principal;
+use quorus_node_request::{caller::ALL_NAMESPACES, wire::from_proto};
 use quorus_proto::v1;
 use quorus_spec::text::shell_word;
 use tonic::Status;
@@ -15,7 +16,6 @@ use super::{
     params::Params,
     visitor::Visitor,
 };
-use crate::{caller::ALL_NAMESPACES, wire::from_proto};
 
 /// The facts about a visitor that decide about approvals.
 #[derive(Debug, Default)]

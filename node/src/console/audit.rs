@@ -8,6 +8,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use prost_types::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
+use quorus_node_request::wire::to_proto;
 use quorus_proto::v1::{self, AuditEntry};
 use tonic::{Code, Status};
 
@@ -17,7 +18,6 @@ use super::{
     parts::{Tone, badge, plain, table, when},
     visitor::Visitor,
 };
-use crate::wire::to_proto;
 
 /// The number of audit log entries on a page.
 const ENTRIES: usize = 100;

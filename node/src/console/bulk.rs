@@ -11,6 +11,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use maud::{Markup, html};
 use quorus_engine::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
+use quorus_node_request::wire::{errors, room::is_item};
 use quorus_proto::v1;
 use quorus_spec::text;
 use tokio::time::Instant;
@@ -30,7 +31,6 @@ use super::{
 use crate::{
     query,
     query::{Comparison, Condition},
-    wire::{errors, room::is_item},
 };
 
 /// The number of changes that are made at the same time.

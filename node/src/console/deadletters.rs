@@ -5,6 +5,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use maud::{Markup, html};
+use quorus_node_request::wire::room::is_item;
 use quorus_proto::v1::{self, DeadLetter};
 use quorus_spec::text;
 use tonic::{Code, Status};
@@ -19,7 +20,6 @@ use super::{
     runs::filter,
     visitor::{Form, Visitor},
 };
-use crate::wire::room::is_item;
 
 /// The number of dead letters on a page.
 const LETTERS: u32 = 100;

@@ -7,6 +7,7 @@ mod fields;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
+use quorus_node_request::wire::{errors, errors::reason};
 use quorus_proto::v1;
 use quorus_spec::text;
 use serde_json::Value;
@@ -20,7 +21,6 @@ use super::{
     parts::web_link,
     visitor::{Form, Visitor},
 };
-use crate::wire::errors::{self, reason};
 
 /// A workflow with the fields for its input.
 struct Subject {

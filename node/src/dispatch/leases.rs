@@ -267,9 +267,9 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use quorus_engine::Token;
+    use quorus_node_request::routing::RunKey;
 
     use super::*;
-    use crate::routing::RunKey;
 
     const LEASE: Duration = Duration::from_secs(30);
 

@@ -10,16 +10,14 @@ use std::{collections::BTreeSet, pin::pin};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorus_engine::{Command, Outcome, Payload, Usage};
+use quorus_node_request::wire::{errors::reason, from_proto};
 use quorus_proto::{
     peer::{self, LinkRequest, LinkResponse, link_request, link_response},
     v1,
 };
 
 use super::{Dispatcher, LeaseName, LinkSender, OutcomeAction, Session};
-use crate::{
-    leadership::{Ask, LedShard, Refusal, Reply, Request, SessionKey},
-    wire::{errors::reason, from_proto},
-};
+use crate::leadership::{Ask, LedShard, Refusal, Reply, Request, SessionKey};
 
 /// Serves a gateway's link until the link ends or the same gateway opens a newer one.
 pub async fn serve(dispatcher: Dispatcher, requests: impl Stream<Item = LinkRequest>, link: LinkSender) {
@@ -218,7 +216,8 @@ mod tests {
     #[test]
     fn a_lease_that_was_unknown_when_its_checkpoint_came_is_not_told_as_renewed() {
         let attempt = quorus_engine::AttemptRef { step: "s".into(), attempt: 1, token: quorus_engine::Token(2) };
-        let name = LeaseName { shard: 1, key: crate::routing::RunKey::new("default", "r"), uid: quorus_engine::RunUid(3), attempt };
+        let name =
+            LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new("default", "r"), uid: quorus_engine::RunUid(3), attempt };
         let one = std::slice::from_ref(&name);
         assert!(second_answer(1, 7, true, one, &[]).is_none());
         assert!(second_answer(1, 7, false, one, &[]).is_some());

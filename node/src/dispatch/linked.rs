@@ -193,6 +193,7 @@ mod tests {
 
     use quorus_engine::{AttemptRef, RunUid, Timestamp, Token, WorkerId};
     use quorus_node_base::clock::SystemClock;
+    use quorus_node_request::routing::RunKey;
     use quorus_proto::peer::{LinkHello, LinkRequest, LinkResponse, SessionOpened, link_request};
     use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
     use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -201,7 +202,6 @@ mod tests {
     use crate::{
         dispatch::{LeaseEntry, SubQueue, Times, serve_link},
         leadership::LedShards,
-        routing::RunKey,
     };
 
     fn dispatcher() -> Dispatcher {

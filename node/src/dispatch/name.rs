@@ -4,9 +4,8 @@
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{AttemptRef, RunUid, StepId, Token};
+use quorus_node_request::routing::RunKey;
 use quorus_proto::peer;
-
-use crate::routing::RunKey;
 
 /// Longest lease name that is accepted, in bytes. Steps inside many nested containers have long
 /// names, but none is this long.

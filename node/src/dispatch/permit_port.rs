@@ -10,6 +10,7 @@ use std::{
 use parking_lot::Mutex;
 use quorus_engine::{Millis, Timestamp};
 use quorus_node_base::clock::Clock;
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, to_proto};
 use quorus_proto::{
     peer::{
         self, InspectRequest, InspectResponse, ReportRequest, ReportResponse, ResetRequest, ResetResponse,
@@ -28,7 +29,6 @@ use crate::{
         BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,
     },
     system::{SYSTEM_GROUP, SystemStore},
-    wire::{MESSAGE_BYTES_MAX, errors, to_proto},
 };
 
 /// How long the coordinator may take to answer. After that, the request fails, and reports are

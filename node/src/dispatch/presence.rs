@@ -66,12 +66,12 @@ mod tests {
 
     use quorus_engine::{AttemptRef, Timestamp, Token, WorkerId};
     use quorus_node_base::clock::SystemClock;
+    use quorus_node_request::routing::RunKey;
 
     use super::*;
     use crate::{
         dispatch::{LeaseEntry, LeaseName, Session, Times},
         leadership::{LedShards, SessionKey},
-        routing::RunKey,
     };
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -12,9 +12,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::{RunUid, StepId, Timestamp};
+use quorus_node_request::routing::RunKey;
 
 use super::{Selectors, SubQueue};
-use crate::{limits::LimitRefs, routing::RunKey};
+use crate::limits::LimitRefs;
 
 /// The waiting time that outweighs one step of priority, in milliseconds.
 pub const AGE: i64 = 60_000;

@@ -277,7 +277,7 @@ impl Fault {
 
     /// A failure that the engine decided.
     pub(super) fn of(failure: &quorus_engine::Failure) -> Self {
-        Self(crate::wire::to_proto::failure(failure))
+        Self(quorus_node_request::wire::to_proto::failure(failure))
     }
 
     /// The attempt has changed nothing in the outside world.

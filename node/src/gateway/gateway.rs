@@ -110,7 +110,7 @@ impl Gateway {
             Message::Outcome(outcome) => registry.outcome(session, outcome),
             // A worker can change its capacity, up to the maximum that registrations have. With 0
             // it gets no new tasks.
-            Message::Capacity(capacity) => registry.set_capacity(session, capacity.capacity.min(crate::wire::CAPACITY_MAX)),
+            Message::Capacity(capacity) => registry.set_capacity(session, capacity.capacity.min(quorus_node_request::wire::CAPACITY_MAX)),
         }
     }
 
@@ -172,8 +172,8 @@ impl Gateway {
 
     async fn link_once(&self, node: u64, peers: &Peers, pause: &mut Duration) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let mut client = DispatchServiceClient::new(peers.channel(node)?)
-            .max_decoding_message_size(crate::wire::LINK_BYTES_MAX)
-            .max_encoding_message_size(crate::wire::LINK_BYTES_MAX);
+            .max_decoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX)
+            .max_encoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX);
         let (requests, receiver) = mpsc::unbounded_channel();
         let hello = link_request::Message::Hello(LinkHello { node_id: self.node_id });
         requests.send(LinkRequest { message: Some(hello) })?;

@@ -14,11 +14,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::StreamExt;
 use prost::Message as _;
 use quorus_engine::failure_type;
+use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_proto::v1::{Failure, TaskOutcome, TaskReleased, WorkRequest, task_outcome, work_request};
 use tonic::{codegen::http::Request, server::NamedService};
 use tower::Service;
-
-use crate::wire::MESSAGE_BYTES_MAX;
 
 /// Bytes before each message in a gRPC stream: one tells whether the message is compressed, four
 /// have its length.

@@ -21,6 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorus_node_request::wire::errors::reason;
 use quorus_proto::{
     peer::{self, LinkRequest, link_request::Message},
     v1::{self, WorkResponse, work_response},
@@ -28,10 +29,7 @@ use quorus_proto::{
 use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tonic::Status;
 
-use crate::{
-    dispatch::{LeaseName, Selectors},
-    wire::errors::reason,
-};
+use crate::dispatch::{LeaseName, Selectors};
 
 mod claims;
 mod credits;

@@ -5,18 +5,17 @@
 //! checkpoint that can't be stored is refused. The executors inside of nodes are not checked here.
 //!
 //! Invariant: a checked outcome fits into a message between nodes
-//! ([`crate::wire::MESSAGE_BYTES_MAX`]). So does the progress of one attempt in a checked heartbeat.
+//! ([`quorus_node_request::wire::MESSAGE_BYTES_MAX`]). So does the progress of one attempt in a checked heartbeat.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorus_engine::{Payload, PayloadFault, failure_type, is_unit};
+use quorus_node_request::wire::errors::reason;
 use quorus_proto::{
     REFERENCE_ENCODING,
     v1::{self, task_outcome::Result as Ending},
 };
-
-use crate::wire::errors::reason;
 
 /// Failure types with this prefix are reserved for nodes.
 const RESERVED: &str = "Quorus";

@@ -23,6 +23,8 @@ mod pending;
 
 use std::{sync::Arc, time::Duration};
 
+pub(crate) use deliver::ShardClients;
+use quorus_node_request::routing::RunKey;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
     sync::{broadcast::error::RecvError, mpsc::UnboundedReceiver},
@@ -38,12 +40,9 @@ use self::{
 use super::OutboxEntry;
 use crate::{
     leadership::LedShard,
-    routing::RunKey,
     store::{RunPlace, ShardStore, StoreError},
     system::SlotNews,
 };
-
-pub(crate) use deliver::ShardClients;
 
 /// Maximum number of deliveries that are under way at a time.
 const IN_FLIGHT_MAX: usize = 64;

@@ -10,6 +10,7 @@ use quorus_engine::{
     AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Run, RunUid, StepId, StepState, StepStatus, TimerKind, Timestamp, Token,
 };
 use quorus_node_base::observe::{handles, names};
+use quorus_node_request::routing::RunKey;
 use quorus_proto::v1;
 use ractor::ActorRef;
 
@@ -17,7 +18,6 @@ use super::{secrets, task, timers::TimerMessage};
 use crate::{
     dispatch::{CreditDraw, Dispatcher, LeaseEntry, LeaseName, PermitEnd},
     leadership::{Credit, SessionKey},
-    routing::RunKey,
     store::Timer,
     system::{SecretBook, SloBook},
     traces::Traces,

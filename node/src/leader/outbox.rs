@@ -4,9 +4,8 @@
 //! the index when a leadership begins and from time to time.
 
 use quorus_engine::{Event, EventKind, Run, RunUid, StepId};
+use quorus_node_request::routing::RunKey;
 use tokio::sync::mpsc;
-
-use crate::routing::RunKey;
 
 /// A run or a step that may have something in its outbox. `RunHead::owes` and `StepState::owes` of
 /// the applied state say what it is.

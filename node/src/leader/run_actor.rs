@@ -26,6 +26,7 @@ use quorus_engine::{
     decide_with_state,
 };
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
+use quorus_node_request::routing::RunKey;
 use quorus_proto::log;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -46,7 +47,6 @@ use crate::{
     dispatch::CreditDraw,
     leadership::{Answer, Ask, Decided, LedShard, Mailbox, Refusal, Reply, Request},
     limits::Meter,
-    routing::RunKey,
     store::{ShardStore, StoreError},
     traces::ShardTraces,
 };

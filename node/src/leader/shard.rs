@@ -17,6 +17,7 @@ use std::{
 
 use quorus_engine::StepStatus;
 use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_request::routing::RunKey;
 use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -39,7 +40,6 @@ use crate::{
     limits::LimitRefs,
     liveness::Liveness,
     replica::RecordAnswer,
-    routing::RunKey,
     store::{OpenStep, ShardStore},
     system::{SystemPort, SystemStore},
     traces::{ShardTraces, Traces},

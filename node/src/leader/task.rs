@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use prost::Message;
 use quorus_engine::{Millis, Plan, RunInfo, RunUid, StepId, StepState, Timestamp};
+use quorus_node_request::{routing::RunKey, wire::to_proto};
 use quorus_proto::v1;
 use sha2::{Digest, Sha256};
 
@@ -12,10 +13,8 @@ use super::secrets;
 use crate::{
     dispatch::{Dispatcher, LeaseName, Selectors, WaitingTask},
     limits::LimitRefs,
-    routing::RunKey,
     system::SecretBook,
     traces::Traces,
-    wire::to_proto,
 };
 
 /// Returns the task of a lease; `None` if the plan has no such task.

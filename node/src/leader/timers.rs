@@ -18,6 +18,7 @@ use std::{
 
 use quorus_engine::{Command, Millis, RunUid, TimerKind, Timestamp};
 use quorus_node_base::clock::Clock;
+use quorus_node_request::routing::RunKey;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
@@ -25,7 +26,6 @@ use super::due::{Cursor, PAGE, ScanEnd};
 use crate::{
     dispatch::Dispatcher,
     leadership::{Ask, LedShard, Reply, Request},
-    routing::RunKey,
     store::{ShardStore, StoreError, Timer, TimerEntry},
     system::ShiftedRange,
 };

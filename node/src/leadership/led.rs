@@ -16,13 +16,14 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
+use quorus_node_request::routing::RunKey;
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError};
 use ractor::ActorRef;
 use tokio::{sync::watch, time::Instant};
 
 use super::{Decided, Refusal, Request, mailbox::Mailbox};
-use crate::{replica::RecordAnswer, routing::RunKey, system::SystemStore};
+use crate::{replica::RecordAnswer, system::SystemStore};
 
 /// A message to the supervisor of a shard.
 pub enum ShardMessage {

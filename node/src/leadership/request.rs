@@ -11,12 +11,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorus_engine::{Command, EventKind, Rejection, RunInfo, RunUid, StepId, Token};
+use quorus_node_request::admission::Permit;
 
 use super::{ReservedCredit, SessionKey};
-use crate::{
-    admission::Permit,
-    store::{LoadedRun, RequestDigest},
-};
+use crate::store::{LoadedRun, RequestDigest};
 
 /// A request to a run actor.
 pub struct Request {

@@ -18,6 +18,7 @@ use quorus_node_base::{
     trust,
     trust::{FROM_FILES, JoinToken, Roots, Security, SharedIssuer, Trust, hash_of_secret},
 };
+use quorus_node_request::wire::{errors, errors::reason};
 use quorus_proto::peer::{
     IssuerKey, JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, TrustBundle,
     node_service_client::NodeServiceClient,
@@ -30,7 +31,6 @@ use crate::{
     access::credential_id,
     formats::Format,
     system::{Certified, ClusterInfo, MembersChange, SystemAnswer, SystemCommand, SystemPort, SystemStore, TokenInfo, TrustChange},
-    wire::{errors, errors::reason},
 };
 
 /// Pause before all addresses are asked again.

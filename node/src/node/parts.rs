@@ -13,6 +13,7 @@ use quorus_node_base::{
     observe::{Check, Readiness},
     steady_clock::SteadyClock,
 };
+use quorus_node_request::admission::Admission;
 use quorus_raft::{Host, Options};
 use quorus_secrets::Secrets;
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 use super::{Error, open::Opened};
 use crate::{
     access::Access,
-    admission::Admission,
     api::{Prober, Running},
     backup,
     bootstrap::Bootstrap,

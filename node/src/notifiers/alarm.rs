@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorus_engine::Timestamp;
+use quorus_node_request::definitions::notifier::event_of;
 use quorus_proto::log::{ChangeResource, Notice, NoticeCause, NoticeSubject};
 use serde_json::Value;
 use tonic::Status;
 
 use crate::{
-    definitions::notifier::event_of,
     formats::Format,
     service::ServiceContext,
     system::{ResourceBook, SystemCommand, notice_entry},

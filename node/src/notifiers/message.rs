@@ -5,16 +5,14 @@ use std::collections::BTreeMap;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message as _;
 use quorus_engine::{AttentionCause, Failure, RunInfo, Timestamp};
+use quorus_node_request::definitions::{notifier::event_of, resource::short_hash};
 use quorus_proto::{
     log::{Notice, NoticeCause, NoticeSubject},
     v1::{Metadata, NotifierEvent, Workflow},
 };
 use quorus_spec::text::shell_word;
 
-use crate::{
-    definitions::{notifier::event_of, resource::short_hash},
-    store::{RunSummary, ShardStore, StoreError, digest},
-};
+use crate::store::{RunSummary, ShardStore, StoreError, digest};
 
 /// All characters that must be encoded in a path segment of a URL.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::Timestamp;
+use quorus_node_request::wire::errors;
 use quorus_proto::{
     log::{ChangeResource, NoticeCause, NoticeSubject},
     v1::{NotifierEvent, Slo},
@@ -26,7 +27,6 @@ use crate::{
     service::ServiceContext,
     slo::{Count, SloKey},
     system::{SloBook, SystemCommand, spent_entry},
-    wire::errors,
 };
 
 /// Pause between two checks of the budgets.

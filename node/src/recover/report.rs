@@ -6,10 +6,10 @@ use std::{
 };
 
 use quorus_engine::Timestamp;
+use quorus_node_request::definitions::timing::rfc3339;
 use quorus_raft::{GroupId, Index, NodeId, Term};
 
 use super::{IN_DOUBT, Inspection, Plan, Replica};
-use crate::definitions::timing::rfc3339;
 
 /// Describes the content of a data folder.
 pub fn inspection(found: &Inspection) -> String {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::Timestamp;
+use quorus_node_request::definitions::timing::rfc3339;
 use quorus_raft::GroupId;
 
 use super::{RestoreError, read};
@@ -11,7 +12,6 @@ use crate::{
         Archive, GroupFiles, Mark, MarkRange,
         layout::{RestorePlan, by_group, mark_at, restorable, restorable_times, time_of},
     },
-    definitions::timing::rfc3339,
     system::SYSTEM_GROUP,
 };
 

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::{Principal, Timestamp};
 use quorus_node_base::{causes::with_causes, identity::Identity};
+use quorus_node_request::definitions::timing::rfc3339;
 use quorus_raft::{
     GroupId, StateMachine,
     disk::{Batch, Disk},
@@ -19,7 +20,6 @@ use super::{
 use crate::{
     archive::{Archive, Mark, files::read_rows, layout::time_of},
     codec::CodecError,
-    definitions::timing::rfc3339,
     formats::Format,
     replica::{NoSink, ShardReplica},
     system::{

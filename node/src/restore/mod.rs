@@ -34,6 +34,7 @@ use quorus_node_base::{
     identity::{Identity, IdentityError},
     observe::Readiness,
 };
+use quorus_node_request::definitions::timing::rfc3339;
 use quorus_raft::{
     GroupId, Index,
     disk::{Batch, Disk, DiskError, Durability, Table},
@@ -47,7 +48,6 @@ pub use self::{
 use crate::{
     archive::{Archive, ArchiveError, Damaged, SupersededFile, files::encode_json, layout, layout::time_of},
     codec::CodecError,
-    definitions::timing::rfc3339,
     store::StoreError,
 };
 

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use quorus_engine::{Principal, Timestamp};
+use quorus_node_request::definitions::timing::rfc3339;
 use quorus_raft::Group;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     archive::SupersededFile,
     backup::successor,
-    definitions::timing::rfc3339,
     system::{HoldChange, SystemCommand, SystemPort, SystemStore},
 };
 

@@ -8,17 +8,16 @@
 use std::collections::BTreeSet;
 
 use quorus_engine::Timestamp;
-use quorus_proto::{
-    log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, ScheduleRange, StoredPause, StoredSchedule},
-    v1::Principal,
-};
-
-use crate::{
+use quorus_node_request::{
     definitions::{resource::short_hash, schedule::Definition, timing::stamp},
     wire::{
         errors,
         to_proto::{stored_principal, time},
     },
+};
+use quorus_proto::{
+    log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, ScheduleRange, StoredPause, StoredSchedule},
+    v1::Principal,
 };
 
 /// How many firings may be `starting` at a time. Further ones are decided later.

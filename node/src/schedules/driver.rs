@@ -12,6 +12,7 @@ use std::{
 
 use quorus_engine::Timestamp;
 use quorus_node_base::{clock_bound::UntrustedClock, observe::names};
+use quorus_node_request::definitions::schedule::Definition;
 use quorus_proto::{
     log::{
         ChangeSchedule, DecideFirings, Firing, FiringStatus, OverlapPolicy, StoredSchedule, change_schedule::Change,
@@ -29,7 +30,6 @@ use super::{
     firing, missing,
 };
 use crate::{
-    definitions::schedule::Definition,
     service::ServiceContext,
     system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand},
 };

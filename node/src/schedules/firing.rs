@@ -5,6 +5,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt};
 use quorus_node_base::observe::names;
+use quorus_node_request::{
+    definitions::{schedule::Definition, timing::rfc3339},
+    wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
+};
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, StoredSchedule},
     v1,
@@ -14,12 +18,10 @@ use tonic::{Code, Status};
 
 use super::decide::{MESSAGE_CHARS_MAX, starter};
 use crate::{
-    definitions::{schedule::Definition, timing::rfc3339},
     leadership::{OnConflict, OnReuse},
     service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run},
     store::StoreError,
     system::{ScheduleKey, SystemStore},
-    wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
 };
 
 /// This label has the name of the schedule that started a run.

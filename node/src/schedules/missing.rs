@@ -4,6 +4,7 @@
 //! schedule records whether it misses runs, so a new leader does not repeat the alarm.
 
 use quorus_node_base::observe::names;
+use quorus_node_request::definitions::{schedule::Definition, timing::rfc3339};
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, NoticeCause, NoticeSubject, StoredSchedule},
     v1::Schedule,
@@ -13,7 +14,6 @@ use serde_json::json;
 
 use super::{decide::reason, view::millis};
 use crate::{
-    definitions::{schedule::Definition, timing::rfc3339},
     formats::Format,
     notifiers::{Alarm, known_facts, raise},
     service::ServiceContext,
@@ -100,8 +100,9 @@ fn subject(key: &ScheduleKey, schedule: &Schedule, definition: &Definition, firi
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_request::definitions::schedule;
+
     use super::*;
-    use crate::definitions::schedule;
 
     fn definition(more: &str) -> Definition {
         let yaml =

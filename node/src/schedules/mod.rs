@@ -3,7 +3,7 @@
 //! A schedule has nominal times, for example each day at 02:00. Each nominal time is one firing: it
 //! starts a run, or is skipped for a recorded reason.
 //!
-//! What users write is checked and compiled in [`crate::definitions`]. Reading order:
+//! What users write is checked and compiled in [`quorus_node_request::definitions`]. Reading order:
 //! - [`mod@decide`]: which firings start, wait or are skipped now. Without I/O.
 //! - [`driver`]: records decisions in group 0, and then starts the runs.
 //! - [`firing`]: starts the run of a recorded firing.

@@ -4,14 +4,11 @@
 //! schedules would start runs for them after the release, although they are paused.
 
 use quorus_engine::Timestamp;
+use quorus_node_request::wire::{RequestContext, errors};
 use tonic::Status;
 
 use super::{decide, driver};
-use crate::{
-    service::ServiceContext,
-    system::SystemAnswer,
-    wire::{RequestContext, errors},
-};
+use crate::{service::ServiceContext, system::SystemAnswer};
 
 /// Records for each schedule that was paused since `held` that it skips the times before its pause. This node's replica of
 /// group 0 must be up to date.

@@ -5,19 +5,20 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_request::{
+    definitions::{
+        schedule,
+        schedule::{Definition, never_fires},
+        timing::parse_time,
+    },
+    wire::to_proto::time,
+};
 use quorus_proto::{
     log::{Firing, FiringCause, FiringStatus, OverlapPolicy, PauseWindow, ScheduleRange, StoredPause, StoredSchedule},
     v1::Schedule,
 };
 
 use super::decide::{Decision, DecisionInput, decide, reason, skip_held};
-use crate::{
-    definitions::{
-        schedule::{self, Definition, never_fires},
-        timing::parse_time,
-    },
-    wire::to_proto::time,
-};
 
 const START: &str = "2026-11-24T00:00:00Z";
 

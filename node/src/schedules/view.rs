@@ -2,6 +2,14 @@
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_request::{
+    definitions::{resource, schedule::Definition},
+    wire::{
+        errors,
+        errors::reason,
+        to_proto::{stored_principal, time},
+    },
+};
 use quorus_proto::{
     log::{self, StoredSchedule},
     v1,
@@ -10,15 +18,7 @@ use quorus_spec::Problem;
 use tonic::{Code, Status};
 
 use super::firing::owned;
-use crate::{
-    definitions::{resource, schedule::Definition},
-    service::ServiceContext,
-    system::ScheduleKey,
-    wire::{
-        errors::{self, reason},
-        to_proto::{stored_principal, time},
-    },
-};
+use crate::{service::ServiceContext, system::ScheduleKey};
 
 /// How many of the next times are returned with a schedule if the request names no number.
 pub(crate) const NEXT_DEFAULT: u32 = 5;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_proto::{
     peer::courier_service_server::CourierServiceServer,
     v1::{
@@ -18,7 +19,7 @@ use quorus_proto::{
 };
 use tonic::service::Routes;
 
-use crate::{api::Api, service::ServiceContext, wire::MESSAGE_BYTES_MAX};
+use crate::{api::Api, service::ServiceContext};
 
 /// The routes to all of these services.
 pub(super) fn of_api(context: &Arc<ServiceContext>) -> Routes {

@@ -5,12 +5,12 @@
 //! approval is not searched at all.
 
 use quorus_engine::{Plan, PlannedApproval, PlannedKind, StepId, StepStatus};
+use quorus_node_request::wire::errors;
 use tonic::Status;
 
 use crate::{
     leader::PlanCache,
     store::{LoadedRun, RunPlace, ShardStore, StoreError, digest},
-    wire::errors,
 };
 
 /// Maximum number of index entries that are read in one call. Without this limit, a filter that

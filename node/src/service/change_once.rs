@@ -7,6 +7,7 @@
 
 use prost::Message;
 use quorus_engine::Command;
+use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use sha2::{Digest as _, Sha256};
@@ -16,7 +17,6 @@ use super::{Answered, LeaderCall, ServiceContext, change_here, command_check, ot
 use crate::{
     leadership::Ask,
     store::{RequestDigest, id_of_change},
-    wire::{RequestContext, errors, limits},
 };
 
 /// A request that changes an existing run.

@@ -6,6 +6,10 @@
 
 use futures::FutureExt;
 use quorus_engine::{Command, EventKind, Failure, Parent, Principal, Rejection, RunInfo, RunStatus, RunUid, StepId, failure_type};
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{RequestContext, errors, from_proto, to_proto},
+};
 use quorus_proto::{peer, v1};
 use quorus_raft::GroupId;
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -17,8 +21,6 @@ use super::{
 use crate::{
     codec,
     leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk},
-    routing::RunKey,
-    wire::{RequestContext, errors, from_proto, to_proto},
 };
 
 /// Starts a child run. A repeated request finds the run of the first one.

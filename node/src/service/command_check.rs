@@ -2,9 +2,8 @@
 //! no run can take.
 
 use quorus_engine::{Command, StepId};
+use quorus_node_request::wire::{errors, limits};
 use tonic::Status;
-
-use crate::wire::{errors, limits};
 
 /// Longest annotation or reason, in characters.
 const TEXT_CHARS_MAX: usize = 4_096;

@@ -7,6 +7,13 @@ use std::{
 
 use quorus_engine::{Plan, Timestamp};
 use quorus_node_base::{clock::Clock, clock_bound::ClockBound, trust::Trust};
+use quorus_node_request::{
+    admission::Admission,
+    audit::AuditLog,
+    routing,
+    routing::forward::{MaybeExecuted, Route},
+    wire::{RequestContext, errors},
+};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
@@ -14,8 +21,6 @@ use tonic::{Request, Status, transport::Channel};
 use super::{OpenRuns, delivered_messages::DeliveredMessages};
 use crate::{
     access::Access,
-    admission::Admission,
-    audit::AuditLog,
     backup,
     balance::Balancer,
     changes::Changes,
@@ -28,12 +33,9 @@ use crate::{
     leadership::LedShards,
     liveness::Liveness,
     members::Planner,
-    routing,
-    routing::forward::{MaybeExecuted, Route},
     store::ShardStore,
     system::{SystemPort, SystemStore},
     traces::Traces,
-    wire::{RequestContext, errors},
 };
 
 /// The parts of a node that its services use.

@@ -1,6 +1,10 @@
 //! Items that have failed for good: finds them, settles them, and discards them by request.
 
 use quorus_engine::{Command, RunUid, StepId};
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{errors, errors::reason, from_proto},
+};
 use quorus_proto::{log, v1};
 use tonic::{Code, Status};
 
@@ -9,12 +13,7 @@ use crate::{
     leader::DeadLetter,
     leadership::{Ask, LedShard},
     replica::{BatchAnswer, RecordAnswer},
-    routing::RunKey,
     store::{RunPlace, ShardStore},
-    wire::{
-        errors::{self, reason},
-        from_proto,
-    },
 };
 
 /// The generation of an item that is a dead letter; `None` if the item is not one.

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{Payload, Principal};
+use quorus_node_request::wire::{RequestContext, errors, from_proto};
 use serde_json::Value;
 use tonic::{Code, Status};
 
@@ -10,7 +11,6 @@ use super::{Change, ChangeRun, ServiceContext, Signal, SignalWithStart, StartRun
 use crate::{
     executors::{SignalError, SignalRequest, Signals},
     leadership::{OnConflict, OnReuse},
-    wire::{RequestContext, errors, from_proto},
 };
 
 /// How long a signal may take. It may have to wait for a leader.

@@ -4,19 +4,16 @@
 //! no harm, because a run keeps the definition that it started with. A listed run may have ended,
 //! so it is read again before it prevents the deletion.
 
+use quorus_node_request::{
+    definitions::{schedule, trigger},
+    wire::{RequestContext, errors, errors::reason},
+};
 use quorus_proto::v1::{self, RunStatus};
 use tonic::{Code, Status};
 
 use super::{
     ServiceContext, list_runs,
     reads::{RunPresence, presence},
-};
-use crate::{
-    definitions::{schedule, trigger},
-    wire::{
-        RequestContext,
-        errors::{self, reason},
-    },
 };
 
 /// Maximum number of users of the workflow that the error names.

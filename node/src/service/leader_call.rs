@@ -1,14 +1,14 @@
 //! The way of an RPC to the leader of its group: the methods of all services that only a leader can
 //! answer use it.
 
+use quorus_node_request::{
+    routing::forward,
+    wire::{RequestContext, errors},
+};
 use quorus_raft::{Group, GroupId};
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::ServiceContext;
-use crate::{
-    routing::forward,
-    wire::{RequestContext, errors},
-};
 
 /// The answer of a shard's leader.
 pub(crate) enum Answered<H, E> {

@@ -1,6 +1,7 @@
 //! Lists runs over all shards.
 
 use quorus_engine::{RunUid, Timestamp};
+use quorus_node_request::wire::{RequestContext, errors, limits, to_proto, value_location::run_name};
 use quorus_proto::v1;
 use tonic::Status;
 
@@ -8,10 +9,7 @@ use super::{
     ServiceContext, oldest, other_nodes, read_fresh_shards,
     spread::{self, Spread},
 };
-use crate::{
-    store::{ListedRun, RunCursor, RunPage, row_of},
-    wire::{RequestContext, errors, limits, to_proto, value_location::run_name},
-};
+use crate::store::{ListedRun, RunCursor, RunPage, row_of};
 
 /// Returns a page of runs over all shards. Shards with a replica on this node are read here; other
 /// nodes are asked about the rest.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use quorus_engine::{Command, Context, Millis, NoCredits, Plan, PlanRef, PlannedStep, Principal, Run, decide};
+use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
@@ -13,7 +14,6 @@ use crate::{
     leadership::Refusal,
     store::{LoadedRun, ShardStore},
     system::WorkflowVersion,
-    wire::{RequestContext, errors, limits},
 };
 
 /// The move of a run to another version of its workflow.

@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_node_base::observe::names;
+use quorus_node_request::wire::errors;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -17,7 +18,6 @@ use super::{ServiceContext, StartRun};
 use crate::{
     leadership::LedShard,
     store::{ShardStore, StoreError},
-    wire::errors,
 };
 
 /// How many keys may be read per millisecond to count the runs of one namespace, or to list those of all. Until the next

@@ -2,13 +2,12 @@
 //! messages.
 
 use quorus_engine::{Payload, Principal};
+use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_proto::{
     peer::courier_service_client::CourierServiceClient,
     v1::{self, lifecycle_service_client::LifecycleServiceClient, run_service_client::RunServiceClient},
 };
 use tonic::transport::Channel;
-
-use crate::wire::MESSAGE_BYTES_MAX;
 
 /// A client of the service for runs.
 pub(crate) fn runs(channel: Channel) -> RunServiceClient<Channel> {

@@ -1,17 +1,16 @@
 //! Checks the permissions of schedules and triggers. They start runs in the name of their owner, who is the person or
 //! program that applied them last. In a secure cluster, the owner needs the permission each time.
 
+use quorus_node_request::{
+    audit::{Line, Verdict},
+    wire::errors::reason,
+};
 use quorus_proto::log::Principal;
 use quorus_spec::Problem;
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::{
-    access::Permission,
-    audit::{Line, Verdict},
-    system::owner_of,
-    wire::errors::reason,
-};
+use crate::{access::Permission, system::owner_of};
 
 /// The method in the audit log if the start of a run is refused.
 const START: &str = "RunService/StartRun";

@@ -1,12 +1,13 @@
 //! Removes an ended run by request, before its retention is over.
 
 use quorus_engine::RunUid;
+use quorus_node_request::wire::errors;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, ProposeError};
 use tonic::Status;
 
 use super::{ServiceContext, uid_of};
-use crate::{leader::RemoveError, leadership::LedShard, replica::BatchAnswer, wire::errors};
+use crate::{leader::RemoveError, leadership::LedShard, replica::BatchAnswer};
 
 /// Removes a run that has ended. This node leads the shard of the run.
 pub(crate) async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::PurgeRunRequest) -> Result<RunUid, Status> {

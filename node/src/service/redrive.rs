@@ -11,6 +11,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use prost::Message as _;
 use quorus_engine::{Command, Event, EventKind, Parent, Payload, Run, RunInfo, RunUid, SkipCause, StepId, StepState, StepStatus};
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto},
+};
 use quorus_proto::{peer::RedriveItemRequest, v1};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
@@ -23,13 +27,7 @@ use super::{
 use crate::{
     codec,
     leadership::{Ask, LedShard},
-    routing::RunKey,
     store::ShardStore,
-    wire::{
-        MESSAGE_BYTES_MAX, RequestContext,
-        errors::{self, reason},
-        from_proto,
-    },
 };
 
 /// How long the start of the new run, and its retry, may take. They may have to wait for a leader.

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use quorus_engine::Rejection;
+use quorus_node_request::{
+    caller,
+    caller::CallerKind,
+    wire::errors::{internal, no_leader, outcome_unknown, reason, retry_later, run_not_found, status},
+};
 use quorus_spec::text::shell_word;
 use tonic::{Code, Status};
 
-use crate::{
-    caller::{self, CallerKind},
-    leadership::Refusal,
-    wire::errors::{internal, no_leader, outcome_unknown, reason, retry_later, run_not_found, status},
-};
+use crate::leadership::Refusal;
 
 /// The hint in errors that explains how an operator can allow unverified approvals.
 pub(super) const APPROVAL_REMEDY: &str = "an operator can allow it with `quorus cluster set unverified-approvals allow --reason TEXT`";
@@ -100,8 +101,9 @@ fn role_remedy(namespace: &str, roles: &[String]) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use quorus_node_request::caller::{Caller, Serving};
+
     use super::*;
-    use crate::caller::{Caller, Serving};
 
     #[test]
     fn a_refusal_shows_how_to_get_the_role() {

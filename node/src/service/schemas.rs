@@ -1,11 +1,12 @@
 //! Checks inputs and signal payloads against the schemas that workflows declare for them.
 
 use quorus_engine::{Payload, Plan};
+use quorus_node_request::wire::errors;
 use serde_json::Value;
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::{store::ShardStore, wire::errors};
+use crate::store::ShardStore;
 
 /// Refuses an input that does not match the workflow's schema. The error has every violation.
 pub(crate) fn check_input(plan: &Plan, input: Option<&Payload>) -> Result<(), Status> {

@@ -4,15 +4,18 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::Timestamp;
+use quorus_node_request::{
+    routing,
+    wire::{RequestContext, errors, from_proto},
+};
 use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use tonic::{Request, Status};
 
 use super::ServiceContext;
 use crate::{
-    query::{self, Comparison, Condition, Pattern, RunFilter},
-    routing,
-    wire::{RequestContext, errors, from_proto},
+    query,
+    query::{Comparison, Condition, Pattern, RunFilter},
 };
 
 /// Metadata key with the shards that a forwarded request is about, so that each shard is read once.

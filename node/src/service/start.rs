@@ -5,6 +5,10 @@ mod request;
 
 use quorus_engine::{Payload, RunInfo, RunUid};
 use quorus_node_base::observe::names;
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{RequestContext, errors},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use serde_json::Value;
@@ -19,9 +23,7 @@ use super::{
 };
 use crate::{
     leadership::{Ask, LedShard, StartAsk, StartedSlot},
-    routing::RunKey,
     store::LoadedRun,
-    wire::{RequestContext, errors},
 };
 
 /// Prefixes of the request ids that nodes make for events of triggers and for times of schedules.

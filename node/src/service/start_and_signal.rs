@@ -7,6 +7,10 @@
 
 use futures::FutureExt;
 use quorus_engine::Rejection;
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{RequestContext, errors},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::{Request, Response, Status, transport::Channel};
@@ -16,11 +20,7 @@ use super::{
     start::start_here,
     workflows::{await_revision, version_of},
 };
-use crate::{
-    leadership::{Ask, LedShard, OnConflict, Refusal},
-    routing::RunKey,
-    wire::{RequestContext, errors},
-};
+use crate::leadership::{Ask, LedShard, OnConflict, Refusal};
 
 /// A request to signal a run, and to start it first if it is not active.
 #[derive(Clone)]

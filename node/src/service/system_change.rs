@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
+use quorus_node_request::wire::{RequestContext, errors, from_proto, limits};
 use quorus_proto::{log::ChangeResource, v1};
 use quorus_raft::Group;
 use tonic::Status;
@@ -12,7 +13,6 @@ use crate::{
     codec,
     formats::Format,
     system::{FlowAnswer, FlowCommand, SystemAnswer, SystemCommand, origin_of_task, propose_here},
-    wire::{RequestContext, errors, from_proto, limits},
 };
 
 /// Proposes a command to group 0. `None` if this node does not lead it.

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_node_request::origin;
 use quorus_proto::log::{self, AuditHash, Origin, StoredChange, StoredChanges, change_schedule, change_trigger, schedule_changed};
 use quorus_raft::NodeId;
 
@@ -17,7 +18,6 @@ use super::{
 use crate::{
     codec,
     formats::Format,
-    origin,
     store::{
         StoreError,
         key::{Family, KeyReader, KeyWriter},

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{Principal, Timestamp};
+use quorus_node_request::definitions::maintenance;
 use quorus_proto::{
     log::{ChangeObjective, ObjectiveChanged, StoredObjective, objective_entry::Entry},
     v1,
@@ -18,7 +19,6 @@ use quorus_spec::Objective;
 use super::{SYSTEM_GROUP, SystemStore, flow, overlay::Overlay, replica::AppliedAt};
 use crate::{
     codec,
-    definitions::maintenance,
     formats::Format,
     slo::{Count, RunResult, SloKey, label},
     store::{

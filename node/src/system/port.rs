@@ -8,6 +8,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_node_base::clock::Clock;
+use quorus_node_request::{
+    routing::{forward, forward::Route},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
+};
 use quorus_proto::{
     log::Origin,
     peer::{
@@ -22,11 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::{MembersChange, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
-use crate::{
-    formats::Format,
-    routing::{forward, forward::Route},
-    wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
-};
+use crate::formats::Format;
 
 /// Pause between two checks whether the cluster has the right address and labels of this node. Labels can be
 /// recorded only once format 3 is active.

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use prost::Message;
 use quorus_engine::{Principal, Timestamp};
+use quorus_node_request::definitions::{calendar::Calendar, notifier::Notifier};
 use quorus_proto::{
     log::{self, ChangeResource, Notice, ResourceChanged, StoredResource},
     v1::Slo,
@@ -14,7 +15,6 @@ use quorus_proto::{
 use super::{Override, SYSTEM_GROUP, overlay::Overlay, replica::AppliedAt};
 use crate::{
     codec,
-    definitions::{calendar::Calendar, notifier::Notifier},
     formats::Format,
     slo::SloKey,
     store::{

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use quorus_engine::{RunUid, Timestamp};
 use quorus_node_base::trust::Security;
+use quorus_node_request::{definitions, definitions::schedule::Definition};
 use quorus_proto::{
     log::{self, Firing, StoredSchedule, StoredTrigger},
     v1::Schedule,
@@ -25,8 +26,6 @@ use super::{
 use crate::{
     codec,
     codec::CodecError,
-    definitions,
-    definitions::schedule::Definition,
     formats::Format,
     limits::Meter,
     store::{StoreError, mark},

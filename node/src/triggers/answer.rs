@@ -8,10 +8,9 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use quorus_node_request::wire::{errors, errors::reason};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
-
-use crate::wire::errors::{self, reason};
 
 /// Value of the header `Retry-After`, in seconds.
 const COME_BACK_AFTER: &str = "2";

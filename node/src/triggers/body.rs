@@ -8,13 +8,13 @@ use axum::{
 };
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
+use quorus_node_request::wire::errors::reason;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout_at},
 };
 
 use super::answer::HookError;
-use crate::wire::errors::reason;
 
 /// Longest body, in bytes. This is enough for a notification of Alertmanager with some thousand
 /// alerts.

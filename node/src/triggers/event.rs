@@ -4,11 +4,11 @@ use std::{option, sync::Arc, vec};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use percent_encoding::percent_decode_str;
+use quorus_node_request::definitions::resource::short_hash;
 use quorus_proto::v1::{AlertUnit, EventFormat};
 use serde_json::{Map, Value};
 
 use super::{charset, post::Post};
-use crate::definitions::resource::short_hash;
 
 /// Maximum number of events in one request.
 const EVENTS_MAX: usize = 10_000;

@@ -38,6 +38,10 @@ use encoding_rs::mem::decode_latin1;
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use quorus_node_base::observe::names;
+use quorus_node_request::{
+    definitions::{trigger, trigger::Definition},
+    wire::{RequestContext, errors::reason, from_proto, to_proto},
+};
 use quorus_proto::{
     log::{Principal, StoredTrigger},
     v1::{SignalRunRequest, StartRunRequest},
@@ -56,11 +60,9 @@ use super::{
 };
 use crate::{
     access::{Permission, Where, decide},
-    definitions::{trigger, trigger::Definition},
     service::{
         Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
     },
-    wire::{RequestContext, errors::reason, from_proto, to_proto},
 };
 
 /// Permits for POST requests. Each request takes one for each MiB of its body. Without a free

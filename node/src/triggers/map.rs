@@ -4,17 +4,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::FormulaTemplate;
+use quorus_node_request::definitions::{
+    resource::short_hash,
+    trigger::{Definition, Start},
+};
 use quorus_proto::v1::{EventFormat, Payload, Principal, SignalRunRequest, StartRunRequest};
 use serde_json::Value;
 
 use super::event::Event;
-use crate::{
-    definitions::{
-        resource::short_hash,
-        trigger::{Definition, Start},
-    },
-    leader::{ALERT_LABEL, alert_time},
-};
+use crate::leader::{ALERT_LABEL, alert_time};
 
 /// This label has the name of the trigger that started a run.
 const LABEL: &str = "quorus.trigger";
@@ -165,14 +163,12 @@ fn labels(value: Value) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_request::definitions::trigger;
     use quorus_proto::v1::{AlertUnit, Trigger};
     use serde_json::json;
 
     use super::*;
-    use crate::{
-        definitions::trigger,
-        triggers::{event::events, post::Post},
-    };
+    use crate::triggers::{event::events, post::Post};
 
     const ALERTS: &str = "api_version: quorus/v1
 kind: Trigger

@@ -9,7 +9,7 @@
 //! - [`map`]: makes the request to start a run or to send a signal. The node's API carries it out.
 //! - [`answer`]: tells the sender whether to repeat the event.
 //!
-//! The definitions of triggers are in [`crate::definitions`].
+//! The definitions of triggers are in [`quorus_node_request::definitions`].
 //!
 //! The request id of a start is computed from the event's id. So if an event is sent again, to any
 //! node, the run that it has started is found. The run's shard remembers request ids for 7 days.

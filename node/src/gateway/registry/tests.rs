@@ -233,7 +233,8 @@ fn a_worker_neither_ends_nor_keeps_steps_of_namespaces_that_its_key_is_not_for()
     let session = world.registry.open(v1::RegisterWorker { name: "of-shop".into(), labels, capacity: 1, ..Default::default() }, sender);
     let lease = |namespace: &str| {
         let attempt = quorus_engine::AttemptRef { step: "s".into(), attempt: 1, token: quorus_engine::Token(2) };
-        LeaseName { shard: 1, key: crate::routing::RunKey::new(namespace, "r"), uid: quorus_engine::RunUid(3), attempt }.encode()
+        LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new(namespace, "r"), uid: quorus_engine::RunUid(3), attempt }
+            .encode()
     };
     world.registry.leading(1, peer::Leading { shard: 1, term: 1 });
     let mut told = || worker.try_recv().ok().and_then(|message| message.unwrap().message);

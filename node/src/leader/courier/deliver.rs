@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorus_engine::{ChildState, Command, OnConflict, Owed, Principal, RunHead, RunInfo, RunStatus, RunUid, SlotState, StepId, StepState};
 use quorus_node_base::{clock::Clock, crash_point, crash_point::CrashPoint};
+use quorus_node_request::wire::{from_proto, to_proto};
 use quorus_proto::{peer, v1};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -22,7 +23,6 @@ use crate::{
         start_behind_others,
     },
     traces::Traces,
-    wire::{from_proto, to_proto},
 };
 
 /// The clients with which deliveries reach other shards and group 0.

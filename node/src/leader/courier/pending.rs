@@ -122,9 +122,9 @@ fn place(entry: &OutboxEntry) -> RunPlace {
 #[cfg(test)]
 mod tests {
     use quorus_engine::RunUid;
+    use quorus_node_request::routing::RunKey;
 
     use super::*;
-    use crate::routing::RunKey;
 
     fn entry(uid: u128) -> OutboxEntry {
         OutboxEntry { key: RunKey::new("default", "r"), uid: RunUid(uid), step: Some("s".into()) }

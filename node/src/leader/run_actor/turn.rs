@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunUid, StepId, Token};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
+use quorus_node_request::routing::RunKey;
 use quorus_proto::log;
 
-use crate::{
-    formats::Format, leader::results::FirstEnd, leadership::SessionKey, limits::Meter, routing::RunKey, store::RequestDigest,
-    traces::Traced,
-};
+use crate::{formats::Format, leader::results::FirstEnd, leadership::SessionKey, limits::Meter, store::RequestDigest, traces::Traced};
 
 /// The decisions that a run actor has made so far in this turn.
 #[derive(Default)]

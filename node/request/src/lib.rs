@@ -1,0 +1,18 @@
+//! What a node does with a request before it looks at any state.
+//!
+//! - [`wire`]: messages and errors of the API, and their conversion to engine types.
+//! - [`definitions`]: checks and compiles schedules, triggers, calendars and notifiers.
+//! - [`caller`], [`origin`]: who sent the request.
+//! - [`admission`]: permits, so that overload causes refusals.
+//! - [`routing`]: the shard of a run, and the way to its leader.
+//! - [`audit`]: the log of who asked for what.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod admission;
+pub mod audit;
+pub mod caller;
+pub mod definitions;
+pub mod origin;
+pub mod routing;
+pub mod wire;

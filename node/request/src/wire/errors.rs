@@ -1,0 +1,403 @@
+//! Errors of the API. Each has a gRPC code, a reason from a fixed list, and says what to do.
+//! `docs/errors.md` has the table.
+
+use std::time::Duration;
+
+use quorus_proto::v1;
+use tonic::{Code, Status};
+use tonic_types::StatusExt;
+
+use super::details;
+
+/// The domain of the reasons in `google.rpc.ErrorInfo`.
+pub const DOMAIN: &str = "quorus.dev";
+
+/// The violation if a request contains a reference from an earlier response in place of a value.
+pub const IS_REFERENCE: &str = "is a reference to a value, not the value; get it with GetPayload";
+
+/// The reasons of errors. Programs branch on them, so they never change.
+pub mod reason {
+    /// A definition has mistakes; they are the field violations.
+    pub const INVALID_WORKFLOW: &str = "INVALID_WORKFLOW";
+    /// A request has mistakes; they are the field violations.
+    pub const INVALID_ARGUMENT: &str = "INVALID_ARGUMENT";
+    /// The workflow or its version does not exist.
+    pub const WORKFLOW_NOT_FOUND: &str = "WORKFLOW_NOT_FOUND";
+    /// The schedule does not exist.
+    pub const SCHEDULE_NOT_FOUND: &str = "SCHEDULE_NOT_FOUND";
+    /// The trigger does not exist.
+    pub const TRIGGER_NOT_FOUND: &str = "TRIGGER_NOT_FOUND";
+    /// Runs or schedules use the workflow.
+    pub const WORKFLOW_IN_USE: &str = "WORKFLOW_IN_USE";
+    /// The run does not exist.
+    pub const RUN_NOT_FOUND: &str = "RUN_NOT_FOUND";
+    /// A run with this id exists, and the policy of the request forbids another one.
+    pub const RUN_EXISTS: &str = "RUN_EXISTS";
+    /// The trigger does not accept the event that was posted to it.
+    pub const INVALID_EVENT: &str = "INVALID_EVENT";
+    /// The sender of an event did not prove its identity.
+    pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
+    /// The caller has shown no credential, or one that is not accepted.
+    pub const NOT_LOGGED_IN: &str = "NOT_LOGGED_IN";
+    /// The caller lacks a permission.
+    pub const PERMISSION_DENIED: &str = "PERMISSION_DENIED";
+    /// This node can't find the secret that verifies the sender of an event.
+    pub const SECRET_UNAVAILABLE: &str = "SECRET_UNAVAILABLE";
+    /// The trigger is paused, and accepts no events.
+    pub const TRIGGER_PAUSED: &str = "TRIGGER_PAUSED";
+    /// The run that the request started has ended and was removed.
+    pub const RUN_PURGED: &str = "RUN_PURGED";
+    /// The request id belongs to an earlier request with other content.
+    pub const REQUEST_ID_REUSED: &str = "REQUEST_ID_REUSED";
+    /// The run no longer has the value.
+    pub const PAYLOAD_NOT_FOUND: &str = "PAYLOAD_NOT_FOUND";
+    /// The entry that is to be discarded is not a dead letter.
+    pub const NO_DEAD_LETTER: &str = "NO_DEAD_LETTER";
+    /// The item can't be executed again without the rest of its run.
+    pub const NOT_REDRIVABLE: &str = "NOT_REDRIVABLE";
+    /// The run has not ended. Only an ended run can be removed, or have an item executed again.
+    pub const RUN_NOT_ENDED: &str = "RUN_NOT_ENDED";
+    /// This node has no replica of the shard.
+    pub const REPLICA_NOT_FOUND: &str = "REPLICA_NOT_FOUND";
+    /// There are no rules for a secret of this name.
+    pub const SECRET_NOT_FOUND: &str = "SECRET_NOT_FOUND";
+    /// There are no access rules of this name.
+    pub const ACCESS_NOT_FOUND: &str = "ACCESS_NOT_FOUND";
+    /// The calendar does not exist.
+    pub const CALENDAR_NOT_FOUND: &str = "CALENDAR_NOT_FOUND";
+    /// The notifier does not exist.
+    pub const NOTIFIER_NOT_FOUND: &str = "NOTIFIER_NOT_FOUND";
+    /// The limit does not exist.
+    pub const LIMIT_NOT_FOUND: &str = "LIMIT_NOT_FOUND";
+    /// The objective does not exist.
+    pub const SLO_NOT_FOUND: &str = "SLO_NOT_FOUND";
+    /// The maintenance does not exist.
+    pub const MAINTENANCE_NOT_FOUND: &str = "MAINTENANCE_NOT_FOUND";
+    /// The run has ended.
+    pub const RUN_ENDED: &str = "RUN_ENDED";
+    /// The run is active. Only a run that has ended or needs attention can be retried, restarted or
+    /// compensated.
+    pub const RUN_ACTIVE: &str = "RUN_ACTIVE";
+    /// The run is paused.
+    pub const RUN_PAUSED: &str = "RUN_PAUSED";
+    /// The run that is to be replaced was cancelled, but has not ended yet.
+    pub const RUN_ENDING: &str = "RUN_ENDING";
+    /// The run's plan has no such step.
+    pub const UNKNOWN_STEP: &str = "UNKNOWN_STEP";
+    /// The step does not wait, or waits for something else.
+    pub const STEP_NOT_WAITING: &str = "STEP_NOT_WAITING";
+    /// The workflow declares its signals, and this signal is not one of them.
+    pub const UNKNOWN_SIGNAL: &str = "UNKNOWN_SIGNAL";
+    /// The run has too many signals that no step has taken.
+    pub const TOO_MANY_SIGNALS: &str = "TOO_MANY_SIGNALS";
+    /// The person may neither give this approval nor skip it.
+    pub const NOT_AN_APPROVER: &str = "NOT_AN_APPROVER";
+    /// The step starts a workflow that was deleted. The workflow may have had approvals, so it is
+    /// unknown who may skip the step.
+    pub const APPROVERS_LOST: &str = "APPROVERS_LOST";
+    /// The person's identity is not verified, and the cluster refuses unverified approvals.
+    pub const UNVERIFIED_PRINCIPAL: &str = "UNVERIFIED_PRINCIPAL";
+    /// Some nodes can't read the format that is to be activated.
+    pub const NODES_NOT_UPGRADED: &str = "NODES_NOT_UPGRADED";
+    /// The active format of stored data can't hold what the request asks for.
+    pub const FORMAT_NOT_ACTIVE: &str = "FORMAT_NOT_ACTIVE";
+    /// The place for a backup can't be read or written.
+    pub const BACKUP_UNUSABLE: &str = "BACKUP_UNUSABLE";
+    /// The target of the backup already contains the backup of another cluster.
+    pub const BACKUP_OF_ANOTHER: &str = "BACKUP_OF_ANOTHER";
+    /// The cluster has no node with this number.
+    pub const NODE_NOT_FOUND: &str = "NODE_NOT_FOUND";
+    /// The node answers, so it can't be replaced as a lost one.
+    pub const NODE_ANSWERS: &str = "NODE_ANSWERS";
+    /// The node does not answer, so it can't hand over its leaderships or replicas, or show its audit log.
+    pub const NODE_SILENT: &str = "NODE_SILENT";
+    /// The node is being removed, so it can't be drained.
+    pub const NODE_LEAVES: &str = "NODE_LEAVES";
+    /// A shard would be without a majority of its replicas.
+    pub const NEEDS_MAJORITY: &str = "NEEDS_MAJORITY";
+    /// No other nodes can have the replicas of the node.
+    pub const NEEDS_NODES: &str = "NEEDS_NODES";
+    /// The cluster accepts only encrypted connections.
+    pub const TLS_REQUIRED: &str = "TLS_REQUIRED";
+    /// The join token is missing, used, too old, or of another cluster.
+    pub const JOIN_TOKEN_REFUSED: &str = "JOIN_TOKEN_REFUSED";
+    /// Some nodes have no certificate, so connections can't be encrypted.
+    pub const NODES_WITHOUT_CERTIFICATE: &str = "NODES_WITHOUT_CERTIFICATE";
+    /// The cluster has no issuer of its own that could sign certificates.
+    pub const NO_ISSUER: &str = "NO_ISSUER";
+    /// The key of the root certificate is not on the node that got the request.
+    pub const NO_ROOT_KEY: &str = "NO_ROOT_KEY";
+    /// Some nodes still have certificates of the issuer that is being replaced.
+    pub const ROTATION_UNFINISHED: &str = "ROTATION_UNFINISHED";
+    /// The person has already approved or rejected this step.
+    pub const ALREADY_DECIDED: &str = "ALREADY_DECIDED";
+    /// The run has nothing to retry: no step failed or was compensated.
+    pub const NOT_RETRYABLE: &str = "NOT_RETRYABLE";
+    /// The run can't be restarted from this step.
+    pub const NOT_RESTARTABLE: &str = "NOT_RESTARTABLE";
+    /// The run has nothing to compensate.
+    pub const NOT_COMPENSABLE: &str = "NOT_COMPENSABLE";
+    /// The budget of the run's workflow is used up.
+    pub const BUDGET_EXCEEDED: &str = "BUDGET_EXCEEDED";
+    /// The run's workflow has no budget that could be raised.
+    pub const NO_BUDGET: &str = "NO_BUDGET";
+    /// The run's concurrency key can no longer be evaluated.
+    pub const NO_CONCURRENCY_KEY: &str = "NO_CONCURRENCY_KEY";
+    /// The run can't move to another version of its workflow, because the versions differ in steps
+    /// that have already begun.
+    pub const NOT_MIGRATABLE: &str = "NOT_MIGRATABLE";
+    /// The request would undo steps behind a point of no return.
+    pub const POINT_OF_NO_RETURN: &str = "POINT_OF_NO_RETURN";
+    /// A payload is larger than 2 MiB.
+    pub const PAYLOAD_TOO_LARGE: &str = "PAYLOAD_TOO_LARGE";
+    /// The attempt has lost its lease, so what the worker reports about it is ignored.
+    pub const STALE_LEASE: &str = "STALE_LEASE";
+    /// This node already handles as many requests as it allows.
+    pub const OVERLOADED: &str = "OVERLOADED";
+    /// The namespace has as many open runs as its quota allows.
+    pub const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
+    /// The disk of the shard's leader is almost full, so no new runs are started.
+    pub const DISK_FULL: &str = "DISK_FULL";
+    /// This node can't write its audit log, and the request needs it.
+    pub const AUDIT_UNAVAILABLE: &str = "AUDIT_UNAVAILABLE";
+    /// The cluster is held, so no run begins or changes.
+    pub const CLUSTER_HELD: &str = "CLUSTER_HELD";
+    /// Another cluster was restored from the backup of this one, so this one can't be released.
+    pub const CLUSTER_REPLACED: &str = "CLUSTER_REPLACED";
+    /// The cluster was not restored from a backup.
+    pub const NOT_RESTORED: &str = "NOT_RESTORED";
+    /// This node can't reach a leader of the shard. The request was not carried out.
+    pub const NO_LEADER: &str = "NO_LEADER";
+    /// The leader was lost or silent while it handled the request, which may have been carried out.
+    pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+    /// This node is about to stop. The request was not carried out.
+    pub const DRAINING: &str = "DRAINING";
+    /// This node has a fault of its own, such as a failed read.
+    pub const INTERNAL: &str = "INTERNAL";
+}
+
+/// Builds an error with a reason and no further details.
+pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {
+    details::refusal(code, reason, message, Vec::new(), None)
+}
+
+/// Builds the error for a request with mistakes. A violation is the field, and what is wrong with
+/// it.
+pub fn invalid(violations: Vec<(String, String)>) -> Status {
+    let listed = details::listed(&violations);
+    let mut message = violations.iter().take(listed).map(|(field, what)| format!("{field}: {what}")).collect::<Vec<_>>().join("; ");
+    if listed < violations.len() {
+        message = format!("{} mistakes, the first {listed}: {message}", violations.len());
+    }
+    details::refusal(Code::InvalidArgument, reason::INVALID_ARGUMENT, message, violations, None)
+}
+
+/// Builds the error for a definition with mistakes. Warnings are left out.
+pub fn invalid_workflow(problems: &[v1::Problem]) -> Status {
+    let mistakes: Vec<_> = problems.iter().filter(|problem| !problem.warning).map(mistake).collect();
+    let first = mistakes.first().map(|(path, what)| format!("{path}: {what}")).unwrap_or_default();
+    let message = match (mistakes.len(), details::listed(&mistakes)) {
+        (1, _) => format!("the workflow has a mistake: {first}"),
+        (count, listed) if listed == count => format!("the workflow has {count} mistakes; the first: {first}"),
+        (count, listed) => format!("the workflow has {count} mistakes ({listed} are listed, PlanWorkflow shows all); the first: {first}"),
+    };
+    details::refusal(Code::InvalidArgument, reason::INVALID_WORKFLOW, message, mistakes, None)
+}
+
+/// Converts a mistake in a definition to a violation: its path, and a text with line, column and
+/// hint.
+fn mistake(problem: &v1::Problem) -> (String, String) {
+    let place = if problem.line > 0 { format!("{}:{}: ", problem.line, problem.column) } else { String::new() };
+    let hint = if problem.hint.is_empty() { String::new() } else { format!(" ({})", problem.hint) };
+    (problem.path.clone(), format!("{place}{}{hint}", problem.message))
+}
+
+/// Builds an error with a delay, after which the caller may retry.
+pub fn retry_later(code: Code, reason: &str, message: impl Into<String>, after: Duration) -> Status {
+    details::refusal(code, reason, message, Vec::new(), Some(after))
+}
+
+/// Builds the error NO_LEADER: this node can't reach a leader of the shard.
+pub fn no_leader(group: u32) -> Status {
+    let message = format!("shard {group} has no leader that this node can reach; a majority of its nodes may be down");
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
+/// Builds the error for a change that can't be stored yet. `what` says what can be done since format `needed`.
+pub fn format_not_active(what: &str, needed: impl std::fmt::Display, active: impl std::fmt::Display) -> Status {
+    let message = format!("{what} from {needed} on, and the cluster uses {active}: activate it with `quorus cluster finalize`");
+    status(Code::FailedPrecondition, reason::FORMAT_NOT_ACTIVE, message)
+}
+
+/// Builds the error for a request that was sent to the wrong cluster.
+pub fn misdirected(own: &str, meant: &str) -> Status {
+    let message = format!(
+        "this node belongs to cluster {own}, but the request is for cluster {meant}. If a client sent it, its endpoints are of two clusters: correct them"
+    );
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
+/// Builds the error for a request that came over a connection without encryption.
+pub fn tls_required() -> Status {
+    let message =
+        "this needs an encrypted connection: clients use endpoints with https:// and QUORUS_CA_FILE, nodes that join use --token-file";
+    status(Code::FailedPrecondition, reason::TLS_REQUIRED, message)
+}
+
+/// Builds the error for a request that may have been carried out.
+pub fn outcome_unknown() -> Status {
+    let message =
+        "the shard's leader was lost or did not answer, so the request may have been carried out; repeat it with the same request id";
+    retry_later(Code::Unavailable, reason::OUTCOME_UNKNOWN, message, Duration::from_millis(200))
+}
+
+/// Builds the error for a request above the limit of its kind; `what` names the kind.
+pub fn overloaded(what: &str) -> Status {
+    retry_later(Code::ResourceExhausted, reason::OVERLOADED, format!("too many {what} at a time on this node"), Duration::from_millis(100))
+}
+
+/// Builds the error for the start of a run in a namespace that has started as many as it may. `after` is the time until it
+/// may start the next one.
+pub fn too_many_starts(namespace: &str, most: u32, after: Duration) -> Status {
+    let message = format!("too many starts in namespace {namespace:?} in this second; the node's operator allows {most} (`limits.starts`)");
+    retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after)
+}
+
+/// Builds the error for the start of a run in a namespace that has used up its quota of open runs. `runs` are open in the
+/// shards that this node leads, where `part` of the quota is allowed. There is no delay to retry after, because runs may take
+/// days.
+pub fn quota_exceeded(namespace: &str, runs: u64, part: u64, quota: u64) -> Status {
+    let message = format!(
+        "namespace {namespace:?} has {runs} open runs in the shards that this node leads, and may have {part} there, its part of the quota \
+         of {quota}. Wait until runs end, or ask the operator of the nodes to raise `limits.open_runs`; `quorus limits list` shows the use"
+    );
+    status(Code::ResourceExhausted, reason::QUOTA_EXCEEDED, message)
+}
+
+/// Builds the error for a start that is refused because this node's disk is almost full. The message
+/// says where, and what to do. There is no delay to retry after, because people have to make room.
+pub fn disk_full(message: String) -> Status {
+    status(Code::ResourceExhausted, reason::DISK_FULL, message)
+}
+
+/// Builds the error for a request that is refused because it could not be written into the audit log. Another
+/// node may answer it.
+pub fn audit_unavailable(fault: &str) -> Status {
+    retry_later(Code::Unavailable, reason::AUDIT_UNAVAILABLE, format!("the audit log of this node: {fault}"), Duration::from_secs(1))
+}
+
+/// Builds the error for a change of a run while the cluster is held.
+pub fn cluster_held(reason: &str) -> Status {
+    // If something else must be done before the release, the reason explains that, and names the command already.
+    let how = if reason.contains("`quorus restore release`") { "" } else { ". `quorus restore release` ends that" };
+    let message = format!("the cluster is held, so no run begins or changes: {reason}{how}");
+    status(Code::FailedPrecondition, reason::CLUSTER_HELD, message)
+}
+
+/// Builds the error for a run that does not exist.
+pub fn run_not_found(namespace: &str, run_id: &str) -> Status {
+    status(Code::NotFound, reason::RUN_NOT_FOUND, format!("there is no run {run_id:?} in namespace {namespace:?}"))
+}
+
+/// Builds the error for a repeated start request whose run has ended and was removed.
+pub fn run_purged(run_id: &str, uid: quorus_engine::RunUid) -> Status {
+    let message = format!("the request started run {run_id:?} ({uid}), which has ended and is not kept any more; nothing was started now");
+    status(Code::NotFound, reason::RUN_PURGED, message)
+}
+
+/// Builds the error for a start request whose id has already started a run with another workflow,
+/// version or input.
+pub fn request_id_reused(request_id: &str, run_id: &str) -> Status {
+    let message = format!(
+        "request id {request_id:?} has started run {run_id:?} already, of another workflow or version, or with another input; nothing was started now. Use a new request id"
+    );
+    status(Code::AlreadyExists, reason::REQUEST_ID_REUSED, message)
+}
+
+/// Builds the error for removing a run that is active, or whose end another run has yet to learn.
+pub fn run_not_ended(run_id: &str) -> Status {
+    let message = format!("run {run_id:?} has not ended, or another run does not know of its end yet; it can be removed after that");
+    status(Code::FailedPrecondition, reason::RUN_NOT_ENDED, message)
+}
+
+/// The error for a page token that no list has returned.
+pub fn bad_page_token() -> Status {
+    status(Code::InvalidArgument, reason::INVALID_ARGUMENT, "page_token: is not one that a list returned")
+}
+
+/// Builds the error for a workflow that does not exist. Version 0 means any.
+pub fn workflow_not_found(namespace: &str, name: &str, version: u64) -> Status {
+    let version = if version == 0 { String::new() } else { format!(" version {version} of") };
+    status(Code::NotFound, reason::WORKFLOW_NOT_FOUND, format!("there is no{version} workflow {name:?} in namespace {namespace:?}"))
+}
+
+/// Builds the error for a fault of this node, and logs the fault.
+pub fn internal(error: &(dyn std::error::Error + 'static)) -> Status {
+    tracing::error!(error, "request failed by a fault of the node");
+    status(Code::Internal, reason::INTERNAL, format!("the node has a fault: {error}"))
+}
+
+/// The reason of an error; `None` if it has none or is from another domain.
+pub fn reason_of(status: &Status) -> Option<String> {
+    let info = status.get_details_error_info()?;
+    (info.domain == DOMAIN).then_some(info.reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_carries_its_reason_and_what_to_do() {
+        let status = no_leader(3);
+        assert_eq!(status.code(), Code::Unavailable);
+        assert_eq!(reason_of(&status).as_deref(), Some("NO_LEADER"));
+        assert!(status.get_details_retry_info().unwrap().retry_delay.is_some());
+    }
+
+    #[test]
+    fn forty_mistakes_are_told_once_and_the_rest_is_counted() {
+        let problem = |index| v1::Problem {
+            path: format!("spec.steps[{index}].needs[0]"),
+            message: "there is no step `biuld`".to_owned(),
+            hint: "did you mean `build`?".to_owned(),
+            line: 7,
+            column: 3,
+            ..v1::Problem::default()
+        };
+        let status = invalid_workflow(&(0..40).map(problem).collect::<Vec<_>>());
+        let listed = status.get_details_bad_request().unwrap().field_violations;
+        let count = listed.len();
+        assert!((15..40).contains(&count), "{count}");
+        assert_eq!(listed[1].description, "7:3: there is no step `biuld` (did you mean `build`?)");
+        assert!(
+            status
+                .message()
+                .starts_with(&format!("the workflow has 40 mistakes ({count} are listed, PlanWorkflow shows all); the first: "))
+        );
+        assert!(!status.message().contains("steps[1]"), "the others are only in the details");
+
+        let status = invalid_workflow(&[problem(0)]);
+        assert!(status.message().starts_with("the workflow has a mistake: spec.steps[0].needs[0]: 7:3: there"), "{}", status.message());
+    }
+
+    #[test]
+    fn every_reason_is_documented() {
+        let documented = include_str!("../../../../docs/errors.md");
+        let source = include_str!("errors.rs");
+        let reasons =
+            source.lines().filter_map(|line| line.trim().strip_prefix("pub const ")?.split_once(": &str = \"")?.1.strip_suffix("\";"));
+        let reasons: Vec<_> = reasons.filter(|reason| reason.chars().all(|letter| letter.is_ascii_uppercase() || letter == '_')).collect();
+        assert!(reasons.len() > 20, "{reasons:?}");
+        for reason in reasons {
+            assert!(documented.contains(&format!("| `{reason}` |")), "docs/errors.md does not know {reason}");
+        }
+    }
+
+    #[test]
+    fn every_mistake_of_a_request_is_named() {
+        let status = invalid(vec![("run_id".into(), "is too long".into()), ("workflow".into(), "is required".into())]);
+        let violations = status.get_details_bad_request().unwrap().field_violations;
+        assert_eq!(violations.iter().map(|violation| violation.field.as_str()).collect::<Vec<_>>(), ["run_id", "workflow"]);
+    }
+}

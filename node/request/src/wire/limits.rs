@@ -1,0 +1,88 @@
+//! Upper limits for the parts of a request. They are checked where a request arrives, so that no
+//! later code has to.
+
+use quorus_engine::Payload;
+use quorus_proto::REFERENCE_ENCODING;
+use tonic::{Code, Status};
+
+use super::errors::{self, reason};
+
+/// The largest gRPC message that a node accepts, in bytes: the largest payload with its message
+/// around it.
+pub const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The largest message on a link between nodes, in bytes. Such a message wraps a worker's message,
+/// so it must be allowed to be larger: otherwise one large message would break the link again and
+/// again.
+pub const LINK_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024 * 1024;
+/// Longest id or name, in characters.
+pub const NAME_CHARS_MAX: usize = 200;
+/// Maximum number of labels of a start request.
+pub const LABELS_MAX: usize = 64;
+/// Maximum number of entries on a page of a list.
+pub(crate) const PAGE_MAX: u32 = 1000;
+/// Entries on a page of a list if the request names no number.
+pub(crate) const PAGE_DEFAULT: u32 = 100;
+/// How many of the latest firings are returned with a schedule.
+pub const RECENT: usize = 10;
+/// The highest result of a count of runs: counting stops there.
+pub const COUNT_MAX: u64 = 1_000_000;
+/// The default maximum for counting runs.
+pub const COUNT_DEFAULT: u64 = 10_000;
+/// Maximum number of queues that a worker can serve.
+pub const QUEUES_MAX: usize = 100;
+/// Maximum number of tasks that a worker can execute at a time.
+pub const CAPACITY_MAX: u32 = 100_000;
+/// Maximum number of leases that a worker can show when it connects.
+pub const HELD_MAX: usize = 100_000;
+/// The smallest message size limit that a worker can set, in bytes.
+pub const WORKER_ROOM_MIN: u64 = 64 * 1024;
+
+/// The violation for a text that is not a valid name, see [`is_name`].
+pub const NAME_RULE: &str = "must have 1 to 200 letters, digits, `.`, `_`, `-` or `:`";
+
+/// True if the text can be the name of a run, a queue or a namespace.
+pub fn is_name(text: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | ':');
+    !text.is_empty() && text.len() <= NAME_CHARS_MAX && text.chars().all(allowed)
+}
+
+/// Refuses a payload that is too large, a reference, or malformed (see [`Payload::check`]).
+pub fn check_payload(field: &str, payload: Option<&Payload>) -> Result<(), Status> {
+    let Some(payload) = payload else { return Ok(()) };
+    if payload.data.len() > Payload::BYTES_MAX {
+        let message = format!("{field}: is larger than 2 MiB; pass a reference to it");
+        return Err(errors::status(Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE, message));
+    }
+    if payload.encoding == REFERENCE_ENCODING {
+        return Err(errors::invalid(vec![(field.to_owned(), errors::IS_REFERENCE.to_owned())]));
+    }
+    Payload::check(&payload.data, &payload.encoding).map_err(|fault| errors::invalid(vec![(field.to_owned(), fault.to_string())]))
+}
+
+/// Fills in the default namespace if none is given, and checks it.
+pub fn check_namespace(namespace: &mut String) -> Result<(), Status> {
+    if namespace.is_empty() {
+        *namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+    }
+    if is_name(namespace) { Ok(()) } else { Err(errors::invalid(vec![("namespace".to_owned(), NAME_RULE.to_owned())])) }
+}
+
+/// Fills in the default namespace, and checks the names.
+pub fn check_run_key(namespace: &mut String, run_id: &str) -> Result<(), Status> {
+    if namespace.is_empty() {
+        *namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
+    }
+    let mut violations = Vec::new();
+    for (field, text) in [("namespace", namespace.as_str()), ("run_id", run_id)] {
+        if !is_name(text) {
+            violations.push((field.to_owned(), NAME_RULE.to_owned()));
+        }
+    }
+    if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }
+}
+
+/// The page size to use for the requested one. 0 means that the request names none.
+pub fn page_size(asked: u32) -> usize {
+    let size = if asked == 0 { PAGE_DEFAULT } else { asked.min(PAGE_MAX) };
+    size as usize
+}

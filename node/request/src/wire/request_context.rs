@@ -1,0 +1,175 @@
+//! What nodes know of a request beside its message: origin, deadline and metadata. All of it goes
+//! along when a node sends the request to another one.
+
+use std::{sync::OnceLock, time::Duration};
+
+use quorus_proto::{LEADER_METADATA, MAX_MESSAGE_METADATA};
+use tokio::time::Instant;
+use tonic::{
+    Request, Response, Status,
+    codegen::http::HeaderMap,
+    metadata::{AsciiMetadataValue, MetadataMap, MetadataValue},
+};
+
+use super::SizeLimit;
+
+/// Metadata key of a request that another node forwarded, because it takes this node for the
+/// leader.
+pub(crate) const FORWARDED: &str = "quorus-forwarded";
+/// Metadata key of a request that was relayed by a node without a replica of the shard.
+pub(crate) const RELAYED: &str = "quorus-relayed";
+/// Metadata key with the authenticated sender of a request, for the nodes that the request is forwarded to. Only
+/// nodes can set it.
+pub const CALLER_METADATA: &str = "quorus-caller-bin";
+/// Deadline of a request whose client set none.
+const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
+/// The longest deadline. Longer ones are cut to this; clients retry after it.
+const DEADLINE_MAX: Duration = Duration::from_secs(60);
+/// This node answers this much before the caller's timeout ends (or a fifth of the timeout, if that
+/// is less).
+const ANSWER_SOONER: Duration = Duration::from_millis(200);
+
+/// Origin, deadline and metadata of a request.
+#[derive(Clone)]
+pub struct RequestContext {
+    /// True if another node forwarded the request to this one.
+    pub forwarded: bool,
+    /// True if the request was relayed by a node that has no replica of this shard.
+    pub relayed: bool,
+    /// When this node answers at the latest: slightly before the caller gives up.
+    pub deadline: Instant,
+    metadata: MetadataMap,
+    /// The address of the node that led the shard of the request's run, once that is known.
+    leader: OnceLock<AsciiMetadataValue>,
+}
+
+impl RequestContext {
+    /// Reads a request's metadata.
+    pub fn of<T>(request: &Request<T>) -> Self {
+        let metadata = request.metadata();
+        let timeout = metadata.get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse_timeout);
+        Self {
+            forwarded: metadata.contains_key(FORWARDED),
+            relayed: metadata.contains_key(RELAYED),
+            deadline: deadline(timeout.unwrap_or(DEADLINE_DEFAULT)),
+            metadata: metadata.clone(),
+            leader: OnceLock::new(),
+        }
+    }
+
+    /// The context of a request that this node makes itself, and that has this much time.
+    pub fn within(timeout: Duration) -> Self {
+        Self { forwarded: false, relayed: false, deadline: deadline(timeout), metadata: MetadataMap::new(), leader: OnceLock::new() }
+    }
+
+    /// Records the address of the node that led the shard of the request's run.
+    pub fn led_by(&self, address: &str) {
+        if let Ok(address) = address.parse() {
+            self.leader.set(address).ok();
+        }
+    }
+
+    /// Records the leader that another node names in its answer.
+    pub fn led_as_in<T>(&self, answer: &Response<T>) {
+        if let Some(leader) = answer.metadata().get(LEADER_METADATA) {
+            self.leader.set(leader.clone()).ok();
+        }
+    }
+
+    /// Builds the answer, which names the leader if it is known.
+    pub fn answer<T>(&self, message: T) -> Response<T> {
+        let mut answer = Response::new(message);
+        if let Some(leader) = self.leader.get() {
+            answer.metadata_mut().insert(LEADER_METADATA, leader.clone());
+        }
+        answer
+    }
+
+    /// Returns a metadata entry as text; `None` if it is missing or not ASCII.
+    pub fn metadata(&self, name: &str) -> Option<String> {
+        self.metadata.get(name)?.to_str().ok().map(str::to_owned)
+    }
+
+    /// Returns the size limit that the caller sets for the response.
+    pub fn size_limit(&self) -> Result<SizeLimit, Status> {
+        SizeLimit::of(&self.metadata)
+    }
+
+    /// Builds the same request for a node that has a replica of the shard, because this node has
+    /// none. That node brings it to the leader.
+    pub fn relay<T>(&self, message: T) -> Request<T> {
+        let mut request = self.forward(message);
+        request.metadata_mut().remove(FORWARDED);
+        request.metadata_mut().insert(RELAYED, MetadataValue::from_static("1"));
+        request
+    }
+
+    /// Builds the same request for another node, with the time that is left as its timeout.
+    pub fn forward<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+        for name in ["traceparent", "tracestate"] {
+            if let Some(value) = self.metadata.get(name) {
+                request.metadata_mut().insert(name, value.clone());
+            }
+        }
+        if let Some(caller) = self.metadata.get_bin(CALLER_METADATA) {
+            request.metadata_mut().insert_bin(CALLER_METADATA, caller.clone());
+        }
+        if let Ok(size_limit) = self.size_limit() {
+            request.metadata_mut().insert(MAX_MESSAGE_METADATA, size_limit.bytes().into());
+        }
+        request.set_timeout(self.deadline.saturating_duration_since(Instant::now()));
+        request
+    }
+}
+
+/// True if another node forwarded the request.
+pub fn is_sent_on(headers: &HeaderMap) -> bool {
+    headers.contains_key(FORWARDED) || headers.contains_key(RELAYED)
+}
+
+/// When a request with this timeout is answered at the latest. This is slightly before the caller
+/// gives up, so that the caller learns what is wrong, and not only that its time ran out.
+fn deadline(timeout: Duration) -> Instant {
+    let timeout = timeout.min(DEADLINE_MAX);
+    Instant::now() + timeout - (timeout / 5).min(ANSWER_SOONER)
+}
+
+/// Reads a gRPC timeout such as `500m` or `10S`.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let unit = text.chars().last()?;
+    let amount: u64 = text.get(..text.len() - unit.len_utf8())?.parse().ok()?;
+    Some(match unit {
+        'H' => Duration::from_secs(amount.checked_mul(3600)?),
+        'M' => Duration::from_secs(amount.checked_mul(60)?),
+        'S' => Duration::from_secs(amount),
+        'm' => Duration::from_millis(amount),
+        'u' => Duration::from_micros(amount),
+        'n' => Duration::from_nanos(amount),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_are_read_as_grpc_writes_them() {
+        assert_eq!(parse_timeout("500m"), Some(Duration::from_millis(500)));
+        assert_eq!(parse_timeout("10S"), Some(Duration::from_secs(10)));
+        for bad in ["", "S", "1x", "99999999999999999999S", "-1S", "1é"] {
+            assert_eq!(parse_timeout(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_answer_names_the_leader_that_another_node_named() {
+        let (asked, relaying) = (RequestContext::within(DEADLINE_DEFAULT), RequestContext::within(DEADLINE_DEFAULT));
+        assert!(asked.answer(()).metadata().get(LEADER_METADATA).is_none());
+        asked.led_by("http://n2:7401");
+        relaying.led_as_in(&asked.answer(()));
+        assert_eq!(relaying.answer(()).metadata().get(LEADER_METADATA).unwrap(), "http://n2:7401");
+    }
+}

@@ -1,0 +1,48 @@
+//! Enums whose values have the same names in the engine and in messages. Each name is listed only
+//! here, for both directions, and for stored messages as well as for those of the API.
+
+use quorus_engine::{AttentionCause, OnConflict, OutcomeKind, Repair, RunStatus, SkipCause, StepStatus};
+use quorus_proto::{log, v1};
+
+/// An enum of the engine with the same names as the enum `M` of the messages.
+pub trait SameName<M>: Sized {
+    /// Converts an engine value to the enum value of the messages with the same name.
+    fn to_proto(self) -> M;
+
+    /// Converts a value of a message; `None` for `Unspecified`.
+    fn from_proto(value: M) -> Option<Self>;
+}
+
+macro_rules! same_names {
+    ($engine:ident in [$($package:ident::$message:ident),*] $names:tt) => {
+        $(same_names!($engine = $package::$message $names);)*
+    };
+    ($engine:ident = $package:ident::$message:ident { $($name:ident),* }) => {
+        impl SameName<$package::$message> for $engine {
+            fn to_proto(self) -> $package::$message {
+                match self {
+                    $(Self::$name => $package::$message::$name,)*
+                }
+            }
+
+            fn from_proto(value: $package::$message) -> Option<Self> {
+                match value {
+                    $package::$message::Unspecified => None,
+                    $($package::$message::$name => Some(Self::$name),)*
+                }
+            }
+        }
+    };
+}
+
+same_names!(RunStatus in [log::RunStatus, v1::RunStatus] {
+    Running, Failing, Cancelling, Succeeded, Failed, Cancelled, Terminated, Queued, Compensating, NeedsAttention
+});
+same_names!(StepStatus in [log::StepStatus, v1::StepStatus] {
+    Pending, Queued, Leased, Waiting, BackingOff, Succeeded, Failed, Skipped, Cancelled, Running, Awaiting
+});
+same_names!(OutcomeKind in [log::OutcomeKind] { Succeeded, Failed, TimedOut, Abandoned, Released, Cancelled });
+same_names!(SkipCause in [log::SkipCause] { If, Upstream, UpstreamFailure, RunOn, Operator });
+same_names!(AttentionCause in [log::AttentionCause] { Hold, NoReturn, CompensationFailed, CompensationTimeout });
+same_names!(Repair in [log::Repair] { Retry, RestartFrom, Skip, Compensate, Migrate });
+same_names!(OnConflict in [log::SlotConflict] { Queue, Reject, Replace });

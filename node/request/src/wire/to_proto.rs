@@ -1,0 +1,174 @@
+//! Converts values of the engine and the store to messages for clients.
+
+use std::collections::BTreeMap;
+
+use prost_types::Timestamp as WireTime;
+use quorus_engine::{
+    Compensation, Failure, Payload, Phase, Principal, RunHead, RunInfo, RunStatus, SignalKey, SignalState, SkipCause, StepStatus, Timestamp,
+};
+use quorus_proto::{log, peer, v1};
+
+use super::SameName;
+use crate::caller;
+
+/// Stands for a payload that the caller may not see. It is JSON.
+const HIDDEN: &[u8] = br#""[redacted]""#;
+
+/// Converts a time to its protobuf message.
+pub fn time(time: Timestamp) -> WireTime {
+    let nanos = i32::try_from(time.0.rem_euclid(1000) * 1_000_000).unwrap_or(0);
+    WireTime { seconds: time.0.div_euclid(1000), nanos }
+}
+
+/// Converts a payload without copying its data. A caller who may not see data of runs gets [`HIDDEN`].
+pub fn payload(payload: &Payload) -> v1::Payload {
+    if caller::serving(|serving| serving.hides_data) == Some(true) {
+        return v1::Payload { data: HIDDEN.into(), encoding: String::new() };
+    }
+    v1::Payload { data: payload.data.clone(), encoding: payload.encoding.clone() }
+}
+
+/// Converts a principal to its protobuf message.
+pub fn principal(principal: &Principal) -> v1::Principal {
+    let Principal { subject, roles, issuer, verified } = principal.clone();
+    v1::Principal { subject, roles, issuer, verified }
+}
+
+/// Converts a stored principal.
+pub fn stored_principal(principal: log::Principal) -> v1::Principal {
+    let log::Principal { subject, roles, issuer, verified } = principal;
+    v1::Principal { subject, roles, issuer, verified }
+}
+
+/// Converts a failure to its protobuf message.
+pub fn failure(failure: &Failure) -> v1::Failure {
+    v1::Failure {
+        r#type: failure.kind.clone(),
+        message: failure.message.clone(),
+        details: failure.details.as_ref().map(payload),
+        non_retryable: failure.non_retryable,
+        nothing_done: failure.nothing_done,
+        retry_after_ms: failure.retry_after.map_or(0, |after| after.0),
+    }
+}
+
+/// Converts the status of a run.
+pub fn run_status(status: RunStatus) -> v1::RunStatus {
+    status.to_proto()
+}
+
+/// Converts the status of a step.
+pub fn step_status(status: StepStatus) -> v1::StepStatus {
+    status.to_proto()
+}
+
+/// The name of a scope's phase in the API.
+pub fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Forward => "running",
+        Phase::Closing => "closing",
+        Phase::Stopping => "stopping",
+        Phase::Observing => "observing",
+        Phase::Compensating => "compensating",
+        Phase::Compensated => "compensated",
+        Phase::Finally => "finally",
+        Phase::Rewinding => "rewinding",
+    }
+}
+
+/// The name of the cause why a step was skipped.
+pub fn skip_cause(cause: SkipCause) -> &'static str {
+    match cause {
+        SkipCause::If => "if",
+        SkipCause::Upstream | SkipCause::UpstreamFailure => "upstream",
+        SkipCause::RunOn => "run_on",
+        SkipCause::Operator => "operator",
+    }
+}
+
+/// Converts a run, without its steps, input and output.
+#[allow(clippy::needless_update, reason = "what only other answers fill stays empty, also what is added later")]
+pub fn run_summary(shard: u32, info: &RunInfo, head: &RunHead) -> v1::Run {
+    let (version, steps_total) =
+        head.migrated.as_ref().map_or((info.version, info.steps_total), |migrated| (migrated.version, migrated.steps_total));
+    v1::Run {
+        namespace: info.namespace.clone(),
+        run_id: info.run_id.clone(),
+        run_uid: info.uid.to_string(),
+        workflow: info.workflow.clone(),
+        workflow_version: version,
+        status: run_status(head.status).into(),
+        started_at: Some(time(head.started_at)),
+        ended_at: head.ended_at.map(time),
+        input: None,
+        output: None,
+        failure: head.failure.as_ref().map(failure),
+        labels: info.labels.clone(),
+        started_by: Some(principal(&info.principal)),
+        sequence: head.seq,
+        steps_total,
+        steps_ended: head.steps_ended,
+        steps: Vec::new(),
+        shard,
+        traceparent: info.traceparent.clone(),
+        paused: head.paused_by.is_some(),
+        parent: info.parent.as_ref().map(|parent| v1::RunParent {
+            namespace: parent.namespace.clone(),
+            run_id: parent.run_id.clone(),
+            run_uid: parent.uid.to_string(),
+            step: parent.step.clone(),
+        }),
+        compensation: compensation(head).into(),
+        undone: Vec::new(),
+        stopped_by: head.cancelled_by.as_ref().map(decision),
+        paused_by: head.paused_by.as_ref().map(decision),
+        unread_signals: head.signals_unread,
+        usage: head.usage.clone(),
+        budget: head.spent.as_ref().map(|spent| v1::RunBudget {
+            unit: spent.unit.clone(),
+            used: spent.used,
+            limit: spent.limit,
+            exceeded: true,
+        }),
+        expected_by: head.expected_by.map(time),
+        late_since: head.late_since.map(time),
+        ..v1::Run::default()
+    }
+}
+
+/// Counts the signals of a run that no step has taken, by name.
+pub fn unread(signals: &BTreeMap<SignalKey, SignalState>) -> Vec<v1::UnreadSignals> {
+    let mut unread: Vec<v1::UnreadSignals> = Vec::new();
+    for (key, signal) in signals.iter().filter(|(_, signal)| signal.consumed_by.is_none()) {
+        match unread.last_mut().filter(|last| last.name == *key.name) {
+            Some(last) => last.count += 1,
+            None => unread.push(v1::UnreadSignals { name: key.name.to_string(), count: 1, since: Some(time(signal.received_at)) }),
+        }
+    }
+    unread
+}
+
+/// Converts how far the compensation of a run is.
+fn compensation(head: &RunHead) -> v1::CompensationState {
+    match head.compensation {
+        Compensation::None => v1::CompensationState::Unspecified,
+        Compensation::Running if head.status.is_final() => v1::CompensationState::Incomplete,
+        Compensation::Running => v1::CompensationState::Running,
+        Compensation::Completed => v1::CompensationState::Completed,
+    }
+}
+
+/// Converts the principal and the reason of a decision.
+fn decision((who, reason): &(Principal, String)) -> v1::Decision {
+    v1::Decision { principal: Some(principal(who)), reason: reason.clone(), ..v1::Decision::default() }
+}
+
+/// Converts the end of a child run, for the parent on another shard.
+pub fn child_end(head: &RunHead) -> peer::ChildEnd {
+    peer::ChildEnd {
+        status: run_status(head.status).into(),
+        output: head.output.as_ref().map(payload),
+        failure: head.failure.as_ref().map(failure),
+        no_return: head.no_return > 0,
+    }
+}
