@@ -10,7 +10,7 @@ use quorus_engine::{
     ApprovalsBehind, AttemptRef, Command, Context, Credits, Decision, Definition, Event, Kind, Millis, Outcome, Plan, Run, RunInfo,
     RunStatus, StepDefinition, StepStatus, TaskDefinition, Timestamp, WorkerId, apply, decide, plan,
 };
-use quorus_node::codec::{decode_event, encode_event};
+use quorus_node_state::codec::{decode_event, encode_event};
 
 const STEPS: usize = 10;
 

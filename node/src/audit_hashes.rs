@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_node_state::{formats::Format, system::SystemCommand};
 use quorus_proto::{
     log::AuditHash,
     v1::{self, audit_log_service_client::AuditLogServiceClient},
@@ -12,7 +13,7 @@ use quorus_raft::NodeId;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, transport::Channel};
 
-use crate::{formats::Format, service::ServiceContext, system::SystemCommand};
+use crate::service::ServiceContext;
 
 /// Pause between two commands that record hashes.
 const EVERY: Duration = Duration::from_secs(10);

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 pub use preferred::preferred_leaders;
+use quorus_node_state::system::SystemStore;
 use quorus_raft::{Group, Host, NodeId};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::preferred::successors;
-use crate::{liveness::Liveness, system::SystemStore};
+use crate::liveness::Liveness;
 
 /// Pause between two checks of all leaderships.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -164,6 +165,7 @@ mod tests {
     use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
     use quorus_node_base::net::AddressBook;
+    use quorus_node_state::replica::{NoSink, ShardReplica};
     use quorus_proto::peer::ProbeResponse;
     use quorus_raft::{
         GroupConfig, Options, Peers,
@@ -171,7 +173,6 @@ mod tests {
     };
 
     use super::*;
-    use crate::replica::{NoSink, ShardReplica};
 
     #[tokio::test]
     async fn only_a_node_that_stops_waits_until_another_one_can_lead() {

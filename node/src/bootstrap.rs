@@ -13,15 +13,14 @@ use std::{
 
 use data_encoding::HEXLOWER;
 use quorus_node_base::{clock::Clock, config::Config, identity::Identity, trust::Trust};
-use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
-use quorus_raft::{Group, Peers, ProposeError};
-use sha2::{Digest, Sha256};
-
-use crate::{
+use quorus_node_state::{
     formats,
     formats::{Format, OwnSupport},
     system::{ClusterInfo, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, replicas_wanted},
 };
+use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
+use quorus_raft::{Group, Peers, ProposeError};
+use sha2::{Digest, Sha256};
 
 /// Pause between two rounds of probes.
 const ASK_AGAIN: Duration = Duration::from_millis(100);

@@ -19,13 +19,14 @@ use std::{
 };
 
 use quorus_node_base::observe::{Check, Readiness};
+use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::{
     Host,
     disk::{DamagedFile, Disk, DiskError, NeededRows, Obstacle, Table},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{fitness, fitness::Fitness, system::SYSTEM_GROUP};
+use crate::{fitness, fitness::Fitness};
 
 /// Name of the readiness check that warns of damaged files.
 const CHECK: &str = "database";

@@ -6,15 +6,15 @@ mod progress;
 use std::{sync::Arc, time::Duration};
 
 use quorus_node_base::observe::names;
+use quorus_node_state::{
+    formats::{Format, OwnSupport},
+    system::{ClusterInfo, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemPort, SystemStore},
+};
 use quorus_raft::{Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
 pub use self::progress::{Obstacle, Progress};
-use crate::{
-    formats::{Format, OwnSupport},
-    liveness::Liveness,
-    system::{ClusterInfo, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemPort, SystemStore},
-};
+use crate::liveness::Liveness;
 
 /// How often the leader of group 0 checks whether the next format can be activated.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -15,14 +15,13 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorus_node_base::observe::Check;
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::store::{ShardStore, StoreError};
 use quorus_raft::{
     Group, GroupId,
     disk::{Disk, DiskError, Order, Table},
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::store::{ShardStore, StoreError};
 
 /// Pause between two checks for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

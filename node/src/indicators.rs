@@ -7,9 +7,8 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_state::{slo, slo::RunResult, store::StoreError, system::SystemStore};
 use tokio_util::sync::CancellationToken;
-
-use crate::{slo, slo::RunResult, store::StoreError, system::SystemStore};
 
 /// Pause between two updates of the indicators.
 const LOOK_EVERY: Duration = Duration::from_secs(15);

@@ -13,12 +13,13 @@ use std::{
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node_base::{clock_bound::ClockBound, folder::Folder};
+use quorus_node_state::{formats::Support, system::SystemStore};
 use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{GroupId, Peers};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{formats::Support, other_nodes, system::SystemStore};
+use crate::other_nodes;
 
 /// Pause between two probes to the same node.
 const PROBE_EVERY: Duration = Duration::from_secs(1);

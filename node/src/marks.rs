@@ -1,5 +1,5 @@
 //! A tower layer that adds the highest backup mark that a node knows to each request and answer between nodes.
-//! [`crate::system::Marks`] explains why.
+//! [`quorus_node_state::system::Marks`] explains why.
 
 use std::task::{Context, Poll};
 
@@ -7,11 +7,10 @@ use futures::{
     FutureExt,
     future::{Join, Map, Ready, join, ready},
 };
+use quorus_node_state::system::Marks;
 use quorus_raft::CLUSTER_AUTHORITY;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
-
-use crate::system::Marks;
 
 /// Adds the exchange of backup marks to a service.
 #[derive(Clone, Debug)]

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_node_state::system::SystemStore;
 use quorus_raft::NodeId;
 use tokio_util::sync::CancellationToken;
-
-use crate::system::SystemStore;
 
 /// Calls `start` for each other node of the cluster. The token ends when the node has left, or when
 /// `stop` is cancelled. Until the cluster is registered, `founders` are its nodes.

@@ -8,6 +8,11 @@
 
 use std::{collections::BTreeMap, panic::resume_unwind, sync::Arc, time::Duration};
 
+use quorus_node_state::{
+    changes::Changes,
+    replica::ShardReplica,
+    system::{ClusterInfo, PlacementInfo, SystemStore},
+};
 use quorus_raft::{
     Group, GroupConfig, GroupId, Host, NodeId, ReplicaId,
     disk::{Disk, DiskError},
@@ -16,13 +21,7 @@ use ractor::ActorRef;
 use tokio::{runtime::Handle, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    changes::Changes,
-    fitness::{self, Fitness},
-    replica::ShardReplica,
-    supervisor::NodeMessage,
-    system::{ClusterInfo, PlacementInfo, SystemStore},
-};
+use crate::{fitness, fitness::Fitness, supervisor::NodeMessage};
 
 /// Pause before a replica that could not be opened or deleted is tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(1);

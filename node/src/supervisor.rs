@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use quorus_node_base::causes::with_causes;
+use quorus_node_state::{store::StoreError, system::SystemStore};
 use quorus_raft::{Group, GroupId, Leadership};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
@@ -19,8 +20,6 @@ use crate::{
     dispatch::Ticker,
     leader::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor},
     leadership::ShardMessage,
-    store::StoreError,
-    system::SystemStore,
 };
 
 /// Pause before a failed supervisor is started again, if this node still leads the shard.

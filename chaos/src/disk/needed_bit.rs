@@ -25,7 +25,7 @@ pub(super) type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Distance between the bits that are flipped at the same time, in bytes. Blocks of a table are longer.
 const APART: usize = 128;
-/// Letter of the index of open steps in the keys of a shard (`node/src/store/key.rs`).
+/// Letter of the index of open steps in the keys of a shard (`node/state/src/store/key.rs`).
 const OPEN_STEPS: u8 = b'O';
 
 /// A bit without which a replica can't be read: the lowest one of a byte.

@@ -9,7 +9,7 @@
 use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
-use quorus_node::{formats::Format, system::SystemStore};
+use quorus_node_state::{formats::Format, system::SystemStore};
 
 use super::{dice::Dice, world::World};
 

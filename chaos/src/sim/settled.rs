@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_node::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
+use quorus_node_state::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
 use quorus_raft::{AppliedState, GroupId, NodeId, ReplicaId, disk::Disk as _};
 
 use super::{harvest, net, world::World};

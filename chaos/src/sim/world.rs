@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::anyhow;
-use quorus_node::{
+use quorus_node_state::{
     store::ShardStore,
     system::{ClusterInfo, SystemStore},
 };

@@ -10,6 +10,7 @@ use quorus_node_base::{
     trust::Security,
 };
 use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds};
+use quorus_node_state::system::ClusterInfo;
 use quorus_proto::log::ApiKey;
 use quorus_raft::NodeId;
 use sha2::{Digest, Sha256};
@@ -26,7 +27,6 @@ use super::{
     rules::{self, CERTIFICATE_ISSUER, KEY_ISSUER, LOCAL_ISSUER, Roles},
     token,
 };
-use crate::system::ClusterInfo;
 
 /// Services by which a node gets the record of group 0. They can't wait until that record lists the caller, which may
 /// have joined while this node was down.
@@ -212,8 +212,9 @@ pub(crate) fn credential_id(hash: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::{Certified, NodeInfo, TrustInfo};
+
     use super::*;
-    use crate::system::{Certified, NodeInfo, TrustInfo};
 
     #[test]
     fn a_node_that_was_removed_is_no_node_for_any_method() {

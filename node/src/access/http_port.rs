@@ -132,10 +132,10 @@ fn may_see(caller: &Caller, shown: Shown) -> Result<(), Status> {
 mod tests {
     use quorus_engine::Timestamp;
     use quorus_node_base::trust::Options;
+    use quorus_node_state::system::SystemStore;
     use tonic::codegen::http::Request;
 
     use super::*;
-    use crate::system::SystemStore;
 
     fn request(address: &str, encrypted: bool) -> Parts {
         let mut request = Request::new(());

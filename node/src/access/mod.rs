@@ -40,6 +40,7 @@ use quorus_node_base::{
     clock::Clock,
     trust::{Security, Trust},
 };
+use quorus_node_state::system::{AccessBook, SystemStore};
 
 pub use self::{
     admit::{Admitted, Refused},
@@ -55,7 +56,6 @@ pub(crate) use self::{
     issuer::{IssuerApi, IssuerProblem, Tokens},
 };
 use self::{issuer_keys::IssuerKeys, rules::Rules};
-use crate::system::{AccessBook, SystemStore};
 
 /// The access rules of the cluster, as this node knows them. Cheap to clone.
 #[derive(Clone)]

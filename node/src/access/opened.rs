@@ -153,6 +153,10 @@ mod tests {
         clock::SystemClock,
         trust::{Security, Trust},
     };
+    use quorus_node_state::{
+        formats::Format,
+        system::{ClusterInfo, SystemCommand, SystemReplica, SystemStore, TrustChange, key_entry},
+    };
     use quorus_proto::{
         log::{AccessEntry, ApiKey, ChangeAccess, access_entry::Entry},
         v1::WatchRunRequest,
@@ -164,10 +168,6 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::{
-        formats::Format,
-        system::{ClusterInfo, SystemCommand, SystemReplica, SystemStore, TrustChange, key_entry},
-    };
 
     const KEY: &str = "quorus_00000000000000a1_secret";
     const WORK: &str = "quorus.v1.WorkerService/Work";

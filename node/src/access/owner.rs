@@ -4,11 +4,11 @@
 //! token.
 
 use quorus_node_request::wire::{errors, errors::reason};
+use quorus_node_state::system::owner_of;
 use quorus_proto::log::Principal;
 use tonic::{Code, Status};
 
 use super::{Access, Permission, Where, decide};
-use crate::system::owner_of;
 
 /// This text is added to the error. Without it, an owner whose token gives the missing role would not understand the
 /// refusal.

@@ -7,14 +7,13 @@ use std::{
 
 use quorus_engine::Formula;
 use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind};
+use quorus_node_state::system::AccessBook;
 use quorus_proto::{
     log::ApiKey,
     v1::{AccessGrant, ClaimRule, TokenIssuer},
 };
 use quorus_spec::CLAIMS;
 use serde_json::Value;
-
-use crate::system::AccessBook;
 
 /// The issuer of API keys, in the names of callers.
 pub(super) const KEY_ISSUER: &str = "key";
@@ -147,11 +146,11 @@ impl Rules {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::Entered;
     use quorus_proto::v1::{Access, AccessSpec};
     use serde_json::json;
 
     use super::*;
-    use crate::system::Entered;
 
     #[test]
     fn claims_become_roles() {

@@ -109,11 +109,11 @@ mod tests {
         signature::{Ed25519KeyPair, KeyPair as _},
     };
     use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+    use quorus_node_state::system::{AccessBook, Entered};
     use quorus_proto::v1::{Access, AccessSpec, TokenIssuer};
     use serde_json::json;
 
     use super::*;
-    use crate::system::{AccessBook, Entered};
 
     const URL: &str = "https://id.test";
     const FAR: i64 = 4_000_000_000;

@@ -8,6 +8,11 @@ use quorus_node_request::{
     caller::Caller,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
+use quorus_node_state::{
+    codec,
+    formats::Format,
+    system::{Entered, SystemAnswer, SystemCommand, key_entry, revoked_entry, rules_entry},
+};
 use quorus_proto::{
     log::{AccessEntry, ApiKey, ChangeAccess, Revocation, access_entry::Entry},
     v1::{self, access_service_server::AccessService},
@@ -18,9 +23,6 @@ use super::Api;
 use crate::{
     access,
     access::{Needs, Permission, Place, ROLES, Where, decide},
-    codec,
-    formats::Format,
-    system::{Entered, SystemAnswer, SystemCommand, key_entry, revoked_entry, rules_entry},
 };
 
 /// The longest life of a key.

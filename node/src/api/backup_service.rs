@@ -5,6 +5,15 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_state::{
+    archive::{
+        Archive, ArchiveError, ClusterFile, Mark,
+        layout::{by_group, restorable, time_of},
+    },
+    codec,
+    formats::Format,
+    system::{Backup, SystemAnswer, SystemCommand},
+};
 use quorus_proto::{
     log,
     v1::{self, backup_service_client::BackupServiceClient, backup_service_server::BackupService},
@@ -12,16 +21,7 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, fan_out};
-use crate::{
-    archive::{
-        Archive, ArchiveError, ClusterFile, Mark,
-        layout::{by_group, restorable, time_of},
-    },
-    backup::{GroupProgress, data_folder_at},
-    codec,
-    formats::Format,
-    system::{Backup, SystemAnswer, SystemCommand},
-};
+use crate::backup::{GroupProgress, data_folder_at};
 
 /// Time between two backup copies, if the request names none.
 const COPY_EVERY: Duration = Duration::from_secs(24 * 60 * 60);

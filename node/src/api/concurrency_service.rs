@@ -1,11 +1,11 @@
 //! The service for concurrency keys. Lists the keys in use, from this node's replica of group 0.
 
 use quorus_node_request::wire::{SizeLimit, errors, limits, to_proto};
+use quorus_node_state::system::{SlotKey, SlotRun};
 use quorus_proto::v1::{self, concurrency_service_server::ConcurrencyService};
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use crate::system::{SlotKey, SlotRun};
 
 /// Maximum number of holders, and of waiting runs, that are shown of each key.
 const SHOWN_MAX: usize = 10;
@@ -29,7 +29,7 @@ impl ConcurrencyService for Api {
         };
         let limit = limits::page_size(page_size);
         let system = &self.context.system;
-        let internal = |error: crate::store::StoreError| errors::internal(&error);
+        let internal = |error: quorus_node_state::store::StoreError| errors::internal(&error);
         let used = system.slot_keys(&namespace, &workflow, after.as_ref(), limit).map_err(internal)?;
         let is_full = used.len() == limit;
         let mut keys = Vec::with_capacity(used.len());

@@ -9,6 +9,10 @@ use quorus_node_request::{
     routing,
     wire::{RequestContext, SizeLimit, errors, limits, room::is_item, to_proto, value_location::run_name},
 };
+use quorus_node_state::{
+    query::RunFilter,
+    store::{RunPlace, RunSummary, ShardStore, row_of},
+};
 use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use tonic::Status;
@@ -16,9 +20,7 @@ use tonic::Status;
 use super::index_service;
 use crate::{
     leader::DeadLetter,
-    query::RunFilter,
     service::{ServiceContext, apply_known, spread, spread::Spread},
-    store::{RunPlace, RunSummary, ShardStore, row_of},
 };
 
 /// Maximum number of index entries that are read from the store at a time.

@@ -8,6 +8,11 @@ use quorus_engine::{
     failed_step,
 };
 use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
+use quorus_node_state::{
+    slo::{Count, SloKey, is_change},
+    store::LoadedRun,
+    system::{FlowState, SlotStatus, Switch},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use quorus_spec::text::{namespace_option, plural, shell_word};
@@ -16,9 +21,6 @@ use tonic::Status;
 use crate::{
     dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue},
     service::{ServiceContext, vouching},
-    slo::{Count, SloKey, is_change},
-    store::LoadedRun,
-    system::{FlowState, SlotStatus, Switch},
 };
 
 /// Maximum number of waiting steps in one response. People don't read more.

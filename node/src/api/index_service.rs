@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto};
+use quorus_node_state::query::RunFilter;
 use quorus_proto::v1::{
     self, index_service_client::IndexServiceClient, index_service_server::IndexService, run_service_server::RunService as _,
 };
@@ -13,7 +14,6 @@ use tonic::{Request, Response, Status, transport::Channel};
 use super::{Api, dead_letter};
 use crate::{
     leadership::LedShard,
-    query::RunFilter,
     service::{LeaderCall, dead_letters, oldest, purge_run, read_fresh_shards, redrive, spread, spread::Spread},
 };
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use quorus_engine::{PlannedKind, Rejection, StepId};
 use quorus_node_request::wire::{SizeLimit, errors, limits, value_location::run_name};
+use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
@@ -13,7 +14,6 @@ use super::steps;
 use crate::{
     leadership::Refusal,
     service::{ServiceContext, run_error, uid_of},
-    store::LoadedRun,
 };
 
 /// Returns a page of the items of a container.

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto};
+use quorus_node_state::{
+    formats::Format,
+    system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
+};
 use quorus_proto::v1::{self, MoveReason, NodeChange};
 use tonic::{Code, Status};
 
 use super::Api;
-use crate::{
-    formats::Format,
-    members::{Move, Reason, Refusal, refuse},
-    system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
-};
+use crate::members::{Move, Reason, Refusal, refuse};
 
 impl Api {
     /// Changes the state of a node. Returns false if the node already had it.

@@ -9,13 +9,14 @@ use std::sync::{
 use parking_lot::Mutex;
 use quorus_node_base::{clock_bound::ClockBound, connection::ConnectedPeer, folder::Folder, identity::Identity, zones};
 use quorus_node_request::{caller, caller::CallerKind, wire::errors};
+use quorus_node_state::{formats::OwnSupport, system::SystemStore};
 use quorus_proto::peer::{
     JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, node_service_server::NodeService,
 };
 use quorus_raft::{Group, Host};
 use tonic::{Request, Response, Status};
 
-use crate::{fitness::Fitness, formats::OwnSupport, gateway::Gateway, members::Registrar, system::SystemStore};
+use crate::{fitness::Fitness, gateway::Gateway, members::Registrar};
 
 /// The service that answers probes. Cheap to clone.
 #[derive(Clone)]

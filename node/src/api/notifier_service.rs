@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
+use quorus_node_state::system::notifier_entry;
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
 
@@ -10,7 +11,6 @@ use super::Api;
 use crate::{
     notifiers::{format::shown, message::Message, sender::Sender},
     service::system_change::change_resource,
-    system::notifier_entry,
 };
 
 #[tonic::async_trait]

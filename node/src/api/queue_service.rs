@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
+use quorus_node_state::system::{FlowCommand, Switch};
 use quorus_proto::v1::{self, queue_service_client::QueueServiceClient, queue_service_server::QueueService};
 use tonic::{Request, Response, Status};
 
@@ -10,7 +11,6 @@ use super::{Api, fan_out, worker_admin};
 use crate::{
     dispatch::{Depth, fits},
     service::system_change::change_flow,
-    system::{FlowCommand, Switch},
 };
 
 #[tonic::async_trait]

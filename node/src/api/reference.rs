@@ -13,16 +13,14 @@ use quorus_node_request::wire::{
     history_event, to_proto,
     value_location::{ValueKind, ValueLocation},
 };
+use quorus_node_state::store::{ShardStore, StoreError, digest};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
 use super::write_only;
-use crate::{
-    service::ServiceContext,
-    store::{ShardStore, StoreError, digest},
-};
+use crate::service::ServiceContext;
 
 /// Bytes reserved for the message around a part of a value.
 const FRAME_BYTES: usize = 4 * 1024;

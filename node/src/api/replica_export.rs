@@ -13,16 +13,7 @@ use std::{ops::ControlFlow, sync::Arc};
 use bytes::Bytes;
 use quorus_engine::RunUid;
 use quorus_node_request::wire::{history_event, to_proto};
-use quorus_proto::v1::{self, export_replica_response::Part};
-use quorus_raft::{
-    AppliedState, GroupId, NodeId, applied_state,
-    disk::{Disk, View},
-};
-use sha2::{Digest, Sha256};
-
-use super::write_only;
-use crate::{
-    leader::PlanCache,
+use quorus_node_state::{
     replica::hash_row,
     store::{
         ShardStore, StoreError, history,
@@ -31,6 +22,15 @@ use crate::{
         reader::Reader,
     },
 };
+use quorus_proto::v1::{self, export_replica_response::Part};
+use quorus_raft::{
+    AppliedState, GroupId, NodeId, applied_state,
+    disk::{Disk, View},
+};
+use sha2::{Digest, Sha256};
+
+use super::write_only;
+use crate::leader::PlanCache;
 
 /// Bytes of state that one step hashes, approximately.
 const HASHED_BYTES: usize = 256 * 1024;

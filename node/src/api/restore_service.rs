@@ -2,6 +2,11 @@
 
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_state::{
+    archive::SupersededFile,
+    store::StoreError,
+    system::{HoldChange, SystemAnswer, SystemCommand, SystemStore},
+};
 use quorus_proto::{
     log,
     v1::{self, OverdueTimers, restore_service_server::RestoreService},
@@ -9,13 +14,7 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, queue_service::switched};
-use crate::{
-    archive::SupersededFile,
-    backup::successor,
-    schedules::skip_paused,
-    store::StoreError,
-    system::{HoldChange, SystemAnswer, SystemCommand, SystemStore},
-};
+use crate::{backup::successor, schedules::skip_paused};
 
 /// Maximum number of schedules that are listed. The others are only counted.
 const LISTED_MAX: usize = 100;

@@ -8,6 +8,7 @@ use quorus_node_base::{
     trust::{NextRoot, Security},
 };
 use quorus_node_request::wire::{RequestContext, errors, errors::reason};
+use quorus_node_state::system::{ClusterInfo, RootInfo, TrustChange};
 use quorus_proto::v1;
 use quorus_raft::NodeId;
 use rustls::pki_types::CertificateDer;
@@ -17,7 +18,6 @@ use super::{
     Api,
     trust_service::{no_issuer, unfinished},
 };
-use crate::system::{ClusterInfo, RootInfo, TrustChange};
 
 impl Api {
     pub(super) async fn rotate(

@@ -3,16 +3,16 @@
 
 use quorus_engine::{Budget, RunUid};
 use quorus_node_request::wire::{SizeLimit, errors, to_proto};
+use quorus_node_state::{
+    limits::Meter,
+    store::{LoadedRun, ShardStore},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::{steps, write_only};
-use crate::{
-    limits::Meter,
-    service::ServiceContext,
-    store::{LoadedRun, ShardStore},
-};
+use crate::service::ServiceContext;
 
 /// Reads the current run with this id, as applied on this node, and shortens it to the size
 /// limit of the response.

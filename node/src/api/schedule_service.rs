@@ -6,6 +6,10 @@ use quorus_node_request::{
     definitions::{resource, schedule, schedule::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits},
 };
+use quorus_node_state::{
+    codec,
+    system::{ScheduleKey, SystemAnswer, SystemCommand},
+};
 use quorus_proto::{
     log::{
         self, ApplySchedule, BackfillSchedule, ChangeSchedule, DeleteSchedule, FireSchedule, PauseSchedule, ResumeSchedule,
@@ -17,7 +21,6 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::{Api, calendars};
 use crate::{
-    codec,
     schedules::{
         decide,
         firing::owned,
@@ -29,7 +32,6 @@ use crate::{
         system_change::{named, propose, propose_at, refused},
         version_of,
     },
-    system::{ScheduleKey, SystemAnswer, SystemCommand},
 };
 
 /// Maximum number of firings that one backfill can make.

@@ -3,6 +3,10 @@
 
 use prost::Message;
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
+use quorus_node_state::{
+    codec,
+    system::{SecretRules, SystemAnswer, SystemCommand},
+};
 use quorus_proto::{
     log::ChangeSecret,
     v1::{self, secret_service_server::SecretService},
@@ -11,10 +15,6 @@ use quorus_secrets::secret_problems;
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::{
-    codec,
-    system::{SecretRules, SystemAnswer, SystemCommand},
-};
 
 #[tonic::async_trait]
 impl SecretService for Api {

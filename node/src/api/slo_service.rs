@@ -6,6 +6,12 @@ use quorus_node_request::{
     definitions::maintenance,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
+use quorus_node_state::{
+    codec,
+    formats::Format,
+    slo::SloKey,
+    system::{StoredSlo, SystemAnswer, SystemCommand, maintenance_entry, override_entry, slo_entry},
+};
 use quorus_proto::{
     log::{ChangeObjective, ObjectiveEntry, objective_entry::Entry},
     v1::{self, slo_service_server::SloService},
@@ -13,15 +19,9 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::{
-    codec,
-    formats::Format,
-    service::{
-        overrides,
-        system_change::{named, refused},
-    },
-    slo::SloKey,
-    system::{StoredSlo, SystemAnswer, SystemCommand, maintenance_entry, override_entry, slo_entry},
+use crate::service::{
+    overrides,
+    system_change::{named, refused},
 };
 
 #[tonic::async_trait]

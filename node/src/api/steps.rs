@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
 use quorus_node_request::wire::to_proto::{failure, payload, phase_name, principal, run_status, skip_cause, step_status, time};
+use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
-
-use crate::store::LoadedRun;
 
 /// Maximum number of entries for items and for steps in them in one response.
 const INSTANCES_MAX: usize = 1_000;

@@ -7,6 +7,10 @@ use quorus_node_request::{
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
+use quorus_node_state::{
+    codec,
+    system::{SystemAnswer, SystemCommand},
+};
 use quorus_proto::{
     log::{
         self, ApplyTrigger, ChangeTrigger, DeleteTrigger, PauseTrigger, ResumeTrigger, StoredTrigger, TriggerChanged,
@@ -19,13 +23,11 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::Api;
 use crate::{
-    codec,
     service::{
         LeaderCall,
         system_change::{named, propose, refused},
         version_of,
     },
-    system::{SystemAnswer, SystemCommand},
     triggers::{
         auth,
         event::{Event, events},

@@ -8,15 +8,15 @@ use quorus_node_base::{
     trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
 };
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
+use quorus_node_state::{
+    formats::Format,
+    system::{ClusterInfo, RootInfo, SystemAnswer, SystemCommand, TrustChange},
+};
 use quorus_proto::v1::{self, trust_service_server::TrustService};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::{
-    formats::Format,
-    system::{ClusterInfo, RootInfo, SystemAnswer, SystemCommand, TrustChange},
-};
 
 /// How long a join token is valid if the request sets no time.
 const TOKEN_VALID_FOR: Duration = Duration::from_secs(3_600);

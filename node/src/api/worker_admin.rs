@@ -4,6 +4,7 @@
 use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
+use quorus_node_state::system::FlowCommand;
 use quorus_proto::v1::{self, worker_admin_service_client::WorkerAdminServiceClient, worker_admin_service_server::WorkerAdminService};
 use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status};
@@ -12,7 +13,6 @@ use super::{Api, fan_out, queue_service::switched};
 use crate::{
     executors,
     service::{ServiceContext, system_change::change_flow},
-    system::FlowCommand,
 };
 
 #[tonic::async_trait]

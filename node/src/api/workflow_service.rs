@@ -10,18 +10,18 @@ use quorus_node_request::{
     origin,
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, from_proto, limits, to_proto},
 };
+use quorus_node_state::{
+    limits::hosts_by_step,
+    system::{SystemAnswer, SystemCommand, WorkflowVersion},
+};
 use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
 use quorus_raft::Group;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Api, queue_service::switched};
-use crate::{
-    limits::hosts_by_step,
-    service::{
-        LeaderCall, ServiceContext, in_use, schemas, system_change, vouching,
-        workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
-    },
-    system::{SystemAnswer, SystemCommand, WorkflowVersion},
+use crate::service::{
+    LeaderCall, ServiceContext, in_use, schemas, system_change, vouching,
+    workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
 };
 
 /// Counting of parked runs stops at this number.

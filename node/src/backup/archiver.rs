@@ -4,16 +4,16 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_node_base::observe::names;
+use quorus_node_state::{
+    archive::{Archive, CopyName, GroupFiles, LogName, Mark, files::encode_log, layout, layout::mark_at},
+    store::mark,
+    system::Backup,
+};
 use quorus_raft::{Entry, Group, History, Index};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{BackupError, Parts, copy, expiry, mark_of};
-use crate::{
-    archive::{Archive, CopyName, GroupFiles, LogName, Mark, files::encode_log, layout, layout::mark_at},
-    store::mark,
-    system::Backup,
-};
 
 /// How often the archiver looks for new records.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

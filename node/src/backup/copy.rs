@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorus_engine::Timestamp;
+use quorus_node_state::archive::{
+    Archive, CopyFile, CopyName, PartFile,
+    files::{encode_json, hex},
+};
 use quorus_raft::{GroupId, StateCopy};
 use sha2::{Digest, Sha256};
 use tokio::task::yield_now;
 
 use super::BackupError;
-use crate::archive::{
-    Archive, CopyFile, CopyName, PartFile,
-    files::{encode_json, hex},
-};
 
 /// A part of a backup copy is complete once it has at least this many bytes.
 const PART_BYTES: usize = 8 << 20;

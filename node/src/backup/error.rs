@@ -1,6 +1,6 @@
 //! Errors of backups.
 
-use crate::{
+use quorus_node_state::{
     archive::{ArchiveError, ClusterFile, SupersededFile},
     codec::CodecError,
     store::StoreError,

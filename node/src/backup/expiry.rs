@@ -1,10 +1,10 @@
 //! Removes files that the archive has kept for long enough.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use quorus_node_state::archive::{Archive, CopyName, GroupFiles, LogName, Mark, layout};
 use quorus_raft::GroupId;
 
 use super::BackupError;
-use crate::archive::{Archive, CopyName, GroupFiles, LogName, Mark, layout};
 
 /// How many files are deleted at a time.
 const AT_ONCE: usize = 8;

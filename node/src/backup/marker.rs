@@ -4,13 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
 use quorus_node_base::clock::Clock;
-use quorus_raft::Host;
-use tokio::time::Instant;
-
-use crate::{
+use quorus_node_state::{
     archive::Mark,
     system::{Backup, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
+use quorus_raft::Host;
+use tokio::time::Instant;
 
 /// Pause between two checks whether a backup mark is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

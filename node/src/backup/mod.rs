@@ -1,5 +1,5 @@
 //! The backup of the cluster while it runs: the leader of each group writes the group's log records and
-//! copies of its state to an archive ([`crate::archive`]), and the leader of group 0 commits the marks to
+//! copies of its state to an archive ([`quorus_node_state::archive`]), and the leader of group 0 commits the marks to
 //! which the cluster can be restored. `docs/design/backup.md` explains how they fit together.
 //!
 //! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`copy`], [`expiry`],

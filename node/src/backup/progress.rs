@@ -5,9 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node_base::observe::names;
+use quorus_node_state::archive::Mark;
 use quorus_raft::GroupId;
-
-use crate::archive::Mark;
 
 /// The progress of the backup of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,12 +1,11 @@
 //! Reads the backup mark of a log record.
 
-use quorus_raft::{Entry, GroupId, Index};
-
-use crate::{
+use quorus_node_state::{
     archive::Mark,
     codec::{CodecError, decode_named},
     system::{SYSTEM_GROUP, SystemCommand},
 };
+use quorus_raft::{Entry, GroupId, Index};
 
 /// A record of a shard, of which only the mark is read. The decisions in it are skipped without being
 /// decoded.
@@ -50,10 +49,10 @@ pub fn cut_at(group: GroupId, records: &[Entry], mark: Mark) -> Result<Option<us
 mod tests {
     use bytes::Bytes;
     use quorus_engine::Timestamp;
+    use quorus_node_state::{codec, formats::Format};
     use quorus_proto::log;
 
     use super::*;
-    use crate::{codec, formats::Format};
 
     #[test]
     fn marks_of_both_kinds_of_groups_are_read() {

@@ -1,6 +1,6 @@
 //! Finds out whether another cluster was restored from the backup of this cluster, and has replaced it.
 
-use crate::{
+use quorus_node_state::{
     archive::{Archive, ArchiveError, SupersededFile},
     system::SystemStore,
 };

@@ -7,12 +7,12 @@ use std::{
 };
 
 use quorus_node_base::clock::Clock;
+use quorus_node_state::system::{Backup, SystemPort, SystemStore};
 use quorus_raft::{GroupId, Host, Term};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Progress, archiver::Archiver, marker};
-use crate::system::{Backup, SystemPort, SystemStore};
 
 /// Pause between two checks which groups this node leads.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry};
 
-use quorus_raft::{GroupId, NodeId};
-
-use crate::{
+use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, NodeState, PlacementInfo},
 };
+use quorus_raft::{GroupId, NodeId};
 
 /// The preferred leader of each shard that has one. `answers` tells whether a node answers: if none does in
 /// the first leader region, the next region counts.
@@ -90,11 +89,10 @@ fn even_out(candidates: &BTreeMap<GroupId, Vec<NodeId>>, leaders: &mut BTreeMap<
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::{NodeInfo, ReplicaInfo};
+
     use super::*;
-    use crate::{
-        bootstrap::first_cluster,
-        system::{NodeInfo, ReplicaInfo},
-    };
+    use crate::bootstrap::first_cluster;
 
     fn cluster(nodes: u64, shards: u32) -> ClusterInfo {
         let nodes = (1..=nodes).map(|node| (node, NodeInfo::default())).collect();

@@ -11,14 +11,14 @@ use clap::{Subcommand, ValueEnum};
 use quorus_engine::Timestamp;
 use quorus_node_base::config::value;
 use quorus_node_request::definitions::timing;
+use quorus_node_state::{
+    archive::{Archive, files::hex, layout::time_of},
+    replica::state_digest,
+};
 use quorus_raft::disk::{Disk, RocksDisk, RocksOptions};
 use serde_json::json;
 
-use crate::{
-    archive::{Archive, files::hex, layout::time_of},
-    replica::state_digest,
-    restore::{Verified, verify},
-};
+use crate::restore::{Verified, verify};
 
 /// Progress messages are padded to this width, in characters. None is longer, so on a terminal each one overwrites
 /// the previous one.

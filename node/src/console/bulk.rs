@@ -12,6 +12,10 @@ use maud::{Markup, html};
 use quorus_engine::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_node_request::wire::{errors, room::is_item};
+use quorus_node_state::{
+    query,
+    query::{Comparison, Condition},
+};
 use quorus_proto::v1;
 use quorus_spec::text;
 use tokio::time::Instant;
@@ -27,10 +31,6 @@ use super::{
     parts::{Tone, plain, result, table},
     runs::run_table,
     visitor::{Form, Visitor},
-};
-use crate::{
-    query,
-    query::{Comparison, Condition},
 };
 
 /// The number of changes that are made at the same time.

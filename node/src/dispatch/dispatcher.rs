@@ -21,6 +21,7 @@ use std::{
 use parking_lot::Mutex;
 use quorus_engine::Command;
 use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_state::limits::LimitRefs;
 use quorus_proto::{
     peer::{self, link_response::Message},
     v1,
@@ -31,10 +32,7 @@ use super::{
     LeaseEntry, LeaseName, Overdue, PermitEnd, SubQueue, WaitingTask, may_serve,
     tables::{Tables, send},
 };
-use crate::{
-    leadership::{Ask, Credit, CreditOwner, LedShard, LedShards, Reply, Request, SessionKey},
-    limits::LimitRefs,
-};
+use crate::leadership::{Ask, Credit, CreditOwner, LedShard, LedShards, Reply, Request, SessionKey};
 
 /// Durations of leases, heartbeats and elections.
 #[derive(Clone, Copy, Debug)]

@@ -6,13 +6,13 @@ use std::{
 };
 
 use quorus_engine::{Command, Payload, PlannedStep, PlannedTask, RunInfo};
-
-use super::{Depth, Dispatcher};
-use crate::{
-    leadership::Ask,
+use quorus_node_state::{
     limits::{EndedPermits, LimitRef, LimitRefs, LimitRules, OnExceeded, PermitGroup},
     system::FlowState,
 };
+
+use super::{Depth, Dispatcher};
+use crate::leadership::Ask;
 
 /// The permits that the leaders on this node hold, and those that they want. The limit coordinator
 /// gets this report.

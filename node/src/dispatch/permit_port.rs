@@ -11,6 +11,12 @@ use parking_lot::Mutex;
 use quorus_engine::{Millis, Timestamp};
 use quorus_node_base::clock::Clock;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, to_proto};
+use quorus_node_state::{
+    limits::{
+        BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,
+    },
+    system::{SYSTEM_GROUP, SystemStore},
+};
 use quorus_proto::{
     peer::{
         self, InspectRequest, InspectResponse, ReportRequest, ReportResponse, ResetRequest, ResetResponse,
@@ -23,13 +29,7 @@ use quorus_raft::{Host, NodeId, Peers};
 use tokio::{sync::Notify, time::Instant};
 use tonic::{Request, Response, Status};
 
-use crate::{
-    dispatch::Dispatcher,
-    limits::{
-        BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,
-    },
-    system::{SYSTEM_GROUP, SystemStore},
-};
+use crate::dispatch::Dispatcher;
 
 /// How long the coordinator may take to answer. After that, the request fails, and reports are
 /// repeated.

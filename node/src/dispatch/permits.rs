@@ -11,9 +11,8 @@ use std::{
 };
 
 use quorus_engine::{RunUid, StepId};
+use quorus_node_state::limits::{EndedPermits, LimitRefs};
 use tokio::{sync::Notify, time::Instant};
-
-use crate::limits::{EndedPermits, LimitRefs};
 
 /// A permit is given back if no worker takes its task within this time, so that another task can
 /// use it.
@@ -170,8 +169,9 @@ impl Permits {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::limits::LimitRef;
+
     use super::*;
-    use crate::limits::LimitRef;
 
     fn limits() -> LimitRefs {
         [LimitRef { limit: "api".into(), key: String::new() }].into()

@@ -1,12 +1,12 @@
 //! The gRPC service that accepts links from the gateways of other nodes.
 
 use futures::{Stream, StreamExt};
+use quorus_node_state::system::Marks;
 use quorus_proto::peer::{LinkRequest, LinkResponse, dispatch_service_server::DispatchService, link_request, link_response};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Dispatcher, link};
-use crate::system::Marks;
 
 /// Accepts links from gateways.
 pub struct LinkService {

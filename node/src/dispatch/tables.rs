@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_node_base::observe::names;
+use quorus_node_state::{limits::LimitRules, system::FlowState};
 use quorus_proto::{
     peer::{self, LinkResponse, link_response::Message},
     v1,
@@ -13,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     LeaseEntry, LeaseName, Leases, LinkSender, Sessions, SubQueue, Waiting, WaitingTask, bound, permits::Permits, sub_queue::in_namespace,
 };
-use crate::{leadership::SessionKey, limits::LimitRules, system::FlowState};
+use crate::leadership::SessionKey;
 
 #[derive(Default)]
 pub(super) struct Tables {

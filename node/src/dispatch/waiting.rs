@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::{RunUid, StepId, Timestamp};
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::limits::LimitRefs;
 
 use super::{Selectors, SubQueue};
-use crate::limits::LimitRefs;
 
 /// The waiting time that outweighs one step of priority, in milliseconds.
 pub const AGE: i64 = 60_000;

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::{
+use quorus_node_state::{
     formats::{Format, Support},
     system::ClusterInfo,
 };
@@ -68,8 +68,9 @@ impl fmt::Display for Obstacle {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::NodeInfo;
+
     use super::*;
-    use crate::system::NodeInfo;
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 

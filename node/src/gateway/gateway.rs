@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorus_node_base::observe::names;
+use quorus_node_state::system::{Marks, SystemStore};
 use quorus_proto::{
     peer::{LinkHello, LinkRequest, LinkResponse, dispatch_service_client::DispatchServiceClient, link_request, link_response::Message},
     v1,
@@ -19,7 +20,6 @@ use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::Waiti
 use crate::{
     dispatch::{Dispatcher, LeaseName, serve_link},
     other_nodes,
-    system::{Marks, SystemStore},
 };
 
 /// Pause before a link is opened again. It doubles after each failure, up to the maximum.

@@ -12,11 +12,12 @@ use std::{
 };
 
 use quorus_engine::{RunUid, Timestamp};
+use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, disk::Disk};
 use serde::Serialize;
 
-use crate::{store::ShardStore, traces::trace_id};
+use crate::traces::trace_id;
 
 /// The largest number of runs whose workflow and trace are remembered.
 const RUNS_MAX: usize = 10_000;
@@ -130,10 +131,10 @@ impl StepPrinter {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::store::testing::disk_with;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::store::testing::disk_with;
 
     #[test]
     fn a_line_names_its_attempt_and_its_trace() {

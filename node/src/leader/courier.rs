@@ -25,6 +25,10 @@ use std::{sync::Arc, time::Duration};
 
 pub(crate) use deliver::ShardClients;
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{
+    store::{RunPlace, ShardStore, StoreError},
+    system::SlotNews,
+};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
     sync::{broadcast::error::RecvError, mpsc::UnboundedReceiver},
@@ -38,11 +42,7 @@ use self::{
     pending::Pending,
 };
 use super::OutboxEntry;
-use crate::{
-    leadership::LedShard,
-    store::{RunPlace, ShardStore, StoreError},
-    system::SlotNews,
-};
+use crate::leadership::LedShard;
 
 /// Maximum number of deliveries that are under way at a time.
 const IN_FLIGHT_MAX: usize = 64;

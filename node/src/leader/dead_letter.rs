@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use quorus_engine::{AttentionCause, Failure, OnItemFailure, Plan, PlannedKind, RunStatus, StepId, StepState, StepStatus, Timestamp};
 use quorus_node_base::observe::names;
+use quorus_node_state::store::{RunPlace, RunSummary, ShardStore, StoreError, digest};
 
 use super::{PlanCache, PlanError};
-use crate::store::{RunPlace, RunSummary, ShardStore, StoreError, digest};
 
 /// Maximum number of index entries that are read at a time.
 const PART: usize = 500;

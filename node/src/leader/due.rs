@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::store::{StoreError, Timer, TimerEntry};
+use quorus_node_state::store::{StoreError, Timer, TimerEntry};
 
 /// Maximum number of timers that one scan returns to be fired. The next scan returns the rest.
 const FIRED_AT_ONCE: usize = 500;

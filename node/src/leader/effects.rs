@@ -11,6 +11,10 @@ use quorus_engine::{
 };
 use quorus_node_base::observe::{handles, names};
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{
+    store::Timer,
+    system::{SecretBook, SloBook},
+};
 use quorus_proto::v1;
 use ractor::ActorRef;
 
@@ -18,8 +22,6 @@ use super::{secrets, task, timers::TimerMessage};
 use crate::{
     dispatch::{CreditDraw, Dispatcher, LeaseEntry, LeaseName, PermitEnd},
     leadership::{Credit, SessionKey},
-    store::Timer,
-    system::{SecretBook, SloBook},
     traces::Traces,
 };
 

@@ -13,10 +13,9 @@ use std::{
 
 use quorus_engine::RunUid;
 use quorus_node_request::wire::{history_event, to_proto};
+use quorus_node_state::store::{LoadedRun, ShardStore, StoreError};
 use quorus_raft::disk::create_private_folder;
 use quorus_spec::export;
-
-use crate::store::{LoadedRun, ShardStore, StoreError};
 
 /// Maximum number of events that are read from the store at a time.
 const EVENTS_AT_ONCE: usize = 500;

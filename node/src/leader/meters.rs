@@ -8,15 +8,15 @@
 use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
 use quorus_engine::{Event, EventKind, Run, Usage};
-use tokio::{sync::mpsc, task::AbortHandle};
-
-use super::task;
-use crate::{
-    dispatch::Dispatcher,
+use quorus_node_state::{
     limits::Meter,
     store::{ShardStore, StoreError},
     system::{FlowCommand, SystemCommand, SystemPort},
 };
+use tokio::{sync::mpsc, task::AbortHandle};
+
+use super::task;
+use crate::dispatch::Dispatcher;
 
 /// Pause between two reports, so that one command carries many changes. Also the pause before a
 /// failed report is repeated.

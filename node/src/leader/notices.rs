@@ -6,13 +6,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use quorus_engine::{Event, EventKind, PlannedKind, Run, RunStatus, StepId, StepStatus};
 use quorus_node_request::definitions::notifier::event_of;
+use quorus_node_state::system::ResourceBook;
 use quorus_proto::{
     log::{self, NoticeCause},
     v1::NotifierEvent,
 };
 use serde_json::json;
-
-use crate::system::ResourceBook;
 
 /// The state of a run before a decision, as far as notifiers report it.
 pub(super) struct Told {
@@ -149,10 +148,10 @@ mod tests {
         ApprovalDefinition, AttentionCause, Definition, Failure, Kind, Parent, Phase, Principal, RunInfo, StepDefinition, Timestamp, plan,
     };
     use quorus_node_request::definitions::notifier::Notifier;
+    use quorus_node_state::system::Kept;
     use quorus_proto::v1::{Notifier as NotifierMessage, NotifierReceiver, NotifierSpec};
 
     use super::*;
-    use crate::system::Kept;
 
     const ALL: [NotifierEvent; 4] =
         [NotifierEvent::Failed, NotifierEvent::Late, NotifierEvent::NeedsAttention, NotifierEvent::ApprovalWaits];

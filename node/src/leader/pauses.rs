@@ -23,12 +23,11 @@ use std::{
 };
 
 use quorus_engine::RunInfo;
-use tokio::task::AbortHandle;
-
-use crate::{
+use quorus_node_state::{
     slo::is_change,
     system::{SystemPort, SystemStore},
 };
+use tokio::task::AbortHandle;
 
 /// Pause before a failed read of group 0 is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(100);

@@ -9,12 +9,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorus_engine::{ApprovalsBehind, FoundDefinition, Plan, Run, approvals_behind};
-use quorus_proto::v1::Workflow;
-
-use crate::{
+use quorus_node_state::{
     store::{ShardStore, StoreError},
     system::SystemStore,
 };
+use quorus_proto::v1::Workflow;
 
 /// Plans in the cache. The least recently used plan is removed first.
 const PLANS_MAX: usize = 256;

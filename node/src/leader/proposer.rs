@@ -9,14 +9,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use quorus_node_base::observe::handles::RECORD_BATCHES;
-use quorus_proto::log;
-use quorus_raft::{Group, ProposeError};
-use tokio::sync::{mpsc, oneshot};
-
-use crate::{
+use quorus_node_state::{
     replica::{BatchAnswer, RecordAnswer},
     system::SystemStore,
 };
+use quorus_proto::log;
+use quorus_raft::{Group, ProposeError};
+use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of records that are replicated at a time. While one record is synced to disk, the
 /// next one is sent. More of them would make records smaller, not faster, and every record costs

@@ -8,8 +8,7 @@
 
 use quorus_engine::{Event, EventKind, Millis, RunHead, RunInfo, RunStatus, Timestamp};
 use quorus_node_base::observe::names;
-
-use crate::{
+use quorus_node_state::{
     limits::Meter,
     slo::{RunResult, is_change},
     system::SloBook,

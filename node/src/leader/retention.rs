@@ -10,16 +10,16 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorus_engine::{Millis, RunUid};
 use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_state::{
+    replica::{BatchAnswer, RecordAnswer},
+    store::{ShardStore, StoreError},
+};
 use quorus_proto::log;
 use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::{PlanCache, dead_letter, export::Exporter};
-use crate::{
-    leadership::LedShard,
-    replica::{BatchAnswer, RecordAnswer},
-    store::{ShardStore, StoreError},
-};
+use crate::leadership::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
 const LOOK: Duration = Duration::from_secs(1);

@@ -27,6 +27,11 @@ use quorus_engine::{
 };
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{
+    codec,
+    limits::Meter,
+    store::{ShardStore, StoreError},
+};
 use quorus_proto::log;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -43,11 +48,8 @@ use super::{
     timers::TimerMessage,
 };
 use crate::{
-    codec,
     dispatch::CreditDraw,
     leadership::{Answer, Ask, Decided, LedShard, Mailbox, Refusal, Reply, Request},
-    limits::Meter,
-    store::{ShardStore, StoreError},
     traces::ShardTraces,
 };
 

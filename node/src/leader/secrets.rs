@@ -3,9 +3,8 @@
 
 use quorus_engine::{Failure, Plan, RunInfo, StepId, StepState, failure_type};
 use quorus_node_base::http_url::named_host;
+use quorus_node_state::{limits::hosts, system::SecretBook};
 use quorus_proto::v1::{SecretPlace, SecretSpec, secret_place::Place, secret_spec::Source};
-
-use crate::{limits::hosts, system::SecretBook};
 
 fn spec<'b>(book: &'b SecretBook, name: &str) -> Option<&'b SecretSpec> {
     book.get(name)?.secret.spec.as_ref()
@@ -73,11 +72,11 @@ pub(crate) fn places(book: &SecretBook, names: &[String]) -> Vec<SecretPlace> {
 #[cfg(test)]
 mod tests {
     use quorus_engine::{Definition, EmitDefinition, Kind, Payload, SinkDefinition, StepDefinition, TaskDefinition, plan};
+    use quorus_node_state::system::SecretRules;
     use quorus_proto::v1::Secret;
     use serde_json::json;
 
     use super::*;
-    use crate::system::SecretRules;
 
     fn book(spec: SecretSpec) -> SecretBook {
         let secret = Secret { spec: Some(spec), ..Secret::default() };

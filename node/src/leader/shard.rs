@@ -18,6 +18,12 @@ use std::{
 use quorus_engine::StepStatus;
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{
+    limits::LimitRefs,
+    replica::RecordAnswer,
+    store::{OpenStep, ShardStore},
+    system::{SystemPort, SystemStore},
+};
 use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -37,11 +43,7 @@ use crate::{
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
     fitness::Fitness,
     leadership::{LedShard, ShardMessage},
-    limits::LimitRefs,
     liveness::Liveness,
-    replica::RecordAnswer,
-    store::{OpenStep, ShardStore},
-    system::{SystemPort, SystemStore},
     traces::{ShardTraces, Traces},
 };
 

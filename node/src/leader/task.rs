@@ -6,14 +6,13 @@ use std::borrow::Cow;
 use prost::Message;
 use quorus_engine::{Millis, Plan, RunInfo, RunUid, StepId, StepState, Timestamp};
 use quorus_node_request::{routing::RunKey, wire::to_proto};
+use quorus_node_state::{limits::LimitRefs, system::SecretBook};
 use quorus_proto::v1;
 use sha2::{Digest, Sha256};
 
 use super::secrets;
 use crate::{
     dispatch::{Dispatcher, LeaseName, Selectors, WaitingTask},
-    limits::LimitRefs,
-    system::SecretBook,
     traces::Traces,
 };
 

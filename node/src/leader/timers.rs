@@ -19,6 +19,10 @@ use std::{
 use quorus_engine::{Command, Millis, RunUid, TimerKind, Timestamp};
 use quorus_node_base::clock::Clock;
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{
+    store::{ShardStore, StoreError, Timer, TimerEntry},
+    system::ShiftedRange,
+};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
@@ -26,8 +30,6 @@ use super::due::{Cursor, PAGE, ScanEnd};
 use crate::{
     dispatch::Dispatcher,
     leadership::{Ask, LedShard, Reply, Request},
-    store::{ShardStore, StoreError, Timer, TimerEntry},
-    system::ShiftedRange,
 };
 
 /// If a timer is still in the index this long after its command was sent, the command is sent

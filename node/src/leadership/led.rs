@@ -17,13 +17,13 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{replica::RecordAnswer, system::SystemStore};
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError};
 use ractor::ActorRef;
 use tokio::{sync::watch, time::Instant};
 
 use super::{Decided, Refusal, Request, mailbox::Mailbox};
-use crate::{replica::RecordAnswer, system::SystemStore};
 
 /// A message to the supervisor of a shard.
 pub enum ShardMessage {

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorus_engine::{Command, EventKind, Rejection, RunInfo, RunUid, StepId, Token};
 use quorus_node_request::admission::Permit;
+use quorus_node_state::store::{LoadedRun, RequestDigest};
 
 use super::{ReservedCredit, SessionKey};
-use crate::store::{LoadedRun, RequestDigest};
 
 /// A request to a run actor.
 pub struct Request {
@@ -56,7 +56,7 @@ pub enum Ask {
     Command(Command),
     /// Carry out a command at most once, although the client may repeat the request.
     Change {
-        /// The request id, together with the method: see [`crate::store::id_of_change`].
+        /// The request id, together with the method: see [`quorus_node_state::store::id_of_change`].
         request_id: String,
         /// Digest of the request's content. A request with the same id and another digest is
         /// refused.

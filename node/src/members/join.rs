@@ -19,6 +19,10 @@ use quorus_node_base::{
     trust::{FROM_FILES, JoinToken, Roots, Security, SharedIssuer, Trust, hash_of_secret},
 };
 use quorus_node_request::wire::{errors, errors::reason};
+use quorus_node_state::{
+    formats::Format,
+    system::{Certified, ClusterInfo, MembersChange, SystemAnswer, SystemCommand, SystemPort, SystemStore, TokenInfo, TrustChange},
+};
 use quorus_proto::peer::{
     IssuerKey, JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, TrustBundle,
     node_service_client::NodeServiceClient,
@@ -27,11 +31,7 @@ use quorus_raft::{Peers, disk::Disk};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Status};
 
-use crate::{
-    access::credential_id,
-    formats::Format,
-    system::{Certified, ClusterInfo, MembersChange, SystemAnswer, SystemCommand, SystemPort, SystemStore, TokenInfo, TrustChange},
-};
+use crate::access::credential_id;
 
 /// Pause before all addresses are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);

@@ -17,16 +17,16 @@ use quorus_node_base::{
     trust,
     trust::{FROM_FILES, JoinToken, Security, Trust, hash_of_secret},
 };
+use quorus_node_state::{
+    formats::Format,
+    system::{Certified, ClusterInfo, RootInfo, SystemCommand, SystemPort, SystemStore, TrustChange, TrustInfo},
+};
 use quorus_proto::peer::{ShareTrustRequest, ShareTrustResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::join::{issuers_of, receive};
-use crate::{
-    formats::Format,
-    system::{Certified, ClusterInfo, RootInfo, SystemCommand, SystemPort, SystemStore, TrustChange, TrustInfo},
-};
 
 /// Pause between two checks of the certificates, if the record in group 0 does not change.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_node_state::system::{ClusterInfo, PlacementInfo};
 use quorus_raft::{GroupStatus, NodeId, ReplicaId};
 
 use super::voters::{self, Contact};
-use crate::system::{ClusterInfo, PlacementInfo};
 
 /// A learner that lacks more log entries than this is not ready to vote.
 const LAG_MAX: u64 = 64;

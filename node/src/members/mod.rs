@@ -1,7 +1,7 @@
 //! Nodes that join, leave and are replaced, and the replicas that move because of it.
 //!
 //! 1. Group 0 records what is wanted: the nodes, and for each shard its replicas. A replica that moves
-//!    is recorded twice there: the new one joins, the old one leaves ([`crate::system`]).
+//!    is recorded twice there: the new one joins, the old one leaves ([`quorus_node_state::system`]).
 //! 2. The leader of group 0 decides which replicas move, and when: [`plan`] decides, [`planner`] acts.
 //! 3. The leader of each shard makes its Raft group match the record: [`matching`] decides on the next
 //!    step, [`mover`] takes it. It adds the new replica, waits until that has caught up, and lets it

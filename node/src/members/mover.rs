@@ -4,6 +4,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
+use quorus_node_state::{
+    formats::Format,
+    system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
+};
 use quorus_raft::{Group, GroupId, Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
@@ -11,11 +15,7 @@ use super::{
     matching::{Step, Wanted, next_step},
     voters::Contact,
 };
-use crate::{
-    formats::Format,
-    liveness::Liveness,
-    system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
-};
+use crate::liveness::Liveness;
 
 /// Pause between two checks of all groups while one of them changes. A replica that has caught up waits at most
 /// that long for its vote.

@@ -7,9 +7,8 @@ use std::{
     time::Duration,
 };
 
+use quorus_node_state::system::{ClusterInfo, Crowding, NodeState, PlacementInfo, crowding};
 use quorus_raft::{GroupId, NodeId, ReplicaId};
-
-use crate::system::{ClusterInfo, Crowding, NodeState, PlacementInfo, crowding};
 
 /// If more than a third of the nodes is silent, the network may be the reason. Then repairs begin
 /// this many times later.

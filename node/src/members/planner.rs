@@ -7,6 +7,10 @@ use std::{
 };
 
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
+use quorus_node_state::{
+    formats::Format,
+    system::{ClusterInfo, MembersChange, NodeState, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
+};
 use quorus_raft::{Host, NodeId};
 use tokio_util::sync::CancellationToken;
 
@@ -14,12 +18,7 @@ use super::{
     Health, Move, Rules,
     plan::{moves, stuck},
 };
-use crate::{
-    fitness::Fitness,
-    formats::Format,
-    liveness::Liveness,
-    system::{ClusterInfo, MembersChange, NodeState, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
-};
+use crate::{fitness::Fitness, liveness::Liveness};
 
 /// Pause between two checks of the plan.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

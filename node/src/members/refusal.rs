@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use quorus_node_state::system::{ClusterInfo, NodeState};
 use quorus_raft::{GroupId, NodeId};
 use quorus_spec::text::plural;
 
 use super::Health;
-use crate::system::{ClusterInfo, NodeState};
 
 /// Why a node can't be drained, removed or replaced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -146,8 +146,10 @@ pub fn refuse(cluster: &ClusterInfo, node: NodeId, state: NodeState, is_lost: bo
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::NodeInfo;
+
     use super::*;
-    use crate::{bootstrap::first_cluster, system::NodeInfo};
+    use crate::bootstrap::first_cluster;
 
     fn asked(nodes: u64, node: NodeId, state: NodeState, is_lost: bool, gone: &[NodeId]) -> Option<Refusal> {
         let cluster = first_cluster("c", (1..=nodes).map(|node| (node, NodeInfo::default())).collect(), 16, 3);

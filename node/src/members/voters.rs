@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use quorus_node_state::system::{ClusterInfo, NodeState, crowding};
 use quorus_raft::NodeId;
-
-use crate::system::{ClusterInfo, NodeState, crowding};
 
 /// Group 0 has at most this many voters. All other nodes have learners.
 const VOTERS_MAX: usize = 5;
@@ -58,8 +57,9 @@ fn spread_better(cluster: &ClusterInfo, voters: &BTreeSet<NodeId>, candidates: &
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::NodeInfo;
+
     use super::*;
-    use crate::system::NodeInfo;
 
     /// The voters of a cluster with one node in each of `regions`. An empty text means no label.
     fn voters(regions: &[&str], current: &[NodeId], away: &[NodeId], contact: Contact) -> Vec<NodeId> {

@@ -3,11 +3,11 @@
 use std::iter::successors;
 
 use quorus_node_base::{config::Config, disk_space::DiskFull, folder::FolderError, identity::IdentityError, trust};
+use quorus_node_state::{codec::CodecError, store::StoreError};
 use quorus_raft::disk::DiskError;
 
 use crate::{
-    bootstrap::BootstrapError, codec::CodecError, damaged_files::Removable, members::join::JoinError, platform, restore::RestoreError,
-    server, store::StoreError, traces,
+    bootstrap::BootstrapError, damaged_files::Removable, members::join::JoinError, platform, restore::RestoreError, server, traces,
 };
 
 /// Why a node can't start, or has stopped by itself.

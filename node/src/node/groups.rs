@@ -4,6 +4,7 @@
 //! replicas of the shards.
 
 use quorus_node_base::folder;
+use quorus_node_state::system::{SYSTEM_GROUP, SystemReplica};
 use quorus_raft::{Group, GroupConfig};
 
 use super::{
@@ -18,7 +19,6 @@ use crate::{
     recover,
     replicas::{ChangedReplicas, Replicas},
     service::ServiceContext,
-    system::{SYSTEM_GROUP, SystemReplica},
 };
 
 impl Node {

@@ -13,6 +13,7 @@ use quorus_node_base::{
     trust,
     trust::{JoinToken, Security},
 };
+use quorus_node_state::{codec::CodecError, store::StoreError, system::SystemStore};
 use quorus_raft::Peers;
 use tokio_util::sync::CancellationToken;
 
@@ -22,14 +23,11 @@ use super::{
     record::recorded_addresses,
 };
 use crate::{
-    codec::CodecError,
     members,
     members::join::{Joining, Membership},
     platform,
     platform::Platform,
     recover, restore,
-    store::StoreError,
-    system::SystemStore,
 };
 
 /// A node whose data folder is open.

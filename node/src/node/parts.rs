@@ -14,6 +14,7 @@ use quorus_node_base::{
     steady_clock::SteadyClock,
 };
 use quorus_node_request::admission::Admission;
+use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
 use quorus_raft::{Host, Options};
 use quorus_secrets::Secrets;
 use tokio_util::sync::CancellationToken;
@@ -24,11 +25,9 @@ use crate::{
     api::{Prober, Running},
     backup,
     bootstrap::Bootstrap,
-    changes::Changes,
     dispatch::{Dispatcher, PermitPort, PermitPortParts, Times},
     finalizer::Finalizer,
     fitness::Fitness,
-    formats::OwnSupport,
     gateway::Gateway,
     leader::{Exporter, PlanCache, Retention},
     leadership::LedShards,
@@ -37,8 +36,6 @@ use crate::{
     platform::Platform,
     server,
     service::{OpenRuns, ServiceContext},
-    store::StoreError,
-    system::SystemPort,
     traces::Traces,
 };
 

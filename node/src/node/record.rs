@@ -7,11 +7,10 @@ use std::{
 };
 
 use quorus_node_base::{clock_bound::ClockBound, folder::Folder, observe::Check};
+use quorus_node_state::system::{ClusterInfo, NodeState, SystemStore};
 use quorus_raft::{Group, Peers};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::system::{ClusterInfo, NodeState, SystemStore};
 
 /// The addresses of all nodes that group 0 has recorded.
 pub(super) fn recorded_addresses(cluster: &ClusterInfo) -> BTreeMap<u64, String> {
@@ -125,13 +124,13 @@ mod tests {
     use std::{pin::pin, time::Duration};
 
     use quorus_node_base::net::AddressBook;
+    use quorus_node_state::replica::{NoSink, ShardReplica};
     use quorus_raft::{
         GroupConfig, Host, Options,
         disk::{Disk, MemoryDisk},
     };
 
     use super::*;
-    use crate::replica::{NoSink, ShardReplica};
 
     #[tokio::test]
     async fn a_replica_that_was_moved_away_does_not_keep_its_node_from_being_ready() {

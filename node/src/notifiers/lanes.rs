@@ -7,6 +7,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_node_base::observe::names;
+use quorus_node_state::{
+    store::{NoticeKey, StoreError},
+    system::{SYSTEM_GROUP, SystemCommand},
+};
 use quorus_proto::{
     log::{self, ChangeResource, Notice, NoticeCause},
     v1::{NotifierReceiver, notifier_receiver::Receiver},
@@ -18,12 +22,7 @@ use super::{
     message::Message,
     sender::{NotSent, Sender},
 };
-use crate::{
-    leadership::LedShard,
-    service::ServiceContext,
-    store::{NoticeKey, StoreError},
-    system::{SYSTEM_GROUP, SystemCommand},
-};
+use crate::{leadership::LedShard, service::ServiceContext};
 
 /// Minimum pause between two searches for notices.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -6,13 +6,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message as _;
 use quorus_engine::{AttentionCause, Failure, RunInfo, Timestamp};
 use quorus_node_request::definitions::{notifier::event_of, resource::short_hash};
+use quorus_node_state::store::{RunSummary, ShardStore, StoreError, digest};
 use quorus_proto::{
     log::{Notice, NoticeCause, NoticeSubject},
     v1::{Metadata, NotifierEvent, Workflow},
 };
 use quorus_spec::text::shell_word;
-
-use crate::store::{RunSummary, ShardStore, StoreError, digest};
 
 /// All characters that must be encoded in a path segment of a URL.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -177,9 +176,9 @@ fn key(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use quorus_engine::{Attention, RunHead, RunUid};
+    use quorus_node_state::store::testing::disk_with;
 
     use super::*;
-    use crate::store::testing::disk_with;
 
     fn run() -> RunSummary {
         let labels = [("team".to_owned(), "payments".to_owned()), ("runbook".to_owned(), "https://wiki.example/r".to_owned())].into();

@@ -9,6 +9,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::errors;
+use quorus_node_state::{
+    slo::{Count, SloKey},
+    system::{SloBook, SystemCommand, spent_entry},
+};
 use quorus_proto::{
     log::{ChangeResource, NoticeCause, NoticeSubject},
     v1::{NotifierEvent, Slo},
@@ -23,11 +27,7 @@ use super::{
     lanes::leads_system,
     message::known_facts,
 };
-use crate::{
-    service::ServiceContext,
-    slo::{Count, SloKey},
-    system::{SloBook, SystemCommand, spent_entry},
-};
+use crate::service::ServiceContext;
 
 /// Pause between two checks of the budgets.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

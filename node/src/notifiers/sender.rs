@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorus_node_base::http_url;
+use quorus_node_state::system::{SecretBook, SystemStore};
 use quorus_proto::v1::{NotifierReceiver, Task, notifier_receiver::Receiver};
 use quorus_secrets::{Resolved, Secrets, marker};
 use quorus_spec::secrets_in;
@@ -18,7 +19,6 @@ use crate::{
     executors::{NotTaken, OperatorClient},
     leader::secret_places,
     service::ServiceContext,
-    system::{SecretBook, SystemStore},
 };
 
 /// A longer error text of a receiver is cut, in characters.
@@ -122,10 +122,10 @@ fn refused(error: &NotTaken, resolved: &Resolved) -> NotSent {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::system::SecretRules;
     use quorus_proto::v1::{HttpReceiver, Secret, SecretSpec};
 
     use super::*;
-    use crate::system::SecretRules;
 
     #[test]
     fn secrets_are_replaced_by_markers_that_a_message_can_not_bring_in() {

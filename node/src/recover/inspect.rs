@@ -11,6 +11,12 @@ use std::{
 use anyhow::Context as _;
 use quorus_engine::RunUid;
 use quorus_node_base::identity::Identity;
+use quorus_node_state::{
+    codec,
+    formats::Format,
+    store::info,
+    system::{ClusterInfo, SYSTEM_GROUP, SystemCommand, SystemReplica, SystemStore},
+};
 use quorus_proto::log::{Record, RunBatch};
 use quorus_raft::{
     GroupId, Index, NodeId, ReplicaId, StateMachine as _, Term,
@@ -18,13 +24,6 @@ use quorus_raft::{
     recover::{StoredReplica, stored, visit_records},
 };
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    codec,
-    formats::Format,
-    store::info,
-    system::{ClusterInfo, SYSTEM_GROUP, SystemCommand, SystemReplica, SystemStore},
-};
 
 /// Runs that changed so shortly before the last entry of a shard are listed, because later changes of
 /// them may be lost.

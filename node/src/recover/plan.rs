@@ -6,14 +6,14 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use quorus_node_state::{
+    formats::Format,
+    system::{Recovery, SYSTEM_GROUP},
+};
 use quorus_raft::{GroupId, NodeId, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{End, Inspection, Replica};
-use crate::{
-    formats::Format,
-    system::{Recovery, SYSTEM_GROUP},
-};
 
 /// How a cluster continues without its lost nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,13 +6,12 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_node_base::{identity, identity::IdentityError};
-use quorus_raft::disk::{Batch, Disk, Table};
-use tokio_util::sync::CancellationToken;
-
-use crate::{
+use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},
 };
+use quorus_raft::disk::{Batch, Disk, Table};
+use tokio_util::sync::CancellationToken;
 
 /// The key of the record of lost nodes in the data folder.
 const KEY: &str = "recovery";

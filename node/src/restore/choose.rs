@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use quorus_engine::Timestamp;
 use quorus_node_request::definitions::timing::rfc3339;
-use quorus_raft::GroupId;
-
-use super::{RestoreError, read};
-use crate::{
+use quorus_node_state::{
     archive::{
         Archive, GroupFiles, Mark, MarkRange,
         layout::{RestorePlan, by_group, mark_at, restorable, restorable_times, time_of},
     },
     system::SYSTEM_GROUP,
 };
+use quorus_raft::GroupId;
+
+use super::{RestoreError, read};
 
 /// The files of all groups.
 pub(super) struct Files(BTreeMap<GroupId, GroupFiles>);
@@ -65,8 +65,9 @@ fn range(ranges: &[MarkRange], wanted: Option<Mark>) -> Option<MarkRange> {
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::archive::{CopyName, LogName};
+
     use super::*;
-    use crate::archive::{CopyName, LogName};
 
     /// Group 0 and one shard, each with backup copies and logs.
     fn files(shard_logs: &[LogName]) -> Files {

@@ -3,10 +3,9 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use quorus_engine::StepStatus;
+use quorus_node_state::store::{ShardStore, StoreError};
 use quorus_proto::log::{DoubtfulStep, RestoreReport};
 use quorus_raft::{GroupId, disk::Disk};
-
-use crate::store::{ShardStore, StoreError};
 
 /// Maximum number of steps of each kind that are listed. The others are only counted.
 const LISTED_MAX: usize = 100;

@@ -5,6 +5,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorus_engine::{Principal, Timestamp};
 use quorus_node_base::{causes::with_causes, identity::Identity};
 use quorus_node_request::definitions::timing::rfc3339;
+use quorus_node_state::{
+    archive::{Archive, Mark, files::read_rows, layout::time_of},
+    codec::CodecError,
+    formats::Format,
+    replica::{NoSink, ShardReplica},
+    system::{
+        ClusterInfo, NodeInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP, Switch, SystemReplica, SystemStore, TrustInfo, write_restored,
+    },
+};
 use quorus_raft::{
     GroupId, StateMachine,
     disk::{Batch, Disk},
@@ -16,15 +25,6 @@ use super::{
     choose::{self, Files},
     doubt,
     read::{self, Source},
-};
-use crate::{
-    archive::{Archive, Mark, files::read_rows, layout::time_of},
-    codec::CodecError,
-    formats::Format,
-    replica::{NoSink, ShardReplica},
-    system::{
-        ClusterInfo, NodeInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP, Switch, SystemReplica, SystemStore, TrustInfo, write_restored,
-    },
 };
 
 /// Reads the state of all groups from an archive into an empty disk.
@@ -145,8 +145,10 @@ fn renewed(old: &ClusterInfo, identity: &Identity, address: &str, held: Switch) 
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::formats::Format;
+
     use super::*;
-    use crate::{bootstrap::first_cluster, formats::Format};
+    use crate::bootstrap::first_cluster;
 
     #[test]
     fn the_new_cluster_has_one_node_and_gives_no_number_again() {

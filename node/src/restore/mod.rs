@@ -12,7 +12,7 @@
 //! operators see what is in doubt, and release the new cluster.
 //!
 //! The new cluster has its own id, so nodes and workers of the old one are refused, and it begins held: see
-//! [`crate::system::HoldChange`].
+//! [`quorus_node_state::system::HoldChange`].
 //!
 //! Invariant: the data folder has no identity before everything is written, and the record [`RESTORING`] until then.
 //! So an interrupted restore starts from the beginning, and is never taken for a cluster.
@@ -35,6 +35,11 @@ use quorus_node_base::{
     observe::Readiness,
 };
 use quorus_node_request::definitions::timing::rfc3339;
+use quorus_node_state::{
+    archive::{Archive, ArchiveError, Damaged, SupersededFile, files::encode_json, layout, layout::time_of},
+    codec::CodecError,
+    store::StoreError,
+};
 use quorus_raft::{
     GroupId, Index,
     disk::{Batch, Disk, DiskError, Durability, Table},
@@ -44,11 +49,6 @@ use self::load::Loading;
 pub use self::{
     superseded::follow,
     verify::{Verified, verify},
-};
-use crate::{
-    archive::{Archive, ArchiveError, Damaged, SupersededFile, files::encode_json, layout, layout::time_of},
-    codec::CodecError,
-    store::StoreError,
 };
 
 /// The key of a record that the data folder has while it is being restored.

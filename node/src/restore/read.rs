@@ -1,15 +1,15 @@
 //! Reads the files of a group, and checks them.
 
+use quorus_node_state::{
+    archive::{Archive, CopyFile, CopyName, LogName, Mark, layout::RestorePlan},
+    codec::CodecError,
+    system::SYSTEM_GROUP,
+};
 use quorus_raft::{GroupId, Index};
 use sha2::{Digest, Sha256};
 
 use super::RestoreError;
-use crate::{
-    archive::{Archive, CopyFile, CopyName, LogName, Mark, layout::RestorePlan},
-    backup::{cut_at, mark_of},
-    codec::CodecError,
-    system::SYSTEM_GROUP,
-};
+use crate::backup::{cut_at, mark_of};
 
 /// The files from which a group is restored. All of them were checked.
 pub(super) struct Source {
@@ -77,10 +77,11 @@ fn unreadable(group: GroupId, index: Index, error: CodecError) -> RestoreError {
 mod tests {
     use quorus_engine::Timestamp;
     use quorus_node_base::causes::with_causes;
+    use quorus_node_state::{archive::GroupFiles, codec, formats::Format, system::SystemCommand};
     use quorus_proto::log::Record;
 
     use super::*;
-    use crate::{archive::GroupFiles, codec, formats::Format, restore::tests, system::SystemCommand};
+    use crate::restore::tests;
 
     /// Writes records of a group with these backup marks; 0 is a record without one.
     async fn write(archive: &Archive, group: GroupId, marks: &[Mark]) -> RestorePlan {

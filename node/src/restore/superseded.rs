@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use quorus_engine::{Principal, Timestamp};
 use quorus_node_request::definitions::timing::rfc3339;
+use quorus_node_state::{
+    archive::SupersededFile,
+    system::{HoldChange, SystemCommand, SystemPort, SystemStore},
+};
 use quorus_raft::Group;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    archive::SupersededFile,
-    backup::successor,
-    system::{HoldChange, SystemCommand, SystemPort, SystemStore},
-};
+use crate::backup::successor;
 
 /// How often the leader of group 0 looks into the archive.
 const LOOK_EVERY: Duration = Duration::from_secs(15);

@@ -2,22 +2,22 @@
 
 use quorus_engine::{Event, EventKind, Millis, RunInfo, RunUid, Timestamp, Token, WorkerId};
 use quorus_node_base::{causes::with_causes, clock::SystemClock};
-use quorus_proto::log::{BackupSettings, OpenEpoch, Record, RunBatch, SetBackup};
-use quorus_raft::{Entry, disk::MemoryDisk};
-use sha2::{Digest, Sha256};
-
-use super::*;
-use crate::{
+use quorus_node_state::{
     archive::{
         ClusterFile, CopyFile, CopyName, LogName, Mark, PartFile,
         files::{encode_log, hex},
     },
-    bootstrap::first_cluster,
     codec,
     formats::Format,
     store::ShardStore,
     system::{ClusterInfo, NodeInfo, SYSTEM_GROUP, SystemCommand, SystemStore},
 };
+use quorus_proto::log::{BackupSettings, OpenEpoch, Record, RunBatch, SetBackup};
+use quorus_raft::{Entry, disk::MemoryDisk};
+use sha2::{Digest, Sha256};
+
+use super::*;
+use crate::bootstrap::first_cluster;
 
 /// Writes an empty backup copy of a group, and its records from index 1 on. `mark` is the highest one in them.
 pub(super) async fn write(archive: &Archive, group: GroupId, records: Vec<Bytes>, mark: Mark) {

@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::Timestamp;
-use quorus_raft::{GroupId, disk::Disk};
-
-use super::{RestoreError, load::Loading};
-use crate::{
+use quorus_node_state::{
     archive::{Archive, Mark},
     store::ShardStore,
     system::{SYSTEM_GROUP, SystemStore},
 };
+use quorus_raft::{GroupId, disk::Disk};
+
+use super::{RestoreError, load::Loading};
 
 /// The result of a successful check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,6 +13,7 @@ use std::{
 use quorus_engine::Timestamp;
 use quorus_node_base::{clock_bound::UntrustedClock, observe::names};
 use quorus_node_request::definitions::schedule::Definition;
+use quorus_node_state::system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand};
 use quorus_proto::{
     log::{
         ChangeSchedule, DecideFirings, Firing, FiringStatus, OverlapPolicy, StoredSchedule, change_schedule::Change,
@@ -29,10 +30,7 @@ use super::{
     decide::{self, Decision, DecisionInput},
     firing, missing,
 };
-use crate::{
-    service::ServiceContext,
-    system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand},
-};
+use crate::service::ServiceContext;
 
 /// How many schedules are handled at a time.
 const AT_WORK_MAX: usize = 64;

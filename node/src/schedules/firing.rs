@@ -9,6 +9,10 @@ use quorus_node_request::{
     definitions::{schedule::Definition, timing::rfc3339},
     wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
 };
+use quorus_node_state::{
+    store::StoreError,
+    system::{ScheduleKey, SystemStore},
+};
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, StoredSchedule},
     v1,
@@ -20,8 +24,6 @@ use super::decide::{MESSAGE_CHARS_MAX, starter};
 use crate::{
     leadership::{OnConflict, OnReuse},
     service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run},
-    store::StoreError,
-    system::{ScheduleKey, SystemStore},
 };
 
 /// This label has the name of the schedule that started a run.

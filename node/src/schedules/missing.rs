@@ -5,6 +5,7 @@
 
 use quorus_node_base::observe::names;
 use quorus_node_request::definitions::{schedule::Definition, timing::rfc3339};
+use quorus_node_state::{formats::Format, system::ScheduleKey};
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, NoticeCause, NoticeSubject, StoredSchedule},
     v1::Schedule,
@@ -14,10 +15,8 @@ use serde_json::json;
 
 use super::{decide::reason, view::millis};
 use crate::{
-    formats::Format,
     notifiers::{Alarm, known_facts, raise},
     service::ServiceContext,
-    system::ScheduleKey,
 };
 
 /// Marks the missing runs of a decision, and raises or ends the alarm. Must be called before the decision is

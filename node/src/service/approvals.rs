@@ -6,12 +6,10 @@
 
 use quorus_engine::{Plan, PlannedApproval, PlannedKind, StepId, StepStatus};
 use quorus_node_request::wire::errors;
+use quorus_node_state::store::{LoadedRun, RunPlace, ShardStore, StoreError, digest};
 use tonic::Status;
 
-use crate::{
-    leader::PlanCache,
-    store::{LoadedRun, RunPlace, ShardStore, StoreError, digest},
-};
+use crate::leader::PlanCache;
 
 /// Maximum number of index entries that are read in one call. Without this limit, a filter that
 /// matches little would read a whole shard.
@@ -86,18 +84,14 @@ mod tests {
     use bytes::Bytes;
     use prost::Message as _;
     use quorus_engine::{RunHead, RunInfo, RunUid, StepState};
+    use quorus_node_state::{
+        codec,
+        codec::HeadNotes,
+        store::{definition, head, info, place, place::PlaceIndex, step, testing::disk_with},
+    };
     use quorus_proto::v1::{self, step::Kind};
 
     use super::*;
-    use crate::{
-        codec::{self, HeadNotes},
-        store::{
-            definition, head, info,
-            place::{self, PlaceIndex},
-            step,
-            testing::disk_with,
-        },
-    };
 
     const SHARD: u32 = 3;
     const SIGNAL: [u8; 32] = [1; 32];

@@ -8,16 +8,14 @@
 use prost::Message;
 use quorus_engine::Command;
 use quorus_node_request::wire::{RequestContext, errors, limits};
+use quorus_node_state::store::{RequestDigest, id_of_change};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Answered, LeaderCall, ServiceContext, change_here, command_check, other_nodes};
-use crate::{
-    leadership::Ask,
-    store::{RequestDigest, id_of_change},
-};
+use crate::leadership::Ask;
 
 /// A request that changes an existing run.
 pub(crate) trait RunChange: Message + Clone + 'static {

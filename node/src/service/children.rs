@@ -10,6 +10,7 @@ use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, from_proto, to_proto},
 };
+use quorus_node_state::codec;
 use quorus_proto::{peer, v1};
 use quorus_raft::GroupId;
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -18,10 +19,7 @@ use super::{
     LeaderCall, ServiceContext, ask_run, dead_letters, other_nodes, run_error,
     workflows::{pinned, version_taking},
 };
-use crate::{
-    codec,
-    leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk},
-};
+use crate::leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 
 /// Starts a child run. A repeated request finds the run of the first one.
 pub(crate) async fn start_child(

@@ -14,6 +14,12 @@ use quorus_node_request::{
     routing::forward::{MaybeExecuted, Route},
     wire::{RequestContext, errors},
 };
+use quorus_node_state::{
+    changes::Changes,
+    formats::Format,
+    store::ShardStore,
+    system::{SystemPort, SystemStore},
+};
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
@@ -23,18 +29,14 @@ use crate::{
     access::Access,
     backup,
     balance::Balancer,
-    changes::Changes,
     dispatch::{Dispatcher, PermitPort},
     finalizer::Finalizer,
     fitness::Fitness,
-    formats::Format,
     gateway::Gateway,
     leader::{LeaderContext, PlanCache, Retention},
     leadership::LedShards,
     liveness::Liveness,
     members::Planner,
-    store::ShardStore,
-    system::{SystemPort, SystemStore},
     traces::Traces,
 };
 

@@ -5,6 +5,10 @@ use quorus_node_request::{
     routing::RunKey,
     wire::{errors, errors::reason, from_proto},
 };
+use quorus_node_state::{
+    replica::{BatchAnswer, RecordAnswer},
+    store::{RunPlace, ShardStore},
+};
 use quorus_proto::{log, v1};
 use tonic::{Code, Status};
 
@@ -12,8 +16,6 @@ use super::{ServiceContext, ask_run, run_error, uid_of};
 use crate::{
     leader::DeadLetter,
     leadership::{Ask, LedShard},
-    replica::{BatchAnswer, RecordAnswer},
-    store::{RunPlace, ShardStore},
 };
 
 /// The generation of an item that is a dead letter; `None` if the item is not one.

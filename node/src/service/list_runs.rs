@@ -2,6 +2,7 @@
 
 use quorus_engine::{RunUid, Timestamp};
 use quorus_node_request::wire::{RequestContext, errors, limits, to_proto, value_location::run_name};
+use quorus_node_state::store::{ListedRun, RunCursor, RunPage, row_of};
 use quorus_proto::v1;
 use tonic::Status;
 
@@ -9,7 +10,6 @@ use super::{
     ServiceContext, oldest, other_nodes, read_fresh_shards,
     spread::{self, Spread},
 };
-use crate::store::{ListedRun, RunCursor, RunPage, row_of};
 
 /// Returns a page of runs over all shards. Shards with a replica on this node are read here; other
 /// nodes are asked about the rest.

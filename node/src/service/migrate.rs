@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use quorus_engine::{Command, Context, Millis, NoCredits, Plan, PlanRef, PlannedStep, Principal, Run, decide};
 use quorus_node_request::wire::{RequestContext, errors, limits};
+use quorus_node_state::{
+    store::{LoadedRun, ShardStore},
+    system::WorkflowVersion,
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::{Answered, ServiceContext, command_check::check_reason, other_nodes, read_barrier, run_error, version_of};
-use crate::{
-    leadership::Refusal,
-    store::{LoadedRun, ShardStore},
-    system::WorkflowVersion,
-};
+use crate::leadership::Refusal;
 
 /// The move of a run to another version of its workflow.
 pub(crate) struct Migration {
@@ -142,5 +142,5 @@ fn load(store: &ShardStore, namespace: &str, run_id: &str) -> Result<Option<Load
         let Some(uid) = store.current_uid(namespace, run_id)? else { return Ok(None) };
         store.load_run(uid)
     };
-    read().map_err(|error: crate::store::StoreError| errors::internal(&error))
+    read().map_err(|error: quorus_node_state::store::StoreError| errors::internal(&error))
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorus_node_request::wire::{errors, to_proto};
+use quorus_node_state::system::Override;
 use quorus_proto::{log, v1};
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::system::Override;
 
 /// The longest duration of an override.
 const LASTS_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);

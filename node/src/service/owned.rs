@@ -5,12 +5,13 @@ use quorus_node_request::{
     audit::{Line, Verdict},
     wire::errors::reason,
 };
+use quorus_node_state::system::owner_of;
 use quorus_proto::log::Principal;
 use quorus_spec::Problem;
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::{access::Permission, system::owner_of};
+use crate::access::Permission;
 
 /// The method in the audit log if the start of a run is refused.
 const START: &str = "RunService/StartRun";

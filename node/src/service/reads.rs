@@ -5,13 +5,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorus_engine::{Millis, RunUid};
 use quorus_node_request::wire::{RequestContext, errors, to_proto};
+use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;
 use quorus_raft::{Group, GroupId, ReadError};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::{ServiceContext, other_nodes};
-use crate::store::ShardStore;
 
 /// Pause before a read barrier that has failed is tried again.
 const ASK_AGAIN: Duration = Duration::from_millis(25);

@@ -15,6 +15,7 @@ use quorus_node_request::{
     routing::RunKey,
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto},
 };
+use quorus_node_state::{codec, store::ShardStore};
 use quorus_proto::{peer::RedriveItemRequest, v1};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
@@ -24,11 +25,7 @@ use super::{
     reads::{RunPresence, presence},
     run_error, uid_of,
 };
-use crate::{
-    codec,
-    leadership::{Ask, LedShard},
-    store::ShardStore,
-};
+use crate::leadership::{Ask, LedShard};
 
 /// How long the start of the new run, and its retry, may take. They may have to wait for a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

@@ -2,11 +2,11 @@
 
 use quorus_engine::{Payload, Plan};
 use quorus_node_request::wire::errors;
+use quorus_node_state::store::ShardStore;
 use serde_json::Value;
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::store::ShardStore;
 
 /// Refuses an input that does not match the workflow's schema. The error has every violation.
 pub(crate) fn check_input(plan: &Plan, input: Option<&Payload>) -> Result<(), Status> {

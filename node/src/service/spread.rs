@@ -8,15 +8,15 @@ use quorus_node_request::{
     routing,
     wire::{RequestContext, errors, from_proto},
 };
+use quorus_node_state::{
+    query,
+    query::{Comparison, Condition, Pattern, RunFilter},
+};
 use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use tonic::{Request, Status};
 
 use super::ServiceContext;
-use crate::{
-    query,
-    query::{Comparison, Condition, Pattern, RunFilter},
-};
 
 /// Metadata key with the shards that a forwarded request is about, so that each shard is read once.
 const SHARDS: &str = "quorus-shards";

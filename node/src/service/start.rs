@@ -9,6 +9,7 @@ use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},
 };
+use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use serde_json::Value;
@@ -21,10 +22,7 @@ use super::{
     other_nodes, run_error,
     workflows::{await_revision, pinned, version_taking},
 };
-use crate::{
-    leadership::{Ask, LedShard, StartAsk, StartedSlot},
-    store::LoadedRun,
-};
+use crate::leadership::{Ask, LedShard, StartAsk, StartedSlot};
 
 /// Prefixes of the request ids that nodes make for events of triggers and for times of schedules.
 /// Such an id alone identifies the request: an event that is delivered again may differ in a

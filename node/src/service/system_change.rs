@@ -4,16 +4,16 @@
 use bytes::Bytes;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{RequestContext, errors, from_proto, limits};
+use quorus_node_state::{
+    codec,
+    formats::Format,
+    system::{FlowAnswer, FlowCommand, SystemAnswer, SystemCommand, origin_of_task, propose_here},
+};
 use quorus_proto::{log::ChangeResource, v1};
 use quorus_raft::Group;
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::{
-    codec,
-    formats::Format,
-    system::{FlowAnswer, FlowCommand, SystemAnswer, SystemCommand, origin_of_task, propose_here},
-};
 
 /// Proposes a command to group 0. `None` if this node does not lead it.
 pub(crate) async fn propose(context: &ServiceContext, group: &Group, command: &SystemCommand) -> Option<Result<SystemAnswer, Status>> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use quorus_engine::Principal;
 use quorus_node_request::wire::{RequestContext, limits};
+use quorus_node_state::system::FlowCommand;
 use quorus_proto::peer;
 use quorus_raft::GroupId;
 use tokio::time::Instant;
@@ -16,7 +17,6 @@ use super::{
     system_change::{FlowChange, change_flow},
     version_of,
 };
-use crate::system::FlowCommand;
 
 /// A shard whose leader takes longer to confirm a pause is reported as unconfirmed.
 const LEARNT_WITHIN: Duration = Duration::from_secs(5);

@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{ChildVersion, Payload, Plan, PlannedKind};
 use quorus_node_request::wire::errors;
+use quorus_node_state::system::WorkflowVersion;
 use tonic::{Code, Status};
 
 use super::{ServiceContext, schemas};
-use crate::system::WorkflowVersion;
 
 /// How long a start waits until this node has the revision of definitions that the request names.
 const REVISION_WITHIN: Duration = Duration::from_secs(5);

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{RunInfo, RunUid, StepId};
 use quorus_node_base::{config::Otlp, observe::names};
+use quorus_node_state::store::{ShardStore, StoreError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,6 @@ use super::{
     context::{RunTrace, Sampling},
     repeat::StoredRun,
 };
-use crate::store::{ShardStore, StoreError};
 
 /// The largest number of spans that wait to be sent. Each takes about 1 KiB.
 const SPANS_WAITING_MAX: usize = 10_000;
@@ -153,8 +153,9 @@ async fn repeat_run(
 
 #[cfg(test)]
 mod tests {
+    use quorus_node_state::store::testing::disk_with;
+
     use super::*;
-    use crate::store::testing::disk_with;
 
     #[test]
     fn spans_beyond_the_bound_are_dropped_without_waiting() {

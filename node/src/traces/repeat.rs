@@ -7,15 +7,16 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{
     Event, EventKind, Millis, RunHead, RunInfo, RunUid, SignalKey, SignalState, StateMut, StepId, StepState, Timestamp, fold,
 };
+use quorus_node_state::{
+    codec,
+    codec::CodecError,
+    store::{ShardStore, StoreError},
+};
 use quorus_raft::{Group, History, Index};
 
 use super::{
     context::{RunTrace, Sampling},
     span,
-};
-use crate::{
-    codec::{self, CodecError},
-    store::{ShardStore, StoreError},
 };
 
 /// The largest number of events in a read, and their largest total size.

@@ -7,10 +7,10 @@
 use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{Event, EventKind, Millis, Run, RunInfo, RunUid, Timestamp};
 use quorus_node_base::causes::with_causes;
+use quorus_node_state::store::ShardStore;
 use quorus_raft::{Group, Index};
 
 use super::{Traces, repeat::ended_lately, span};
-use crate::store::ShardStore;
 
 /// The largest difference between the clocks of two leaders, with a margin. A run that began within this time after
 /// the election is treated as one of the earlier leader.

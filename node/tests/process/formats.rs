@@ -4,7 +4,7 @@
 use std::fs;
 
 use quorus_client::Output;
-use quorus_node::formats::Format;
+use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
 use tonic::Code;

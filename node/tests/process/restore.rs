@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_client::{Client, Output};
-use quorus_node::{archive::files::hex, replica::state_digest};
+use quorus_node_state::{archive::files::hex, replica::state_digest};
 use quorus_proto::{
     CLUSTER_METADATA,
     v1::{self, RunStatus, task_outcome::Result as Ending, worker_service_client::WorkerServiceClient},

@@ -7,21 +7,23 @@ use bytes::Bytes;
 use quorus_engine::{ChildState, Command, OnConflict, Owed, Principal, RunHead, RunInfo, RunStatus, RunUid, SlotState, StepId, StepState};
 use quorus_node_base::{clock::Clock, crash_point, crash_point::CrashPoint};
 use quorus_node_request::wire::{from_proto, to_proto};
-use quorus_proto::{peer, v1};
-use tokio::sync::oneshot;
-use tonic::Status;
-
-use super::held::{HeldBack, HeldRuns};
-use crate::{
+use quorus_node_state::{
     formats::Format,
-    leader::{LeaderContext, OutboxEntry, RunMessages},
-    leadership::{Ask, LedShard, Refusal, Reply, Request},
     slo::is_change,
     store::{ShardStore, StoreError},
     system::{
         FlowAnswer, FlowCommand, SlotConflict, SlotKey, SlotRun, SlotStatus, SystemAnswer, SystemCommand, SystemPort, SystemStore,
         start_behind_others,
     },
+};
+use quorus_proto::{peer, v1};
+use tokio::sync::oneshot;
+use tonic::Status;
+
+use super::held::{HeldBack, HeldRuns};
+use crate::{
+    leader::{LeaderContext, OutboxEntry, RunMessages},
+    leadership::{Ask, LedShard, Refusal, Reply, Request},
     traces::Traces,
 };
 
@@ -271,7 +273,7 @@ impl DeliveryContext {
         Ok(())
     }
 
-    async fn flow(&self, command: FlowCommand) -> Result<crate::system::SlotAnswer, DeliveryError> {
+    async fn flow(&self, command: FlowCommand) -> Result<quorus_node_state::system::SlotAnswer, DeliveryError> {
         match self.clients.port.propose(&SystemCommand::Flow(command)).await? {
             SystemAnswer::Flow(FlowAnswer::Slot(answer)) => Ok(answer),
             _ => Err(DeliveryError::Answer),

@@ -7,8 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use parking_lot::Mutex;
 use quorus_engine::RunInfo;
-
-use crate::{slo::is_change, store::StoreError};
+use quorus_node_state::{slo::is_change, store::StoreError};
 
 /// The runs of a workflow that are held back together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

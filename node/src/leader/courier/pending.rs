@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
+use quorus_node_state::store::RunPlace;
 use tokio::time::Instant;
 
 use super::{DeliveryStatus, OutboxEntry};
-use crate::store::RunPlace;
 
 /// Maximum number of outbox entries that are ready to be delivered, and of those that wait for a
 /// retry.

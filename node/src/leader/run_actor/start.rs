@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorus_engine::{Command, Rejection, Run, RunInfo, RunStatus, RunUid};
+use quorus_node_state::store::LoadedRun;
 use quorus_proto::log;
 use ractor::ActorProcessingErr;
 
@@ -12,7 +13,6 @@ use super::{
 use crate::{
     dispatch::CreditDraw,
     leadership::{Answer, OnConflict, OnReuse, Refusal, StartAsk},
-    store::LoadedRun,
 };
 
 /// A started run with more steps is not copied for the caller: the copy would keep this thread busy.

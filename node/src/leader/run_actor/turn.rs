@@ -6,9 +6,10 @@ use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunUid, StepId, Token};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::routing::RunKey;
+use quorus_node_state::{formats::Format, limits::Meter, store::RequestDigest};
 use quorus_proto::log;
 
-use crate::{formats::Format, leader::results::FirstEnd, leadership::SessionKey, limits::Meter, store::RequestDigest, traces::Traced};
+use crate::{leader::results::FirstEnd, leadership::SessionKey, traces::Traced};
 
 /// The decisions that a run actor has made so far in this turn.
 #[derive(Default)]

@@ -1,8 +1,7 @@
+use quorus_node_state::system::{NodeInfo, ReplicaInfo};
+
 use super::*;
-use crate::{
-    bootstrap::first_cluster,
-    system::{NodeInfo, ReplicaInfo},
-};
+use crate::bootstrap::first_cluster;
 
 const RULES: Rules = Rules { repair_after: Duration::from_secs(600) };
 

@@ -1,0 +1,222 @@
+//! Finds the limits that a task counts against.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorus_engine::{Payload, PlannedStep, PlannedTask, Role, RunInfo};
+use quorus_node_base::http_url;
+use quorus_spec::KeyTemplate;
+use serde_json::Value;
+
+use super::{LimitRef, LimitRefs, LimitSpec, LimitTarget};
+
+/// All limits of the cluster, by name, by task type and by host.
+#[derive(Clone, Debug, Default)]
+pub struct LimitRules {
+    limits: BTreeMap<String, (LimitSpec, KeyTemplate)>,
+    by_type: BTreeMap<String, Vec<String>>,
+    by_host: BTreeMap<String, Vec<String>>,
+}
+
+impl LimitRules {
+    /// Creates the rules from all limits.
+    pub fn new<'a>(limits: impl Iterator<Item = &'a LimitSpec>) -> Self {
+        let mut rules = Self::default();
+        for limit in limits {
+            match &limit.target {
+                LimitTarget::Named => {}
+                LimitTarget::TaskType(task_type) => rules.by_type.entry(task_type.clone()).or_default().push(limit.name.clone()),
+                LimitTarget::Host(host) => rules.by_host.entry(http_url::named_host(host)).or_default().push(limit.name.clone()),
+            }
+            // A key that can't be parsed is from a newer version, because this one refuses it when
+            // a user defines the limit. Then all tasks share one limit.
+            let key = KeyTemplate::parse(&limit.key).unwrap_or_default();
+            rules.limits.insert(limit.name.clone(), (limit.clone(), key));
+        }
+        rules
+    }
+
+    /// True if the cluster has no limits.
+    pub fn is_empty(&self) -> bool {
+        self.limits.is_empty()
+    }
+
+    /// The limit with this name.
+    pub fn get(&self, name: &str) -> Option<&LimitSpec> {
+        self.limits.get(name).map(|(limit, _)| limit)
+    }
+
+    /// All limits, ordered by name.
+    pub fn all(&self) -> impl Iterator<Item = &LimitSpec> {
+        self.limits.values().map(|(limit, _)| limit)
+    }
+
+    /// True if limits may apply to a task. [`LimitRules::refs`] returns them.
+    pub fn concern(&self, step: &PlannedStep, task: &PlannedTask) -> bool {
+        !self.is_empty()
+            && (step.limits.iter().any(|name| self.limits.contains_key(name))
+                || self.by_type.contains_key(&task.task_type)
+                || (task.builtin.is_some() && !self.by_host.is_empty()))
+    }
+
+    /// The limits that a task of a run counts against. A step may name a limit that does not exist,
+    /// which has no effect.
+    pub fn refs(&self, step: &PlannedStep, task: &PlannedTask, info: &RunInfo, input: Option<&Payload>) -> LimitRefs {
+        if !self.concern(step, task) {
+            return LimitRefs::default();
+        }
+        let names = self.names(step, task, || hosts(input));
+        let known: Vec<_> = names.into_iter().filter_map(|name| self.limits.get(name)).collect();
+        let is_exempt = matches!(step.role, Role::Compensation { .. }) && known.iter().any(|(limit, _)| limit.budget.is_some());
+        let limits = known.into_iter().map(|(limit, key)| LimitRef { limit: limit.name.clone(), key: key.render(info) });
+        is_exempt.then(LimitRef::compensation_marker).into_iter().chain(limits).collect()
+    }
+
+    /// The names of the limits that will apply to a step, as far as they are known before it runs.
+    /// `hosts` are the step's hosts from [`hosts_by_step`].
+    pub fn foreseen(&self, step: &PlannedStep, hosts: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+        let Some(task) = step.kind.task() else { return step.limits.clone() };
+        let names = self.names(step, task, || hosts.get(step.id.as_str()).cloned().unwrap_or_default());
+        names.into_iter().cloned().collect()
+    }
+
+    fn names<'r>(&'r self, step: &'r PlannedStep, task: &PlannedTask, hosts: impl FnOnce() -> BTreeSet<String>) -> BTreeSet<&'r String> {
+        let mut names: BTreeSet<_> = step.limits.iter().chain(self.by_type.get(&task.task_type).into_iter().flatten()).collect();
+        if task.builtin.is_some() && !self.by_host.is_empty() {
+            names.extend(hosts().iter().filter_map(|host| self.by_host.get(host)).flatten());
+        }
+        names
+    }
+}
+
+/// The hosts that the steps of a definition call, by step id. Leaves out hosts that depend on an
+/// expression, because they are only known when the step runs.
+pub fn hosts_by_step(definition: &Value) -> BTreeMap<String, BTreeSet<String>> {
+    let mut found = BTreeMap::new();
+    visit(definition, &mut found);
+    found
+}
+
+fn visit(value: &Value, found: &mut BTreeMap<String, BTreeSet<String>>) {
+    let Value::Object(members) = value else {
+        return value.as_array().into_iter().flatten().for_each(|element| visit(element, found));
+    };
+    if let Some(id) = members.get("id").and_then(Value::as_str) {
+        let guard = members.get("group").and_then(|group| group.get("guard"));
+        for (id, calls) in
+            [(id.to_owned(), Some(value)), (format!("{id}:compensate"), members.get("compensate")), (format!("{id}:guard"), guard)]
+        {
+            let mut hosts = BTreeSet::new();
+            ["http", "gate", "emit"].iter().filter_map(|kind| calls?.get(kind)).for_each(|call| collect(call, foreseen_host, &mut hosts));
+            found.insert(id, hosts);
+        }
+    }
+    members.iter().filter(|(name, _)| *name != "with").for_each(|(_, member)| visit(member, found));
+}
+
+/// The hosts that a built-in step calls: the host of every `url` in its request. Leaves out URLs
+/// that can't be parsed, because the step can't call them, either.
+pub fn hosts(input: Option<&Payload>) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    if let Some(value) = input.and_then(|input| serde_json::from_slice::<Value>(&input.data).ok()) {
+        collect(&value, called_host, &mut hosts);
+    }
+    hosts
+}
+
+fn collect(value: &Value, host: fn(&str) -> Option<String>, hosts: &mut BTreeSet<String>) {
+    match value {
+        Value::Object(members) => {
+            for (name, member) in members {
+                match (name.as_str(), member) {
+                    ("url" | "http", Value::String(url)) => hosts.extend(host(url)),
+                    // The `Host` header chooses one of several sites that share an address. So its
+                    // host counts, too.
+                    ("headers", Value::Object(headers)) => {
+                        let named = headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("host"));
+                        hosts.extend(named.filter_map(|(_, site)| host(&format!("http://{}/", site.as_str()?))));
+                    }
+                    // The keys of `queries` are names that the author chose, which may look like
+                    // the fields of a request.
+                    ("queries", Value::Object(queries)) => queries.values().for_each(|query| collect(query, host, hosts)),
+                    // Skip the fields with data of the workflow's author, which may look like a
+                    // request.
+                    ("body" | "data" | "signal", _) => {}
+                    _ => collect(member, host, hosts),
+                }
+            }
+        }
+        Value::Array(items) => items.iter().for_each(|item| collect(item, host, hosts)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+fn called_host(url: &str) -> Option<String> {
+    http_url::parse(url).ok().map(|url| http_url::host(&url))
+}
+
+/// The host of a URL in a definition. `None` if it depends on an expression.
+fn foreseen_host(url: &str) -> Option<String> {
+    let with = |value: &str| {
+        let mut parts = url.split("${");
+        let first = parts.next().unwrap_or_default().to_owned();
+        let filled = parts.fold(first, |text, part| text + value + part.split_once('}').map_or("", |(_, rest)| rest));
+        called_host(&filled)
+    };
+    with("1").filter(|host| with("2").as_ref() == Some(host))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_are_found_wherever_a_request_has_a_url() {
+        let request = serde_json::json!({
+            "queries": {"body": {"http": {"url": "https://one.example:8080/x"}}, "b": {"prometheus": {"url": "http://user@[::1]:9090/"}}},
+            "sinks": [{"http": "https://two.example?q"}],
+            "body": {"url": "https://not.example"},
+        });
+        let found = hosts(Some(&Payload::json(&request)));
+        assert_eq!(found.into_iter().collect::<Vec<_>>(), ["::1", "one.example", "two.example"]);
+        assert!(hosts(None).is_empty());
+    }
+
+    #[test]
+    fn the_host_that_counts_is_the_one_that_is_called() {
+        for url in ["http:evil.test", "http://evil.test\\@good.test", "http://good.test:80@evil.test", "HTTP://Evil.Test./good.test"] {
+            let called = quorus_node_base::http_url::parse(url).unwrap();
+            assert_eq!(called.host_str().unwrap().trim_end_matches('.'), "evil.test");
+            let found = hosts(Some(&Payload::json(&serde_json::json!({"url": url}))));
+            assert_eq!(found.into_iter().collect::<Vec<_>>(), ["evil.test"], "{url}");
+        }
+        let site = serde_json::json!({"url": "https://shared.test", "headers": {"Host": "evil.test:443", "url": "http://not.test"}});
+        assert_eq!(hosts(Some(&Payload::json(&site))).into_iter().collect::<Vec<_>>(), ["evil.test", "shared.test"]);
+        let signal = serde_json::json!({"signal": {"run_id": "r", "input": {"url": "http://not.test"}}});
+        assert!(hosts(Some(&Payload::json(&signal))).is_empty());
+    }
+
+    #[test]
+    fn a_limit_finds_its_host_however_either_is_written() {
+        let limit = LimitSpec { name: "l".to_owned(), target: LimitTarget::Host("Registry.Test".to_owned()), ..LimitSpec::default() };
+        let rules = LimitRules::new([&limit].into_iter());
+        let host = called_host("https://REGISTRY.test./v2").unwrap();
+        assert_eq!(rules.by_host[&host], ["l"]);
+    }
+
+    #[test]
+    fn the_hosts_of_a_definition_are_known_unless_an_expression_makes_them() {
+        let definition = serde_json::json!({"spec": {"steps": [
+            {"id": "a", "http": {"url": "https://one.example/${input.x}"}, "compensate": {"http": {"url": "https://two.example"}}},
+            {"id": "b", "group": {"guard": {"gate": {"prometheus": {"url": "http://three.example"}}}, "steps": [
+                {"id": "d", "http": {"url": "https://${input.region}.one.example/"}},
+                {"id": "e", "http": {"url": "https://one.example:${input.port}/${input.path}"}},
+                {"id": "c", "http": {"url": "${input.url}"}, "with": {"id": "a", "http": {"url": "https://not.example"}}},
+            ]}},
+        ]}});
+        let found = hosts_by_step(&definition);
+        let of = |step: &str| found[step].iter().map(String::as_str).collect::<Vec<_>>();
+        assert_eq!([of("a"), of("a:compensate"), of("b:guard")], [["one.example"], ["two.example"], ["three.example"]]);
+        assert!(of("b").is_empty() && of("c").is_empty() && of("d").is_empty());
+        assert_eq!(of("e"), ["one.example"]);
+    }
+}

@@ -1,0 +1,33 @@
+//! Workflow definitions that the runs of a shard use, stored once for each digest.
+//!
+//! `[group]'D'[digest 32]` -> encoded `v1.Workflow`. Written by the first record that needs the
+//! definition. The key is the digest of the value, so the value never changes.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorus_raft::GroupId;
+
+use super::{
+    StoreError,
+    key::{Family, KeyReader, KeyWriter},
+    reader::Reader,
+};
+
+pub fn key(group: GroupId, digest: &[u8; 32]) -> Bytes {
+    KeyWriter::new(group, Family::Definition, 32).last(digest).finish()
+}
+
+pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, digest: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
+    reader.read(&key(group, digest))
+}
+
+/// Returns at most `limit` digests of stored definitions.
+pub(crate) fn digests(reader: &(impl Reader + ?Sized), group: GroupId, limit: usize) -> Result<Vec<[u8; 32]>, StoreError> {
+    let mut digests = Vec::new();
+    reader.visit(&KeyWriter::new(group, Family::Definition, 0).range(), |key, _| {
+        digests.push(KeyReader::new(key)?.digest()?);
+        Ok(if digests.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(digests)
+}

@@ -1,0 +1,71 @@
+//! The stored state of a shard: one file for each key family, with its layout and its lifetime.
+//!
+//! | family | key after the group | value | written by |
+//! |---|---|---|---|
+//! | `epoch` | `E` | leadership | `OpenEpoch` |
+//! | `id` | `N` namespace, run id | uid of the newest run | start |
+//! | `info` | `R` uid | the part of a run that never changes | start |
+//! | `payload` | `P` uid, 0 or 1 | input or output | start, end |
+//! | `head` | `h` uid | the part of a run that decisions change | each decision |
+//! | `step` | `S` uid, step | state of the step | each event of the step |
+//! | `history` | `H` uid, sequence | events | each decision |
+//! | `timer` | `T` due, uid, kind, step | - | each change of the deadline that it belongs to |
+//! | `open` | `O` uid | - | when the run gets its first queued or leased step |
+//! | `list` | `I` namespace, start, uid | fields that filters ask for | start, change of status |
+//! | `listed` | `a` namespace, start, uid and `J` namespace, workflow, start, uid | - | start, end |
+//! | `expiry` | `Z` class, time, uid | - | end |
+//! | `place` | `X`, `A` and `B` uid, step | - | each change of the state that it is derived from |
+//! | `discarded` | `b` uid, step | generation | a discard |
+//! | `signal` | `G` uid, name, sequence | a signal | its arrival, its end |
+//! | `request` | `Q` and `q` | uid, time | start, change with a request id |
+//! | `definition` | `D` digest | definition | first use |
+//! | `meter` | `U` until, owner, unit | total | usage of a budget that runs share |
+//! | `mark` | `M` | the highest mark | a record with a higher mark |
+//! | `notice` | `n` uid, sequence, number | a message to a receiver of a notifier | a decision that a notifier reports; deleted when the message was sent |
+//!
+//! Invariants: keys begin with the group, so that a snapshot is the range of one prefix. Only
+//! `replica` writes. State has a key of its own for each run, step and timer, so the cost of a step
+//! does not grow with its run. The indexes always equal what the heads and steps say; the tests of
+//! `replica` recompute them.
+//!
+//! Everything outside of `replica` reads the state through [`ShardStore`].
+
+mod error;
+mod shard;
+
+pub mod definition;
+pub(crate) mod discarded;
+pub(crate) mod epoch;
+pub(crate) mod expiry;
+pub mod head;
+pub mod history;
+pub(crate) mod id;
+pub mod info;
+pub mod key;
+pub mod list;
+pub(crate) mod listed;
+pub mod mark;
+pub(crate) mod meter;
+pub(crate) mod notice;
+pub(crate) mod open;
+pub(crate) mod overlay;
+pub(crate) mod payload;
+pub mod place;
+pub mod reader;
+pub(crate) mod request;
+pub(crate) mod signal;
+pub mod step;
+pub mod testing;
+pub(crate) mod timer;
+
+pub use epoch::Epoch;
+pub use error::StoreError;
+pub use expiry::{Expired, ExpiryPage};
+pub use list::{LIST_SCANNED_MAX, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of};
+pub use notice::NoticeKey;
+pub use open::OpenStep;
+pub use place::{PlaceEntry, RunPlace};
+pub use request::{CHANGE_MARK, REQUEST_KEPT, Request, RequestDigest, id_of_change};
+pub use shard::{LoadedRun, ShardStore, digest};
+pub use step::ItemPage;
+pub use timer::{Timer, TimerEntry};

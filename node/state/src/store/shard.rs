@@ -1,0 +1,420 @@
+//! Reads the state of a shard, for the API, the leader and tests.
+//!
+//! The answers contain what this node has applied. A caller that needs the latest state calls
+//! `Group::read_barrier` first. If a call reads several keys, it reads them from one view, so its
+//! answer is consistent.
+
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
+
+use bytes::Bytes;
+use quorus_engine::{Event, Millis, RunHead, RunInfo, RunUid, SignalKey, SignalState, StepEntries, StepId, StepState, Timestamp};
+use quorus_proto::log;
+use quorus_raft::{
+    GroupId,
+    disk::{Disk, View},
+};
+
+use super::{
+    Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, Request, RunCount, RunCursor, RunPage, RunPlace, RunSummary,
+    StoreError, Timer, TimerEntry, definition, discarded, epoch, expiry, head, history, id, info, list, listed, mark, meter, notice, open,
+    payload,
+    payload::PayloadKind,
+    place::{self, PlaceIndex},
+    reader::Reader,
+    request, signal, step, timer,
+};
+use crate::{archive::Mark, limits::Meter, query::RunFilter};
+
+/// Maximum number of index entries that are read at a time by functions that read a whole index.
+const READ_AT_ONCE: usize = 100;
+
+/// Reads the state of one shard. Cheap to clone.
+#[derive(Clone)]
+pub struct ShardStore {
+    disk: Arc<dyn Disk>,
+    group: GroupId,
+}
+
+/// The complete state of a run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LoadedRun {
+    /// The part that never changes, with the input.
+    pub info: RunInfo,
+    /// The part that decisions change, with the output.
+    pub head: RunHead,
+    /// The states of all steps that have begun or ended.
+    pub steps: StepEntries,
+    /// The signals that the run received.
+    pub signals: BTreeMap<SignalKey, SignalState>,
+}
+
+impl LoadedRun {
+    /// Returns the digest of the definition that the run's plan is compiled from.
+    pub fn digest(&self) -> &[u8; 32] {
+        digest(&self.info, &self.head)
+    }
+}
+
+/// Returns the digest of the definition that a run's plan is compiled from. It is the definition
+/// that the run was started with, unless the run has migrated to another version.
+pub fn digest<'a>(info: &'a RunInfo, head: &'a RunHead) -> &'a [u8; 32] {
+    head.migrated.as_ref().map_or(&info.digest, |migrated| &migrated.digest)
+}
+
+impl ShardStore {
+    /// Creates a reader for the state of a group.
+    pub fn new(disk: Arc<dyn Disk>, group: GroupId) -> Self {
+        Self { disk, group }
+    }
+
+    /// Returns the Raft group of the shard.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// Returns the leadership whose records are accepted; `None` if the shard never had a leader.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn epoch(&self) -> Result<Option<Epoch>, StoreError> {
+        epoch::get(self.disk(), self.group)
+    }
+
+    /// Returns the highest backup mark that the state includes; 0 if it includes none.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn mark(&self) -> Result<Mark, StoreError> {
+        mark::get(self.disk(), self.group)
+    }
+
+    /// Returns the uid of the newest run with this run id.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn current_uid(&self, namespace: &str, run_id: &str) -> Result<Option<RunUid>, StoreError> {
+        id::get(self.disk(), self.group, namespace, run_id)
+    }
+
+    /// Returns the part of a run that never changes, with its input.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn run_info(&self, uid: RunUid) -> Result<Option<RunInfo>, StoreError> {
+        read_info(self.disk(), self.group, uid)
+    }
+
+    /// Returns the part of a run that decisions change, with its output.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn run_head(&self, uid: RunUid) -> Result<Option<RunHead>, StoreError> {
+        read_head(&*self.view(), self.group, uid)
+    }
+
+    /// Returns a run without its payloads and steps.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn run_summary(&self, uid: RunUid) -> Result<Option<RunSummary>, StoreError> {
+        list::summary(&*self.view(), self.group, uid)
+    }
+
+    /// Returns the state of a step; `None` while the step is pending.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn step(&self, uid: RunUid, id: &StepId) -> Result<Option<StepState>, StoreError> {
+        step::get(self.disk(), self.group, uid, id)
+    }
+
+    /// Returns at most `limit` items of a `for_each` or `repeat`, beginning with position `from`.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn items(&self, uid: RunUid, container: &StepId, from: u32, limit: usize) -> Result<ItemPage, StoreError> {
+        step::items(&*self.view(), self.group, uid, container, from, limit)
+    }
+
+    /// Returns the complete state of a run.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn load_run(&self, uid: RunUid) -> Result<Option<LoadedRun>, StoreError> {
+        self.load(uid, |_| true)
+    }
+
+    /// Like [`ShardStore::load_run`], but without signals if steps have taken all of them. Clients see only signals that
+    /// no step has taken, and most runs have none.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn load_shown_run(&self, uid: RunUid) -> Result<Option<LoadedRun>, StoreError> {
+        self.load(uid, |head| head.signals_unread > 0)
+    }
+
+    fn load(&self, uid: RunUid, needs_signals: impl FnOnce(&RunHead) -> bool) -> Result<Option<LoadedRun>, StoreError> {
+        let view = self.view();
+        let Some(head) = read_head(&*view, self.group, uid)? else { return Ok(None) };
+        let info = read_info(&*view, self.group, uid)?.ok_or(StoreError::Missing { what: "info", uid })?;
+        let steps = step::all(&*view, self.group, uid)?;
+        let signals = if needs_signals(&head) { signal::all(&*view, self.group, uid)? } else { BTreeMap::new() };
+        Ok(Some(LoadedRun { info, head, steps, signals }))
+    }
+
+    /// Returns at most `limit` entries of the outbox index following `after`: runs and steps that
+    /// still have something to deliver.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn owed_after(&self, after: Option<&RunPlace>, limit: usize) -> Result<Vec<PlaceEntry>, StoreError> {
+        place::page(&*self.view(), self.group, PlaceIndex::Owed, after, limit)
+    }
+
+    /// Returns true if a run or one of its steps still has something to deliver.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn owes(&self, uid: RunUid) -> Result<bool, StoreError> {
+        let mut owes = false;
+        self.disk().visit(&place::range_of_run(self.group, PlaceIndex::Owed, uid), |_, _| {
+            owes = true;
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(owes)
+    }
+
+    /// Returns at most `limit` steps following `after` that wait for a signal or for an approval.
+    /// Reads nothing but the index.
+    pub fn awaiting_places_after(&self, after: Option<&RunPlace>, limit: usize) -> Result<Vec<RunPlace>, StoreError> {
+        place::places(self.disk(), self.group, PlaceIndex::Awaiting, after, limit)
+    }
+
+    /// Returns at most `limit` steps following `after` that wait for a signal or for an approval.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn awaiting_after(&self, after: Option<&RunPlace>, limit: usize) -> Result<Vec<PlaceEntry>, StoreError> {
+        place::page(&*self.view(), self.group, PlaceIndex::Awaiting, after, limit)
+    }
+
+    /// Returns at most `limit` index entries of dead letters following `after`: runs that need
+    /// attention, and items that failed for good. Not every entry is a dead letter, see
+    /// `leader/dead_letter.rs`.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn dead_letters_after(&self, after: Option<&RunPlace>, limit: usize) -> Result<Vec<RunPlace>, StoreError> {
+        place::places(self.disk(), self.group, PlaceIndex::DeadLetter, after, limit)
+    }
+
+    /// Returns the generation in which an item was discarded as a dead letter; `None` if it never
+    /// was.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn discarded_generation(&self, uid: RunUid, step: &StepId) -> Result<Option<u32>, StoreError> {
+        discarded::get(self.disk(), self.group, uid, step)
+    }
+
+    /// Returns a stored request by its id; `None` if it is unknown. Requests are kept for 7 days.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn request(&self, namespace: &str, run_id: &str, request_id: &str) -> Result<Option<Request>, StoreError> {
+        request::get(self.disk(), self.group, namespace, run_id, request_id)
+    }
+
+    /// Returns the total of a meter: what the attempts of this shard have used of a budget that
+    /// runs share.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn used(&self, meter: &Meter) -> Result<f64, StoreError> {
+        meter::get(self.disk(), self.group, meter)
+    }
+
+    /// Returns all meters of the shard with their totals.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn meters(&self) -> Result<Vec<(Meter, f64)>, StoreError> {
+        meter::all(&*self.view(), self.group)
+    }
+
+    /// Returns at most `limit` notices following `after`.
+    pub fn notices_after(&self, after: Option<NoticeKey>, limit: usize) -> Result<Vec<(NoticeKey, log::Notice)>, StoreError> {
+        notice::page(self.disk(), self.group, after, limit)
+    }
+
+    /// Returns at most `limit` events of a run, beginning with sequence `from_sequence`. The first
+    /// event has sequence 1.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn history(&self, uid: RunUid, from_sequence: u64, limit: usize) -> Result<Vec<(u64, Event)>, StoreError> {
+        history::page(self.disk(), self.group, uid, from_sequence, limit)
+    }
+
+    /// Like [`Self::history`], but with at most `bytes_max` bytes of events. Returns at least one
+    /// event if there is one.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn history_within(&self, uid: RunUid, from_sequence: u64, limit: usize, bytes_max: usize) -> Result<Vec<(u64, Event)>, StoreError> {
+        history::page_within(self.disk(), self.group, uid, from_sequence, limit, bytes_max)
+    }
+
+    /// Returns at most `limit` timers following `after` that are due at `until` or earlier,
+    /// earliest first.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn timers_after(&self, after: Option<&Timer>, until: Timestamp, limit: usize) -> Result<Vec<TimerEntry>, StoreError> {
+        let view = self.view();
+        let timers = timer::page(&*view, self.group, after, until, limit)?;
+        timer::resolve(&*view, self.group, timers)
+    }
+
+    /// Returns the first timer that is due later than `time`. The leader sleeps until then.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn next_timer_after(&self, time: Timestamp) -> Result<Option<Timer>, StoreError> {
+        timer::first_after(self.disk(), self.group, time)
+    }
+
+    /// Visits all queued and leased steps, run by run, in a consistent view.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn open_steps(&self, visit: impl FnMut(OpenStep) -> ControlFlow<()>) -> Result<(), StoreError> {
+        open::visit(&*self.view(), self.group, None, visit)
+    }
+
+    /// Returns the queued and leased steps of the next runs following `after`. These are at least `count` steps,
+    /// unless the shard has no more.
+    pub fn open_steps_after(&self, after: Option<RunUid>, count: usize) -> Result<Vec<OpenStep>, StoreError> {
+        let mut steps: Vec<OpenStep> = Vec::new();
+        open::visit(&*self.view(), self.group, after, |step| {
+            if steps.len() >= count && steps.last().is_some_and(|last| last.uid != step.uid) {
+                return ControlFlow::Break(());
+            }
+            steps.push(step);
+            ControlFlow::Continue(())
+        })?;
+        Ok(steps)
+    }
+
+    /// Reads the indexes that a new leader needs: open steps, timers and the outbox. Checks only
+    /// whether they can be read.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn read_indexes(&self) -> Result<(), StoreError> {
+        self.open_steps(|_| ControlFlow::Continue(()))?;
+        let mut timer = None;
+        while let Some(last) = self.timers_after(timer.as_ref(), Timestamp(i64::MAX), READ_AT_ONCE)?.pop() {
+            timer = Some(last.timer);
+        }
+        let mut place = None;
+        while let Some(last) = self.owed_after(place.as_ref(), READ_AT_ONCE)?.pop() {
+            place = Some(last.place);
+        }
+        Ok(())
+    }
+
+    /// Reads the next runs following `after` and their workflow definitions, to check whether they
+    /// can be read. Returns the uid of the last one; `None` if there are no more runs.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn read_runs_after(&self, after: Option<RunUid>) -> Result<Option<RunUid>, StoreError> {
+        let uids = head::uids_after(self.disk(), self.group, after, READ_AT_ONCE)?;
+        for uid in &uids {
+            if let Some(run) = self.load_run(*uid)? {
+                self.definition(run.digest())?;
+            }
+        }
+        Ok(uids.last().copied())
+    }
+
+    /// Returns the workflow definition with this digest, as an encoded `v1.Workflow`.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn definition(&self, digest: &[u8; 32]) -> Result<Option<Bytes>, StoreError> {
+        definition::get(self.disk(), self.group, digest)
+    }
+
+    /// Returns the digests of the workflow definitions that the runs of the shard use or have used, at most `limit`.
+    pub fn definitions(&self, limit: usize) -> Result<Vec<[u8; 32]>, StoreError> {
+        definition::digests(self.disk(), self.group, limit)
+    }
+
+    /// Finds at most `limit` matching runs following the cursor, newest first. To merge the pages of
+    /// several shards, use [`RunPage::merge`]. Then read the runs with [`Self::run_summary`].
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn list_runs(&self, filter: &RunFilter, after: Option<RunCursor>, limit: usize) -> Result<RunPage, StoreError> {
+        list::page(&*self.view(), self.group, filter, after, limit)
+    }
+
+    /// Counts at most `max` matching runs following the cursor, by status. One call reads only a
+    /// bounded part of the list; [`RunCount::next`] tells where to continue.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn count_runs(&self, filter: &RunFilter, after: Option<RunCursor>, max: u64) -> Result<RunCount, StoreError> {
+        list::count(&*self.view(), self.group, filter, after, max)
+    }
+
+    /// Counts the runs of a namespace that have not ended, up to `max`.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn open_runs(&self, namespace: &str, max: u64) -> Result<u64, StoreError> {
+        listed::count_open(self.disk(), self.group, namespace, max)
+    }
+
+    /// Counts the runs that have not ended by namespace, up to `max` of each namespace.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn open_runs_by_namespace(&self, max: u64) -> Result<BTreeMap<String, u64>, StoreError> {
+        listed::count_open_by_namespace(&*self.view(), self.group, max)
+    }
+
+    /// Returns at most `limit` ended runs following `after` whose retention time is over at `now`.
+    /// `default` is the retention time of runs whose workflow definition sets none.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn expired_runs(&self, now: Timestamp, default: Millis, after: Option<&Expired>, limit: usize) -> Result<ExpiryPage, StoreError> {
+        expiry::due(self.disk(), self.group, now, default, after, limit)
+    }
+
+    pub fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
+    fn view(&self) -> Box<dyn View> {
+        self.disk.view()
+    }
+}
+
+fn read_info(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<Option<RunInfo>, StoreError> {
+    let Some(mut info) = info::get(reader, group, uid)? else { return Ok(None) };
+    info.input = payload::get(reader, group, uid, PayloadKind::Input)?.unwrap_or_default();
+    Ok(Some(info))
+}
+
+fn read_head(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<Option<RunHead>, StoreError> {
+    let Some((mut head, notes)) = head::get(reader, group, uid)? else { return Ok(None) };
+    if notes.has_output {
+        let output = payload::get(reader, group, uid, PayloadKind::Output)?;
+        head.output = Some(output.ok_or(StoreError::Missing { what: "output", uid })?);
+    }
+    Ok(Some(head))
+}

@@ -1,0 +1,104 @@
+//! The states of the steps of a run.
+//!
+//! `[group]'S'[uid][step]` -> `log.StepState`. Written by each event of the step, lives as long as
+//! the run is kept. A pending step has no key.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorus_engine::{RunUid, StepEntries, StepId, StepState};
+use quorus_raft::GroupId;
+
+use super::{
+    StoreError,
+    key::{Family, KeyReader, KeyWriter},
+    reader::Reader,
+};
+use crate::codec;
+
+pub fn key(group: GroupId, uid: RunUid, step: &StepId) -> Bytes {
+    KeyWriter::new(group, Family::Step, 16 + step.as_str().len()).uid(uid).last(step.as_str().as_bytes()).finish()
+}
+
+pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, step: &StepId) -> Result<Option<StepState>, StoreError> {
+    Ok(reader.read(&key(group, uid, step))?.map(codec::decode_step).transpose()?)
+}
+
+/// Returns the range of all keys of a run's steps.
+pub(crate) fn range(group: GroupId, uid: RunUid) -> (Bytes, Bytes) {
+    KeyWriter::new(group, Family::Step, 16).uid(uid).range()
+}
+
+/// A page of the items of a `for_each` or `repeat`, in their order.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ItemPage {
+    /// The items that have begun, and the compensations of these items.
+    pub entries: StepEntries,
+    /// The position of the first item after this page; `None` if no further item has begun.
+    pub next: Option<u32>,
+}
+
+/// A page ends before the item that would make it larger than this many bytes, but has at least one
+/// item.
+const ITEMS_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Returns at most `limit` items of a `for_each` or `repeat`, beginning with position `from`. Items
+/// begin in their order, so the first position without a state ends the search.
+pub(crate) fn items(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    uid: RunUid,
+    container: &StepId,
+    from: u32,
+    limit: usize,
+) -> Result<ItemPage, StoreError> {
+    let mut page = ItemPage::default();
+    let Some(generation) = get(reader, group, uid, container)?.map(|state| state.generation) else { return Ok(page) };
+    let (mut count, mut bytes) = (0, 0);
+    for position in from.. {
+        let id = container.item(position);
+        let Some(stored) = reader.read(&key(group, uid, &id))? else { break };
+        let size = stored.len();
+        let state = codec::decode_step(stored)?;
+        // This item and all later ones belong to an earlier generation of the container.
+        if state.epoch != generation {
+            break;
+        }
+        if count == limit || (count > 0 && bytes + size > ITEMS_BYTES_MAX) {
+            page.next = Some(position);
+            break;
+        }
+        (count, bytes) = (count + 1, bytes + size);
+        let undoing = id.compensation();
+        if let Some(state) = get(reader, group, uid, &undoing)? {
+            page.entries.insert(undoing, Box::new(state));
+        }
+        page.entries.insert(id, Box::new(state));
+    }
+    Ok(page)
+}
+
+/// Visits all steps of a run except the pending ones.
+pub(crate) fn visit(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    uid: RunUid,
+    mut visit: impl FnMut(StepId, StepState) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    reader.visit(&range(group, uid), |key, value| {
+        let mut key = KeyReader::new(key)?;
+        key.uid()?;
+        let step = StepId::from(key.last_text()?);
+        Ok(visit(step, codec::decode_step(Bytes::copy_from_slice(value))?))
+    })
+}
+
+/// Returns all steps of a run except the pending ones.
+pub(crate) fn all(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<StepEntries, StoreError> {
+    let mut steps = StepEntries::new();
+    visit(reader, group, uid, |step, state| {
+        steps.insert(step, Box::new(state));
+        ControlFlow::Continue(())
+    })?;
+    Ok(steps)
+}

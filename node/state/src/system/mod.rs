@@ -1,0 +1,98 @@
+//! Group 0: workflows and other definitions, the nodes of the cluster, and where the replicas of its
+//! shards are.
+//!
+//! Unlike the shards, group 0 replicates commands, and decides about a command when it applies it.
+//! The rules are few (a definition with the same content makes no new version, the first cluster
+//! wins, the incarnation of a data folder never changes), and they stay the same for ever. Every
+//! node has a replica of group 0, and answers from it.
+//!
+//! Invariants: version numbers of a workflow only rise, even after a deletion; a revision is the
+//! log index of a change, so a node whose [`SystemView::revision`] is at least as high has applied
+//! the change; the cluster id, the number of shards and the incarnation of a node never change; no
+//! number of a node is used again.
+//!
+//! | family | key | value |
+//! |---|---|---|
+//! | `cluster` | `[0]'C'` | `log.Cluster` |
+//! | `workflow` | `[0]'L'[namespace 0][name]` | `log.StoredWorkflow`, kept after a deletion |
+//! | `workflow` | `[0]'W'[namespace 0][name 0][version u64]` | `log.StoredWorkflowVersion`, until deleted |
+//! | flow control | see [`flow`] | |
+//! | `revision` | `[0]'V'` | index of the last applied command, u64 |
+//! | `schedule` | `[0]'K'[namespace 0][name]` | `log.StoredSchedule` |
+//! | `firing` | `[0]'Y'[namespace 0][name 0][number u64]` | `log.Firing`, the latest of each schedule |
+//! | `trigger` | `[0]'J'[namespace 0][name]` | `log.StoredTrigger` |
+//! | `secret` | `[0]'s'[name]` | `log.StoredSecret` |
+//! | `access` | `[0]'g'[name]` | `log.StoredAccess` |
+//! | `objective` | `[0]'i'[namespace 0][name]` | `log.StoredObjective` |
+//! | `resource` | `[0]'x'[kind]/[name]` | `log.StoredResource` |
+//! | `restored` | `[0]'r'` | `log.RestoreReport`, if the cluster was restored |
+//! | `backup` | `[0]'u'` | `log.StoredBackup`, while the cluster is backed up |
+//! | `mark` | `[0]'M'` | the last committed mark, u64 |
+//! | `audit` | `[0]'v'[0]` | `log.StoredChanges` |
+//! | `audit` | `[0]'v'[1][number u64]` | `log.StoredChange`, for 400 days |
+//! | `audit` | `[0]'v'[2][hour u64][node u64]` | `log.AuditHash`, the first of the hour, for 400 days |
+//! | `audit` | `[0]'v'[3][node u64]` | `log.AuditHash`, the last |
+
+mod access;
+mod audit;
+mod backup;
+mod cluster;
+mod cluster_codec;
+mod command;
+mod command_codec;
+mod flow;
+mod hold;
+mod marks;
+mod members;
+mod objectives;
+mod owner;
+mod port;
+mod recovery;
+mod replica;
+mod resource;
+mod restored;
+mod revision;
+mod schedule;
+mod secret;
+mod spread;
+mod store;
+mod timer_shifts;
+mod trigger;
+mod trust;
+mod workflow;
+
+#[cfg(test)]
+mod tests;
+
+pub use access::{AccessBook, Entered, key_entry, revoked_entry, rules_entry};
+pub use audit::{HashPlace, origin_of_task};
+pub use backup::Backup;
+pub use cluster::{ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements, replicas_wanted};
+pub use command::{AddressVerdict, SystemAnswer, SystemCommand, WorkflowApplied};
+pub use flow::{
+    FlowAnswer, FlowCommand, FlowState, SlotAnswer, SlotConflict, SlotKey, SlotNews, SlotRun, SlotStanding, SlotStatus, SlotUse,
+    StoredLimit, Switch, start_behind_others,
+};
+pub use hold::HoldChange;
+pub use marks::Marks;
+pub use members::MembersChange;
+pub use objectives::{Override, SloBook, StoredMaintenance, StoredSlo, maintenance_entry, override_entry, slo_entry};
+pub use owner::owner_of;
+pub use port::{SystemPort, propose_here};
+pub use recovery::Recovery;
+pub use replica::SystemReplica;
+pub use resource::{Kept, ResourceBook, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};
+pub use restored::write_restored;
+pub use schedule::{FIRINGS_KEPT, ScheduleKey, SchedulePage};
+pub use secret::{SecretBook, SecretRules};
+pub use spread::{Crowding, crowding};
+pub use store::{SystemStore, SystemView};
+pub use timer_shifts::{ShiftedRange, TimerShift, TimerShifts};
+pub use trigger::TriggerPage;
+pub use trust::{Certified, RootInfo, TokenInfo, TrustChange, TrustInfo};
+pub use workflow::{VersionPage, WorkflowPage, WorkflowVersion};
+
+use crate::store::overlay;
+
+/// The id of group 0.
+pub const SYSTEM_GROUP: quorus_raft::GroupId = 0;
