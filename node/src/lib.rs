@@ -9,7 +9,6 @@
 #![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod access;
 pub mod api;
 mod audit_hashes;
 pub mod automation;

@@ -4,6 +4,7 @@ mod routes;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use quorus_node_access::CheckAccess;
 use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
 use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
@@ -25,7 +26,6 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use tower::{Layer as _, util::BoxCloneSyncService};
 
 use crate::{
-    access::CheckAccess,
     api::{Prober, Workers},
     dispatch::{LinkService, Times},
     gateway::ShortenOutcomes,

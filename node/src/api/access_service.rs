@@ -2,6 +2,7 @@
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide};
 use quorus_node_base::api_key;
 use quorus_node_request::{
     caller,
@@ -20,10 +21,6 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::{
-    access,
-    access::{Needs, Permission, Place, ROLES, Where, decide},
-};
 
 /// The longest life of a key.
 const KEY_DAYS_MAX: i64 = 366;
@@ -196,7 +193,7 @@ impl AccessService for Api {
             };
             v1::MethodAccess { method, needs: needs.to_owned(), roles }
         };
-        Ok(Response::new(v1::GetAccessMatrixResponse { methods: access::methods().map(show).collect() }))
+        Ok(Response::new(v1::GetAccessMatrixResponse { methods: quorus_node_access::methods().map(show).collect() }))
     }
 
     async fn get_login(&self, _: Request<v1::GetLoginRequest>) -> Result<Response<v1::GetLoginResponse>, Status> {
@@ -284,7 +281,8 @@ fn needed(verb: &str) -> Result<(Permission, Place), Status> {
     if let Some(permission) = Permission::ALL.into_iter().find(|permission| permission.name() == verb) {
         return Ok((permission, if permission.is_of_cluster() { Place::All } else { Place::Field }));
     }
-    let method = access::methods().find(|(method, _)| method.rsplit('/').next().is_some_and(|name| name.eq_ignore_ascii_case(verb)));
+    let method =
+        quorus_node_access::methods().find(|(method, _)| method.rsplit('/').next().is_some_and(|name| name.eq_ignore_ascii_case(verb)));
     match method {
         Some((_, Needs::Permission(permission, place))) => Ok((permission, place)),
         Some(_) => Err(errors::invalid(vec![("verb".into(), "needs no permission".into())])),

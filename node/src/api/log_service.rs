@@ -2,6 +2,7 @@
 //! it, so all nodes are asked.
 
 use quorus_engine::RunUid;
+use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::{
     caller,
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
@@ -10,7 +11,6 @@ use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_s
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Api, fan_out::ask_others};
-use crate::access::{Permission, Where, decide};
 
 /// Maximum number of bytes of text that one node returns. The texts of all nodes have to fit into
 /// one message.

@@ -16,6 +16,7 @@ use axum::{
 };
 use data_encoding::BASE64URL_NOPAD;
 use maud::{Markup, html};
+use quorus_node_access::{IssuerApi, IssuerProblem, Tokens};
 use quorus_proto::v1::{self, LoginIssuer};
 use reqwest::Url;
 use sha2::{Digest, Sha256};
@@ -29,7 +30,6 @@ use super::{
     session::{self, Cookies},
     visitor,
 };
-use crate::access::{IssuerApi, IssuerProblem, Tokens};
 
 /// The address of this page, relative to the others.
 const LOGIN: &str = "login";

@@ -13,10 +13,10 @@ use axum::http::{
     header::{AUTHORIZATION, COOKIE, SET_COOKIE},
 };
 use jsonwebtoken::dangerous;
+use quorus_node_access::Tokens;
 use serde_json::Value;
 
 use super::params::Params;
-use crate::access::Tokens;
 
 /// The names of the cookies with the credential. Browsers limit a cookie to 4 KiB, and the tokens of people in many
 /// groups are longer, so the credential is split.

@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_node_access::credential_id;
 use quorus_node_base::{
     causes,
     clock::Clock,
@@ -30,8 +31,6 @@ use quorus_proto::peer::{
 use quorus_raft::{Peers, disk::Disk};
 use rustls::pki_types::CertificateDer;
 use tonic::{Code, Status};
-
-use crate::access::credential_id;
 
 /// Pause before all addresses are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);

@@ -18,6 +18,7 @@ mod tasks;
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
+use quorus_node_access::HttpGuard;
 use quorus_node_base::{
     config::Config,
     disk_space::DiskSpace,
@@ -29,7 +30,6 @@ use tokio_util::sync::CancellationToken;
 pub use self::error::Error;
 use self::{open::Opened, parts::Node};
 use crate::{
-    access::HttpGuard,
     console::Console,
     platform,
     platform::{Platform, listen_error},

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_engine::Millis;
+use quorus_node_access::Access;
 use quorus_node_base::{
     clock_bound::ClockBound,
     config::Config,
@@ -21,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Error, open::Opened};
 use crate::{
-    access::Access,
     api::{Prober, Running},
     backup,
     bootstrap::Bootstrap,

@@ -6,6 +6,7 @@ use std::{
 };
 
 use quorus_engine::{Plan, Timestamp};
+use quorus_node_access::Access;
 use quorus_node_base::{clock::Clock, clock_bound::ClockBound, trust::Trust};
 use quorus_node_request::{
     admission::Admission,
@@ -26,7 +27,6 @@ use tonic::{Request, Status, transport::Channel};
 
 use super::{OpenRuns, delivered_messages::DeliveredMessages};
 use crate::{
-    access::Access,
     backup,
     balance::Balancer,
     dispatch::{Dispatcher, PermitPort},

@@ -1,6 +1,7 @@
 //! Checks the permissions of schedules and triggers. They start runs in the name of their owner, who is the person or
 //! program that applied them last. In a secure cluster, the owner needs the permission each time.
 
+use quorus_node_access::Permission;
 use quorus_node_request::{
     audit::{Line, Verdict},
     wire::errors::reason,
@@ -11,7 +12,6 @@ use quorus_spec::Problem;
 use tonic::Status;
 
 use super::ServiceContext;
-use crate::access::Permission;
 
 /// The method in the audit log if the start of a run is refused.
 const START: &str = "RunService/StartRun";

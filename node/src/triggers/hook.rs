@@ -37,6 +37,7 @@ use axum::{
 use encoding_rs::mem::decode_latin1;
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
+use quorus_node_access::{Permission, Where, decide};
 use quorus_node_base::observe::names;
 use quorus_node_request::{
     definitions::{trigger, trigger::Definition},
@@ -58,11 +59,8 @@ use super::{
     post::Post,
     refresh::Refresh,
 };
-use crate::{
-    access::{Permission, Where, decide},
-    service::{
-        Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
-    },
+use crate::service::{
+    Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
 };
 
 /// Permits for POST requests. Each request takes one for each MiB of its body. Without a free

@@ -14,7 +14,7 @@ use axum::{Router, routing};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use bytes::Bytes;
 use quorus_client::{Client, Error, Options, Output, TaskContext, Worker, exit_code};
-use quorus_node::access::{Permission, ROLES};
+use quorus_node_access::{Permission, ROLES};
 use quorus_proto::{
     peer::{ProposeRequest, ShareTrustRequest, node_service_client::NodeServiceClient, system_service_client::SystemServiceClient},
     v1::{

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorus_node::access::{Needs, Place, ROLES, needs_of};
+use quorus_node_access::{Needs, Place, ROLES, needs_of};
 use quorus_proto::v1::{self, apply_workflow_request::Definition};
 use tonic::{
     Code, Request, Status,

@@ -22,7 +22,7 @@ use tonic::{
     codegen::http::{Extensions, HeaderMap, request::Parts},
 };
 
-use super::{
+use crate::{
     Access, Permission, Where, decide,
     decision::{STRANGER, unauthenticated},
 };

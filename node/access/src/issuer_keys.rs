@@ -10,7 +10,7 @@ use jsonwebtoken::jwk::JwkSet;
 use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::Instant};
 
-use super::issuer::{IssuerApi, IssuerProblem};
+use crate::issuer::{IssuerApi, IssuerProblem};
 
 /// The shortest time between two questions to an OIDC issuer.
 const ASK_EVERY: Duration = Duration::from_secs(30);

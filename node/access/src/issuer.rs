@@ -16,7 +16,7 @@ const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// Why a request to an OIDC issuer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum IssuerProblem {
+pub enum IssuerProblem {
     /// The OIDC issuer sent no usable answer. The next try may succeed.
     #[error("{0}")]
     Silent(String),
@@ -39,23 +39,23 @@ struct Description {
 
 /// The tokens that an OIDC issuer returns for a login.
 #[derive(Deserialize)]
-pub(crate) struct Tokens {
+pub struct Tokens {
     /// The token that identifies the user.
-    pub(crate) id_token: String,
+    pub id_token: String,
     /// The token for the renewal. Missing if the OIDC issuer allows none.
-    pub(crate) refresh_token: Option<String>,
+    pub refresh_token: Option<String>,
 }
 
 /// An OIDC issuer whose configuration is known.
 #[derive(Debug)]
-pub(crate) struct IssuerApi {
+pub struct IssuerApi {
     http: Client,
     description: Description,
 }
 
 impl IssuerApi {
     /// Fetches the configuration of the OIDC issuer with this URL.
-    pub(crate) async fn find(url: &str) -> Result<Self, IssuerProblem> {
+    pub async fn find(url: &str) -> Result<Self, IssuerProblem> {
         // A redirect could lead to another issuer.
         let http = http_client::builder().timeout(ANSWER_WITHIN).redirect(Policy::none()).build();
         let http = http.map_err(|error| IssuerProblem::Silent(with_causes(&error)))?;
@@ -74,17 +74,17 @@ impl IssuerApi {
     }
 
     /// The address to which a browser is sent for a login. The caller adds the parameters.
-    pub(crate) fn login_page(&self) -> Result<Url, IssuerProblem> {
+    pub fn login_page(&self) -> Result<Url, IssuerProblem> {
         self.place(self.description.authorization_endpoint.as_deref(), "logins")
     }
 
     /// The OAuth scopes that a login requests.
-    pub(crate) fn scopes(&self, login: &LoginIssuer) -> String {
+    pub fn scopes(&self, login: &LoginIssuer) -> String {
         quorus_spec::login_scopes(&login.scopes, &self.description.scopes_supported)
     }
 
     /// Exchanges a grant for tokens. `grant` has its fields, such as an authorization code or a refresh token.
-    pub(crate) async fn tokens(&self, login: &LoginIssuer, grant: &[(&str, &str)]) -> Result<Tokens, IssuerProblem> {
+    pub async fn tokens(&self, login: &LoginIssuer, grant: &[(&str, &str)]) -> Result<Tokens, IssuerProblem> {
         let address = self.place(self.description.token_endpoint.as_deref(), "tokens")?;
         let request = self.http.post(address.as_str()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         read(request.body(form(login, grant)), address.as_str()).await

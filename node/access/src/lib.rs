@@ -14,6 +14,8 @@
 //! Nothing here asks another node: each decides by its own replica of group 0. [`CheckAccess`] applies the
 //! rules to every gRPC request.
 
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
 mod admit;
 mod authentication;
 mod decision;
@@ -44,16 +46,14 @@ use quorus_node_state::system::{AccessBook, SystemStore};
 
 pub use self::{
     admit::{Admitted, Refused},
+    authentication::credential_id,
     decision::{Where, decide},
     http_port::HttpGuard,
+    issuer::{IssuerApi, IssuerProblem, Tokens},
     local_admin::{LIFE_MAX, create as create_local_admin},
     methods::{Needs, Place, is_stream, methods, needs_of},
     opened::Opened,
     permission::{Permission, ROLES},
-};
-pub(crate) use self::{
-    authentication::credential_id,
-    issuer::{IssuerApi, IssuerProblem, Tokens},
 };
 use self::{issuer_keys::IssuerKeys, rules::Rules};
 

@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use super::Permission::{self, Approve, ClusterAdmin, ClusterOperate, ClusterRead, Data, Define, Purge, Read, Repair, Start, Work};
+use crate::{
+    Permission,
+    Permission::{Approve, ClusterAdmin, ClusterOperate, ClusterRead, Data, Define, Purge, Read, Repair, Start, Work},
+};
 
 /// The credential or permission that the caller of a method needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,10 +10,7 @@ use quorus_node_request::{
 use quorus_spec::text::shell_word;
 use tonic::{Code, Status};
 
-use super::{
-    permission::{self, Permission},
-    rules::LOCAL_ISSUER,
-};
+use crate::{permission, permission::Permission, rules::LOCAL_ISSUER};
 
 /// The error message for callers without a credential.
 pub(super) const STRANGER: &str = "this cluster requires a credential";

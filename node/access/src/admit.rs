@@ -19,14 +19,15 @@ use tonic::{
     codegen::http::{HeaderMap, HeaderValue, Request},
 };
 
-use super::{
+use crate::{
     Access, Needs, Permission, Place, Where,
     authentication::Identity,
     decide,
     decision::{STRANGER, no_node, unauthenticated},
     methods,
     opened::{Opened, Origin, with_credential},
-    target::{self, Target},
+    target,
+    target::Target,
 };
 
 /// Bytes before each message of a gRPC stream: whether it is compressed, and its length.

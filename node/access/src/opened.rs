@@ -18,7 +18,7 @@ use tonic::{
     codegen::http::{HeaderMap, HeaderValue, Request, header::AUTHORIZATION},
 };
 
-use super::{
+use crate::{
     Access, Needs,
     admit::{decide_in, read_target},
     decision::{STRANGER, no_node, unauthenticated},

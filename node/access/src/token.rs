@@ -9,7 +9,7 @@ use jsonwebtoken::{DecodingKey, Validation, dangerous, decode, decode_header, er
 use quorus_engine::Timestamp;
 use serde_json::Value;
 
-use super::{
+use crate::{
     issuer_keys::IssuerKeys,
     rules::{Issuer, Rules},
     signatures,

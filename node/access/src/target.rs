@@ -6,7 +6,7 @@
 use prost::{DecodeError, Message};
 use quorus_proto::v1::{self, apply_workflow_request::Definition};
 
-use super::Place;
+use crate::Place;
 
 /// The namespace and other facts in a request that the decision about it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -20,11 +20,11 @@ use tonic::{
     codegen::http::{HeaderMap, Request},
 };
 
-use super::{
+use crate::{
     Access, Needs,
     decision::{no_node, not_accepted, unauthenticated},
-    local_admin, methods,
-    rules::{self, CERTIFICATE_ISSUER, KEY_ISSUER, LOCAL_ISSUER, Roles},
+    local_admin, methods, rules,
+    rules::{CERTIFICATE_ISSUER, KEY_ISSUER, LOCAL_ISSUER, Roles},
     token,
 };
 
@@ -206,7 +206,7 @@ fn brings_record(method: &str) -> bool {
 }
 
 /// The id of a token or certificate: the beginning of its SHA-256.
-pub(crate) fn credential_id(hash: &[u8]) -> String {
+pub fn credential_id(hash: &[u8]) -> String {
     HEXLOWER.encode(&hash[..ID_BYTES])
 }
 

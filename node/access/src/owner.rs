@@ -8,7 +8,7 @@ use quorus_node_state::system::owner_of;
 use quorus_proto::log::Principal;
 use tonic::{Code, Status};
 
-use super::{Access, Permission, Where, decide};
+use crate::{Access, Permission, Where, decide};
 
 /// This text is added to the error. Without it, an owner whose token gives the missing role would not understand the
 /// refusal.

@@ -1,7 +1,7 @@
 //! A tower layer that refuses requests which the access rules don't allow.
 //!
 //! It stands before all services, so that no method can be forgotten: one that is not in the table of
-//! [`crate::access`] is refused. In an open cluster it accepts every request. In a `mixed` cluster it only refuses
+//! [`crate`] is refused. In an open cluster it accepts every request. In a `mixed` cluster it only refuses
 //! calls of internal methods that don't come from a node.
 //!
 //! Streams outlast changes of the rules, and of the cluster's mode. So each one ends as soon as a call like the one that
@@ -29,10 +29,7 @@ use tonic::{
 };
 use tower::{Layer, Service};
 
-use crate::{
-    access,
-    access::{Access, Admitted, Opened, Refused},
-};
+use crate::{Access, Admitted, Opened, Refused};
 
 /// Adds the check to a service.
 #[derive(Clone)]
@@ -71,7 +68,7 @@ where
         if !is_secure && let Err(refusal) = self.access.check_node_call(&request) {
             return Either::Right(std::future::ready(Ok(refusal.into_http())).boxed());
         }
-        if !is_secure && !access::is_stream(request.uri().path().trim_start_matches('/')) {
+        if !is_secure && !crate::is_stream(request.uri().path().trim_start_matches('/')) {
             return Either::Left(self.inner.call(request));
         }
         // Only `self.inner` has reported that it is ready, so it handles the request. Its clone replaces it.
