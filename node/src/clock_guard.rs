@@ -6,10 +6,11 @@ use quorus_node_base::{
     clock_bound::{ClockBound, LOOK_EVERY, UntrustedClock},
     observe::Readiness,
 };
+use quorus_node_cluster::balance::Balancer;
 use ractor::ActorRef;
 use tokio_util::sync::CancellationToken;
 
-use crate::{balance::Balancer, supervisor::NodeMessage};
+use crate::supervisor::NodeMessage;
 
 /// While the clock is not trusted, elections may make this node a leader again. It gives such
 /// leaderships away after this pause.

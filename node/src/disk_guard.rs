@@ -14,10 +14,11 @@ use quorus_node_base::{
     disk_space::{DiskSpace, Level},
     observe::{Check, Readiness},
 };
+use quorus_node_cluster::balance::Balancer;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{balance::Balancer, service::ServiceContext};
+use crate::service::ServiceContext;
 
 /// Pause between two checks of the sync that is in progress.
 const LOOK_AT_SYNCS_EVERY: Duration = Duration::from_millis(100);

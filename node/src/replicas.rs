@@ -1,13 +1,14 @@
 //! Opens the replicas that group 0 has recorded for this node, and deletes all others.
 //!
 //! Invariant: a replica is deleted only after its Raft group has removed it, because the record has it until
-//! then ([`crate::members`]).
+//! then ([`quorus_node_cluster::members`]).
 //!
 //! The first replicas of a shard create its Raft group. So does the only voter of a shard that lost all of its
-//! data ([`crate::recover`]). All other replicas wait until the group's leader adds them.
+//! data ([`quorus_node_cluster::recover`]). All other replicas wait until the group's leader adds them.
 
 use std::{collections::BTreeMap, panic::resume_unwind, sync::Arc, time::Duration};
 
+use quorus_node_cluster::{fitness, fitness::Fitness};
 use quorus_node_state::{
     changes::Changes,
     replica::ShardReplica,
@@ -21,7 +22,7 @@ use ractor::ActorRef;
 use tokio::{runtime::Handle, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::{fitness, fitness::Fitness, supervisor::NodeMessage};
+use crate::supervisor::NodeMessage;
 
 /// Pause before a replica that could not be opened or deleted is tried again.
 const TRY_AGAIN: Duration = Duration::from_secs(1);

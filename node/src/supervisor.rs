@@ -2,7 +2,7 @@
 //! and kills it when this node no longer leads the shard.
 //!
 //! A supervisor that can't read its shard's replica fails again at each retry. So the root offers
-//! the leadership to another node ([`crate::fitness`]), and starts the supervisor here again only
+//! the leadership to another node ([`quorus_node_cluster::fitness`]), and starts the supervisor here again only
 //! if no other node takes over.
 //!
 //! Invariant: a node has at most one supervisor for each shard, which belongs to one Raft term.
@@ -11,12 +11,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use quorus_node_base::causes::with_causes;
+use quorus_node_cluster::balance;
 use quorus_node_state::{store::StoreError, system::SystemStore};
 use quorus_raft::{Group, GroupId, Leadership};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
 use crate::{
-    balance,
     dispatch::Ticker,
     leader::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor},
     leadership::ShardMessage,

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use quorus_node::recover::{self, End};
+use quorus_node_cluster::{recover, recover::End};
 use quorus_raft::{
     GroupId,
     disk::{Disk, RocksDisk, RocksOptions},

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorus_engine::Timestamp;
+use quorus_node_cluster::backup::{GroupProgress, data_folder_at};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_node_state::{
     archive::{
@@ -21,7 +22,6 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, fan_out};
-use crate::backup::{GroupProgress, data_folder_at};
 
 /// Time between two backup copies, if the request names none.
 const COPY_EVERY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorus_node_cluster::members::{Move, Reason, Refusal, refuse};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto};
 use quorus_node_state::{
     formats::Format,
@@ -11,7 +12,6 @@ use quorus_proto::v1::{self, MoveReason, NodeChange};
 use tonic::{Code, Status};
 
 use super::Api;
-use crate::members::{Move, Reason, Refusal, refuse};
 
 impl Api {
     /// Changes the state of a node. Returns false if the node already had it.

@@ -8,6 +8,7 @@ use std::sync::{
 
 use parking_lot::Mutex;
 use quorus_node_base::{clock_bound::ClockBound, connection::ConnectedPeer, folder::Folder, identity::Identity, zones};
+use quorus_node_cluster::{fitness::Fitness, members::Registrar};
 use quorus_node_request::{caller, caller::CallerKind, wire::errors};
 use quorus_node_state::{formats::OwnSupport, system::SystemStore};
 use quorus_proto::peer::{
@@ -16,7 +17,7 @@ use quorus_proto::peer::{
 use quorus_raft::{Group, Host};
 use tonic::{Request, Response, Status};
 
-use crate::{fitness::Fitness, gateway::Gateway, members::Registrar};
+use crate::gateway::Gateway;
 
 /// The service that answers probes. Cheap to clone.
 #[derive(Clone)]

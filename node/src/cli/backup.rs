@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use clap::{Subcommand, ValueEnum};
 use quorus_engine::Timestamp;
 use quorus_node_base::config::value;
+use quorus_node_cluster::restore::{Verified, verify};
 use quorus_node_request::definitions::timing;
 use quorus_node_state::{
     archive::{Archive, files::hex, layout::time_of},
@@ -17,8 +18,6 @@ use quorus_node_state::{
 };
 use quorus_raft::disk::{Disk, RocksDisk, RocksOptions};
 use serde_json::json;
-
-use crate::restore::{Verified, verify};
 
 /// Progress messages are padded to this width, in characters. None is longer, so on a terminal each one overwrites
 /// the previous one.

@@ -1,5 +1,5 @@
 //! `quorusd recover`: brings a cluster back that has lost a majority for ever. The work is done by
-//! [`crate::recover`].
+//! [`quorus_node_cluster::recover`].
 
 use std::{
     fs,
@@ -9,11 +9,14 @@ use std::{
 
 use anyhow::Context as _;
 use clap::{Subcommand, ValueEnum};
+use quorus_node_cluster::{
+    recover,
+    recover::{Inspection, Plan, report},
+};
 use quorus_raft::disk::Disk;
 use serde::de::DeserializeOwned;
 
 use super::open_folder;
-use crate::recover::{self, Inspection, Plan, report};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RecoverCommand {

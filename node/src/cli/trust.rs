@@ -1,5 +1,5 @@
 //! `quorusd trust`: commands that need access to the data folder of a node. `adopt` gives a node of an open cluster
-//! its certificate; the node itself does the work, now or at its next start: see [`crate::members::Keeper`]. `admin`
+//! its certificate; the node itself does the work, now or at its next start: see [`quorus_node_cluster::members::Keeper`]. `admin`
 //! is in [`super::admin`].
 
 use std::path::{Path, PathBuf};

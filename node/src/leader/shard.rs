@@ -17,6 +17,7 @@ use std::{
 
 use quorus_engine::StepStatus;
 use quorus_node_base::{clock::Clock, observe::names};
+use quorus_node_cluster::{fitness::Fitness, liveness::Liveness};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
     limits::LimitRefs,
@@ -41,9 +42,7 @@ use super::{
 };
 use crate::{
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
-    fitness::Fitness,
     leadership::{LedShard, ShardMessage},
-    liveness::Liveness,
     traces::{ShardTraces, Traces},
 };
 

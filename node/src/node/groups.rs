@@ -4,6 +4,12 @@
 //! replicas of the shards.
 
 use quorus_node_base::folder;
+use quorus_node_cluster::{
+    bootstrap,
+    bootstrap::Bootstrap,
+    members::{Keeper, Mover},
+    recover,
+};
 use quorus_node_state::system::{SYSTEM_GROUP, SystemReplica};
 use quorus_raft::{Group, GroupConfig};
 
@@ -13,10 +19,6 @@ use super::{
     record::{follow_members, shards_placed},
 };
 use crate::{
-    bootstrap,
-    bootstrap::Bootstrap,
-    members::{Keeper, Mover},
-    recover,
     replicas::{ChangedReplicas, Replicas},
     service::ServiceContext,
 };

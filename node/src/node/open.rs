@@ -13,6 +13,11 @@ use quorus_node_base::{
     trust,
     trust::{JoinToken, Security},
 };
+use quorus_node_cluster::{
+    members,
+    members::join::{Joining, Membership},
+    recover, restore,
+};
 use quorus_node_state::{codec::CodecError, store::StoreError, system::SystemStore};
 use quorus_raft::Peers;
 use tokio_util::sync::CancellationToken;
@@ -22,13 +27,7 @@ use super::{
     error::{newer_format, not_joined},
     record::recorded_addresses,
 };
-use crate::{
-    members,
-    members::join::{Joining, Membership},
-    platform,
-    platform::Platform,
-    recover, restore,
-};
+use crate::{platform, platform::Platform};
 
 /// A node whose data folder is open.
 pub(super) struct Opened {

@@ -14,6 +14,14 @@ use quorus_node_base::{
     observe::{Check, Readiness},
     steady_clock::SteadyClock,
 };
+use quorus_node_cluster::{
+    backup,
+    bootstrap::Bootstrap,
+    finalizer::Finalizer,
+    fitness::Fitness,
+    liveness::{Liveness, Probing},
+    members::{Planner, Registrar, Rules},
+};
 use quorus_node_request::admission::Admission;
 use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
 use quorus_raft::{Host, Options};
@@ -23,16 +31,10 @@ use tokio_util::sync::CancellationToken;
 use super::{Error, open::Opened};
 use crate::{
     api::{Prober, Running},
-    backup,
-    bootstrap::Bootstrap,
     dispatch::{Dispatcher, PermitPort, PermitPortParts, Times},
-    finalizer::Finalizer,
-    fitness::Fitness,
     gateway::Gateway,
     leader::{Exporter, PlanCache, Retention},
     leadership::LedShards,
-    liveness::{Liveness, Probing},
-    members::{Planner, Registrar, Rules},
     platform::Platform,
     server,
     service::{OpenRuns, ServiceContext},

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use quorus_node_base::{clock_bound::UntrustedClock, connection::Listen};
+use quorus_node_cluster::{backup, damaged_files::DamagedFiles, restore};
 use quorus_raft::Group;
 use ractor::ActorRef;
 use tokio::{sync::watch, task::JoinHandle};
 
 use super::{Error, HttpParts, parts::Node};
 use crate::{
-    automation, backup, clock_guard,
-    damaged_files::DamagedFiles,
-    disk_guard, drain,
+    automation, clock_guard, disk_guard, drain,
     gateway::follow_flow,
-    health, indicators, restore, server,
+    health, indicators, server,
     server::{Running, Server},
     service::{ServiceContext, start_builtin_worker},
     supervisor,

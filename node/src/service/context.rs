@@ -8,6 +8,7 @@ use std::{
 use quorus_engine::{Plan, Timestamp};
 use quorus_node_access::Access;
 use quorus_node_base::{clock::Clock, clock_bound::ClockBound, trust::Trust};
+use quorus_node_cluster::{backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner};
 use quorus_node_request::{
     admission::Admission,
     audit::AuditLog,
@@ -27,16 +28,10 @@ use tonic::{Request, Status, transport::Channel};
 
 use super::{OpenRuns, delivered_messages::DeliveredMessages};
 use crate::{
-    backup,
-    balance::Balancer,
     dispatch::{Dispatcher, PermitPort},
-    finalizer::Finalizer,
-    fitness::Fitness,
     gateway::Gateway,
     leader::{LeaderContext, PlanCache, Retention},
     leadership::LedShards,
-    liveness::Liveness,
-    members::Planner,
     traces::Traces,
 };
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorus_client::Client;
-use quorus_node::recover::Inspection;
+use quorus_node_cluster::recover::Inspection;
 use quorus_proto::v1::{self, NodeChange};
 use quorus_raft::disk::{Disk, RocksDisk, RocksOptions};
 
@@ -69,7 +69,7 @@ fn voters_after_changes(log: &str) -> Vec<usize> {
 /// Reads the data folder of a node that is down.
 pub fn inspect(data: &Path) -> Inspection {
     let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(data.join("db"), &RocksOptions::default()).unwrap());
-    quorus_node::recover::inspect(&disk).unwrap()
+    quorus_node_cluster::recover::inspect(&disk).unwrap()
 }
 
 fn runs(name: &str) -> impl Iterator<Item = String> + Clone {

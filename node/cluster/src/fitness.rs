@@ -1,7 +1,7 @@
 //! Tracks the shards that this node can't lead although it has a replica.
 //!
 //! A leader that can't read its replica reports it here, and gives its leadership away
-//! ([`crate::supervisor`]). The other nodes learn of this from the answers to their probes. They
+//! (`supervisor`). The other nodes learn of this from the answers to their probes. They
 //! don't give the leadership back ([`crate::balance`]) until this node has read all of the replica
 //! again. The same applies to a replica whose group stops again and again, until it has run for a
 //! while without stopping. A replica that stays in this state is damaged, and is replaced
@@ -210,7 +210,7 @@ async fn read_all(disk: &Arc<dyn Disk>, shard: GroupId, run: Option<&RunKey>) ->
 }
 
 /// Reads all rows of a replica's state, without decoding them.
-pub(crate) async fn read_state(disk: &dyn Disk, shard: GroupId) -> Result<(), DiskError> {
+pub async fn read_state(disk: &dyn Disk, shard: GroupId) -> Result<(), DiskError> {
     // No row has the bare number of the shard as its key. With that, RocksDB can also read rows of the shard before.
     read_rows(disk, Table::State, &[&shard.to_be_bytes()[..], &[0]].concat(), &(shard + 1).to_be_bytes()).await
 }

@@ -192,7 +192,7 @@ impl Liveness {
     }
 
     /// Records the result of a probe.
-    pub(crate) fn note(&self, node: u64, answer: Option<ProbeResponse>) {
+    pub fn note(&self, node: u64, answer: Option<ProbeResponse>) {
         let now = Instant::now();
         let mut nodes = self.nodes.lock();
         let Nodes { answer: answering, silent } = &mut *nodes;

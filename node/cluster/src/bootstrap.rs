@@ -168,24 +168,24 @@ pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u
 }
 
 /// The dependencies for creating a new cluster together with other nodes.
-pub(crate) struct Bootstrap<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) nodes: &'a BTreeSet<u64>,
-    pub(crate) peers: &'a Arc<Peers>,
-    pub(crate) support: &'a OwnSupport,
-    pub(crate) trust: &'a Trust,
+pub struct Bootstrap<'a> {
+    pub config: &'a Config,
+    pub nodes: &'a BTreeSet<u64>,
+    pub peers: &'a Arc<Peers>,
+    pub support: &'a OwnSupport,
+    pub trust: &'a Trust,
 }
 
 impl Bootstrap<'_> {
     /// Probes the other nodes of the new cluster until all of them have answered.
-    pub(crate) async fn find(&self, identity: &Identity) -> Result<BootstrapPeers, BootstrapError> {
+    pub async fn find(&self, identity: &Identity) -> Result<BootstrapPeers, BootstrapError> {
         find_bootstrap_peers(identity, self.support.now().formats, self.config.bootstrap_expect, self.nodes, self.peers).await
     }
 }
 
 /// Waits until group 0 knows the nodes and shards of the cluster. If this node leads group 0, it
 /// registers them.
-pub(crate) async fn register(
+pub async fn register(
     bootstrap: &Bootstrap<'_>,
     identity: &Identity,
     cluster_id: &str,

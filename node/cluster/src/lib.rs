@@ -1,0 +1,22 @@
+//! A node among the others: how a cluster begins, changes, and comes back.
+//!
+//! - [`bootstrap`]: makes a new cluster. [`members`]: nodes that join and leave, and the replicas that move.
+//! - [`liveness`], [`other_nodes`]: which nodes answer. [`balance`]: moves leaderships to them.
+//! - [`fitness`], [`damaged_files`]: replicas and files that this node can't read.
+//! - [`finalizer`]: activates the next format of stored data.
+//! - [`backup`], [`restore`]: writes an archive, and makes a new cluster from one.
+//! - [`recover`]: brings a cluster back that has lost its majority.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod backup;
+pub mod balance;
+pub mod bootstrap;
+pub mod damaged_files;
+pub mod finalizer;
+pub mod fitness;
+pub mod liveness;
+pub mod members;
+pub mod other_nodes;
+pub mod recover;
+pub mod restore;
