@@ -6,6 +6,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use quorus_node_access::CheckAccess;
 use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
+use quorus_node_leader::dispatch::{LinkService, Times};
 use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
     wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
@@ -27,7 +28,6 @@ use tower::{Layer as _, util::BoxCloneSyncService};
 
 use crate::{
     api::{Prober, Workers},
-    dispatch::{LinkService, Times},
     gateway::ShortenOutcomes,
     marks::ShareMarks,
     misdirected::RefuseMisdirected,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use quorus_engine::{RunUid, StepId};
+use quorus_node_leader::leader::DeadLetter;
 use quorus_node_request::{
     routing,
     wire::{RequestContext, SizeLimit, errors, limits, room::is_item, to_proto, value_location::run_name},
@@ -18,10 +19,7 @@ use quorus_raft::{GroupId, NodeId};
 use tonic::Status;
 
 use super::index_service;
-use crate::{
-    leader::DeadLetter,
-    service::{ServiceContext, apply_known, spread, spread::Spread},
-};
+use crate::service::{ServiceContext, apply_known, spread, spread::Spread};
 
 /// Maximum number of index entries that are read from the store at a time.
 const PART: usize = 500;

@@ -7,6 +7,7 @@ use quorus_engine::{
     Plan, PlannedKind, PlannedStep, Role, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, Timestamp, UNBOUNDED_KEY,
     failed_step,
 };
+use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
 use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
@@ -18,10 +19,7 @@ use quorus_raft::GroupId;
 use quorus_spec::text::{namespace_option, plural, shell_word};
 use tonic::Status;
 
-use crate::{
-    dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue},
-    service::{ServiceContext, vouching},
-};
+use crate::service::{ServiceContext, vouching};
 
 /// Maximum number of waiting steps in one response. People don't read more.
 const REASONS_MAX: usize = 1_000;

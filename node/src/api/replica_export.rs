@@ -12,6 +12,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use quorus_engine::RunUid;
+use quorus_node_leader::leader::PlanCache;
 use quorus_node_request::wire::{history_event, to_proto};
 use quorus_node_state::{
     replica::hash_row,
@@ -30,7 +31,6 @@ use quorus_raft::{
 use sha2::{Digest, Sha256};
 
 use super::write_only;
-use crate::leader::PlanCache;
 
 /// Bytes of state that one step hashes, approximately.
 const HASHED_BYTES: usize = 256 * 1024;

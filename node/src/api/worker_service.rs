@@ -4,6 +4,7 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures::Stream;
+use quorus_node_leader::dispatch::{NAMESPACES, Times, bound_incarnation};
 use quorus_node_request::{
     admission::Admission,
     caller,
@@ -18,10 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use crate::{
-    dispatch::{NAMESPACES, Times, bound_incarnation},
-    gateway::{Gateway, WorkerSession},
-};
+use crate::gateway::{Gateway, WorkerSession};
 
 /// Accepts the streams of workers.
 pub struct Workers {

@@ -4,12 +4,11 @@
 //! that must never be seen has to be a secret.
 
 use quorus_engine::{Event, EventKind, Payload, Plan};
+use quorus_node_leader::leader::PlanCache;
 use quorus_node_request::wire::to_proto;
 use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;
 use serde_json::Value;
-
-use crate::leader::PlanCache;
 
 /// Converts the input of a run, without its `writeOnly` values.
 pub(super) fn shown_input(plan: &Plan, input: &Payload) -> v1::Payload {

@@ -1,10 +1,10 @@
 //! Passes limits, pauses and drained workers on to the dispatcher and the gateway.
 
+use quorus_node_leader::dispatch::Dispatcher;
 use quorus_node_state::system::SystemStore;
 use tokio_util::sync::CancellationToken;
 
 use super::Gateway;
-use crate::dispatch::Dispatcher;
 
 /// Passes each change on, until `stop` is cancelled.
 pub fn follow_flow(system: SystemStore, dispatcher: Dispatcher, gateway: Gateway, stop: &CancellationToken) {

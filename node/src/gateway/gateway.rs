@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorus_node_base::observe::names;
 use quorus_node_cluster::other_nodes;
+use quorus_node_leader::dispatch::{Dispatcher, LeaseName, serve_link};
 use quorus_node_state::system::{Marks, SystemStore};
 use quorus_proto::{
     peer::{LinkHello, LinkRequest, LinkResponse, dispatch_service_client::DispatchServiceClient, link_request, link_response::Message},
@@ -18,7 +19,6 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines};
-use crate::dispatch::{Dispatcher, LeaseName, serve_link};
 
 /// Pause before a link is opened again. It doubles after each failure, up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(20);

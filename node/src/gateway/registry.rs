@@ -21,6 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorus_node_leader::dispatch::{LeaseName, Selectors};
 use quorus_node_request::wire::errors::reason;
 use quorus_proto::{
     peer::{self, LinkRequest, link_request::Message},
@@ -28,8 +29,6 @@ use quorus_proto::{
 };
 use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tonic::Status;
-
-use crate::dispatch::{LeaseName, Selectors};
 
 mod claims;
 mod credits;

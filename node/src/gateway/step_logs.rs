@@ -23,13 +23,13 @@ use std::{
 
 use data_encoding::HEXLOWER;
 use quorus_engine::{AttemptRef, RunUid, StepId};
+use quorus_node_leader::dispatch::LeaseName;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, disk::create_private_folder};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::step_printer::{LineSource, RunLabels, StepPrinter};
-use crate::dispatch::LeaseName;
 
 /// Bytes that are kept of one attempt.
 const ATTEMPT_BYTES_MAX: u64 = 256 * 1024;

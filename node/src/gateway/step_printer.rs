@@ -12,12 +12,11 @@ use std::{
 };
 
 use quorus_engine::{RunUid, Timestamp};
+use quorus_node_leader::traces::trace_id;
 use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, disk::Disk};
 use serde::Serialize;
-
-use crate::traces::trace_id;
 
 /// The largest number of runs whose workflow and trace are remembered.
 const RUNS_MAX: usize = 10_000;

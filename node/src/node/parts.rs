@@ -22,6 +22,12 @@ use quorus_node_cluster::{
     liveness::{Liveness, Probing},
     members::{Planner, Registrar, Rules},
 };
+use quorus_node_leader::{
+    dispatch::{Dispatcher, PermitPort, PermitPortParts, Times},
+    leader::{Exporter, PlanCache, Retention},
+    leadership::LedShards,
+    traces::Traces,
+};
 use quorus_node_request::admission::Admission;
 use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
 use quorus_raft::{Host, Options};
@@ -31,14 +37,10 @@ use tokio_util::sync::CancellationToken;
 use super::{Error, open::Opened};
 use crate::{
     api::{Prober, Running},
-    dispatch::{Dispatcher, PermitPort, PermitPortParts, Times},
     gateway::Gateway,
-    leader::{Exporter, PlanCache, Retention},
-    leadership::LedShards,
     platform::Platform,
     server,
     service::{OpenRuns, ServiceContext},
-    traces::Traces,
 };
 
 /// How far the clocks of two machines may differ.

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use quorus_node_cluster::balance::Balancer;
+use quorus_node_leader::{dispatch::Dispatcher, supervisor::NodeMessage};
 use ractor::ActorRef;
 
 use super::{Error, error::newer_format, parts::Node, record, tasks::Leaders};
-use crate::{dispatch::Dispatcher, gateway::Gateway, server::Running, supervisor::NodeMessage};
+use crate::{gateway::Gateway, server::Running};
 
 /// How long workers may take to leave a node that is about to stop.
 const WORKERS_LEAVE_WITHIN: Duration = Duration::from_secs(3);

@@ -10,6 +10,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use quorus_node_leader::leader::{DeadLetter, PlanError};
 use reqwest::Url;
 use serde_json::json;
 use tokio::time::Instant;
@@ -18,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use super::lanes::{PART, count_page, pause_after};
 use crate::{
     executors::{CloudEvent, NotTaken, OperatorClient},
-    leader::{DeadLetter, PlanError},
     service::ServiceContext,
 };
 

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_node_base::observe::names;
+use quorus_node_leader::leadership::LedShard;
 use quorus_node_state::{
     store::{NoticeKey, StoreError},
     system::{SYSTEM_GROUP, SystemCommand},
@@ -22,7 +23,7 @@ use super::{
     message::Message,
     sender::{NotSent, Sender},
 };
-use crate::{leadership::LedShard, service::ServiceContext};
+use crate::service::ServiceContext;
 
 /// Minimum pause between two searches for notices.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

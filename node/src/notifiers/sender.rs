@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorus_node_base::http_url;
+use quorus_node_leader::leader::secret_places;
 use quorus_node_state::system::{SecretBook, SystemStore};
 use quorus_proto::v1::{NotifierReceiver, Task, notifier_receiver::Receiver};
 use quorus_secrets::{Resolved, Secrets, marker};
@@ -17,7 +18,6 @@ use super::{
 };
 use crate::{
     executors::{NotTaken, OperatorClient},
-    leader::secret_places,
     service::ServiceContext,
 };
 

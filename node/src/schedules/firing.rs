@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt};
 use quorus_node_base::observe::names;
+use quorus_node_leader::leadership::{OnConflict, OnReuse};
 use quorus_node_request::{
     definitions::{schedule::Definition, timing::rfc3339},
     wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
@@ -21,10 +22,7 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use super::decide::{MESSAGE_CHARS_MAX, starter};
-use crate::{
-    leadership::{OnConflict, OnReuse},
-    service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run},
-};
+use crate::service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run};
 
 /// This label has the name of the schedule that started a run.
 const LABEL: &str = "quorus.schedule";

@@ -5,11 +5,10 @@
 //! approval is not searched at all.
 
 use quorus_engine::{Plan, PlannedApproval, PlannedKind, StepId, StepStatus};
+use quorus_node_leader::leader::PlanCache;
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::{LoadedRun, RunPlace, ShardStore, StoreError, digest};
 use tonic::Status;
-
-use crate::leader::PlanCache;
 
 /// Maximum number of index entries that are read in one call. Without this limit, a filter that
 /// matches little would read a whole shard.

@@ -2,6 +2,7 @@
 //! that gets the request, then [`change_here`] on the node that leads the run's shard.
 
 use quorus_engine::{Command, Payload, Principal};
+use quorus_node_leader::leadership::Ask;
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, limits},
@@ -11,7 +12,6 @@ use quorus_raft::GroupId;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Answered, LeaderCall, ServiceContext, ask_run, other_nodes, run_error, schemas};
-use crate::leadership::Ask;
 
 /// A request to change an existing run. It has the same effect if it is carried out twice.
 #[derive(Clone)]

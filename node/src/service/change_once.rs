@@ -7,6 +7,7 @@
 
 use prost::Message;
 use quorus_engine::Command;
+use quorus_node_leader::leadership::Ask;
 use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_node_state::store::{RequestDigest, id_of_change};
 use quorus_proto::v1;
@@ -15,7 +16,6 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Answered, LeaderCall, ServiceContext, change_here, command_check, other_nodes};
-use crate::leadership::Ask;
 
 /// A request that changes an existing run.
 pub(crate) trait RunChange: Message + Clone + 'static {

@@ -6,6 +6,7 @@
 
 use futures::FutureExt;
 use quorus_engine::{Command, EventKind, Failure, Parent, Principal, Rejection, RunInfo, RunStatus, RunUid, StepId, failure_type};
+use quorus_node_leader::leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, from_proto, to_proto},
@@ -19,7 +20,6 @@ use super::{
     LeaderCall, ServiceContext, ask_run, dead_letters, other_nodes, run_error,
     workflows::{pinned, version_taking},
 };
-use crate::leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 
 /// Starts a child run. A repeated request finds the run of the first one.
 pub(crate) async fn start_child(

@@ -9,6 +9,12 @@ use quorus_engine::{Plan, Timestamp};
 use quorus_node_access::Access;
 use quorus_node_base::{clock::Clock, clock_bound::ClockBound, trust::Trust};
 use quorus_node_cluster::{backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner};
+use quorus_node_leader::{
+    dispatch::{Dispatcher, PermitPort},
+    leader::{LeaderContext, PlanCache, Retention},
+    leadership::LedShards,
+    traces::Traces,
+};
 use quorus_node_request::{
     admission::Admission,
     audit::AuditLog,
@@ -27,13 +33,7 @@ use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
 
 use super::{OpenRuns, delivered_messages::DeliveredMessages};
-use crate::{
-    dispatch::{Dispatcher, PermitPort},
-    gateway::Gateway,
-    leader::{LeaderContext, PlanCache, Retention},
-    leadership::LedShards,
-    traces::Traces,
-};
+use crate::gateway::Gateway;
 
 /// The parts of a node that its services use.
 pub struct ServiceContext {

@@ -1,6 +1,10 @@
 //! Items that have failed for good: finds them, settles them, and discards them by request.
 
 use quorus_engine::{Command, RunUid, StepId};
+use quorus_node_leader::{
+    leader::DeadLetter,
+    leadership::{Ask, LedShard},
+};
 use quorus_node_request::{
     routing::RunKey,
     wire::{errors, errors::reason, from_proto},
@@ -13,10 +17,6 @@ use quorus_proto::{log, v1};
 use tonic::{Code, Status};
 
 use super::{ServiceContext, ask_run, run_error, uid_of};
-use crate::{
-    leader::DeadLetter,
-    leadership::{Ask, LedShard},
-};
 
 /// The generation of an item that is a dead letter; `None` if the item is not one.
 pub(crate) fn item(context: &ServiceContext, store: &ShardStore, uid: RunUid, item: &StepId) -> Result<Option<u32>, Status> {

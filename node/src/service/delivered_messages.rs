@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use quorus_node_leader::leader::RunMessages;
 use quorus_node_request::wire::{RequestContext, errors};
 use quorus_proto::peer;
 use tonic::Status;
 
 use super::{ServiceContext, children};
-use crate::leader::RunMessages;
 
 /// How long a delivery may take. It may have to wait for the election of a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

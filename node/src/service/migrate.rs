@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use quorus_engine::{Command, Context, Millis, NoCredits, Plan, PlanRef, PlannedStep, Principal, Run, decide};
+use quorus_node_leader::leadership::Refusal;
 use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_node_state::{
     store::{LoadedRun, ShardStore},
@@ -14,7 +15,6 @@ use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::{Answered, ServiceContext, command_check::check_reason, other_nodes, read_barrier, run_error, version_of};
-use crate::leadership::Refusal;
 
 /// The move of a run to another version of its workflow.
 pub(crate) struct Migration {

@@ -10,13 +10,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_node_base::observe::names;
+use quorus_node_leader::leadership::LedShard;
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::{ShardStore, StoreError};
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::{ServiceContext, StartRun};
-use crate::leadership::LedShard;
 
 /// How many keys may be read per millisecond to count the runs of one namespace, or to list those of all. Until the next
 /// count, an earlier one is used.

@@ -1,6 +1,7 @@
 //! Removes an ended run by request, before its retention is over.
 
 use quorus_engine::RunUid;
+use quorus_node_leader::{leader::RemoveError, leadership::LedShard};
 use quorus_node_request::wire::errors;
 use quorus_node_state::replica::BatchAnswer;
 use quorus_proto::v1;
@@ -8,7 +9,6 @@ use quorus_raft::{GroupId, ProposeError};
 use tonic::Status;
 
 use super::{ServiceContext, uid_of};
-use crate::{leader::RemoveError, leadership::LedShard};
 
 /// Removes a run that has ended. This node leads the shard of the run.
 pub(crate) async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::PurgeRunRequest) -> Result<RunUid, Status> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use prost::Message as _;
 use quorus_engine::{Command, Event, EventKind, Parent, Payload, Run, RunInfo, RunUid, SkipCause, StepId, StepState, StepStatus};
+use quorus_node_leader::leadership::{Ask, LedShard};
 use quorus_node_request::{
     routing::RunKey,
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto},
@@ -25,7 +26,6 @@ use super::{
     reads::{RunPresence, presence},
     run_error, uid_of,
 };
-use crate::leadership::{Ask, LedShard};
 
 /// How long the start of the new run, and its retry, may take. They may have to wait for a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);

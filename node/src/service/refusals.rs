@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorus_engine::Rejection;
+use quorus_node_leader::leadership::Refusal;
 use quorus_node_request::{
     caller,
     caller::CallerKind,
@@ -10,8 +11,6 @@ use quorus_node_request::{
 };
 use quorus_spec::text::shell_word;
 use tonic::{Code, Status};
-
-use crate::leadership::Refusal;
 
 /// The hint in errors that explains how an operator can allow unverified approvals.
 pub(super) const APPROVAL_REMEDY: &str = "an operator can allow it with `quorus cluster set unverified-approvals allow --reason TEXT`";

@@ -1,10 +1,9 @@
 //! Sends a request to the actor of a run on this node.
 
 use quorus_engine::RunUid;
+use quorus_node_leader::leadership::{Answer, Ask, LedShard, Refusal, Reply, Request};
 use quorus_node_request::{admission::Permit, routing::RunKey};
 use tokio::sync::oneshot;
-
-use crate::leadership::{Answer, Ask, LedShard, Refusal, Reply, Request};
 
 /// Sends a request to the actor of a run, and waits for the answer. The answer was applied, or
 /// confirmed by a quorum. With a uid, the request is refused unless the current run has it. The

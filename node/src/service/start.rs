@@ -5,6 +5,7 @@ mod request;
 
 use quorus_engine::{Payload, RunInfo, RunUid};
 use quorus_node_base::observe::names;
+use quorus_node_leader::leadership::{Ask, LedShard, StartAsk, StartedSlot};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},
@@ -22,7 +23,6 @@ use super::{
     other_nodes, run_error,
     workflows::{await_revision, pinned, version_taking},
 };
-use crate::leadership::{Ask, LedShard, StartAsk, StartedSlot};
 
 /// Prefixes of the request ids that nodes make for events of triggers and for times of schedules.
 /// Such an id alone identifies the request: an event that is delivered again may differ in a

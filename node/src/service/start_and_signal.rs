@@ -7,6 +7,7 @@
 
 use futures::FutureExt;
 use quorus_engine::Rejection;
+use quorus_node_leader::leadership::{Ask, LedShard, OnConflict, Refusal};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},
@@ -20,7 +21,6 @@ use super::{
     start::start_here,
     workflows::{await_revision, version_of},
 };
-use crate::leadership::{Ask, LedShard, OnConflict, Refusal};
 
 /// A request to signal a run, and to start it first if it is not active.
 #[derive(Clone)]

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::FormulaTemplate;
+use quorus_node_leader::leader::{ALERT_LABEL, alert_time};
 use quorus_node_request::definitions::{
     resource::short_hash,
     trigger::{Definition, Start},
@@ -12,7 +13,6 @@ use quorus_proto::v1::{EventFormat, Payload, Principal, SignalRunRequest, StartR
 use serde_json::Value;
 
 use super::event::Event;
-use crate::leader::{ALERT_LABEL, alert_time};
 
 /// This label has the name of the trigger that started a run.
 const LABEL: &str = "quorus.trigger";

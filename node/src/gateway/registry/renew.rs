@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_node_leader::dispatch::NAMESPACES;
 use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_proto::{
     peer::{RenewLeases, RenewedLeases, link_request::Message},
@@ -11,7 +12,6 @@ use quorus_proto::{
 };
 
 use super::WorkerRegistry;
-use crate::dispatch::NAMESPACES;
 
 /// Upper bound for the bytes around a field in a message: its tag and length.
 const FRAME_BYTES: usize = 16;

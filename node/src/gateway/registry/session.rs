@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorus_node_leader::dispatch::{LeaseName, NAMESPACES, fits, may_serve};
 use quorus_proto::{
     peer::{self, LinkRequest, link_request::Message},
     v1,
@@ -11,7 +12,6 @@ use quorus_proto::{
 use tokio::time::Instant;
 
 use super::{Demands, WorkerSender, claims::Claims};
-use crate::dispatch::{LeaseName, NAMESPACES, fits, may_serve};
 
 pub(super) struct Session {
     pub(super) register: v1::RegisterWorker,

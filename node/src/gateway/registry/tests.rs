@@ -228,7 +228,7 @@ fn lines_of_a_lease_that_only_the_worker_speaks_of_wait_for_its_leader() {
 #[test]
 fn a_worker_neither_ends_nor_keeps_steps_of_namespaces_that_its_key_is_not_for() {
     let mut world = World::new(1);
-    let labels = [(crate::dispatch::NAMESPACES.to_owned(), "shop".to_owned())].into();
+    let labels = [(quorus_node_leader::dispatch::NAMESPACES.to_owned(), "shop".to_owned())].into();
     let (sender, mut worker) = unbounded_channel();
     let session = world.registry.open(v1::RegisterWorker { name: "of-shop".into(), labels, capacity: 1, ..Default::default() }, sender);
     let lease = |namespace: &str| {

@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::{Payload, Principal, Timestamp};
+use quorus_node_leader::leadership::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits, to_proto};
 use quorus_node_state::store::CHANGE_MARK;
 use quorus_proto::{REFERENCE_ENCODING, v1};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use crate::{
-    leadership::{OnConflict, OnReuse},
-    service::other_nodes,
-};
+use crate::service::other_nodes;
 
 /// A request to start a run.
 #[derive(Clone)]

@@ -17,7 +17,7 @@
 //! - [`bound`]: workers that are bound to an identity.
 //! - [`presence`]: which workers are connected, for users who ask why a run waits.
 //!
-//! The workers' side is [`crate::gateway`].
+//! The workers' side is `gateway`.
 
 mod bound;
 mod credits;

@@ -31,16 +31,16 @@ pub struct Request {
 }
 
 /// A decided request and its answer, which is not sent yet.
-pub(crate) struct Decided {
+pub struct Decided {
     /// The request that was decided.
-    pub(crate) request: Request,
+    pub request: Request,
     /// The answer to the request.
-    pub(crate) answer: Result<Answer, Refusal>,
+    pub answer: Result<Answer, Refusal>,
 }
 
 impl Decided {
     /// Sends the answer and releases the permit of the request.
-    pub(crate) fn send(self) {
+    pub fn send(self) {
         self.request.reply.send(self.answer);
     }
 }
@@ -175,7 +175,7 @@ impl Reply {
 
     /// Calls `callback` with the answer. For actors of the same leadership: they stop with it, so a
     /// stale answer does no harm and needs no confirmation by a quorum.
-    pub(crate) fn within(callback: impl FnOnce(Result<Answer, Refusal>) + Send + 'static) -> Self {
+    pub fn within(callback: impl FnOnce(Result<Answer, Refusal>) + Send + 'static) -> Self {
         Self { callback: Some(Box::new(callback)), within: true }
     }
 

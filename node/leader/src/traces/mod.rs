@@ -19,6 +19,6 @@ mod shard;
 mod span;
 
 pub use collector::Error;
-pub(crate) use context::trace_id;
+pub use context::trace_id;
 pub use queue::Traces;
 pub(crate) use shard::{ShardTraces, Traced};

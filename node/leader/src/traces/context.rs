@@ -50,7 +50,7 @@ fn number(field: &str, digits: usize) -> Option<u128> {
 }
 
 /// The id of a run's trace, for log lines. `traceparent` can be that of the run or of one of its attempts.
-pub(crate) fn trace_id(traceparent: &str, uid: RunUid) -> String {
+pub fn trace_id(traceparent: &str, uid: RunUid) -> String {
     let trace = TraceContext::parse(traceparent).map_or(uid.0, |context| context.trace);
     format!("{trace:032x}")
 }

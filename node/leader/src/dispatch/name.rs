@@ -70,7 +70,7 @@ impl LeaseName {
     }
 
     /// The message whose encoding is [`Self::encode`].
-    pub(crate) fn to_proto(&self) -> peer::LeaseName {
+    pub fn to_proto(&self) -> peer::LeaseName {
         peer::LeaseName {
             shard: self.shard,
             namespace: self.key.namespace.to_string(),

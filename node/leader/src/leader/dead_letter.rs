@@ -15,7 +15,7 @@ const PART: usize = 500;
 const COUNTED_MAX: usize = 10_000;
 
 /// A run or an item that needs attention from a person.
-pub(crate) struct DeadLetter {
+pub struct DeadLetter {
     /// The run, without its payloads and steps.
     pub run: RunSummary,
     /// The failed item, or the step that a run needs attention for; `None` if no step caused the dead letter.
@@ -31,7 +31,7 @@ pub(crate) struct DeadLetter {
 impl DeadLetter {
     /// Reads the dead letter that an index entry refers to. Returns `None` if the item did not fail
     /// for good, if its workflow does not keep failed items, or if an operator discarded it.
-    pub(crate) fn at(store: &ShardStore, plans: &PlanCache, place: &RunPlace) -> Result<Option<Self>, PlanError> {
+    pub fn at(store: &ShardStore, plans: &PlanCache, place: &RunPlace) -> Result<Option<Self>, PlanError> {
         let Some(run) = store.run_summary(place.uid)? else { return Ok(None) };
         let Some(item) = &place.step else {
             // The head keeps its `attention` after a person has settled the run, so the status

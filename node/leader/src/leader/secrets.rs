@@ -57,7 +57,7 @@ pub(crate) fn refusal(
 
 /// Returns the place of each secret whose rule names one. A worker finds the other
 /// secrets by their names.
-pub(crate) fn places(book: &SecretBook, names: &[String]) -> Vec<SecretPlace> {
+pub fn places(book: &SecretBook, names: &[String]) -> Vec<SecretPlace> {
     let place = |name: &String| {
         let place = match spec(book, name)?.source.clone()? {
             Source::Env(variable) => Place::Env(variable),

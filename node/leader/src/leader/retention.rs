@@ -63,7 +63,7 @@ pub enum RemoveError {
 impl Retention {
     /// Exports the history of a run, if a folder is configured. Returns the part of a record that
     /// removes the run; `None` if there is no such run.
-    pub(crate) async fn prepare(&self, store: &ShardStore, uid: RunUid) -> Result<Option<log::PurgeRun>, RemoveError> {
+    pub async fn prepare(&self, store: &ShardStore, uid: RunUid) -> Result<Option<log::PurgeRun>, RemoveError> {
         // Read the head before the export: if the run changes meanwhile, its sequence no longer
         // matches, and the run stays.
         let Some(head) = store.run_head(uid)? else { return Ok(None) };
@@ -80,7 +80,7 @@ impl Retention {
 
     /// Proposes to remove ended runs, and waits until this node has applied the record. Returns one
     /// answer for each run.
-    pub(crate) async fn remove(&self, led: &LedShard, purges: Vec<log::PurgeRun>) -> Result<Vec<BatchAnswer>, RemoveError> {
+    pub async fn remove(&self, led: &LedShard, purges: Vec<log::PurgeRun>) -> Result<Vec<BatchAnswer>, RemoveError> {
         if purges.is_empty() {
             return Ok(Vec::new());
         }

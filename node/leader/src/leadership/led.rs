@@ -56,13 +56,13 @@ struct LedInner {
 
 impl LedShard {
     /// Creates a leadership. The caller has already applied the record that opens its epoch.
-    pub(crate) fn new(shard: u32, term: u64, group: Group, system: SystemStore, supervisor: ActorRef<ShardMessage>) -> Self {
+    pub fn new(shard: u32, term: u64, group: Group, system: SystemStore, supervisor: ActorRef<ShardMessage>) -> Self {
         let inner = LedInner { supervisor, ended: AtomicBool::new(false), mailboxes: Mutex::default() };
         Self { shard, term, group, system, inner: Arc::new(inner) }
     }
 
     /// Appends a record in this leadership's term, and waits until this node has applied it.
-    pub(crate) async fn propose(&self, record: log::Record) -> Result<Option<RecordAnswer>, ProposeError> {
+    pub async fn propose(&self, record: log::Record) -> Result<Option<RecordAnswer>, ProposeError> {
         let record = self.system.encode_record(log::Record { term: self.term, ..record });
         let proposed = self.group.propose(self.term, record).await?;
         Ok(RecordAnswer::decode(&proposed.answer))
@@ -85,7 +85,7 @@ impl LedShard {
     /// noticing reads stale state. So answers to callers outside this leadership are sent only
     /// after a quorum has confirmed the leadership; one confirmation serves all of them. Without a
     /// confirmation they get [`Refusal::NotLeader`].
-    pub(crate) fn answer(&self, decided: Vec<Decided>) {
+    pub fn answer(&self, decided: Vec<Decided>) {
         let (external, internal): (Vec<_>, Vec<_>) = decided.into_iter().partition(|decided| decided.request.reply.is_external());
         internal.into_iter().for_each(Decided::send);
         if external.is_empty() {
@@ -137,7 +137,7 @@ impl LedShard {
     }
 
     /// Ends the leadership and drops the requests that are still undecided, which answers them.
-    pub(crate) fn end(&self) {
+    pub fn end(&self) {
         self.inner.ended.store(true, Ordering::Release);
         let mailboxes = std::mem::take(&mut *self.inner.mailboxes.lock());
         mailboxes.values().for_each(|mailbox| mailbox.clear());
@@ -175,7 +175,7 @@ impl LedShards {
     }
 
     /// Returns true if this node leads the shard in exactly this term.
-    pub(crate) fn is_led(&self, shard: u32, term: u64) -> bool {
+    pub fn is_led(&self, shard: u32, term: u64) -> bool {
         self.shards.read().get(&shard).is_some_and(|led| led.term == term)
     }
 
@@ -192,19 +192,19 @@ impl LedShards {
         }
     }
 
-    pub(crate) fn begin(&self, led: LedShard) {
+    pub fn begin(&self, led: LedShard) {
         self.shards.write().insert(led.shard, led);
         self.opened.send_replace(());
     }
 
     /// Watches for new leaderships that accept requests.
-    pub(crate) fn opened(&self) -> watch::Receiver<()> {
+    pub fn opened(&self) -> watch::Receiver<()> {
         self.opened.subscribe()
     }
 
     /// Removes the leadership of this term, unless a newer leadership has replaced it. The caller
     /// has to call [`LedShard::end`] on the result.
-    pub(crate) fn take(&self, shard: u32, term: u64) -> Option<LedShard> {
+    pub fn take(&self, shard: u32, term: u64) -> Option<LedShard> {
         let mut shards = self.shards.write();
         if shards.get(&shard).is_some_and(|led| led.term == term) { shards.remove(&shard) } else { None }
     }

@@ -15,7 +15,7 @@ use quorus_node_state::{
 };
 
 /// The label of a run with the begin of the alert that started the run.
-pub(crate) const ALERT_LABEL: &str = "quorus.alert_started_at";
+pub const ALERT_LABEL: &str = "quorus.alert_started_at";
 
 /// How long after its end a change can fail because of an incident.
 const INCIDENT_WITHIN: Millis = Millis(24 * 60 * 60 * 1000);
@@ -115,7 +115,7 @@ impl FirstEnd {
 }
 
 /// Parses a time in the format of Alertmanager.
-pub(crate) fn alert_time(text: &str) -> Option<Timestamp> {
+pub fn alert_time(text: &str) -> Option<Timestamp> {
     let time: prost_types::Timestamp = text.parse().ok()?;
     // Alertmanager writes a missing time as a time in the year 1.
     (time.seconds > 0).then(|| Timestamp(time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)))

@@ -28,12 +28,12 @@ mod shard;
 mod task;
 mod timers;
 
-pub(crate) use dead_letter::DeadLetter;
+pub use dead_letter::DeadLetter;
 pub use export::Exporter;
 pub(crate) use outbox::{OutboxEntry, OutboxSender};
 pub use plans::{PlanCache, PlanError};
-pub(crate) use results::{ALERT_LABEL, alert_time};
+pub use results::{ALERT_LABEL, alert_time};
 pub use retention::{RemoveError, Retention};
 pub use run_messages::RunMessages;
-pub(crate) use secrets::places as secret_places;
+pub use secrets::places as secret_places;
 pub use shard::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor};

@@ -84,7 +84,7 @@ impl Traces {
     }
 
     /// The `traceparent` that an attempt passes on. Without a receiver, this is the one that the run's caller sent.
-    pub(crate) fn traceparent(&self, info: &RunInfo, step: &StepId, attempt: u32) -> String {
+    pub fn traceparent(&self, info: &RunInfo, step: &StepId, attempt: u32) -> String {
         match &self.on {
             Some(senders) => RunTrace::of(info, senders.sampling).traceparent(step, attempt),
             None => info.traceparent.clone(),
