@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use quorus_node_cluster::balance::Balancer;
+use quorus_node_workers::gateway::Gateway;
 use tokio_util::sync::CancellationToken;
-
-use crate::gateway::Gateway;
 
 /// An election may make this node a leader again, and a worker may not have left. So both are asked to go
 /// again after this pause.

@@ -17,8 +17,6 @@ pub mod console;
 pub mod dev;
 mod disk_guard;
 mod drain;
-pub mod executors;
-pub mod gateway;
 mod health;
 mod indicators;
 mod marks;

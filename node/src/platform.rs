@@ -23,13 +23,12 @@ use quorus_node_base::{
     trust::{SecureListener, Security, Trust},
 };
 use quorus_node_request::audit::AuditLog;
+use quorus_node_workers::gateway::{StepLogs, StepPrinter};
 use quorus_raft::{
     Net, Options,
     disk::{Disk, DiskError, RocksDisk, RocksOptions},
 };
 use tokio_util::sync::CancellationToken;
-
-use crate::gateway::{StepLogs, StepPrinter};
 
 /// Why a part of the environment can't be used.
 #[derive(Debug, thiserror::Error)]

@@ -11,6 +11,7 @@ use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
     wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
 };
+use quorus_node_workers::gateway::ShortenOutcomes;
 use quorus_proto::{
     DESCRIPTORS,
     peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
@@ -28,7 +29,6 @@ use tower::{Layer as _, util::BoxCloneSyncService};
 
 use crate::{
     api::{Prober, Workers},
-    gateway::ShortenOutcomes,
     marks::ShareMarks,
     misdirected::RefuseMisdirected,
     service::ServiceContext,

@@ -10,11 +10,12 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node::{gateway::StepLogs, node, platform::Platform};
+use quorus_node::{node, platform::Platform};
 use quorus_node_base::{
     causes::with_causes, clock::Clock, config::Config, disk_space::DiskSpace, identity::Identity, observe::Readiness, trust::Trust,
 };
 use quorus_node_request::audit::AuditLog;
+use quorus_node_workers::gateway::StepLogs;
 use quorus_raft::{NodeId, Options, disk::MemoryDisk};
 use tokio_util::sync::CancellationToken;
 

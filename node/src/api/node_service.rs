@@ -11,13 +11,12 @@ use quorus_node_base::{clock_bound::ClockBound, connection::ConnectedPeer, folde
 use quorus_node_cluster::{fitness::Fitness, members::Registrar};
 use quorus_node_request::{caller, caller::CallerKind, wire::errors};
 use quorus_node_state::{formats::OwnSupport, system::SystemStore};
+use quorus_node_workers::gateway::Gateway;
 use quorus_proto::peer::{
     JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, node_service_server::NodeService,
 };
 use quorus_raft::{Group, Host};
 use tonic::{Request, Response, Status};
-
-use crate::gateway::Gateway;
 
 /// The service that answers probes. Cheap to clone.
 #[derive(Clone)]

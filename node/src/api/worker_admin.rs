@@ -5,15 +5,13 @@ use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
 use quorus_node_state::system::FlowCommand;
+use quorus_node_workers::executors;
 use quorus_proto::v1::{self, worker_admin_service_client::WorkerAdminServiceClient, worker_admin_service_server::WorkerAdminService};
 use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::{Api, fan_out, queue_service::switched};
-use crate::{
-    executors,
-    service::{ServiceContext, system_change::change_flow},
-};
+use crate::service::{ServiceContext, system_change::change_flow};
 
 #[tonic::async_trait]
 impl WorkerAdminService for Api {
@@ -94,7 +92,7 @@ fn shown_incarnation(incarnation: &str) -> String {
 fn here(context: &ServiceContext) -> Vec<v1::WorkerInfo> {
     let flow = context.system.flow();
     let now = context.clock.now();
-    let info = |worker: crate::gateway::SessionView| {
+    let info = |worker: quorus_node_workers::gateway::SessionView| {
         let age = i64::try_from(worker.since.elapsed().as_millis()).unwrap_or(0);
         v1::WorkerInfo {
             drained: flow.drained_workers.get(&worker.name).map(switched),

@@ -11,6 +11,7 @@ use quorus_node_request::{
     caller::WorkerBounds,
     wire::{errors, errors::reason, limits},
 };
+use quorus_node_workers::gateway::{Gateway, WorkerSession};
 use quorus_proto::v1::{
     RegisterWorker, WorkRequest, WorkResponse, WorkerRegistered, work_request, work_response, worker_service_server::WorkerService,
 };
@@ -18,8 +19,6 @@ use quorus_spec::text::shell_word;
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Code, Request, Response, Status, Streaming};
-
-use crate::gateway::{Gateway, WorkerSession};
 
 /// Accepts the streams of workers.
 pub struct Workers {
@@ -91,7 +90,7 @@ impl WorkerService for Workers {
 }
 
 /// The error for a message that can't be read. An outcome is never too long: see
-/// [`crate::gateway::ShortenOutcomes`].
+/// [`quorus_node_workers::gateway::ShortenOutcomes`].
 fn unreadable(status: Status) -> Status {
     match status.code() {
         Code::OutOfRange => {
@@ -158,7 +157,7 @@ fn check(register: &RegisterWorker) -> Result<(), Status> {
         "a queue's name has letters, digits, `.`, `_`, `-`, at most 200",
     );
     must(
-        !register.queues.iter().any(|queue| queue.starts_with(crate::executors::RESERVED_PREFIX)),
+        !register.queues.iter().any(|queue| queue.starts_with(quorus_node_workers::executors::RESERVED_PREFIX)),
         "queues",
         "queues that begin with `quorus.` are for nodes themselves",
     );

@@ -30,6 +30,7 @@ use quorus_node_leader::{
 };
 use quorus_node_request::admission::Admission;
 use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
+use quorus_node_workers::gateway::Gateway;
 use quorus_raft::{Host, Options};
 use quorus_secrets::Secrets;
 use tokio_util::sync::CancellationToken;
@@ -37,7 +38,6 @@ use tokio_util::sync::CancellationToken;
 use super::{Error, open::Opened};
 use crate::{
     api::{Prober, Running},
-    gateway::Gateway,
     platform::Platform,
     server,
     service::{OpenRuns, ServiceContext},

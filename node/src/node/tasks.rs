@@ -5,15 +5,14 @@ use std::sync::Arc;
 use quorus_node_base::{clock_bound::UntrustedClock, connection::Listen};
 use quorus_node_cluster::{backup, damaged_files::DamagedFiles, restore};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
+use quorus_node_workers::gateway::follow_flow;
 use quorus_raft::Group;
 use ractor::ActorRef;
 use tokio::{sync::watch, task::JoinHandle};
 
 use super::{Error, HttpParts, parts::Node};
 use crate::{
-    automation, disk_guard, drain,
-    gateway::follow_flow,
-    health, indicators, server,
+    automation, disk_guard, drain, health, indicators, server,
     server::{Running, Server},
     service::{ServiceContext, start_builtin_worker},
 };

@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use quorus_node_workers::executors::{CloudEvent, STRUCTURED};
 use quorus_proto::v1::{HttpReceiver, NotifierEvent, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver};
 use serde_json::{Value, json};
 
 use super::message::{Message, name_of};
-use crate::executors::{CloudEvent, STRUCTURED};
 
 const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
 const SLACK: &str = "https://slack.com/api/chat.postMessage";

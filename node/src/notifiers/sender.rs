@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorus_node_base::http_url;
 use quorus_node_leader::leader::secret_places;
 use quorus_node_state::system::{SecretBook, SystemStore};
+use quorus_node_workers::executors::{NotTaken, OperatorClient};
 use quorus_proto::v1::{NotifierReceiver, Task, notifier_receiver::Receiver};
 use quorus_secrets::{Resolved, Secrets, marker};
 use quorus_spec::secrets_in;
@@ -16,10 +17,7 @@ use super::{
     format::{self, Post},
     message::Message,
 };
-use crate::{
-    executors::{NotTaken, OperatorClient},
-    service::ServiceContext,
-};
+use crate::service::ServiceContext;
 
 /// A longer error text of a receiver is cut, in characters.
 const ANSWER_MAX: usize = 300;

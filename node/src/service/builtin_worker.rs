@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use data_encoding::BASE64URL_NOPAD;
 use quorus_node_base::{addresses::AllowedAddresses, config::Config};
+use quorus_node_workers::{executors, executors::Services};
 use tokio_util::sync::CancellationToken;
 
 use super::{ServiceContext, emitted_signals::EmittedSignals};
-use crate::{executors, executors::Services};
 
 /// Starts the built-in worker, which executes `http`, `gate` and `emit` steps on every node.
 pub fn start_builtin_worker(config: &Config, lease: Duration, context: &Arc<ServiceContext>, stop: &CancellationToken) {

@@ -28,12 +28,12 @@ use quorus_node_state::{
     store::ShardStore,
     system::{SystemPort, SystemStore},
 };
+use quorus_node_workers::gateway::Gateway;
 use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
 
 use super::{OpenRuns, delivered_messages::DeliveredMessages};
-use crate::gateway::Gateway;
 
 /// The parts of a node that its services use.
 pub struct ServiceContext {

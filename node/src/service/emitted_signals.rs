@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use quorus_engine::{Payload, Principal};
 use quorus_node_leader::leadership::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, from_proto};
+use quorus_node_workers::executors::{SignalError, SignalRequest, Signals};
 use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::{Change, ChangeRun, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start};
-use crate::executors::{SignalError, SignalRequest, Signals};
 
 /// How long a signal may take. It may have to wait for a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);

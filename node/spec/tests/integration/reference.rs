@@ -215,7 +215,7 @@ fn listed(heading: &str) -> BTreeSet<String> {
 fn every_reserved_failure_type_is_listed() {
     let is_type = |word: &str| word.starts_with("Quorus") && word.len() > 8 && word.chars().all(|c| c.is_ascii_alphanumeric());
     let mut used = quoted("node/engine/src", &is_type);
-    used.extend(quoted("node/src/executors", &is_type));
+    used.extend(quoted("node/workers/src/executors", &is_type));
     let listed = listed("## Reserved failure types");
     let missing: Vec<_> = used.difference(&listed).collect();
     assert!(missing.is_empty(), "failure types that the reference does not list: {missing:?}");
@@ -223,7 +223,7 @@ fn every_reserved_failure_type_is_listed() {
 
 #[test]
 fn the_refusals_that_are_retried_are_named() {
-    let text = fs::read_to_string(root().join("node/src/executors/http.rs")).unwrap();
+    let text = fs::read_to_string(root().join("node/workers/src/executors/http.rs")).unwrap();
     let statuses = text.split_once("RETRY_LATER: [u16; 3] = [").unwrap().1.split_once(']').unwrap().0;
     let (first, last) = statuses.rsplit_once(", ").unwrap();
     let named = document().matches(&format!("{first} and {last}")).count();

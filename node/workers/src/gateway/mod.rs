@@ -10,7 +10,7 @@
 //! - [`step_logs`]: keeps the log lines of steps.
 //! - [`step_printer`]: writes log lines of steps to standard error.
 //!
-//! The gRPC service for workers is in [`crate::api`]. The leaders' side is [`quorus_node_leader::dispatch`].
+//! The gRPC service for workers is in `api`. The leaders' side is [`quorus_node_leader::dispatch`].
 
 mod flow;
 #[expect(clippy::module_inception, reason = "the file has the main type of this folder, `Gateway`")]

@@ -24,12 +24,12 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// HTTP client for addresses that operators and administrators have configured. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct OperatorClient(Outgoing);
+pub struct OperatorClient(Outgoing);
 
 /// Why an event was not accepted. The text never contains the whole URL, which may contain a
 /// secret.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotTaken {
+pub enum NotTaken {
     /// The address sent no answer.
     #[error("{0}")]
     Unanswered(String),
@@ -49,7 +49,7 @@ impl OperatorClient {
     ///
     /// # Errors
     /// If the body was not accepted.
-    pub(crate) async fn post(&self, url: Url, headers: HeaderMap, body: Bytes) -> Result<Bytes, NotTaken> {
+    pub async fn post(&self, url: Url, headers: HeaderMap, body: Bytes) -> Result<Bytes, NotTaken> {
         let call = Call {
             method: Method::POST,
             url,
@@ -74,7 +74,7 @@ impl OperatorClient {
     ///
     /// # Errors
     /// If the event was not accepted.
-    pub(crate) async fn post_event(&self, url: &Url, event: &CloudEvent) -> Result<(), NotTaken> {
+    pub async fn post_event(&self, url: &Url, event: &CloudEvent) -> Result<(), NotTaken> {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(STRUCTURED))]);
         self.post(url.clone(), headers, event.structured().to_string().into()).await.map(drop)
     }

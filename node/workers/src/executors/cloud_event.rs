@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::{attempt::Fault, outgoing};
 
 /// Content type of an event in structured mode.
-pub(crate) const STRUCTURED: &str = "application/cloudevents+json; charset=UTF-8";
+pub const STRUCTURED: &str = "application/cloudevents+json; charset=UTF-8";
 
 /// How an event is put into a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -22,14 +22,14 @@ pub(super) enum Mode {
 
 /// An event with the attributes of CloudEvents 1.0.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct CloudEvent {
-    pub(crate) id: String,
-    pub(crate) source: String,
-    pub(crate) kind: String,
-    pub(crate) subject: Option<String>,
-    pub(crate) time: Option<String>,
-    pub(crate) traceparent: Option<String>,
-    pub(crate) data: Option<Value>,
+pub struct CloudEvent {
+    pub id: String,
+    pub source: String,
+    pub kind: String,
+    pub subject: Option<String>,
+    pub time: Option<String>,
+    pub traceparent: Option<String>,
+    pub data: Option<Value>,
 }
 
 impl CloudEvent {
@@ -40,7 +40,7 @@ impl CloudEvent {
     }
 
     /// The event as one JSON document.
-    pub(crate) fn structured(&self) -> Value {
+    pub fn structured(&self) -> Value {
         let mut event: Map<String, Value> = self.attributes().into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
         if let Some(data) = &self.data {
             event.insert("datacontenttype".to_owned(), "application/json".into());

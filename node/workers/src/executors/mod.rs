@@ -35,9 +35,9 @@ mod session;
 #[cfg(test)]
 mod testing;
 
-pub(crate) use cloud_event::{CloudEvent, STRUCTURED};
+pub use cloud_event::{CloudEvent, STRUCTURED};
 pub use emit::{SignalError, SignalRequest, Signals};
-pub(crate) use operator::{NotTaken, OperatorClient};
+pub use operator::{NotTaken, OperatorClient};
 pub use services::Services;
 pub use session::{Arguments, start};
 
