@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{formats::Format, system::SystemCommand};
 use quorus_proto::{
     log::AuditHash,
@@ -12,8 +13,6 @@ use quorus_proto::{
 use quorus_raft::NodeId;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, transport::Channel};
-
-use crate::service::ServiceContext;
 
 /// Pause between two commands that record hashes.
 const EVERY: Duration = Duration::from_secs(10);

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use quorus_node_base::{clock_bound::UntrustedClock, config::Config};
+use quorus_node_service::ServiceContext;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{audit_hashes, notifiers, schedules, service::ServiceContext};
+use crate::{audit_hashes, notifiers, schedules};
 
 /// Starts schedules, notifiers and the recording of audit hashes. They run until `stop` is cancelled.
 pub fn start(

@@ -15,10 +15,9 @@ use quorus_node_base::{
     observe::{Check, Readiness},
 };
 use quorus_node_cluster::balance::Balancer;
+use quorus_node_service::ServiceContext;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-
-use crate::service::ServiceContext;
 
 /// Pause between two checks of the sync that is in progress.
 const LOOK_AT_SYNCS_EVERY: Duration = Duration::from_millis(100);

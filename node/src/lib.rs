@@ -27,6 +27,5 @@ pub mod platform;
 pub mod schedules;
 mod serve;
 pub mod server;
-pub mod service;
 mod tls_required;
 pub mod triggers;

@@ -11,6 +11,7 @@ use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
     wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
 };
+use quorus_node_service::ServiceContext;
 use quorus_node_workers::gateway::ShortenOutcomes;
 use quorus_proto::{
     DESCRIPTORS,
@@ -31,7 +32,6 @@ use crate::{
     api::{Prober, Workers},
     marks::ShareMarks,
     misdirected::RefuseMisdirected,
-    service::ServiceContext,
     tls_required::RequireTls,
 };
 

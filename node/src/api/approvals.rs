@@ -8,13 +8,13 @@ use quorus_node_request::{
     routing,
     wire::{RequestContext, errors, limits, to_proto, value_location::run_name},
 };
+use quorus_node_service::{ServiceContext, apply_known, other_nodes, waiting_approvals};
 use quorus_node_state::store::{LoadedRun, RunPlace};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::steps;
-use crate::service::{ServiceContext, apply_known, other_nodes, waiting_approvals};
 
 /// The metadata key of forwarded requests with the number of the shard to list.
 const SHARD: &str = "quorus-shards";

@@ -7,6 +7,7 @@ use quorus_node_request::{
     audit::{Line, Position, Query, Verdict},
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, limits, to_proto},
 };
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::HashPlace;
 use quorus_proto::{
     log::StoredChange,
@@ -15,7 +16,6 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::{Api, fan_out::ask_others};
-use crate::service::ServiceContext;
 
 /// How many kept changes are read at a time.
 const CHANGES_READ: usize = 1_000;

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
+use quorus_node_service::{overrides, system_change::change_resource};
 use quorus_node_state::system::{calendar_entry, calendar_override_entry};
 use quorus_proto::v1;
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::service::{overrides, system_change::change_resource};
 
 pub(super) async fn apply(api: &Api, request: Request<v1::ApplyCalendarRequest>) -> Result<Response<v1::ApplyCalendarResponse>, Status> {
     let request_context = RequestContext::of(&request);

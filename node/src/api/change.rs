@@ -2,14 +2,11 @@
 
 use quorus_engine::Command;
 use quorus_node_request::wire::RequestContext;
+use quorus_node_service::{Answered, ChangeRun, RunChange, ServiceContext, change_run};
 use quorus_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::run_view;
-use crate::{
-    service,
-    service::{Answered, ChangeRun, RunChange, ServiceContext, change_run},
-};
 
 /// Signals, cancels or terminates a run, and returns it.
 pub(super) async fn change_and_show(
@@ -36,7 +33,7 @@ pub(super) async fn change_once<M: RunChange>(
     let size_limit = request_context.size_limit()?;
     let mut message = request.into_inner();
     let command = command(&message);
-    let changed = match service::change_once(context, &request_context, &mut message, &command).await? {
+    let changed = match quorus_node_service::change_once(context, &request_context, &mut message, &command).await? {
         Answered::Here(shard) => {
             let (namespace, run_id) = message.run();
             answer(run_view::read_run(context, shard, namespace, run_id, size_limit)?)

@@ -7,6 +7,7 @@ use quorus_engine::Timestamp;
 use quorus_node_base::zones;
 use quorus_node_cluster::finalizer::Progress;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, SystemAnswer, SystemCommand},
@@ -15,7 +16,6 @@ use quorus_proto::v1::{self, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, node_change, queue_service::switched, shard_status};
-use crate::service::ServiceContext;
 
 /// How long to wait for nodes that don't answer: they may have just been started.
 const HEARD_WITHIN: Duration = Duration::from_secs(3);

@@ -2,11 +2,11 @@
 //! have to know.
 
 use quorus_node_request::wire::RequestContext;
+use quorus_node_service::{children, workflow_pause};
 use quorus_proto::peer::{self, courier_service_server::CourierService};
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use crate::service::{children, workflow_pause};
 
 #[tonic::async_trait]
 impl CourierService for Api {

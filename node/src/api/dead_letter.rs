@@ -10,6 +10,7 @@ use quorus_node_request::{
     routing,
     wire::{RequestContext, SizeLimit, errors, limits, room::is_item, to_proto, value_location::run_name},
 };
+use quorus_node_service::{ServiceContext, apply_known, spread, spread::Spread};
 use quorus_node_state::{
     query::RunFilter,
     store::{RunPlace, RunSummary, ShardStore, row_of},
@@ -19,7 +20,6 @@ use quorus_raft::{GroupId, NodeId};
 use tonic::Status;
 
 use super::index_service;
-use crate::service::{ServiceContext, apply_known, spread, spread::Spread};
 
 /// Maximum number of index entries that are read from the store at a time.
 const PART: usize = 500;

@@ -9,6 +9,7 @@ use quorus_engine::{
 };
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
 use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
+use quorus_node_service::{ServiceContext, vouching};
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
     store::LoadedRun,
@@ -18,8 +19,6 @@ use quorus_proto::v1;
 use quorus_raft::GroupId;
 use quorus_spec::text::{namespace_option, plural, shell_word};
 use tonic::Status;
-
-use crate::service::{ServiceContext, vouching};
 
 /// Maximum number of waiting steps in one response. People don't read more.
 const REASONS_MAX: usize = 1_000;

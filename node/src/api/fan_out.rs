@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use quorus_node_request::wire::RequestContext;
+use quorus_node_service::ServiceContext;
 use quorus_raft::NodeId;
 use tokio::time::Instant;
 use tonic::{Response, Status, transport::Channel};
-
-use crate::service::ServiceContext;
 
 /// A node that takes longer to answer is reported as missing.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);

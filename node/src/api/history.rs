@@ -1,12 +1,12 @@
 //! Returns pages of a run's history.
 
 use quorus_node_request::wire::{SizeLimit, errors, history_event, limits, value_location::run_name};
+use quorus_node_service::{ServiceContext, uid_of};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::write_only;
-use crate::service::{ServiceContext, uid_of};
 
 /// Returns a page of a run's history.
 pub(super) fn page(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use quorus_node_leader::leadership::LedShard;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto};
+use quorus_node_service::{LeaderCall, dead_letters, oldest, purge_run, read_fresh_shards, redrive, spread, spread::Spread};
 use quorus_node_state::query::RunFilter;
 use quorus_proto::v1::{
     self, index_service_client::IndexServiceClient, index_service_server::IndexService, run_service_server::RunService as _,
@@ -13,7 +14,6 @@ use quorus_raft::GroupId;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Api, dead_letter};
-use crate::service::{LeaderCall, dead_letters, oldest, purge_run, read_fresh_shards, redrive, spread, spread::Spread};
 
 pub(super) fn client(channel: Channel) -> IndexServiceClient<Channel> {
     IndexServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)

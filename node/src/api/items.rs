@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use quorus_engine::{PlannedKind, Rejection, StepId};
 use quorus_node_leader::leadership::Refusal;
 use quorus_node_request::wire::{SizeLimit, errors, limits, value_location::run_name};
+use quorus_node_service::{ServiceContext, run_error, uid_of};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::steps;
-use crate::service::{ServiceContext, run_error, uid_of};
 
 /// Returns a page of the items of a container.
 pub(super) fn page(

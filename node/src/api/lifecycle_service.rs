@@ -2,6 +2,10 @@
 
 use quorus_engine::{Command, StepId};
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, from_proto, limits};
+use quorus_node_service::{
+    Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, other_nodes, prepare_migration,
+    read_barrier, signal_with_start,
+};
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, lifecycle_service_server::LifecycleService};
 use tonic::{Request, Response, Status};
@@ -10,10 +14,6 @@ use super::{
     Api, approvals,
     change::{change_and_show, change_once},
     explain, run_view,
-};
-use crate::service::{
-    Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, other_nodes, prepare_migration,
-    read_barrier, signal_with_start,
 };
 
 #[tonic::async_trait]

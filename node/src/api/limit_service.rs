@@ -5,16 +5,16 @@
 use std::cmp::Reverse;
 
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
+use quorus_node_service::{
+    open_runs_here,
+    system_change::{FlowChange, change_flow},
+};
 use quorus_node_state::{limits::LimitSpec, system::FlowCommand};
 use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_service_server::LimitService};
 use quorus_raft::NodeId;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, fan_out};
-use crate::service::{
-    open_runs_here,
-    system_change::{FlowChange, change_flow},
-};
 
 #[tonic::async_trait]
 impl LimitService for Api {

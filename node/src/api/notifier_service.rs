@@ -3,15 +3,13 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
+use quorus_node_service::system_change::change_resource;
 use quorus_node_state::system::notifier_entry;
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::{
-    notifiers::{format::shown, message::Message, sender::Sender},
-    service::system_change::change_resource,
-};
+use crate::notifiers::{format::shown, message::Message, sender::Sender};
 
 #[tonic::async_trait]
 impl NotifierService for Api {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use quorus_node_leader::dispatch::{Depth, fits};
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
+use quorus_node_service::system_change::change_flow;
 use quorus_node_state::system::{FlowCommand, Switch};
 use quorus_proto::v1::{self, queue_service_client::QueueServiceClient, queue_service_server::QueueService};
 use tonic::{Request, Response, Status};
 
 use super::{Api, fan_out, worker_admin};
-use crate::service::system_change::change_flow;
 
 #[tonic::async_trait]
 impl QueueService for Api {

@@ -13,6 +13,7 @@ use quorus_node_request::wire::{
     history_event, to_proto,
     value_location::{ValueKind, ValueLocation},
 };
+use quorus_node_service::ServiceContext;
 use quorus_node_state::store::{ShardStore, StoreError, digest};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
@@ -20,7 +21,6 @@ use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
 use super::write_only;
-use crate::service::ServiceContext;
 
 /// Bytes reserved for the message around a part of a value.
 const FRAME_BYTES: usize = 4 * 1024;

@@ -5,13 +5,13 @@ use std::pin::Pin;
 
 use futures::Stream;
 use quorus_node_request::wire::{RequestContext, errors, from_proto, limits};
+use quorus_node_service::{
+    Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, other_nodes, read_barrier, read_fresh, start_run, uid_of,
+};
 use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
 use super::{Api, change::change_and_show, history, items, reference::Reference, run_view, steps, watch};
-use crate::service::{
-    Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, other_nodes, read_barrier, read_fresh, start_run, uid_of,
-};
 
 #[tonic::async_trait]
 impl RunService for Api {

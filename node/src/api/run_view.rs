@@ -3,6 +3,7 @@
 
 use quorus_engine::{Budget, RunUid};
 use quorus_node_request::wire::{SizeLimit, errors, to_proto};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     limits::Meter,
     store::{LoadedRun, ShardStore},
@@ -12,7 +13,6 @@ use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::{steps, write_only};
-use crate::service::ServiceContext;
 
 /// Reads the current run with this id, as applied on this node, and shortens it to the size
 /// limit of the response.

@@ -6,6 +6,11 @@ use quorus_node_request::{
     definitions::{resource, schedule, schedule::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits},
 };
+use quorus_node_service::{
+    LeaderCall,
+    system_change::{named, propose, propose_at, refused},
+    version_of,
+};
 use quorus_node_state::{
     codec,
     system::{ScheduleKey, SystemAnswer, SystemCommand},
@@ -20,18 +25,11 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::{Api, calendars};
-use crate::{
-    schedules::{
-        decide,
-        firing::owned,
-        replace::settle,
-        view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
-    },
-    service::{
-        LeaderCall,
-        system_change::{named, propose, propose_at, refused},
-        version_of,
-    },
+use crate::schedules::{
+    decide,
+    firing::owned,
+    replace::settle,
+    view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
 };
 
 /// Maximum number of firings that one backfill can make.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::service::ServiceContext;
+use quorus_node_service::ServiceContext;
 
 /// Implements every gRPC service that works with [`ServiceContext`].
 ///

@@ -7,11 +7,10 @@ use std::{
 };
 
 use quorus_node_request::wire::RequestContext;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::ClusterInfo;
 use quorus_proto::v1::{self, ShardState, cluster_service_client::ClusterServiceClient};
 use quorus_raft::{GroupId, NodeId};
-
-use crate::service::ServiceContext;
 
 /// A node that takes longer to report its shards is left out.
 const TELLS_WITHIN: Duration = Duration::from_secs(1);

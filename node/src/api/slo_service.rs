@@ -6,6 +6,10 @@ use quorus_node_request::{
     definitions::maintenance,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
+use quorus_node_service::{
+    overrides,
+    system_change::{named, refused},
+};
 use quorus_node_state::{
     codec,
     formats::Format,
@@ -19,10 +23,6 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::service::{
-    overrides,
-    system_change::{named, refused},
-};
 
 #[tonic::async_trait]
 impl SloService for Api {

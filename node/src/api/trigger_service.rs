@@ -7,6 +7,11 @@ use quorus_node_request::{
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
+use quorus_node_service::{
+    LeaderCall,
+    system_change::{named, propose, refused},
+    version_of,
+};
 use quorus_node_state::{
     codec,
     system::{SystemAnswer, SystemCommand},
@@ -22,19 +27,12 @@ use quorus_raft::Group;
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::Api;
-use crate::{
-    service::{
-        LeaderCall,
-        system_change::{named, propose, refused},
-        version_of,
-    },
-    triggers::{
-        auth,
-        event::{Event, events},
-        hook::owned,
-        map::{Owner, map},
-        post::Post,
-    },
+use crate::triggers::{
+    auth,
+    event::{Event, events},
+    hook::owned,
+    map::{Owner, map},
+    post::Post,
 };
 
 /// Bytes of event documents in the response to a test. The document of each alert contains the

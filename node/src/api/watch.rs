@@ -9,12 +9,12 @@ use quorus_node_request::{
     admission::Permit,
     wire::{SizeLimit, errors, errors::reason, history_event, to_proto, value_location::run_name},
 };
+use quorus_node_service::ServiceContext;
 use quorus_proto::v1;
 use quorus_raft::{AwaitedCommits, GroupId};
 use tonic::{Code, Status};
 
 use super::{run_view, write_only};
-use crate::service::ServiceContext;
 
 /// Maximum number of events in one message.
 const EVENTS_MAX: usize = 500;

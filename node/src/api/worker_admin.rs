@@ -4,6 +4,7 @@
 use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
+use quorus_node_service::{ServiceContext, system_change::change_flow};
 use quorus_node_state::system::FlowCommand;
 use quorus_node_workers::executors;
 use quorus_proto::v1::{self, worker_admin_service_client::WorkerAdminServiceClient, worker_admin_service_server::WorkerAdminService};
@@ -11,7 +12,6 @@ use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::{Api, fan_out, queue_service::switched};
-use crate::service::{ServiceContext, system_change::change_flow};
 
 #[tonic::async_trait]
 impl WorkerAdminService for Api {

@@ -10,6 +10,10 @@ use quorus_node_request::{
     origin,
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, from_proto, limits, to_proto},
 };
+use quorus_node_service::{
+    LeaderCall, ServiceContext, in_use, schemas, system_change, vouching,
+    workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
+};
 use quorus_node_state::{
     limits::hosts_by_step,
     system::{SystemAnswer, SystemCommand, WorkflowVersion},
@@ -19,10 +23,6 @@ use quorus_raft::Group;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{Api, queue_service::switched};
-use crate::service::{
-    LeaderCall, ServiceContext, in_use, schemas, system_change, vouching,
-    workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
-};
 
 /// Counting of parked runs stops at this number.
 const PARKED_COUNTED: usize = 10_000;

@@ -11,6 +11,7 @@ use quorus_node_cluster::{
     recover,
 };
 use quorus_node_leader::replicas::{ChangedReplicas, Replicas};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{SYSTEM_GROUP, SystemReplica};
 use quorus_raft::{Group, GroupConfig};
 
@@ -19,7 +20,6 @@ use super::{
     parts::Node,
     record::{follow_members, shards_placed},
 };
-use crate::service::ServiceContext;
 
 impl Node {
     /// Opens group 0 and the replicas that it has recorded for this node. Returns the groups of the shards.

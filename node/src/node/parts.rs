@@ -29,6 +29,7 @@ use quorus_node_leader::{
     traces::Traces,
 };
 use quorus_node_request::admission::Admission;
+use quorus_node_service::{OpenRuns, ServiceContext};
 use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
 use quorus_node_workers::gateway::Gateway;
 use quorus_raft::{Host, Options};
@@ -40,7 +41,6 @@ use crate::{
     api::{Prober, Running},
     platform::Platform,
     server,
-    service::{OpenRuns, ServiceContext},
 };
 
 /// How far the clocks of two machines may differ.

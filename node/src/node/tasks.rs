@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorus_node_base::{clock_bound::UntrustedClock, connection::Listen};
 use quorus_node_cluster::{backup, damaged_files::DamagedFiles, restore};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
+use quorus_node_service::{ServiceContext, start_builtin_worker};
 use quorus_node_workers::gateway::follow_flow;
 use quorus_raft::Group;
 use ractor::ActorRef;
@@ -14,7 +15,6 @@ use super::{Error, HttpParts, parts::Node};
 use crate::{
     automation, disk_guard, drain, health, indicators, server,
     server::{Running, Server},
-    service::{ServiceContext, start_builtin_worker},
 };
 
 /// The root of the actors that lead shards, and what decides whether they may.

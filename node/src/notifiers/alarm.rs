@@ -5,6 +5,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use quorus_engine::Timestamp;
 use quorus_node_request::definitions::notifier::event_of;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
     system::{ResourceBook, SystemCommand, notice_entry},
@@ -12,8 +13,6 @@ use quorus_node_state::{
 use quorus_proto::log::{ChangeResource, Notice, NoticeCause, NoticeSubject};
 use serde_json::Value;
 use tonic::Status;
-
-use crate::service::ServiceContext;
 
 /// The begin or the end of a problem with a schedule or an objective.
 #[derive(Clone, Debug)]

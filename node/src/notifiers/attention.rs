@@ -11,6 +11,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_node_leader::leader::{DeadLetter, PlanError};
+use quorus_node_service::ServiceContext;
 use quorus_node_workers::executors::{CloudEvent, NotTaken, OperatorClient};
 use reqwest::Url;
 use serde_json::json;
@@ -18,7 +19,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::lanes::{PART, count_page, pause_after};
-use crate::service::ServiceContext;
 
 /// Minimum pause between two searches for new runs that need a person.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

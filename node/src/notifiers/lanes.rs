@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorus_node_base::observe::names;
 use quorus_node_leader::leadership::LedShard;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     store::{NoticeKey, StoreError},
     system::{SYSTEM_GROUP, SystemCommand},
@@ -23,7 +24,6 @@ use super::{
     message::Message,
     sender::{NotSent, Sender},
 };
-use crate::service::ServiceContext;
 
 /// Minimum pause between two searches for notices.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -27,15 +27,13 @@ pub(crate) mod message;
 mod objectives;
 pub(crate) mod sender;
 
-pub(crate) use alarm::{Alarm, raise};
-pub(crate) use message::known_facts;
-
 use std::sync::Arc;
 
+pub(crate) use alarm::{Alarm, raise};
+pub(crate) use message::known_facts;
+use quorus_node_service::ServiceContext;
 use reqwest::Url;
 use tokio_util::sync::CancellationToken;
-
-use crate::service::ServiceContext;
 
 /// Starts the tasks that create notices about objectives and send all messages. They run until `stop` is cancelled.
 pub(crate) fn start(api: Arc<ServiceContext>, attention_url: Option<Url>, stop: CancellationToken) {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::errors;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     slo::{Count, SloKey},
     system::{SloBook, SystemCommand, spent_entry},
@@ -27,7 +28,6 @@ use super::{
     lanes::leads_system,
     message::known_facts,
 };
-use crate::service::ServiceContext;
 
 /// Pause between two checks of the budgets.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorus_node_base::http_url;
 use quorus_node_leader::leader::secret_places;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{SecretBook, SystemStore};
 use quorus_node_workers::executors::{NotTaken, OperatorClient};
 use quorus_proto::v1::{NotifierReceiver, Task, notifier_receiver::Receiver};
@@ -17,7 +18,6 @@ use super::{
     format::{self, Post},
     message::Message,
 };
-use crate::service::ServiceContext;
 
 /// A longer error text of a receiver is cut, in characters.
 const ANSWER_MAX: usize = 300;

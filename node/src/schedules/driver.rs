@@ -13,6 +13,7 @@ use std::{
 use quorus_engine::Timestamp;
 use quorus_node_base::{clock_bound::UntrustedClock, observe::names};
 use quorus_node_request::definitions::schedule::Definition;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand};
 use quorus_proto::{
     log::{
@@ -30,7 +31,6 @@ use super::{
     decide::{self, Decision, DecisionInput},
     firing, missing,
 };
-use crate::service::ServiceContext;
 
 /// How many schedules are handled at a time.
 const AT_WORK_MAX: usize = 64;

@@ -10,6 +10,7 @@ use quorus_node_request::{
     definitions::{schedule::Definition, timing::rfc3339},
     wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
 };
+use quorus_node_service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run};
 use quorus_node_state::{
     store::StoreError,
     system::{ScheduleKey, SystemStore},
@@ -22,7 +23,6 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use super::decide::{MESSAGE_CHARS_MAX, starter};
-use crate::service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run};
 
 /// This label has the name of the schedule that started a run.
 const LABEL: &str = "quorus.schedule";

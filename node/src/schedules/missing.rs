@@ -5,6 +5,7 @@
 
 use quorus_node_base::observe::names;
 use quorus_node_request::definitions::{schedule::Definition, timing::rfc3339};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{formats::Format, system::ScheduleKey};
 use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, NoticeCause, NoticeSubject, StoredSchedule},
@@ -14,10 +15,7 @@ use quorus_spec::text::shell_word;
 use serde_json::json;
 
 use super::{decide::reason, view::millis};
-use crate::{
-    notifiers::{Alarm, known_facts, raise},
-    service::ServiceContext,
-};
+use crate::notifiers::{Alarm, known_facts, raise};
 
 /// Marks the missing runs of a decision, and raises or ends the alarm. Must be called before the decision is
 /// recorded: if this leader dies in between, the next one makes the same decision and repeats the alarm. Returns

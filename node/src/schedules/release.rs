@@ -5,11 +5,11 @@
 
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::{RequestContext, errors};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::SystemAnswer;
 use tonic::Status;
 
 use super::{decide, driver};
-use crate::service::ServiceContext;
 
 /// Records for each schedule that was paused since `held` that it skips the times before its pause. This node's replica of
 /// group 0 must be up to date.

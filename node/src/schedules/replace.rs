@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use quorus_engine::Timestamp;
 use quorus_node_request::wire::errors;
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::ScheduleKey;
 use quorus_raft::{Group, ProposeError};
 use tonic::Status;
@@ -17,7 +18,6 @@ use super::{
     decide::{self, DecisionInput},
     driver, firing,
 };
-use crate::service::ServiceContext;
 
 /// Decides about all firings that are due by the current definition of a schedule, before a new definition replaces
 /// it. Does nothing if the current definition already has the digest `digest`. Returns the time from which the new

@@ -10,6 +10,7 @@ use quorus_node_request::{
         to_proto::{stored_principal, time},
     },
 };
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::ScheduleKey;
 use quorus_proto::{
     log::{self, StoredSchedule},
@@ -19,7 +20,6 @@ use quorus_spec::Problem;
 use tonic::{Code, Status};
 
 use super::firing::owned;
-use crate::service::ServiceContext;
 
 /// How many of the next times are returned with a schedule if the request names no number.
 pub(crate) const NEXT_DEFAULT: u32 = 5;

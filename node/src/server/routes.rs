@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorus_node_request::wire::MESSAGE_BYTES_MAX;
+use quorus_node_service::ServiceContext;
 use quorus_proto::{
     peer::courier_service_server::CourierServiceServer,
     v1::{
@@ -19,7 +20,7 @@ use quorus_proto::{
 };
 use tonic::service::Routes;
 
-use crate::{api::Api, service::ServiceContext};
+use crate::api::Api;
 
 /// The routes to all of these services.
 pub(super) fn of_api(context: &Arc<ServiceContext>) -> Routes {

@@ -43,6 +43,9 @@ use quorus_node_request::{
     definitions::{trigger, trigger::Definition},
     wire::{RequestContext, errors::reason, from_proto, to_proto},
 };
+use quorus_node_service::{
+    Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
+};
 use quorus_proto::{
     log::{Principal, StoredTrigger},
     v1::{SignalRunRequest, StartRunRequest},
@@ -58,9 +61,6 @@ use super::{
     map::{Mapped, Owner, map},
     post::Post,
     refresh::Refresh,
-};
-use crate::service::{
-    Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
 };
 
 /// Permits for POST requests. Each request takes one for each MiB of its body. Without a free

@@ -1,0 +1,47 @@
+//! Removes an ended run by request, before its retention is over.
+
+use quorus_engine::RunUid;
+use quorus_node_leader::{leader::RemoveError, leadership::LedShard};
+use quorus_node_request::wire::errors;
+use quorus_node_state::replica::BatchAnswer;
+use quorus_proto::v1;
+use quorus_raft::{GroupId, ProposeError};
+use tonic::Status;
+
+use crate::{ServiceContext, uid_of};
+
+/// Removes a run that has ended. This node leads the shard of the run.
+pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::PurgeRunRequest) -> Result<RunUid, Status> {
+    let _permit = context.admission.change()?;
+    let (namespace, run_id) = (&message.namespace, &message.run_id);
+    let store = context.store(led.shard);
+    // Only a node that still leads the shard can say that a run does not exist or has not ended.
+    if !led.confirmed().await {
+        return Err(errors::no_leader(led.shard));
+    }
+    let uid = uid_of(&store, namespace, run_id, &message.run_uid)?;
+    let run = store.run_head(uid).map_err(|error| errors::internal(&error))?.ok_or_else(|| errors::run_not_found(namespace, run_id))?;
+    if !run.status.is_final() {
+        return Err(errors::run_not_ended(run_id));
+    }
+    let retention = &context.retention;
+    let purge = retention.prepare(&store, uid).await.map_err(|error| not_removed(&error, led.shard))?;
+    let answers = retention.remove(led, Vec::from_iter(purge)).await.map_err(|error| not_removed(&error, led.shard))?;
+    match answers.first() {
+        Some(BatchAnswer::Applied) => {
+            let subject = message.principal.as_ref().map(|principal| principal.subject.as_str()).unwrap_or_default();
+            tracing::info!(namespace, run_id, %uid, subject, reason = message.reason, "a run was removed by request");
+            Ok(uid)
+        }
+        Some(BatchAnswer::StaleTerm) => Err(errors::no_leader(led.shard)),
+        _ => Err(errors::run_not_ended(run_id)),
+    }
+}
+
+fn not_removed(error: &RemoveError, shard: GroupId) -> Status {
+    match error {
+        RemoveError::Store(_) | RemoveError::Export(_) => errors::internal(error),
+        RemoveError::Propose(ProposeError::NotLeader { .. }) => errors::no_leader(shard),
+        RemoveError::Propose(_) => errors::outcome_unknown(),
+    }
+}

@@ -1,0 +1,92 @@
+//! Checks inputs and signal payloads against the schemas that workflows declare for them.
+
+use quorus_engine::{Payload, Plan};
+use quorus_node_request::wire::errors;
+use quorus_node_state::store::ShardStore;
+use serde_json::Value;
+use tonic::Status;
+
+use crate::ServiceContext;
+
+/// Refuses an input that does not match the workflow's schema. The error has every violation.
+pub fn check_input(plan: &Plan, input: Option<&Payload>) -> Result<(), Status> {
+    let Some(schema) = &plan.input_schema else { return Ok(()) };
+    let (data, encoding) = input.map(|input| (input.data.as_ref(), input.encoding.as_str())).unwrap_or_default();
+    fits("input", schema, data, encoding)
+}
+
+/// Refuses a signal whose payload does not match the schema that the workflow declares for it.
+pub(crate) fn check_signal(plan: &Plan, name: &str, payload: Option<&Payload>) -> Result<(), Status> {
+    let Some(schema) = plan.signals.get(name) else { return Ok(()) };
+    let (data, encoding) = payload.map(|payload| (payload.data.as_ref(), payload.encoding.as_str())).unwrap_or_default();
+    fits("payload", schema, data, encoding)
+}
+
+/// Refuses a signal to an existing run if the payload does not match the workflow's schema. The
+/// leader calls this, so its replica knows every run that was acknowledged.
+pub(crate) fn check_signal_of_run(
+    context: &ServiceContext,
+    store: &ShardStore,
+    (namespace, run_id): (&str, &str),
+    (name, payload): (&str, Option<&Payload>),
+) -> Result<(), Status> {
+    let Some(uid) = store.current_uid(namespace, run_id).map_err(|error| errors::internal(&error))? else { return Ok(()) };
+    let Some(run) = store.load_run(uid).map_err(|error| errors::internal(&error))? else { return Ok(()) };
+    let plan = context.plans.get(store, run.digest()).map_err(|error| errors::internal(&error))?;
+    check_signal(&plan, name, payload)
+}
+
+fn fits(field: &str, schema: &Value, data: &[u8], encoding: &str) -> Result<(), Status> {
+    if !matches!(encoding, "" | "json") {
+        let what = format!("has the encoding `{encoding}`, but there is a schema for it, which only json can fit");
+        return Err(errors::invalid(vec![(field.to_owned(), what)]));
+    }
+    let parsed = if data.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(data) };
+    let value = parsed.map_err(|error| errors::invalid(vec![(field.to_owned(), format!("is not JSON: {error}"))]))?;
+    // The schema compiled when the workflow was applied, so a failure here is a fault of this node.
+    let schema = quorus_spec::Schema::compile(schema).map_err(|why| errors::internal(&std::io::Error::other(why)))?;
+    let violations = schema.violations(&value).into_iter();
+    let violations: Vec<_> = violations.map(|violation| (format!("{field}{}", violation.path), violation.message)).collect();
+    if violations.is_empty() { Ok(()) } else { Err(errors::invalid(violations)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tonic_types::StatusExt as _;
+
+    use super::*;
+
+    fn plan(input_schema: Value) -> Plan {
+        let step = quorus_engine::StepDefinition {
+            id: "a".into(),
+            kind: Some(quorus_engine::Kind::Set(json!(1))),
+            ..quorus_engine::StepDefinition::default()
+        };
+        let definition = quorus_engine::Definition {
+            name: "w".into(),
+            input_schema: Some(input_schema),
+            signals: [("go".to_owned(), json!({"type": "object"}))].into(),
+            steps: vec![step],
+            ..quorus_engine::Definition::default()
+        };
+        quorus_engine::plan(&definition).unwrap()
+    }
+
+    #[test]
+    fn what_does_not_fit_is_refused_with_every_violation() {
+        let plan = plan(json!({"type": "object", "required": ["version"], "properties": {"regions": {"items": {"type": "string"}}}}));
+        let input = |data: &'static [u8]| Payload { data: data.into(), encoding: String::new() };
+        assert!(check_input(&plan, Some(&input(br#"{"version": 1, "regions": ["a"]}"#))).is_ok());
+        let status = check_input(&plan, Some(&input(br#"{"regions": ["a", 2]}"#))).unwrap_err();
+        let violations = status.get_details_bad_request().unwrap().field_violations;
+        let mut fields: Vec<String> = violations.into_iter().map(|violation| violation.field).collect();
+        fields.sort();
+        assert_eq!(fields, ["input", "input.regions[1]"]);
+        assert!(check_input(&plan, None).is_err(), "nothing is null, which is no object");
+        assert!(check_input(&plan, Some(&Payload { data: "x".into(), encoding: "aes".into() })).is_err());
+        assert!(check_signal(&plan, "go", Some(&Payload::json(&json!({})))).is_ok());
+        assert!(check_signal(&plan, "go", Some(&Payload::json(&json!([])))).is_err());
+        assert!(check_signal(&plan, "go", None).is_err());
+    }
+}
