@@ -10,8 +10,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod api;
-mod audit_hashes;
-pub mod automation;
 pub mod cli;
 pub mod console;
 pub mod dev;
@@ -22,10 +20,7 @@ mod indicators;
 mod marks;
 mod misdirected;
 pub mod node;
-mod notifiers;
 pub mod platform;
-pub mod schedules;
 mod serve;
 pub mod server;
 mod tls_required;
-pub mod triggers;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
 use quorus_node_service::system_change::change_resource;
 use quorus_node_state::system::notifier_entry;
@@ -9,7 +10,6 @@ use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_serve
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
-use crate::notifiers::{format::shown, message::Message, sender::Sender};
 
 #[tonic::async_trait]
 impl NotifierService for Api {

@@ -1,6 +1,7 @@
 //! The service for a cluster that was restored from a backup.
 
 use quorus_engine::Timestamp;
+use quorus_node_automation::schedules::skip_paused;
 use quorus_node_cluster::backup::successor;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_node_state::{
@@ -15,7 +16,6 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status};
 
 use super::{Api, queue_service::switched};
-use crate::schedules::skip_paused;
 
 /// Maximum number of schedules that are listed. The others are only counted.
 const LISTED_MAX: usize = 100;

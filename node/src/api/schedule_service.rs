@@ -2,6 +2,12 @@
 //! to the leader of group 0, which also starts the runs when they are due.
 
 use quorus_engine::Timestamp;
+use quorus_node_automation::schedules::{
+    decide,
+    firing::owned,
+    replace::settle,
+    view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
+};
 use quorus_node_request::{
     definitions::{resource, schedule, schedule::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits},
@@ -25,12 +31,6 @@ use quorus_proto::{
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::{Api, calendars};
-use crate::schedules::{
-    decide,
-    firing::owned,
-    replace::settle,
-    view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
-};
 
 /// Maximum number of firings that one backfill can make.
 const BACKFILL_TIMES_MAX: u64 = 10_000;

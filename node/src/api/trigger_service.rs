@@ -3,6 +3,13 @@
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_automation::triggers::{
+    auth,
+    event::{Event, events},
+    hook::owned,
+    map::{Owner, map},
+    post::Post,
+};
 use quorus_node_request::{
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
@@ -27,13 +34,6 @@ use quorus_raft::Group;
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::Api;
-use crate::triggers::{
-    auth,
-    event::{Event, events},
-    hook::owned,
-    map::{Owner, map},
-    post::Post,
-};
 
 /// Bytes of event documents in the response to a test. The document of each alert contains the
 /// whole notification, so a few alerts can make a large response.

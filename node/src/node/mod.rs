@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
 use quorus_node_access::HttpGuard;
+use quorus_node_automation::triggers::Hooks;
 use quorus_node_base::{
     config::Config,
     disk_space::DiskSpace,
@@ -33,7 +34,6 @@ use crate::{
     console::Console,
     platform,
     platform::{Platform, listen_error},
-    triggers::Hooks,
 };
 
 /// Runs a node on this machine until `shutdown` is cancelled, or until a fault.

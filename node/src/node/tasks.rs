@@ -13,7 +13,7 @@ use tokio::{sync::watch, task::JoinHandle};
 
 use super::{Error, HttpParts, parts::Node};
 use crate::{
-    automation, disk_guard, drain, health, indicators, server,
+    disk_guard, drain, health, indicators, server,
     server::{Running, Server},
 };
 
@@ -79,7 +79,7 @@ impl Node {
         if let Ok(group) = context.system_group() {
             restore::follow(port.clone(), system.clone(), group, draining.clone());
         }
-        automation::start(context, config, leaders.clock_doubt.clone(), draining);
+        quorus_node_automation::start(context, config, leaders.clock_doubt.clone(), draining);
         start_builtin_worker(config, self.times.lease, context, stop);
         described
     }

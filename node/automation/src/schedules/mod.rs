@@ -18,16 +18,16 @@
 //! it again with the same ids. The run's shard recognises the request. So no firing is lost, and
 //! none starts two runs.
 
-pub(crate) mod decide;
+pub mod decide;
 mod driver;
-pub(crate) mod firing;
+pub mod firing;
 mod missing;
 mod release;
-pub(crate) mod replace;
-pub(crate) mod view;
+pub mod replace;
+pub mod view;
 
 #[cfg(test)]
 mod tests;
 
 pub use driver::start;
-pub(crate) use release::skip_paused;
+pub use release::skip_paused;

@@ -13,17 +13,17 @@ const HIDDEN_HEADERS: &[&str] = &["authorization", "cookie", "proxy-authorizatio
 
 /// A POST request with events.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Post {
+pub struct Post {
     /// Headers by name, in lower case.
     headers: BTreeMap<String, String>,
     /// The query in the URL, without the `?`.
     query: String,
-    pub(crate) body: Bytes,
+    pub body: Bytes,
 }
 
 impl Post {
     /// A request without a query.
-    pub(crate) fn new(headers: impl IntoIterator<Item = (String, String)>, body: impl Into<Bytes>) -> Self {
+    pub fn new(headers: impl IntoIterator<Item = (String, String)>, body: impl Into<Bytes>) -> Self {
         let headers = headers.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
         Self { headers, query: String::new(), body: body.into() }
     }
@@ -33,12 +33,12 @@ impl Post {
         Self { query: query.to_owned(), ..self }
     }
 
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(String::as_str)
     }
 
     /// All headers of the request, ordered by name.
-    pub(crate) fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
@@ -63,7 +63,7 @@ impl Post {
     }
 
     /// Parses the body of the request as JSON.
-    pub(crate) fn json(&self) -> Result<Value, String> {
+    pub fn json(&self) -> Result<Value, String> {
         // GitHub and other senders can put the document into the only field of a form. JSON never
         // begins like such a form.
         let form = std::str::from_utf8(&self.body).ok().filter(|body| body.starts_with("payload="));

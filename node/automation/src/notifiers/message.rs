@@ -22,24 +22,24 @@ const REASON_MAX: usize = 800;
 
 /// A message to a receiver of a notifier.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Message {
+pub struct Message {
     /// The kind of event. Unspecified for a test message.
-    pub(crate) event: NotifierEvent,
+    pub event: NotifierEvent,
     /// Identifies the condition that the message reports. All messages about its begin and its end have the same key,
     /// no matter which node sends them.
-    pub(crate) key: String,
+    pub key: String,
     /// True if the message reports that the condition is over.
-    pub(crate) over: bool,
+    pub over: bool,
     /// When the condition began or ended.
-    pub(crate) time: Timestamp,
+    pub time: Timestamp,
     /// The condition that the message reports, in one line.
-    pub(crate) title: String,
+    pub title: String,
     /// The cause of the condition. Empty if it is not known.
-    pub(crate) reason: String,
+    pub reason: String,
     /// More details of the condition, by name.
-    pub(crate) facts: BTreeMap<String, String>,
+    pub facts: BTreeMap<String, String>,
     /// An address with more information. Empty if the notifier defines none.
-    pub(crate) link: String,
+    pub link: String,
 }
 
 /// The name of an event in definitions, such as `slo_burns`.
@@ -54,7 +54,7 @@ impl Message {
     }
 
     /// Creates the message about a run. `link` is the template in the notifier's definition.
-    pub(crate) fn of_run(notice: &Notice, store: &ShardStore, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
+    pub fn of_run(notice: &Notice, store: &ShardStore, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
         let info = &run.info;
         let definition = store.definition(digest(info, &run.head))?;
         let metadata = definition.and_then(|definition| Workflow::decode(definition).ok()?.metadata).unwrap_or_default();
@@ -90,7 +90,7 @@ impl Message {
     }
 
     /// Creates the message of `quorus notifiers test`.
-    pub(crate) fn test(notifier: &str, now: Timestamp) -> Self {
+    pub fn test(notifier: &str, now: Timestamp) -> Self {
         Self {
             key: key(&format!("quorus/test/{notifier}/{}", now.0)),
             time: now,

@@ -15,13 +15,13 @@
 //! node, the run that it has started is found. The run's shard remembers request ids for 7 days.
 
 mod answer;
-pub(crate) mod auth;
+pub mod auth;
 mod body;
 mod charset;
-pub(crate) mod event;
-pub(crate) mod hook;
-pub(crate) mod map;
-pub(crate) mod post;
+pub mod event;
+pub mod hook;
+pub mod map;
+pub mod post;
 mod refresh;
 mod secret;
 

@@ -21,11 +21,11 @@
 
 mod alarm;
 mod attention;
-pub(crate) mod format;
+pub mod format;
 mod lanes;
-pub(crate) mod message;
+pub mod message;
 mod objectives;
-pub(crate) mod sender;
+pub mod sender;
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ use reqwest::Url;
 use tokio_util::sync::CancellationToken;
 
 /// Starts the tasks that create notices about objectives and send all messages. They run until `stop` is cancelled.
-pub(crate) fn start(api: Arc<ServiceContext>, attention_url: Option<Url>, stop: CancellationToken) {
+pub fn start(api: Arc<ServiceContext>, attention_url: Option<Url>, stop: CancellationToken) {
     if let Some(url) = attention_url {
         attention::start(url, api.clone(), stop.clone());
     }

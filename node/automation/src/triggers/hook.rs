@@ -103,7 +103,7 @@ impl Default for Hooks {
 }
 
 /// The trigger as an [`Owned`] definition, for the check of its owner's permissions.
-pub(crate) fn owned<'a>((namespace, name): (&'a str, &'a str), applied_by: Option<&'a Principal>, definition: &Definition) -> Owned<'a> {
+pub fn owned<'a>((namespace, name): (&'a str, &'a str), applied_by: Option<&'a Principal>, definition: &Definition) -> Owned<'a> {
     Owned { kind: "trigger", namespace, name, applied_by, ends_runs: definition.ends_runs() }
 }
 

@@ -22,12 +22,7 @@ use super::{
 /// Decides about all firings that are due by the current definition of a schedule, before a new definition replaces
 /// it. Does nothing if the current definition already has the digest `digest`. Returns the time from which the new
 /// definition applies; `None` if this node does not lead group 0.
-pub(crate) async fn settle(
-    context: &Arc<ServiceContext>,
-    group: &Group,
-    key: &ScheduleKey,
-    digest: &[u8],
-) -> Option<Result<Timestamp, Status>> {
+pub async fn settle(context: &Arc<ServiceContext>, group: &Group, key: &ScheduleKey, digest: &[u8]) -> Option<Result<Timestamp, Status>> {
     let leadership = *group.leadership().borrow();
     // This replica must have everything that earlier leaders recorded, and the clock must be right,
     // so that no firing is early.

@@ -26,7 +26,7 @@ const OF_MESSAGE: [u16; 3] = [400, 413, 422];
 
 /// Sends messages from this node.
 #[derive(Clone)]
-pub(crate) struct Sender {
+pub struct Sender {
     client: OperatorClient,
     secrets: Secrets,
     system: SystemStore,
@@ -35,27 +35,27 @@ pub(crate) struct Sender {
 /// Why a message was not sent. The text contains no secrets.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
-pub(crate) struct NotSent {
+pub struct NotSent {
     why: String,
     /// True if other messages to this receiver would fail, too.
-    pub(crate) for_all: bool,
+    pub for_all: bool,
 }
 
 impl NotSent {
     /// Creates an error that affects all messages to the receiver.
-    pub(crate) fn for_all(why: impl Into<String>) -> Self {
+    pub fn for_all(why: impl Into<String>) -> Self {
         Self { why: why.into(), for_all: true }
     }
 }
 
 impl Sender {
     /// Creates a sender of messages.
-    pub(crate) fn new(context: &ServiceContext) -> Self {
+    pub fn new(context: &ServiceContext) -> Self {
         Self { client: OperatorClient::default(), secrets: context.secrets.clone(), system: context.system.clone() }
     }
 
     /// Sends a message to a receiver.
-    pub(crate) async fn send(&self, receiver: &NotifierReceiver, message: &Message) -> Result<(), NotSent> {
+    pub async fn send(&self, receiver: &NotifierReceiver, message: &Message) -> Result<(), NotSent> {
         let Some(mut receiver) = receiver.receiver.clone() else {
             return Err(NotSent::for_all("this version does not know the kind of the receiver"));
         };

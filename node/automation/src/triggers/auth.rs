@@ -75,7 +75,7 @@ pub(crate) async fn check(
 
 /// Removes the headers that this node has checked, so that expressions can't read them. Other
 /// proofs stay, because a workflow may want to check them itself.
-pub(crate) fn forget_proofs(auth: &TriggerAuth, post: &mut Post) {
+pub fn forget_proofs(auth: &TriggerAuth, post: &mut Post) {
     if auth.bearer.is_some() {
         post.forget(&[GITLAB_HEADER]);
     } else if !auth.unsigned {

@@ -21,36 +21,36 @@ const EVENT_ID_CHARS_MAX: usize = 500;
 
 /// The requests for one event.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Mapped {
+pub struct Mapped {
     /// Id of the event, so that a repetition is recognised. Cut to [`EVENT_ID_CHARS_MAX`].
-    pub(crate) event_id: Option<String>,
+    pub event_id: Option<String>,
     /// The run to start. With a signal, it is only started if no run with its id is active.
-    pub(crate) start: Option<StartRunRequest>,
+    pub start: Option<StartRunRequest>,
     /// The signal to send for the event.
-    pub(crate) signal: Option<SignalRunRequest>,
+    pub signal: Option<SignalRunRequest>,
 }
 
 impl Mapped {
     /// False if the trigger's filter ignores the event.
-    pub(crate) fn passes(&self) -> bool {
+    pub fn passes(&self) -> bool {
         self.start.is_some() || self.signal.is_some()
     }
 }
 
 /// The trigger that an event was sent to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Owner<'a> {
-    pub(crate) namespace: &'a str,
-    pub(crate) name: &'a str,
+pub struct Owner<'a> {
+    pub namespace: &'a str,
+    pub name: &'a str,
     /// Who applied the trigger. Its runs are started in this name.
-    pub(crate) principal: Option<&'a Principal>,
+    pub principal: Option<&'a Principal>,
 }
 
 /// Makes the requests for an event.
 ///
 /// # Errors
 /// Names the expression that has no value, and the reason.
-pub(crate) fn map(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<Mapped, String> {
+pub fn map(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<Mapped, String> {
     let documents = [event.document.clone()];
     let told = |what: &str, error: String| format!("{what}: {error}");
     let whole_id = match &definition.event_id {

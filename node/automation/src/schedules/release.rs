@@ -13,7 +13,7 @@ use super::{decide, driver};
 
 /// Records for each schedule that was paused since `held` that it skips the times before its pause. This node's replica of
 /// group 0 must be up to date.
-pub(crate) async fn skip_paused(context: &ServiceContext, request_context: &RequestContext, held: Timestamp) -> Result<(), Status> {
+pub async fn skip_paused(context: &ServiceContext, request_context: &RequestContext, held: Timestamp) -> Result<(), Status> {
     let system = &context.system;
     for key in system.schedule_keys().map_err(|error| errors::internal(&error))? {
         let mut stored = system.schedule(&key).map_err(|error| errors::internal(&error))?;

@@ -34,7 +34,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// The schedule as an [`Owned`] definition, for the check of its owner's permissions. A schedule only ends runs that
 /// it has started itself.
-pub(crate) fn owned<'a>(key: &'a ScheduleKey, state: &'a StoredSchedule) -> Owned<'a> {
+pub fn owned<'a>(key: &'a ScheduleKey, state: &'a StoredSchedule) -> Owned<'a> {
     Owned { kind: "schedule", namespace: &key.namespace, name: &key.name, applied_by: state.applied_by.as_ref(), ends_runs: false }
 }
 

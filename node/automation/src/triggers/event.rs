@@ -17,19 +17,19 @@ const REQUIRED_ATTRIBUTES: &[&str] = &["specversion", "id", "source", "type"];
 
 /// One event of a request.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Event {
+pub struct Event {
     /// Identifies the event, so that a repetition is recognised. `None` if the sender gives no id.
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
     /// The value of the variable `event` in expressions.
-    pub(crate) document: Arc<Value>,
+    pub document: Arc<Value>,
     /// The input of the started run, unless the trigger defines another one.
-    pub(crate) input: Value,
+    pub input: Value,
 }
 
 /// Iterates over the events of a request. An invalid event gives an error, and the events after it
 /// follow.
 #[derive(Debug)]
-pub(crate) enum Events {
+pub enum Events {
     /// The whole request is one event.
     One(option::IntoIter<Event>),
     /// A batch of CloudEvents, each of which is an event.
@@ -75,7 +75,7 @@ impl Iterator for Events {
 ///
 /// # Errors
 /// Why the request as a whole is invalid.
-pub(crate) fn events(format: EventFormat, per: AlertUnit, post: &Post) -> Result<Events, String> {
+pub fn events(format: EventFormat, per: AlertUnit, post: &Post) -> Result<Events, String> {
     match format {
         EventFormat::Unspecified | EventFormat::Json => {
             let id = post.header("webhook-id").or_else(|| post.header("svix-id")).map(str::to_owned);

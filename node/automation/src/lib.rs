@@ -1,4 +1,18 @@
-//! Starts the tasks that act without a request.
+//! What a node does without a request of the API. [`start`] starts it.
+//!
+//! - [`schedules`]: runs by the clock.
+//! - [`triggers`]: runs and signals by posted events.
+//! - [`notifiers`]: messages to people when something needs them.
+//! - [`audit_hashes`]: records the hashes of the audit logs in group 0.
+
+// The futures of requests are nested deeper than the compiler's default limit.
+#![recursion_limit = "256"]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod audit_hashes;
+pub mod notifiers;
+pub mod schedules;
+pub mod triggers;
 
 use std::sync::Arc;
 
@@ -6,8 +20,6 @@ use quorus_node_base::{clock_bound::UntrustedClock, config::Config};
 use quorus_node_service::ServiceContext;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::{audit_hashes, notifiers, schedules};
 
 /// Starts schedules, notifiers and the recording of audit hashes. They run until `stop` is cancelled.
 pub fn start(

@@ -20,10 +20,10 @@ const SUMMARY_MAX: usize = 1024;
 const JSON: &str = "application/json; charset=utf-8";
 
 /// A POST request. It may contain secrets.
-pub(crate) struct Post {
-    pub(crate) url: String,
-    pub(crate) headers: BTreeMap<String, String>,
-    pub(crate) body: Value,
+pub struct Post {
+    pub url: String,
+    pub headers: BTreeMap<String, String>,
+    pub body: Value,
 }
 
 /// The texts of a receiver that may contain references to secrets.
@@ -36,7 +36,7 @@ pub(crate) fn texts(receiver: &mut Receiver) -> Vec<&mut String> {
 }
 
 /// Describes a receiver for people, without anything that may be secret.
-pub(crate) fn shown(receiver: Option<&Receiver>) -> String {
+pub fn shown(receiver: Option<&Receiver>) -> String {
     match receiver {
         Some(Receiver::Pagerduty(_)) => "pagerduty".to_owned(),
         Some(Receiver::Slack(SlackReceiver { channel, .. })) if channel.is_empty() => "slack webhook".to_owned(),
@@ -47,7 +47,7 @@ pub(crate) fn shown(receiver: Option<&Receiver>) -> String {
 }
 
 /// Builds the request that sends a message. In `receiver`, the secrets must already be replaced by their values.
-pub(crate) fn post(receiver: &Receiver, message: &Message) -> Post {
+pub fn post(receiver: &Receiver, message: &Message) -> Post {
     let or = |url: &str, default: &str| if url.is_empty() { default.to_owned() } else { url.to_owned() };
     let of_json = || BTreeMap::from([("content-type".to_owned(), JSON.to_owned())]);
     match receiver {

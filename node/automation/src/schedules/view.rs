@@ -22,12 +22,12 @@ use tonic::{Code, Status};
 use super::firing::owned;
 
 /// How many of the next times are returned with a schedule if the request names no number.
-pub(crate) const NEXT_DEFAULT: u32 = 5;
+pub const NEXT_DEFAULT: u32 = 5;
 /// Maximum number of next times that are returned with a schedule.
-pub(crate) const NEXT_MAX: u32 = 1000;
+pub const NEXT_MAX: u32 = 1000;
 
 /// Converts the state of a schedule. Adds the next times and the latest firings.
-pub(crate) fn view(
+pub fn view(
     context: &ServiceContext,
     key: &ScheduleKey,
     state: &StoredSchedule,
@@ -81,7 +81,7 @@ pub(crate) fn view(
 }
 
 /// Converts a stored firing.
-pub(crate) fn view_of_firing(firing: log::Firing) -> v1::Firing {
+pub fn view_of_firing(firing: log::Firing) -> v1::Firing {
     let status = match firing.status() {
         log::FiringStatus::Unspecified => v1::FiringStatus::Unspecified,
         log::FiringStatus::Starting => v1::FiringStatus::Starting,
@@ -147,13 +147,7 @@ fn read(context: &ServiceContext, state: &StoredSchedule) -> Result<(v1::Schedul
 }
 
 /// Returns the first `count` times of a schedule after an instant, but none after `until`.
-pub(crate) fn local_times(
-    definition: &Definition,
-    uid: u64,
-    after: Timestamp,
-    count: u32,
-    until: Option<Timestamp>,
-) -> Vec<v1::ScheduleTime> {
+pub fn local_times(definition: &Definition, uid: u64, after: Timestamp, count: u32, until: Option<Timestamp>) -> Vec<v1::ScheduleTime> {
     let times = std::iter::successors(definition.timing.after(after), |time| definition.timing.after(*time));
     let times = times.take_while(|next| until.is_none_or(|until| *next <= until));
     times
@@ -167,6 +161,6 @@ pub(crate) fn local_times(
 }
 
 /// Converts a time to milliseconds since the Unix epoch.
-pub(crate) fn millis(time: &prost_types::Timestamp) -> i64 {
+pub fn millis(time: &prost_types::Timestamp) -> i64 {
     time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)
 }

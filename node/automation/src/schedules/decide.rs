@@ -45,30 +45,30 @@ pub(crate) mod reason {
 }
 
 /// All data that a decision about a schedule depends on.
-pub(crate) struct DecisionInput<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) definition: &'a Definition,
-    pub(crate) state: &'a StoredSchedule,
+pub struct DecisionInput<'a> {
+    pub name: &'a str,
+    pub definition: &'a Definition,
+    pub state: &'a StoredSchedule,
     /// The firings with the status `starting`.
     pub(crate) starting: &'a [Firing],
     /// The firing with the status `waiting`.
-    pub(crate) waiting: Option<&'a Firing>,
+    pub waiting: Option<&'a Firing>,
     /// The ids of the active runs that have ended.
-    pub(crate) ended: &'a BTreeSet<String>,
-    pub(crate) now: Timestamp,
+    pub ended: &'a BTreeSet<String>,
+    pub now: Timestamp,
     /// True if another definition is about to replace this one, or if a held cluster is about to be released. Then every
     /// time that has come is decided now, without waiting for its jitter, for the end of a pause, or until fewer firings
     /// are `starting`.
     pub(crate) replaced: bool,
     /// Why the owner of the schedule may not start runs. `None` if nothing forbids it.
-    pub(crate) refusal: Option<&'a str>,
+    pub refusal: Option<&'a str>,
 }
 
 /// The result of a decision about a schedule.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Decision {
+pub struct Decision {
     /// The command that records the decision. `None` if nothing changes.
-    pub(crate) record: Option<DecideFirings>,
+    pub record: Option<DecideFirings>,
     /// When the next nominal time is due. `None` if there is no such time, or if something else
     /// must happen first.
     pub(crate) wake: Option<Timestamp>,
@@ -84,7 +84,7 @@ pub(crate) fn asks_for_runs(definition: &Definition, state: &StoredSchedule, now
 }
 
 /// Decides which firings of a schedule start, wait or are skipped.
-pub(crate) fn decide(input: &DecisionInput<'_>) -> Decision {
+pub fn decide(input: &DecisionInput<'_>) -> Decision {
     let DecisionInput { state, starting, ended, now, .. } = *input;
     // A starting firing with the policy `allow` does not block other firings.
     let busy =
@@ -406,11 +406,11 @@ pub(crate) fn starter(state: &StoredSchedule, firing: &Firing) -> Option<Princip
 }
 
 /// The run id of a requested firing. It is the same if the request is repeated.
-pub(crate) fn manual_run_id(name: &str, request_id: &str) -> String {
+pub fn manual_run_id(name: &str, request_id: &str) -> String {
     format!("{name}-now-{:.12}", short_hash(&[name, request_id]))
 }
 
 /// The id of a backfill. It is part of the ids of its runs.
-pub(crate) fn backfill_id(request_id: &str) -> String {
+pub fn backfill_id(request_id: &str) -> String {
     format!("b{:.12}", short_hash(&[request_id]))
 }
