@@ -9,18 +9,12 @@
 #![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod api;
 pub mod cli;
 pub mod console;
 pub mod dev;
 mod disk_guard;
 mod drain;
-mod health;
 mod indicators;
-mod marks;
-mod misdirected;
 pub mod node;
 pub mod platform;
 mod serve;
-pub mod server;
-mod tls_required;

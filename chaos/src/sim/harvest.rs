@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use data_encoding::HEXLOWER;
 use prost::Message as _;
 use quorus_engine::RunStatus;
-use quorus_node::api::{ExportError, export_replica};
+use quorus_node_api::{ExportError, export_replica};
 use quorus_node_state::{query::RunFilter, replica::state_digest, store::ShardStore, system::ClusterInfo};
 use quorus_proto::peer::RaftMembership;
 use quorus_raft::{

@@ -2,13 +2,14 @@
 
 use std::iter::successors;
 
+use quorus_node_api::server;
 use quorus_node_base::{config::Config, disk_space::DiskFull, folder::FolderError, identity::IdentityError, trust};
 use quorus_node_cluster::{bootstrap::BootstrapError, damaged_files::Removable, members::join::JoinError, restore::RestoreError};
 use quorus_node_leader::traces;
 use quorus_node_state::{codec::CodecError, store::StoreError};
 use quorus_raft::disk::DiskError;
 
-use crate::{platform, server};
+use crate::platform;
 
 /// Why a node can't start, or has stopped by itself.
 #[derive(Debug, thiserror::Error)]

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_engine::Millis;
 use quorus_node_access::Access;
+use quorus_node_api::{Prober, Running, server};
 use quorus_node_base::{
     clock_bound::ClockBound,
     config::Config,
@@ -37,11 +38,7 @@ use quorus_secrets::Secrets;
 use tokio_util::sync::CancellationToken;
 
 use super::{Error, open::Opened};
-use crate::{
-    api::{Prober, Running},
-    platform::Platform,
-    server,
-};
+use crate::platform::Platform;
 
 /// How far the clocks of two machines may differ.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use quorus_node_api::server::Running;
 use quorus_node_cluster::balance::Balancer;
 use quorus_node_leader::{dispatch::Dispatcher, supervisor::NodeMessage};
 use quorus_node_workers::gateway::Gateway;
 use ractor::ActorRef;
 
 use super::{Error, error::newer_format, parts::Node, record, tasks::Leaders};
-use crate::server::Running;
 
 /// How long workers may take to leave a node that is about to stop.
 const WORKERS_LEAVE_WITHIN: Duration = Duration::from_secs(3);

@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use quorus_node_api::{
+    health, server,
+    server::{Running, Server},
+};
 use quorus_node_base::{clock_bound::UntrustedClock, connection::Listen};
 use quorus_node_cluster::{backup, damaged_files::DamagedFiles, restore};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
@@ -12,10 +16,7 @@ use ractor::ActorRef;
 use tokio::{sync::watch, task::JoinHandle};
 
 use super::{Error, HttpParts, parts::Node};
-use crate::{
-    disk_guard, drain, health, indicators, server,
-    server::{Running, Server},
-};
+use crate::{disk_guard, drain, indicators};
 
 /// The root of the actors that lead shards, and what decides whether they may.
 pub(super) struct Leaders {

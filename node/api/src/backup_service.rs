@@ -1,0 +1,231 @@
+//! The service for the backup of the cluster. The leader of each group makes the backup, so the status comes
+//! from all nodes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorus_engine::Timestamp;
+use quorus_node_cluster::backup::{GroupProgress, data_folder_at};
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_state::{
+    archive::{
+        Archive, ArchiveError, ClusterFile, Mark,
+        layout::{by_group, restorable, time_of},
+    },
+    codec,
+    formats::Format,
+    system::{Backup, SystemAnswer, SystemCommand},
+};
+use quorus_proto::{
+    log,
+    v1::{self, backup_service_client::BackupServiceClient, backup_service_server::BackupService},
+};
+use tonic::{Code, Request, Response, Status};
+
+use crate::{Api, fan_out};
+
+/// Time between two backup copies, if the request names none.
+const COPY_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The shortest time between two copies. Each of them reads and writes the whole state.
+const COPY_EVERY_MIN: Duration = Duration::from_secs(60);
+/// How long the archive is kept, if the request does not say it.
+const KEEP: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+#[tonic::async_trait]
+impl BackupService for Api {
+    async fn start_backup(&self, request: Request<v1::StartBackupRequest>) -> Result<Response<v1::StartBackupResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let v1::StartBackupRequest { to, copy_every, keep, principal } = request.into_inner();
+        let _permit = self.context.admission.change()?;
+        let copy_every = duration(copy_every, COPY_EVERY, "copy_every")?;
+        let keep = duration(keep, KEEP, "keep")?;
+        if copy_every < COPY_EVERY_MIN {
+            return Err(errors::invalid(vec![("copy_every".into(), "is less than a minute".into())]));
+        }
+        if keep < copy_every {
+            return Err(errors::invalid(vec![("keep".into(), "is less than the time between two copies".into())]));
+        }
+        self.context.port.read_barrier().await?;
+        let cluster = self.context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
+        if cluster.format < Format::V3 {
+            return Err(errors::format_not_active("clusters can be backed up", Format::V3, cluster.format));
+        }
+        let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
+        let archive = Archive::open(&to).map_err(unusable)?;
+        if let Some(folder) = data_folder_at(&to) {
+            let reason = format!("{} is the data folder of a node: choose a folder outside of it", folder.display());
+            return Err(unusable(ArchiveError::Url { url: to, reason }));
+        }
+        archive.try_out(self.context.clock.unique()).await.map_err(unusable)?;
+        let own = ClusterFile {
+            cluster_id: cluster.cluster_id.clone(),
+            format: cluster.format.number(),
+            shards: cluster.shard_count,
+            began: self.context.clock.now().0,
+        };
+        let found = archive.begin(own).await.map_err(unusable)?;
+        if found.cluster_id != cluster.cluster_id {
+            let message = format!(
+                "{to} has the backup of cluster {}, and this one is {}: choose an empty folder or prefix",
+                found.cluster_id, cluster.cluster_id
+            );
+            return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_OF_ANOTHER, message));
+        }
+        if let Some(found) = archive.superseded().await.map_err(unusable)? {
+            let message =
+                format!("cluster {} was restored from {to}, so this backup has ended: choose an empty folder or prefix", found.by);
+            return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_OF_ANOTHER, message));
+        }
+        let settings = log::BackupSettings { to: archive.url().to_owned(), copy_every_ms: millis(copy_every), keep_ms: millis(keep) };
+        let changed = self.set_backup(&request_context, Some(settings), principal).await?;
+        Ok(Response::new(v1::StartBackupResponse { changed }))
+    }
+
+    async fn stop_backup(&self, request: Request<v1::StopBackupRequest>) -> Result<Response<v1::StopBackupResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let _permit = self.context.admission.change()?;
+        let changed = self.set_backup(&request_context, None, request.into_inner().principal).await?;
+        Ok(Response::new(v1::StopBackupResponse { changed }))
+    }
+
+    async fn get_backup_status(
+        &self,
+        request: Request<v1::GetBackupStatusRequest>,
+    ) -> Result<Response<v1::GetBackupStatusResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let _permit = self.context.admission.read()?;
+        let Some(backup) = self.context.system.backup() else { return Ok(Response::new(v1::GetBackupStatusResponse::default())) };
+        let now = self.context.clock.now();
+        let own = self.context.backups.groups().into_iter().map(|(group, progress)| shard(group, self.context.node_id, progress, now));
+        let mut shards: BTreeMap<u32, v1::ShardBackup> = own.map(|shard| (shard.shard, shard)).collect();
+        let (answers, missing_nodes) = fan_out::ask_others(&self.context, &request_context, |channel| {
+            let request = request_context.forward(v1::GetBackupStatusRequest {});
+            async move { BackupServiceClient::new(channel).get_backup_status(request).await }
+        })
+        .await;
+        shards.extend(answers.into_iter().flat_map(|answer| answer.shards).map(|shard| (shard.shard, shard)));
+        let count = self.context.shards()? as usize + 1;
+        Ok(Response::new(status(backup, shards.into_values().collect(), missing_nodes, count)))
+    }
+
+    async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Result<Response<v1::ListBackupsResponse>, Status> {
+        let _permit = self.context.admission.read()?;
+        let mut url = request.into_inner().url;
+        if url.is_empty() {
+            url = self.context.system.backup().map(|backup| backup.to).unwrap_or_default();
+        }
+        if url.is_empty() {
+            return Err(errors::invalid(vec![(
+                "url".into(),
+                "is required, because this cluster has no backup: `quorus backup list URL`".into(),
+            )]));
+        }
+        let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
+        let archive = Archive::open(&url).map_err(unusable)?;
+        let Some(cluster) = archive.cluster().await.map_err(unusable)? else {
+            return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_UNUSABLE, format!("{url} has no backup")));
+        };
+        let groups = by_group(cluster.shards, &archive.list("", None).await.map_err(unusable)?);
+        let ranges = restorable(&groups);
+        let copies = groups.iter().flat_map(|(group, files)| files.copies.iter().map(move |copy| (copy.mark, *group, copy.index)));
+        let mut copies: Vec<_> = copies.collect();
+        copies.sort_unstable();
+        Ok(Response::new(v1::ListBackupsResponse {
+            url: archive.url().to_owned(),
+            cluster_id: cluster.cluster_id,
+            began: Some(to_proto::time(Timestamp(cluster.began))),
+            restorable: ranges.iter().map(|range| v1::TimeRange { first: time(range.first), last: time(range.last) }).collect(),
+            copies: copies.into_iter().map(|(mark, shard, index)| v1::BackupCopy { shard, time: time(mark), index }).collect(),
+        }))
+    }
+}
+
+impl Api {
+    async fn set_backup(
+        &self,
+        request_context: &RequestContext,
+        settings: Option<log::BackupSettings>,
+        principal: Option<v1::Principal>,
+    ) -> Result<bool, Status> {
+        let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
+        let command = SystemCommand::SetBackup(log::SetBackup { settings, principal });
+        match self.context.port.propose_for(request_context, &command).await? {
+            SystemAnswer::ClusterChanged { changed } => Ok(changed),
+            _ => Err(errors::outcome_unknown()),
+        }
+    }
+}
+
+/// Reads a duration of a request.
+fn duration(given: Option<prost_types::Duration>, default: Duration, field: &str) -> Result<Duration, Status> {
+    let Some(given) = given else { return Ok(default) };
+    Duration::try_from(given).map_err(|_| errors::invalid(vec![(field.to_owned(), "is negative".into())]))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The error for an archive that `node` can't use as it is. The machine of the caller may be another one.
+fn unusable(node: u64, error: &ArchiveError) -> Status {
+    errors::status(Code::FailedPrecondition, reason::BACKUP_UNUSABLE, format!("node {node}: {error}"))
+}
+
+/// The time at which a mark of the backup was set.
+fn time(mark: Mark) -> Option<prost_types::Timestamp> {
+    Some(to_proto::time(time_of(mark)))
+}
+
+fn shard(shard: u32, node_id: u64, progress: GroupProgress, now: Timestamp) -> v1::ShardBackup {
+    let lag = progress.complete_at.map(|complete| Duration::from_millis(u64::try_from(now.0.saturating_sub(complete.0)).unwrap_or(0)));
+    v1::ShardBackup {
+        shard,
+        node_id,
+        restorable_since: progress.first.and_then(time),
+        restorable_until: progress.first.filter(|first| progress.last > *first).and_then(|_| time(progress.last)),
+        lag: lag.and_then(|lag| lag.try_into().ok()),
+        copying: progress.copying,
+        error: progress.error.unwrap_or_default(),
+    }
+}
+
+/// Puts the status of the cluster together from that of its groups, of which there are `count`.
+fn status(backup: Backup, shards: Vec<v1::ShardBackup>, missing_nodes: Vec<u64>, count: usize) -> v1::GetBackupStatusResponse {
+    let order = |time: &prost_types::Timestamp| (time.seconds, time.nanos);
+    let all = |times: Vec<prost_types::Timestamp>| Some(times).filter(|times| times.len() == count);
+    let since = all(shards.iter().filter_map(|shard| shard.restorable_since).collect());
+    let until = all(shards.iter().filter_map(|shard| shard.restorable_until).collect());
+    let since = since.and_then(|times| times.into_iter().max_by_key(order));
+    let until = until.and_then(|times| times.into_iter().min_by_key(order));
+    let restorable = since.zip(until).filter(|(since, until)| order(since) < order(until));
+    let lag = shards.iter().filter_map(|shard| shard.lag).max_by_key(|lag| (lag.seconds, lag.nanos));
+    v1::GetBackupStatusResponse {
+        to: backup.to,
+        copy_every: backup.copy_every.try_into().ok(),
+        keep: backup.keep.try_into().ok(),
+        since: Some(to_proto::time(backup.since)),
+        by: Some(to_proto::principal(&backup.by)),
+        restorable_since: restorable.map(|(since, _)| since),
+        restorable_until: restorable.map(|(_, until)| until),
+        lag,
+        shards,
+        missing_nodes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_can_be_restored_to_what_all_shards_have() {
+        let progress = |first, last| GroupProgress { first: Some(first), last, ..GroupProgress::default() };
+        let now = Timestamp(9_000);
+        let one = shard(0, 1, progress(1_000, 5_000), now);
+        let two = shard(1, 2, progress(2_000, 4_000), now);
+        let both = status(Backup::default(), vec![one.clone(), two], Vec::new(), 2);
+        let seconds = |time: Option<prost_types::Timestamp>| time.map(|time| time.seconds);
+        assert_eq!((seconds(both.restorable_since), seconds(both.restorable_until)), (Some(2), Some(4)));
+        let incomplete = status(Backup::default(), vec![one], vec![2], 2);
+        assert_eq!((incomplete.restorable_since, incomplete.restorable_until), (None, None));
+    }
+}

@@ -1,0 +1,69 @@
+//! The service for log lines of steps. Each node stores the lines of workers that were connected to
+//! it, so all nodes are asked.
+
+use quorus_engine::RunUid;
+use quorus_node_access::{Permission, Where, decide};
+use quorus_node_request::{
+    caller,
+    wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
+};
+use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_server::LogService};
+use tonic::{Request, Response, Status, transport::Channel};
+
+use crate::{Api, fan_out::ask_others};
+
+/// Maximum number of bytes of text that one node returns. The texts of all nodes have to fit into
+/// one message.
+const NODE_BYTES_MAX: usize = 512 * 1024;
+
+fn client(channel: Channel) -> LogServiceClient<Channel> {
+    LogServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+#[tonic::async_trait]
+impl LogService for Api {
+    async fn get_run_logs(&self, request: Request<v1::GetRunLogsRequest>) -> Result<Response<v1::GetRunLogsResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let size_limit = request_context.size_limit()?;
+        let message = request.into_inner();
+        let _permit = self.context.admission.read()?;
+        let malformed = |_| errors::invalid(vec![("run_uid".to_owned(), "has 32 hexadecimal digits".to_owned())]);
+        let uid = u128::from_str_radix(&message.run_uid, 16).map(RunUid).map_err(malformed)?;
+        let unnamed = self.may_read_unnamed(&message.namespace, uid)?;
+        let (logs, node, asked) = (self.context.gateway.logs().clone(), self.context.node_id, message.clone());
+        let here = tokio::task::spawn_blocking(move || logs.read(&asked.namespace, unnamed, uid, &asked.step, node, NODE_BYTES_MAX));
+        let there = |channel| {
+            let request = request_context.forward(message.clone());
+            async move { client(channel).get_run_logs(request).await }
+        };
+        let (here, (others, missing_nodes)) = tokio::join!(here, ask_others(&self.context, &request_context, there));
+        let (lines, truncated) = here.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))?;
+        let mut answer = v1::GetRunLogsResponse { lines, missing_nodes, truncated };
+        for other in others {
+            answer.lines.extend(other.lines);
+            answer.truncated |= other.truncated;
+        }
+        answer.lines.sort_by(|a, b| (a.time_ms, a.node, &a.step, a.position).cmp(&(b.time_ms, b.node, &b.step, b.position)));
+        answer.truncated |= size_limit.cut(&mut answer.lines) > 0;
+        Ok(Response::new(answer))
+    }
+}
+
+impl Api {
+    /// True if the caller may read lines of a run that don't say in which namespace it is, because an older version wrote
+    /// them. The caller needs the permission for all namespaces, or this node must know that the run is in the one that the
+    /// request names.
+    fn may_read_unnamed(&self, namespace: &str, uid: RunUid) -> Result<bool, Status> {
+        let reads_all = caller::serving(|serving| decide(&serving.caller, Permission::Data, Where::All).is_ok());
+        if reads_all.unwrap_or(true) {
+            return Ok(true);
+        }
+        for shard in 1..=self.context.shards()? {
+            let run = self.context.store(shard).run_summary(uid).map_err(|error| errors::internal(&error))?;
+            if let Some(run) = run {
+                return Ok(run.info.namespace == namespace);
+            }
+        }
+        Ok(false)
+    }
+}
