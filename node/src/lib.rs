@@ -10,7 +10,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod cli;
-pub mod console;
 pub mod dev;
 mod disk_guard;
 mod drain;

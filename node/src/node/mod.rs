@@ -26,12 +26,12 @@ use quorus_node_base::{
     observe::{Http, Readiness},
     zones,
 };
+use quorus_node_console::Console;
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::Error;
 use self::{open::Opened, parts::Node};
 use crate::{
-    console::Console,
     platform,
     platform::{Platform, listen_error},
 };

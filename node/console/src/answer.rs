@@ -1,0 +1,119 @@
+//! HTTP responses of the console: pages and errors.
+
+use axum::{
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use data_encoding::HEXLOWER;
+use maud::{Markup, html};
+use sha2::{Digest, Sha256};
+use tonic::{Code, Status};
+
+use crate::{frame, params::Params, visitor::Visitor};
+
+/// The Content-Security-Policy of all pages. They load scripts, styles, images and data only from the console itself,
+/// and no other site can show them in a frame.
+const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+
+/// The content of a page.
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) title: String,
+    pub(super) body: Markup,
+    /// The ETag of the page. `None` to use a hash of the page.
+    pub(super) version: Option<String>,
+}
+
+impl Page {
+    pub(super) fn new(title: impl Into<String>, body: Markup) -> Self {
+        Self { title: title.into(), body, version: None }
+    }
+}
+
+impl Visitor {
+    /// Responds with a page, or with 304 if the browser already has this version of it.
+    pub(super) fn show(&self, params: &Params, page: Page) -> Response {
+        let text = frame::page(&self.name, self.has_session, params, &page).into_string();
+        let version = page.version.unwrap_or_else(|| format!("\"{}\"", fingerprint(text.as_bytes())));
+        if self.has == version {
+            return self.unchanged();
+        }
+        let version = HeaderValue::from_str(&version).unwrap_or(HeaderValue::from_static("\"\""));
+        ([(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8")), (header::ETAG, version)], text).into_response()
+    }
+
+    /// Responds with 304: the browser has the current version of the page.
+    pub(super) fn unchanged(&self) -> Response {
+        ([(header::ETAG, self.has.clone())], StatusCode::NOT_MODIFIED).into_response()
+    }
+}
+
+/// An error response of the console.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    status: StatusCode,
+    page: Page,
+}
+
+impl Refusal {
+    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        let (title, message) = (status.canonical_reason().unwrap_or("Error"), message.into());
+        let body = html! {
+            h1 { (title) }
+            p { (message) }
+        };
+        Self::page(status, Page::new(title, body))
+    }
+
+    /// A refusal with its own page, which explains what to do.
+    pub(super) fn page(status: StatusCode, page: Page) -> Self {
+        Self { status, page }
+    }
+}
+
+impl From<Status> for Refusal {
+    fn from(status: Status) -> Self {
+        Self::new(http_status(status.code()), status.message())
+    }
+}
+
+/// The HTTP status for an error of the API.
+pub(super) fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::FailedPrecondition | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Ok | Code::Unknown | Code::Unimplemented | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let text = frame::page("", false, &Params::default(), &self.page).into_string();
+        let mut response = (self.status, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], text).into_response();
+        if self.status == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        response
+    }
+}
+
+/// Adds the headers that every answer of the console has.
+pub(super) async fn protect(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+    // A page depends on the permissions of its visitor, so no proxy may cache it for others.
+    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("private, no-cache"));
+    response
+}
+
+/// The beginning of the SHA-256 of a content, in hexadecimal digits.
+pub(super) fn fingerprint(content: &[u8]) -> String {
+    HEXLOWER.encode(&Sha256::digest(content)[..8])
+}

@@ -1,0 +1,122 @@
+//! The web console: HTML pages under `/ui/` of the HTTP port.
+//!
+//! A request passes through these modules:
+//! - `visitor.rs`: identifies the visitor. `guard.rs` refuses requests that other sites make a browser send.
+//!   `login.rs` lets people log in, and `session.rs` has the cookies for that.
+//! - `params.rs`: the parameters in the address, which have the whole state of a page.
+//! - one module per page, such as `runs.rs`: calls the API, and turns the responses into HTML.
+//! - `calls.rs`: calls the API within the process, with the credential of the visitor.
+//! - `parts.rs`: tables, statuses and other parts of pages. `offer.rs`: buttons and commands. `frame.rs`: the layout
+//!   of all pages.
+//! - `answer.rs`: the HTTP response. `assets.rs`: style sheet and scripts.
+//!
+//! To add a page:
+//! 1. Write `async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal>` in a module of its own. It
+//!    calls the API through `visitor.api`, and ends with `visitor.show(&params, Page::new(TITLE, body))`. `?` turns
+//!    an error of the API into a response.
+//! 2. Build the body in a function that takes only the API's responses, so that tests need no cluster. Each part that
+//!    can change is a `parts::block`.
+//! 3. Add its route to [`Console::router`], and its title to the menu in `frame.rs`.
+//!
+//! A handler that changes something takes a `visitor::Form` instead of a visitor, as in `change.rs`. `offer.rs`
+//! builds the form, or shows commands to visitors who can't make the change in the console.
+//!
+//! A script updates each page: it requests the same address again, and replaces the blocks that differ. It does not
+//! update pages without blocks. Without the script, all pages work, but have to be reloaded by hand.
+//!
+//! Invariant: pages call only the API, never a store. So access rules, permits and redaction apply to them.
+//! Invariant: links are relative, so a proxy can serve the console under any path.
+
+// The futures of requests are nested deeper than the compiler's default limit.
+#![recursion_limit = "256"]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod answer;
+mod approvals;
+mod approver;
+mod assets;
+mod audit;
+mod bulk;
+mod calls;
+mod change;
+mod cluster;
+mod deadletters;
+mod failures;
+mod frame;
+mod guard;
+mod login;
+mod now;
+mod objectives;
+mod offer;
+mod params;
+mod parts;
+mod queues;
+mod run;
+mod runs;
+mod schedules;
+mod session;
+mod start;
+mod visitor;
+mod workflows;
+
+use std::sync::{Arc, OnceLock};
+
+use axum::{Router, http::StatusCode, middleware::map_response, response::Redirect, routing::get};
+use quorus_node_base::config::ConsoleMode;
+
+use self::answer::Refusal;
+pub use self::calls::Services;
+
+/// The console of a node. It exists from the start of the process. It responds with 503 until [`Console::open`] is
+/// called.
+#[derive(Clone, Default)]
+pub struct Console {
+    mode: ConsoleMode,
+    services: Arc<OnceLock<Services>>,
+}
+
+impl Console {
+    /// Creates a console with the mode of the setting `console`.
+    pub fn new(mode: ConsoleMode) -> Self {
+        Self { mode, services: Arc::default() }
+    }
+
+    /// Begins to serve pages. Until then, the node's API does not exist.
+    pub fn open(&self, services: Services) {
+        // If the services are already set, they stay. They are the same, because a process has one node.
+        drop(self.services.set(services));
+    }
+
+    /// The routes for the HTTP port.
+    pub fn router(&self) -> Router {
+        if self.mode == ConsoleMode::Off {
+            return Router::new();
+        }
+        let first_page = || async { Redirect::temporary("ui/") };
+        let no_page =
+            || async { Refusal::new(StatusCode::NOT_FOUND, "The console has no page with this address. The menu leads to all pages.") };
+        Router::new()
+            .route("/", get(first_page))
+            .route("/ui", get(first_page))
+            .route("/ui/", get(now::page))
+            .route("/ui/runs", get(runs::page))
+            .route("/ui/run", get(run::page).post(change::change))
+            .route("/ui/failures", get(failures::page))
+            .route("/ui/bulk", get(bulk::page).post(bulk::change))
+            .route("/ui/deadletters", get(deadletters::page).post(deadletters::change))
+            .route("/ui/approvals", get(approvals::page))
+            .route("/ui/approval", get(run::approval::page).post(run::approval::change))
+            .route("/ui/schedules", get(schedules::page).post(schedules::change))
+            .route("/ui/queues", get(queues::page).post(queues::change))
+            .route("/ui/objectives", get(objectives::page).post(objectives::change))
+            .route("/ui/cluster", get(cluster::page))
+            .route("/ui/audit", get(audit::page))
+            .route("/ui/workflows", get(workflows::page))
+            .route("/ui/start", get(start::page).post(start::start))
+            .route("/ui/login", get(login::page).post(login::change))
+            .route("/ui/{page}", get(no_page))
+            .merge(assets::routes())
+            .layer(map_response(answer::protect))
+            .with_state(self.clone())
+    }
+}

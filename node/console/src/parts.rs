@@ -1,0 +1,233 @@
+//! Parts that several pages have: blocks, tables, figures, statuses and times.
+
+use maud::{Markup, html};
+use prost_types::Timestamp;
+use quorus_proto::v1::{RunStatus, StepStatus};
+use quorus_spec::text;
+use tonic::Status;
+
+use crate::params::Params;
+
+/// The meaning of a status: it determines the colour and the icon. The status is always shown as a word, too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tone {
+    Good,
+    Bad,
+    /// Not a problem yet, but it can become one.
+    Unsure,
+    /// Work is in progress.
+    Busy,
+    /// For a status that is neither good nor bad, such as that of a paused workflow.
+    Quiet,
+}
+
+impl Tone {
+    /// The class in the style sheet.
+    pub(super) fn class(self) -> &'static str {
+        match self {
+            Self::Good => "good",
+            Self::Bad => "bad",
+            Self::Unsure => "unsure",
+            Self::Busy => "busy",
+            Self::Quiet => "soft",
+        }
+    }
+
+    pub(super) fn icon(self) -> &'static str {
+        match self {
+            Self::Good => "✓",
+            Self::Bad => "✗",
+            Self::Unsure => "!",
+            Self::Busy => "▸",
+            Self::Quiet => "–",
+        }
+    }
+}
+
+/// A block of a page. The script replaces each block by itself when its content has changed, so `id` must be unique.
+pub(super) fn block(id: &str, title: &str, content: &Markup) -> Markup {
+    updated_block(true, id, title, content)
+}
+
+/// Like [`block`]. The script requests a page again only if it has a block for which `is_live` is true.
+pub(super) fn updated_block(is_live: bool, id: &str, title: &str, content: &Markup) -> Markup {
+    html! { section id=(id) data-live[is_live] { h2 { (title) } (content) } }
+}
+
+/// The summary at the top of a page: a few words in a frame, and the reasons.
+pub(super) fn verdict(tone: Tone, words: &str, reasons: &[Markup]) -> Markup {
+    framed(tone, words, reasons, true)
+}
+
+/// Like [`verdict`], for a page that is not updated automatically.
+pub(super) fn result(tone: Tone, words: &str, reasons: &[Markup]) -> Markup {
+    framed(tone, words, reasons, false)
+}
+
+fn framed(tone: Tone, words: &str, reasons: &[Markup], is_live: bool) -> Markup {
+    html! {
+        section id="verdict" class={ "verdict " (tone.class()) } data-live[is_live] {
+            strong { span aria-hidden="true" { (tone.icon()) " " } (words) }
+            @if !reasons.is_empty() { ul { @for reason in reasons { li { (reason) } } } }
+        }
+    }
+}
+
+/// A form for the parameter `field`, which filters a page. The key `/` moves the focus to it. `help` can be empty.
+pub(super) fn search(params: &Params, page: &str, field: &str, (label, example): (&str, &str), help: &Markup) -> Markup {
+    let has_help = !help.0.is_empty();
+    html! {
+        form class="choose" action=(page) {
+            @for (name, value) in params.except(&[field, "page"]) { input type="hidden" name=(name) value=(value); }
+            label for="filter" { (label) }
+            input id="filter" class="long" type="search" name=(field) value=(params.get(field)) autocomplete="off" spellcheck="false"
+                placeholder=(example) aria-describedby=[has_help.then_some("filter-help")];
+            button { "Find" }
+        }
+        @if has_help { p id="filter-help" class="quiet" { (help) } }
+    }
+}
+
+/// Boxes with a number and its name.
+pub(super) fn facts(facts: &[(Markup, impl AsRef<str>)]) -> Markup {
+    html! { ul class="facts" { @for (value, name) in facts { li { b { (value) } (name.as_ref()) } } } }
+}
+
+/// A table. Screen readers announce the caption. The first link of each row can be reached with the keys j and k.
+pub(super) fn table(caption: &str, headers: &[&str], rows: &[Vec<Markup>]) -> Markup {
+    // On a narrow screen, the rows of a table with few columns are shown as cards. Wider tables are scrolled.
+    let class = if (3..=7).contains(&headers.len()) { "cards" } else { "wide" };
+    html! {
+        div class="scroll" {
+            table class=(class) {
+                caption { (caption) }
+                thead { tr { @for header in headers { th scope="col" { (header) } } } }
+                tbody {
+                    @for row in rows {
+                        tr { @for (cell, header) in row.iter().zip(headers) { td data-label=(header) { (cell) } } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A table of names and values. Pairs without a value are left out.
+pub(super) fn pairs(caption: &str, pairs: Vec<(&str, Markup)>) -> Markup {
+    html! {
+        table class="pairs" {
+            caption { (caption) }
+            tbody {
+                @for (name, value) in pairs.iter().filter(|(_, value)| !value.0.is_empty()) {
+                    tr { th scope="row" { (name) } td { (value) } }
+                }
+            }
+        }
+    }
+}
+
+/// A word with an icon, such as `✓ succeeded`.
+pub(super) fn badge(tone: Tone, word: &str) -> Markup {
+    html! { span class={ "badge " (tone.class()) } { span aria-hidden="true" { (tone.icon()) " " } (word) } }
+}
+
+pub(super) fn run_tone(status: RunStatus) -> Tone {
+    match status {
+        RunStatus::Succeeded => Tone::Good,
+        RunStatus::Failed | RunStatus::Terminated | RunStatus::NeedsAttention => Tone::Bad,
+        RunStatus::Failing | RunStatus::Cancelling | RunStatus::Compensating => Tone::Unsure,
+        RunStatus::Running | RunStatus::Queued => Tone::Busy,
+        RunStatus::Cancelled | RunStatus::Unspecified => Tone::Quiet,
+    }
+}
+
+pub(super) fn step_tone(status: StepStatus) -> Tone {
+    match status {
+        StepStatus::Succeeded => Tone::Good,
+        StepStatus::Failed => Tone::Bad,
+        StepStatus::BackingOff => Tone::Unsure,
+        StepStatus::Leased | StepStatus::Running | StepStatus::Queued | StepStatus::Waiting | StepStatus::Awaiting => Tone::Busy,
+        StepStatus::Pending | StepStatus::Skipped | StepStatus::Cancelled | StepStatus::Unspecified => Tone::Quiet,
+    }
+}
+
+/// The words for a status: `needs attention`.
+pub(super) fn run_words(status: RunStatus) -> String {
+    text::run_status(status).replace('_', " ")
+}
+
+pub(super) fn run_badge(status: RunStatus) -> Markup {
+    badge(run_tone(status), &run_words(status))
+}
+
+pub(super) fn step_badge(status: StepStatus) -> Markup {
+    badge(step_tone(status), &text::step_status(status).replace('_', " "))
+}
+
+/// A point in time. The script replaces it by its age, such as `5m ago`, so the words around it must fit both.
+pub(super) fn when(time: Option<&Timestamp>) -> Markup {
+    let Some(time) = time else { return Markup::default() };
+    let text = text::time(Some(time));
+    html! { time datetime=(text.replace(' ', "T")) { (text) } }
+}
+
+/// How long something took. If it has not ended, the script shows the time since its begin.
+pub(super) fn duration(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Markup {
+    match text::between(from, to) {
+        Some(span) => html! { (text::span(span)) },
+        None if to.is_none() && from.is_some() => {
+            let since = text::time(from);
+            html! { time data-going datetime=(since.replace(' ', "T")) { "since " (since) } }
+        }
+        None => Markup::default(),
+    }
+}
+
+/// A note in place of a part of the page that could not be read.
+pub(super) fn missing(status: &Status) -> Markup {
+    html! { p class="unsure" { "This part can't be shown: " (status.message()) } }
+}
+
+/// A link to another site, such as a runbook. Texts that are no HTTP addresses stay texts.
+pub(super) fn web_link(address: &str) -> Markup {
+    let is_web = address.starts_with("https://") || address.starts_with("http://");
+    html! { @if is_web { a href=(address) rel="noreferrer" { (address) } } @else { (address) } }
+}
+
+/// A plain text, as a table cell or a reason.
+pub(super) fn plain(text: &str) -> Markup {
+    html! { (text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_is_a_word_with_an_icon() {
+        let text = run_badge(RunStatus::NeedsAttention).into_string();
+        assert_eq!(text, r#"<span class="badge bad"><span aria-hidden="true">✗ </span>needs attention</span>"#);
+    }
+
+    #[test]
+    fn markup_in_texts_is_escaped() {
+        let text = table("<i>", &["a<b"], &[vec![plain("<script>alert(1)</script>")]]).into_string();
+        assert!(text.contains("&lt;script&gt;alert(1)&lt;/script&gt;") && !text.contains("<script"), "{text}");
+        assert!(text.contains("<caption>&lt;i&gt;</caption>") && text.contains(r#"data-label="a&lt;b""#), "{text}");
+    }
+
+    #[test]
+    fn only_an_address_of_the_web_is_a_link() {
+        assert!(web_link("https://example.org/<it>").into_string().contains(r#"href="https://example.org/&lt;it&gt;""#));
+        assert_eq!(web_link("javascript:alert(1)").into_string(), "javascript:alert(1)");
+    }
+
+    #[test]
+    fn times_can_be_read_by_people_and_by_the_script() {
+        let at = |seconds: i64| Timestamp { seconds: 1_764_014_401 + seconds, nanos: 0 };
+        assert_eq!(when(Some(&at(0))).into_string(), r#"<time datetime="2025-11-24T20:00:01Z">2025-11-24 20:00:01Z</time>"#);
+        assert_eq!(duration(Some(&at(0)), Some(&at(4))).into_string(), "4.0s");
+        assert!(duration(Some(&at(0)), None).into_string().ends_with(">since 2025-11-24 20:00:01Z</time>"));
+        assert_eq!((when(None).into_string(), duration(None, None).into_string()), (String::new(), String::new()));
+    }
+}

@@ -1,0 +1,115 @@
+//! Limits: the permits in use, the state of breakers, and the use of budgets.
+
+use maud::{Markup, html};
+use quorus_proto::v1::{self, BreakerState, LimitStatus, LimitUse};
+use quorus_spec::text;
+
+use super::missing;
+use crate::{
+    offer::{Offer, Offers},
+    params::Params,
+    parts::{Tone, badge, pairs, plain, table, when},
+};
+
+/// The largest number of keys of a limit that a page lists.
+const KEYS: usize = 500;
+
+pub(super) fn name(status: &LimitStatus) -> &str {
+    status.limit.as_ref().and_then(|limit| limit.metadata.as_ref()).map(|metadata| metadata.name.as_str()).unwrap_or_default()
+}
+
+fn spec(status: &LimitStatus) -> v1::LimitSpec {
+    status.limit.as_ref().and_then(|limit| limit.spec.clone()).unwrap_or_default()
+}
+
+pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
+    let row = |status: &LimitStatus| {
+        let spec = spec(status);
+        let sum = |of: fn(&LimitUse) -> u32| status.uses.iter().map(|used| u64::from(of(used))).sum::<u64>();
+        vec![
+            html! { a href=(params.elsewhere().with("limit", name(status)).link("queues")) { (name(status)) } },
+            plain(&text::limit_target(&spec)),
+            plain(&spec.rate.as_ref().map(text::rate).unwrap_or_default()),
+            html! { (sum(|used| used.in_use)) @if spec.concurrency > 0 { " of " (spec.concurrency) @if !spec.key.is_empty() { " each" } } },
+            html! { (sum(|used| used.waiting)) },
+            breaker(text::breaker(status)),
+            plain(&text::budget_use(status)),
+        ]
+    };
+    html! {
+        @if answer.limits.is_empty() {
+            p { "There are no limits. " code { "quorus limits apply" } " makes some." }
+        } @else {
+            (table("Limits", &["Limit", "Applies to", "Rate", "In use", "Waiting tasks", "Breaker", "Budget"], &answer.limits.iter().map(row).collect::<Vec<_>>()))
+        }
+        (missing(&[], answer.left_out))
+    }
+}
+
+fn breaker(state: BreakerState) -> Markup {
+    match state {
+        BreakerState::Unspecified => Markup::default(),
+        BreakerState::Closed => badge(Tone::Good, "closed"),
+        BreakerState::HalfOpen => badge(Tone::Unsure, "half open"),
+        BreakerState::Open => badge(Tone::Bad, "open"),
+    }
+}
+
+pub(super) fn detail(params: &Params, status: &LimitStatus, why_not: Option<&str>) -> Markup {
+    let spec = spec(status);
+    let by = status.changed_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+    let about = vec![
+        ("Applies to", plain(&text::limit_target(&spec))),
+        ("Key", plain(&spec.key)),
+        ("Rate", plain(&spec.rate.as_ref().map(text::rate).unwrap_or_default())),
+        ("At a time", html! { @if spec.concurrency > 0 { (spec.concurrency) } }),
+        ("Budget", plain(&spec.budget.as_ref().map(text::shared_budget).unwrap_or_default())),
+        ("Changed", html! { "by " (by) " " (when(status.changed_at.as_ref())) }),
+    ];
+    let key = |used: &LimitUse| {
+        vec![
+            plain(&used.key),
+            html! { (used.in_use) },
+            html! { (used.waiting) },
+            html! { @if spec.rate.is_some() { (used.tokens) } },
+            html! {
+                (breaker(used.breaker()))
+                @if used.outcomes > 0 { " " (used.failures) " of " (used.outcomes) " failed" }
+                @if used.opens_until.is_some() { ", next try " (when(used.opens_until.as_ref())) }
+            },
+            html! { @if spec.budget.is_some() { (text::amount(used.used)) " until " (when(used.used_until.as_ref())) } },
+        ]
+    };
+    let rows: Vec<_> = status.uses.iter().take(KEYS).map(key).collect();
+    let left_out = status.uses_left_out.saturating_add(u32::try_from(status.uses.len() - rows.len()).unwrap_or(u32::MAX));
+    let reset = Offer::new("reset", "close its breakers by hand", format!("quorus breakers reset {}", text::shell_word(name(status))));
+    let offers = Offers { address: params.link("queues"), offers: vec![reset], ..Offers::default() };
+    html! {
+        (pairs("The limit", about))
+        @if !rows.is_empty() { (table("Use by key", &["Key", "In use", "Waiting tasks", "Can begin at once", "Breaker", "Used"], &rows)) }
+        (missing(&[], left_out))
+        @if spec.breaker.is_some() { (offers.show(why_not)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_breaker_can_be_closed_by_hand() {
+        let uses =
+            vec![LimitUse { key: "shop".into(), breaker: BreakerState::Open.into(), failures: 5, outcomes: 6, ..LimitUse::default() }];
+        let spec = v1::LimitSpec { breaker: Some(v1::Breaker::default()), concurrency: 10, ..v1::LimitSpec::default() };
+        let metadata = Some(v1::Metadata { name: "payments".into(), ..v1::Metadata::default() });
+        let limit = Some(v1::Limit { metadata, spec: Some(spec), ..v1::Limit::default() });
+        let status = LimitStatus { limit, uses, ..LimitStatus::default() };
+        let text = detail(&Params::parse("limit=payments"), &status, None).into_string();
+        assert!(text.contains("5 of 6 failed") && text.contains(r#"value="reset""#), "{text}");
+        let answer = v1::ListLimitsResponse { limits: vec![status], left_out: 2, ..Default::default() };
+        let text = list(&Params::default(), &answer).into_string();
+        for part in ["queues?limit=payments", "0 of 10", "✗ </span>open", "2 more"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The tab with the history of a run, in pages.
+
+use maud::{Markup, html};
+use quorus_proto::v1::{self, HistoryEvent};
+use quorus_spec::text;
+
+use super::{Subject, of_run};
+use crate::{
+    answer::Refusal,
+    params::Params,
+    parts::{block, plain, table},
+    visitor::Visitor,
+};
+
+/// The number of events on a page.
+const EVENTS: u64 = 100;
+/// Longest text of an event, in characters.
+const TEXT_MAX: usize = 500;
+
+/// Shows the events from the number `from` on. Without this parameter, the last ones.
+pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>, run: &v1::Run) -> Result<Markup, Refusal> {
+    let from = params.number("from").unwrap_or((run.sequence + 1).saturating_sub(EVENTS)).max(1);
+    let request = v1::GetRunHistoryRequest {
+        namespace: subject.namespace.to_owned(),
+        run_id: subject.run_id.to_owned(),
+        run_uid: subject.run_uid.clone(),
+        page_size: EVENTS as u32,
+        page_token: from.to_string(),
+        max_staleness: None,
+    };
+    let answer = visitor.api.runs().get_run_history(request).await?.into_inner();
+    Ok(block("history", "History", &list(params, from, run.sequence, &answer)))
+}
+
+fn list(params: &Params, from: u64, last: u64, answer: &v1::GetRunHistoryResponse) -> Markup {
+    let row = |event: &HistoryEvent| {
+        let step = of_run(params).with("step", &event.step).link("run");
+        vec![
+            html! { (event.sequence) },
+            html! { span title=(text::time(event.time.as_ref())) { (text::clock(event.time.as_ref())) } },
+            html! { @if event.step.is_empty() { "run" } @else { a href=(step) { (event.step) } } },
+            plain(&text::cut(&text::event(event), TEXT_MAX)),
+        ]
+    };
+    let link = |from: u64| params.with("from", &from.to_string()).link("run");
+    html! {
+        (table("Events", &["Number", "Time (UTC)", "Step", "What happened"], &answer.events.iter().map(row).collect::<Vec<_>>()))
+        p class="pages" {
+            @if from > 1 { a href=(link(from.saturating_sub(EVENTS).max(1))) rel="prev" { "Earlier" } " " }
+            @if !answer.next_page_token.is_empty() { a href=(params.with("from", &answer.next_page_token).link("run")) rel="next" { "Later" } " " }
+            @if !params.get("from").is_empty() { a href=(params.with("from", "").link("run")) { "Last events" } " " }
+            "The run has " (last) " events. " code { "quorus runs history" } " prints them."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_links_to_its_step_and_a_page_to_the_next_one() {
+        let event = HistoryEvent { sequence: 101, step: "build".into(), r#type: v1::EventType::StepQueued.into(), ..Default::default() };
+        let answer = v1::GetRunHistoryResponse { events: vec![event], next_page_token: "201".into(), as_of: None };
+        let text = list(&Params::parse("id=r&tab=history&from=101"), 101, 300, &answer).into_string();
+        for link in ["run?id=r&amp;step=build", "run?from=1&amp;id=r&amp;tab=history", "run?from=201&amp;id=r&amp;tab=history"] {
+            assert!(text.contains(&format!("href=\"{link}\"")), "{link} is not in {text}");
+        }
+        assert!(text.contains("queued") && text.contains("300 events"), "{text}");
+    }
+}
