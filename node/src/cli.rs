@@ -22,9 +22,9 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use quorus_node_base::{
-    addresses::{AllowedAddresses, Cidr},
     config::{Invalid, print},
     folder,
+    net::addresses::{AllowedAddresses, Cidr},
     version::Version,
 };
 use quorus_raft::disk::{RocksDisk, RocksOptions};

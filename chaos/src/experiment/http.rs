@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use quorus_node_base::http_client;
+use quorus_node_base::net::http_client;
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 

@@ -23,7 +23,7 @@ use std::{
 
 use anyhow::Context as _;
 use quorus_client::Client;
-use quorus_node_base::http_client;
+use quorus_node_base::net::http_client;
 use quorus_proto::v1::StartRunRequest;
 use tokio::{
     sync::Semaphore,

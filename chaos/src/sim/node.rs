@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node::{node, platform::Platform};
 use quorus_node_base::{
-    causes::with_causes, clock::Clock, config::Config, disk_space::DiskSpace, identity::Identity, observe::Readiness, trust::Trust,
+    causes::with_causes, clock::Clock, config::Config, disk_space::DiskSpace, folder::identity::Identity, observe::Readiness, trust::Trust,
 };
 use quorus_node_request::audit::AuditLog;
 use quorus_node_workers::gateway::StepLogs;

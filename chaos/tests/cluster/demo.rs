@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_node_base::http_client;
+use quorus_node_base::net::http_client;
 
 /// The longest that the page may take, even on a slow machine.
 const LONG: Duration = Duration::from_secs(60);

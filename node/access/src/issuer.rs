@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use form_urlencoded::Serializer;
 use jsonwebtoken::jwk::JwkSet;
-use quorus_node_base::{causes::with_causes, http_client, http_url};
+use quorus_node_base::{
+    causes::with_causes,
+    net::{http_client, http_url},
+};
 use quorus_proto::v1::LoginIssuer;
 use reqwest::{Client, RequestBuilder, Url, header::CONTENT_TYPE, redirect::Policy};
 use serde::{Deserialize, de::DeserializeOwned};

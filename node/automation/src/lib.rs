@@ -16,7 +16,7 @@ pub mod triggers;
 
 use std::sync::Arc;
 
-use quorus_node_base::{clock_bound::UntrustedClock, config::Config};
+use quorus_node_base::{clock::bound::UntrustedClock, config::Config};
 use quorus_node_service::ServiceContext;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -10,23 +10,15 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod addresses;
 pub mod api_key;
 pub mod causes;
 pub mod child_process;
 pub mod clock;
-pub mod clock_bound;
 pub mod config;
-pub mod connection;
 pub mod crash_point;
 pub mod disk_space;
 pub mod folder;
-pub mod http_client;
-pub mod http_url;
-pub mod identity;
 pub mod net;
 pub mod observe;
-pub mod steady_clock;
 pub mod trust;
 pub mod version;
-pub mod zones;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use data_encoding::HEXLOWER;
-use quorus_node_base::{clock::Clock, config::Config, identity::Identity, trust::Trust};
+use quorus_node_base::{clock::Clock, config::Config, folder::identity::Identity, trust::Trust};
 use quorus_node_state::{
     formats,
     formats::{Format, OwnSupport},

@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node_base::{clock_bound::ClockBound, folder::Folder};
+use quorus_node_base::{clock::bound::ClockBound, folder::Folder};
 use quorus_node_state::{formats::Support, system::SystemStore};
 use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{GroupId, Peers};
@@ -257,7 +257,7 @@ async fn probe(peers: &Peers, node: u64, request: ProbeRequest) -> Option<ProbeR
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use quorus_node_base::{clock::SystemClock, steady_clock::SteadyClock};
+    use quorus_node_base::clock::{SystemClock, steady::SteadyClock};
     use quorus_raft::{Net, disk::MemoryDisk};
 
     use super::*;

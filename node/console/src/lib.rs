@@ -32,32 +32,17 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod answer;
-mod approvals;
 mod approver;
 mod assets;
-mod audit;
-mod bulk;
 mod calls;
-mod change;
-mod cluster;
-mod deadletters;
-mod failures;
 mod frame;
 mod guard;
-mod login;
-mod now;
-mod objectives;
 mod offer;
+mod pages;
 mod params;
 mod parts;
-mod queues;
-mod run;
-mod runs;
-mod schedules;
 mod session;
-mod start;
 mod visitor;
-mod workflows;
 
 use std::sync::{Arc, OnceLock};
 
@@ -98,22 +83,22 @@ impl Console {
         Router::new()
             .route("/", get(first_page))
             .route("/ui", get(first_page))
-            .route("/ui/", get(now::page))
-            .route("/ui/runs", get(runs::page))
-            .route("/ui/run", get(run::page).post(change::change))
-            .route("/ui/failures", get(failures::page))
-            .route("/ui/bulk", get(bulk::page).post(bulk::change))
-            .route("/ui/deadletters", get(deadletters::page).post(deadletters::change))
-            .route("/ui/approvals", get(approvals::page))
-            .route("/ui/approval", get(run::approval::page).post(run::approval::change))
-            .route("/ui/schedules", get(schedules::page).post(schedules::change))
-            .route("/ui/queues", get(queues::page).post(queues::change))
-            .route("/ui/objectives", get(objectives::page).post(objectives::change))
-            .route("/ui/cluster", get(cluster::page))
-            .route("/ui/audit", get(audit::page))
-            .route("/ui/workflows", get(workflows::page))
-            .route("/ui/start", get(start::page).post(start::start))
-            .route("/ui/login", get(login::page).post(login::change))
+            .route("/ui/", get(pages::now::page))
+            .route("/ui/runs", get(pages::runs::page))
+            .route("/ui/run", get(pages::run::page).post(pages::change::change))
+            .route("/ui/failures", get(pages::failures::page))
+            .route("/ui/bulk", get(pages::bulk::page).post(pages::bulk::change))
+            .route("/ui/deadletters", get(pages::deadletters::page).post(pages::deadletters::change))
+            .route("/ui/approvals", get(pages::approvals::page))
+            .route("/ui/approval", get(pages::run::approval::page).post(pages::run::approval::change))
+            .route("/ui/schedules", get(pages::schedules::page).post(pages::schedules::change))
+            .route("/ui/queues", get(pages::queues::page).post(pages::queues::change))
+            .route("/ui/objectives", get(pages::objectives::page).post(pages::objectives::change))
+            .route("/ui/cluster", get(pages::cluster::page))
+            .route("/ui/audit", get(pages::audit::page))
+            .route("/ui/workflows", get(pages::workflows::page))
+            .route("/ui/start", get(pages::start::page).post(pages::start::start))
+            .route("/ui/login", get(pages::login::page).post(pages::login::change))
             .route("/ui/{page}", get(no_page))
             .merge(assets::routes())
             .layer(map_response(answer::protect))

@@ -1,9 +1,9 @@
-//! Keeps a node from leading while its clock is not trusted (see [`quorus_node_base::clock_bound`]).
+//! Keeps a node from leading while its clock is not trusted (see [`quorus_node_base::clock::bound`]).
 
 use std::time::Duration;
 
 use quorus_node_base::{
-    clock_bound::{ClockBound, LOOK_EVERY, UntrustedClock},
+    clock::bound::{ClockBound, LOOK_EVERY, UntrustedClock},
     observe::Readiness,
 };
 use quorus_node_cluster::balance::Balancer;

@@ -7,7 +7,10 @@ use std::{
 
 use quorus_engine::{Plan, Timestamp};
 use quorus_node_access::Access;
-use quorus_node_base::{clock::Clock, clock_bound::ClockBound, trust::Trust};
+use quorus_node_base::{
+    clock::{Clock, bound::ClockBound},
+    trust::Trust,
+};
 use quorus_node_cluster::{backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner};
 use quorus_node_leader::{
     dispatch::{Dispatcher, PermitPort},
@@ -33,7 +36,7 @@ use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
 
-use crate::{OpenRuns, delivered_messages::DeliveredMessages};
+use crate::{OpenRuns, internal::delivered_messages::DeliveredMessages};
 
 /// The parts of a node that its services use.
 pub struct ServiceContext {

@@ -37,54 +37,39 @@
 #![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod approvals;
-mod builtin_worker;
-mod change;
-mod change_once;
-pub mod children;
-mod command_check;
+pub mod change;
 mod context;
-pub mod dead_letters;
-mod delivered_messages;
-mod emitted_signals;
-pub mod in_use;
-mod leader_call;
-mod list_runs;
-mod migrate;
-mod open_runs;
-pub mod other_nodes;
-pub mod overrides;
-mod owned;
-mod purge;
-mod reads;
-mod redrive;
-mod refusals;
-mod run_request;
-pub mod schemas;
-pub mod spread;
+pub mod internal;
+mod read;
+pub mod route;
 mod start;
-mod start_and_signal;
-pub mod system_change;
-pub mod vouching;
-pub mod workflow_pause;
-mod workflows;
+pub mod system;
 
-pub use approvals::waiting_approvals;
-pub use builtin_worker::start_builtin_worker;
 pub(crate) use change::change_here;
-pub use change::{Change, ChangeRun, Signal, change_run};
-pub use change_once::{RunChange, change_once};
+pub use change::{
+    Change, ChangeRun, Signal, change_run,
+    migrate::{Differences, Migration, prepare_migration},
+    once::{RunChange, change_once},
+    purge::purge_run,
+    redrive::redrive,
+};
 pub use context::ServiceContext;
-pub use leader_call::{Answered, LeaderCall};
-pub use list_runs::list_runs;
-pub use migrate::{Differences, Migration, prepare_migration};
-pub use open_runs::{OpenRuns, open_runs_here};
-pub use owned::Owned;
-pub use purge::purge_run;
-pub use reads::{apply_known, has_ended, oldest, read_barrier, read_fresh, read_fresh_shards, uid_of};
-pub use redrive::redrive;
-pub use refusals::run_error;
-pub(crate) use run_request::ask_run;
-pub use start::{StartRun, StartedRun, start_run};
-pub use start_and_signal::{SignalWithStart, SignalledRun, signal_with_start};
-pub use workflows::version_of;
+pub use internal::builtin_worker::start_builtin_worker;
+pub use read::{
+    approvals::waiting_approvals,
+    fresh::{apply_known, has_ended, oldest, read_barrier, read_fresh, read_fresh_shards, uid_of},
+    list_runs::list_runs,
+};
+pub(crate) use route::run_request::ask_run;
+pub use route::{
+    leader_call::{Answered, LeaderCall},
+    refusals::run_error,
+};
+pub use start::{
+    StartRun, StartedRun,
+    open_runs::{OpenRuns, open_runs_here},
+    owned::Owned,
+    start_run,
+    with_signal::{SignalWithStart, SignalledRun, signal_with_start},
+    workflows::version_of,
+};

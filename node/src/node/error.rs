@@ -3,7 +3,12 @@
 use std::iter::successors;
 
 use quorus_node_api::server;
-use quorus_node_base::{config::Config, disk_space::DiskFull, folder::FolderError, identity::IdentityError, trust};
+use quorus_node_base::{
+    config::Config,
+    disk_space::DiskFull,
+    folder::{FolderError, identity::IdentityError},
+    trust,
+};
 use quorus_node_cluster::{bootstrap::BootstrapError, damaged_files::Removable, members::join::JoinError, restore::RestoreError};
 use quorus_node_leader::traces;
 use quorus_node_state::{codec::CodecError, store::StoreError};

@@ -21,10 +21,10 @@ use futures::future::LocalBoxFuture;
 use quorus_node_access::HttpGuard;
 use quorus_node_automation::triggers::Hooks;
 use quorus_node_base::{
+    clock::zones,
     config::Config,
     disk_space::DiskSpace,
     observe::{Http, Readiness},
-    zones,
 };
 use quorus_node_console::Console;
 use tokio_util::sync::CancellationToken;

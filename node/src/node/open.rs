@@ -7,8 +7,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use quorus_node_base::{
     config::Config,
-    folder::Folder,
-    identity::{Identity, IdentityError},
+    folder::{
+        Folder,
+        identity::{Identity, IdentityError},
+    },
     observe::Readiness,
     trust,
     trust::{JoinToken, Security},

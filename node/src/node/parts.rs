@@ -6,14 +6,12 @@ use quorus_engine::Millis;
 use quorus_node_access::Access;
 use quorus_node_api::{Prober, Running, server};
 use quorus_node_base::{
-    clock_bound::ClockBound,
+    clock::{bound::ClockBound, steady::SteadyClock},
     config::Config,
-    connection::Listen,
     disk_space::DiskSpace,
-    folder::Folder,
-    identity::Identity,
+    folder::{Folder, identity::Identity},
+    net::connection::Listen,
     observe::{Check, Readiness},
-    steady_clock::SteadyClock,
 };
 use quorus_node_cluster::{
     backup,

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use quorus_node_base::{clock_bound::ClockBound, folder::Folder, observe::Check};
+use quorus_node_base::{clock::bound::ClockBound, folder::Folder, observe::Check};
 use quorus_node_state::system::{ClusterInfo, NodeState, SystemStore};
 use quorus_raft::{Group, Peers};
 use tokio::sync::watch;

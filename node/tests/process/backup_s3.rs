@@ -55,7 +55,7 @@ impl Storage {
             .await;
         // A bucket is a folder of the filer.
         let bucket = format!("http://127.0.0.1:{}/buckets/backups/", ports[4]);
-        let client = quorus_node_base::http_client::builder().no_proxy().build().unwrap();
+        let client = quorus_node_base::net::http_client::builder().no_proxy().build().unwrap();
         eventually("the bucket is made", || async { client.post(&bucket).send().await.ok()?.status().is_success().then_some(()) }).await;
         Self { _server: server, endpoint: format!("http://127.0.0.1:{}", ports[6]), sockets }
     }

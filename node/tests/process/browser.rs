@@ -41,7 +41,7 @@ impl Browser {
         let mut command = Command::new(driver);
         command.arg(format!("--port={port}")).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let driver = Running(command.spawn().unwrap());
-        let http = quorus_node_base::http_client::builder().no_proxy().build().unwrap();
+        let http = quorus_node_base::net::http_client::builder().no_proxy().build().unwrap();
         let address = format!("http://127.0.0.1:{port}");
         eventually("ChromeDriver answers", || async { http.get(format!("{address}/status")).send().await.ok() }).await;
 

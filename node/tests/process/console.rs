@@ -29,7 +29,7 @@ struct Browser {
 
 impl Browser {
     fn of(cluster: &Cluster) -> Self {
-        let builder = quorus_node_base::http_client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        let builder = quorus_node_base::net::http_client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         Self { client: builder.build().unwrap(), address: format!("http://{}/ui/", cluster.http_address(1)) }
     }
 
@@ -287,7 +287,7 @@ async fn the_console_of_a_secure_cluster_needs_a_credential() {
     start(&client, "markup", "r", revision).await;
     end(&client, "r").await;
     // The node's certificate does not contain the address, so the client can't verify it.
-    let builder = quorus_node_base::http_client::builder().no_proxy().tls_danger_accept_invalid_certs(true);
+    let builder = quorus_node_base::net::http_client::builder().no_proxy().tls_danger_accept_invalid_certs(true);
     let browser = Browser { client: builder.build().unwrap(), address: format!("https://{}/ui/", cluster.http_address(1)) };
     let ask = async |page: &str, key: &str| {
         let answer = browser.get(page).bearer_auth(key).send().await.unwrap();

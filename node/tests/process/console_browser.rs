@@ -411,7 +411,7 @@ async fn behind_a_proxy_people_log_in_and_every_link_works() {
     let id = "00000000000000c3";
     let owner = key(&admin, id, |key| key.roles = vec!["cluster-admin".into(), "owner".into()]).await;
     cluster.knows(&owner).await;
-    let builder = quorus_node_base::http_client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+    let builder = quorus_node_base::net::http_client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
     let http = builder.tls_danger_accept_invalid_certs(true).build().unwrap();
     let proxy = Proxy { http, node: format!("https://{}", cluster.http_address(1)) };
     let address = serve(Router::new().fallback(forward).with_state(proxy)).await;

@@ -39,7 +39,7 @@ struct Browser {
 impl Browser {
     fn new(origin: String) -> Self {
         // The node's certificate does not contain the address, so the client can't verify it.
-        let builder = quorus_node_base::http_client::builder().no_proxy().tls_danger_accept_invalid_certs(true);
+        let builder = quorus_node_base::net::http_client::builder().no_proxy().tls_danger_accept_invalid_certs(true);
         let http = builder.redirect(reqwest::redirect::Policy::none()).build().unwrap();
         Self { http, origin, cookies: BTreeMap::new() }
     }

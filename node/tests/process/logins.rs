@@ -91,7 +91,7 @@ impl Person<'_> {
 /// Logs in as a user does in a browser: fills in the forms of the issuer until there are no more, or until the issuer
 /// redirects to another site. Returns the last address.
 pub async fn browse(page: &str, name: &str) -> Url {
-    let http = quorus_node_base::http_client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
+    let http = quorus_node_base::net::http_client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let mut cookies = BTreeMap::new();
     let (mut url, mut form) = (Url::parse(page).unwrap(), None);
     for _ in 0..PAGES_MAX {

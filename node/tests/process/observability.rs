@@ -159,7 +159,7 @@ async fn two_alerts_of_one_workflow_make_one_message_with_the_runbooks() {
         alert("QuorusSloBurnsFast", "release-in-time", "page"),
         alert("QuorusSloBurnsSlowly", "release-success", "ticket"),
     ]);
-    let http = quorus_node_base::http_client::builder().no_proxy().build().unwrap();
+    let http = quorus_node_base::net::http_client::builder().no_proxy().build().unwrap();
     let address = format!("{address}/api/v2/alerts");
     let answer = http.post(&address).header("content-type", "application/json").body(alerts.to_string()).send().await.unwrap();
     assert!(answer.status().is_success(), "{answer:?}");

@@ -1,7 +1,7 @@
 //! Puts the values of secrets into a receiver, and posts a message to it.
 
 use bytes::Bytes;
-use quorus_node_base::http_url;
+use quorus_node_base::net::http_url;
 use quorus_node_leader::leader::secret_places;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{SecretBook, SystemStore};

@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorus_engine::Timestamp;
-use quorus_node_base::{clock_bound::UntrustedClock, observe::names};
+use quorus_node_base::{clock::bound::UntrustedClock, observe::names};
 use quorus_node_request::definitions::schedule::Definition;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{ClusterInfo, ScheduleKey, SystemAnswer, SystemCommand};

@@ -29,7 +29,7 @@ pub use self::{
     problem::{Invalid, Origin, Problem},
     resolve::{Resolved, resolve},
 };
-use crate::{addresses::Cidr, trust::Files};
+use crate::{net::addresses::Cidr, trust::Files};
 
 /// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use chrono::DateTime;
 use quorus_engine::Timestamp;
 use reqwest::Url;
 
-use crate::{addresses::Cidr, http_url};
+use crate::net::{addresses::Cidr, http_url};
 
 /// Parses a duration such as `30s`, `500ms`, `1h 30m` or `2d`, in whole milliseconds.
 pub fn duration(text: &str) -> Result<Duration, String> {

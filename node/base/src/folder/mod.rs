@@ -18,6 +18,8 @@
 //! nodes knows of the start, and each of them has synced that before it answered. The others learn
 //! of later writes once a second, and store that without an fsync of its own.
 
+pub mod identity;
+
 mod confirm;
 mod progress;
 
@@ -36,7 +38,7 @@ use quorus_proto::peer::{FolderProgress, ProbeRequest};
 use quorus_raft::disk::{Batch, Disk, DiskError, Durability, Table};
 use tokio::sync::watch;
 
-use crate::identity::{self, IdentityError};
+use crate::folder::identity::IdentityError;
 
 /// Why a node must stop because of its data folder.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use quorus_node_base::identity::Identity;
+use quorus_node_base::folder::identity::Identity;
 use quorus_raft::{
     disk::{Batch, Disk, Durability},
     recover::{lead_alone, stored as stored_replica},

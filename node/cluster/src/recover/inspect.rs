@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context as _;
 use quorus_engine::RunUid;
-use quorus_node_base::identity::Identity;
+use quorus_node_base::folder::identity::Identity;
 use quorus_node_state::{
     codec,
     formats::Format,

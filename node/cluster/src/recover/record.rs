@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_node_base::{identity, identity::IdentityError};
+use quorus_node_base::folder::{identity, identity::IdentityError};
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::{Principal, Timestamp};
-use quorus_node_base::{causes::with_causes, identity::Identity};
+use quorus_node_base::{causes::with_causes, folder::identity::Identity};
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
     archive::{Archive, Mark, files::read_rows, layout::time_of},

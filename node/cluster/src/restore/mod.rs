@@ -30,8 +30,10 @@ use bytes::Bytes;
 use quorus_node_base::{
     clock::Clock,
     config::{Config, Restore},
-    identity,
-    identity::{Identity, IdentityError},
+    folder::{
+        identity,
+        identity::{Identity, IdentityError},
+    },
     observe::Readiness,
 };
 use quorus_node_request::definitions::timing::rfc3339;

@@ -2,7 +2,7 @@
 //! checks them each time it hands out a task, so they hold for workers of every version.
 
 use quorus_engine::{Failure, Plan, RunInfo, StepId, StepState, failure_type};
-use quorus_node_base::http_url::named_host;
+use quorus_node_base::net::http_url::named_host;
 use quorus_node_state::{limits::hosts, system::SecretBook};
 use quorus_proto::v1::{SecretPlace, SecretSpec, secret_place::Place, secret_spec::Source};
 

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::{
 };
 use percent_encoding::percent_decode_str;
 use prost::Message as _;
-use quorus_node_base::{causes::with_causes, config::Otlp, http_client, observe::names};
+use quorus_node_base::{causes::with_causes, config::Otlp, net::http_client, observe::names};
 use reqwest::{
     Client, Url,
     header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},

@@ -10,7 +10,7 @@ use quorus_proto::{REFERENCE_ENCODING, v1};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use crate::other_nodes;
+use crate::route::other_nodes;
 
 /// A request to start a run.
 #[derive(Clone)]

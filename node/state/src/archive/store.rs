@@ -10,7 +10,7 @@ use object_store::{
     local::LocalFileSystem,
     path::Path,
 };
-use quorus_node_base::http_client;
+use quorus_node_base::net::http_client;
 use quorus_raft::{Entry, GroupId};
 use serde::de::DeserializeOwned;
 

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node_base::{clock::Clock, crash_point, identity};
+use quorus_node_base::{clock::Clock, crash_point, folder::identity};
 use quorus_proto::peer::ProbeResponse;
 use quorus_raft::disk::{Batch, Disk, DiskError, Durability, Table};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::{Payload, PlannedStep, PlannedTask, Role, RunInfo};
-use quorus_node_base::http_url;
+use quorus_node_base::net::http_url;
 use quorus_spec::KeyTemplate;
 use serde_json::Value;
 
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn the_host_that_counts_is_the_one_that_is_called() {
         for url in ["http:evil.test", "http://evil.test\\@good.test", "http://good.test:80@evil.test", "HTTP://Evil.Test./good.test"] {
-            let called = quorus_node_base::http_url::parse(url).unwrap();
+            let called = quorus_node_base::net::http_url::parse(url).unwrap();
             assert_eq!(called.host_str().unwrap().trim_end_matches('.'), "evil.test");
             let found = hosts(Some(&Payload::json(&serde_json::json!({"url": url}))));
             assert_eq!(found.into_iter().collect::<Vec<_>>(), ["evil.test"], "{url}");

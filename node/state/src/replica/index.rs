@@ -14,11 +14,8 @@ use quorus_raft::{
 use crate::{
     query::RunRow,
     store::{
-        Timer, expiry, list,
-        listed::ListIndex,
-        open::is_open,
-        place::{self, PlaceIndex},
-        timer,
+        Timer,
+        index::{expiry, list, listed::ListIndex, open::is_open, place, place::PlaceIndex, timer},
     },
 };
 

@@ -17,8 +17,9 @@ use quorus_raft::{
 
 use super::index::{ChangingListFields, FixedListFields, HeadIndex, StepIndex, update_key};
 use crate::{
-    codec::{self, HeadNotes},
-    store::{ShardStore, StoreError, head, info, open, payload, payload::PayloadKind, signal, step},
+    codec,
+    codec::HeadNotes,
+    store::{ShardStore, StoreError, head, index::open, info, payload, payload::PayloadKind, signal, step},
 };
 
 /// A step with more bytes of payload than this is not cached. The cache counts steps, not bytes, so

@@ -31,41 +31,38 @@
 //! Everything outside of `replica` reads the state through [`ShardStore`].
 
 mod error;
+pub mod index;
 mod shard;
 
 pub mod definition;
 pub(crate) mod discarded;
 pub(crate) mod epoch;
-pub(crate) mod expiry;
 pub mod head;
 pub mod history;
 pub(crate) mod id;
 pub mod info;
 pub mod key;
-pub mod list;
-pub(crate) mod listed;
 pub mod mark;
 pub(crate) mod meter;
 pub(crate) mod notice;
-pub(crate) mod open;
 pub(crate) mod overlay;
 pub(crate) mod payload;
-pub mod place;
 pub mod reader;
 pub(crate) mod request;
 pub(crate) mod signal;
 pub mod step;
 pub mod testing;
-pub(crate) mod timer;
 
 pub use epoch::Epoch;
 pub use error::StoreError;
-pub use expiry::{Expired, ExpiryPage};
-pub use list::{LIST_SCANNED_MAX, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of};
+pub use index::{
+    expiry::{Expired, ExpiryPage},
+    list::{LIST_SCANNED_MAX, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of},
+    open::OpenStep,
+    place::{PlaceEntry, RunPlace},
+    timer::{Timer, TimerEntry},
+};
 pub use notice::NoticeKey;
-pub use open::OpenStep;
-pub use place::{PlaceEntry, RunPlace};
 pub use request::{CHANGE_MARK, REQUEST_KEPT, Request, RequestDigest, id_of_change};
 pub use shard::{LoadedRun, ShardStore, digest};
 pub use step::ItemPage;
-pub use timer::{Timer, TimerEntry};

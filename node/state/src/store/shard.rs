@@ -16,12 +16,12 @@ use quorus_raft::{
 
 use super::{
     Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, Request, RunCount, RunCursor, RunPage, RunPlace, RunSummary,
-    StoreError, Timer, TimerEntry, definition, discarded, epoch, expiry, head, history, id, info, list, listed, mark, meter, notice, open,
-    payload,
+    StoreError, Timer, TimerEntry, definition, discarded, epoch, head, history, id,
+    index::{expiry, list, listed, open, place, place::PlaceIndex, timer},
+    info, mark, meter, notice, payload,
     payload::PayloadKind,
-    place::{self, PlaceIndex},
     reader::Reader,
-    request, signal, step, timer,
+    request, signal, step,
 };
 use crate::{archive::Mark, limits::Meter, query::RunFilter};
 

@@ -37,26 +37,17 @@ mod access;
 mod audit;
 mod backup;
 mod cluster;
-mod cluster_codec;
 mod command;
-mod command_codec;
 mod flow;
-mod hold;
-mod marks;
-mod members;
 mod objectives;
 mod owner;
 mod port;
-mod recovery;
 mod replica;
 mod resource;
-mod restored;
 mod revision;
 mod schedule;
 mod secret;
-mod spread;
 mod store;
-mod timer_shifts;
 mod trigger;
 mod trust;
 mod workflow;
@@ -66,28 +57,33 @@ mod tests;
 
 pub use access::{AccessBook, Entered, key_entry, revoked_entry, rules_entry};
 pub use audit::{HashPlace, origin_of_task};
-pub use backup::Backup;
-pub use cluster::{ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements, replicas_wanted};
+pub use backup::{
+    Backup,
+    hold::HoldChange,
+    marks::Marks,
+    restored::write_restored,
+    timer_shifts::{ShiftedRange, TimerShift, TimerShifts},
+};
+pub use cluster::{
+    ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements,
+    members::MembersChange,
+    recovery::Recovery,
+    replicas_wanted,
+    spread::{Crowding, crowding},
+};
 pub use command::{AddressVerdict, SystemAnswer, SystemCommand, WorkflowApplied};
 pub use flow::{
     FlowAnswer, FlowCommand, FlowState, SlotAnswer, SlotConflict, SlotKey, SlotNews, SlotRun, SlotStanding, SlotStatus, SlotUse,
     StoredLimit, Switch, start_behind_others,
 };
-pub use hold::HoldChange;
-pub use marks::Marks;
-pub use members::MembersChange;
 pub use objectives::{Override, SloBook, StoredMaintenance, StoredSlo, maintenance_entry, override_entry, slo_entry};
 pub use owner::owner_of;
 pub use port::{SystemPort, propose_here};
-pub use recovery::Recovery;
 pub use replica::SystemReplica;
 pub use resource::{Kept, ResourceBook, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};
-pub use restored::write_restored;
 pub use schedule::{FIRINGS_KEPT, ScheduleKey, SchedulePage};
 pub use secret::{SecretBook, SecretRules};
-pub use spread::{Crowding, crowding};
 pub use store::{SystemStore, SystemView};
-pub use timer_shifts::{ShiftedRange, TimerShift, TimerShifts};
 pub use trigger::TriggerPage;
 pub use trust::{Certified, RootInfo, TokenInfo, TrustChange, TrustInfo};
 pub use workflow::{VersionPage, WorkflowPage, WorkflowVersion};

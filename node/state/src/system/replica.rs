@@ -10,14 +10,14 @@ use quorus_raft::{ApplyError, Entry, Index, NodeId, StateMachine, disk::Batch};
 
 use super::{
     AddressVerdict, ClusterInfo, HoldChange, MembersChange, Switch, SystemAnswer, SystemCommand, SystemStore, TrustChange, WorkflowApplied,
-    WorkflowVersion, access,
-    audit::{self, Change},
-    backup, cluster, cluster_codec, flow,
-    members::Changed,
-    objectives,
+    WorkflowVersion, access, audit,
+    audit::Change,
+    backup, cluster,
+    cluster::{encoding, members::Changed},
+    flow, objectives,
     overlay::Overlay,
-    replicas_wanted, resource, revision, schedule, secret, trigger,
-    workflow::{self, WorkflowName},
+    replicas_wanted, resource, revision, schedule, secret, trigger, workflow,
+    workflow::WorkflowName,
 };
 use crate::{formats::Format, store::StoreError};
 
@@ -263,7 +263,7 @@ fn delete_workflow(overlay: &mut Overlay<'_>, namespace: &str, name: &str) -> Re
 
 fn register_cluster(overlay: &mut Overlay<'_>, wanted: ClusterInfo, pending: &mut Pending) -> Result<SystemAnswer, StoreError> {
     if let Some(bytes) = overlay.get(&cluster::key())? {
-        let registered = cluster_codec::decode_cluster(bytes)?;
+        let registered = encoding::decode_cluster(bytes)?;
         return Ok(SystemAnswer::ClusterRegistered { cluster_id: registered.cluster_id, changed: false });
     }
     let answer = SystemAnswer::ClusterRegistered { cluster_id: wanted.cluster_id.clone(), changed: true };
@@ -279,7 +279,7 @@ fn update_address(
     pending: &mut Pending,
 ) -> Result<AddressVerdict, StoreError> {
     let Some(bytes) = overlay.get(&cluster::key())? else { return Ok(AddressVerdict::UnknownNode) };
-    let mut cluster = cluster_codec::decode_cluster(bytes)?;
+    let mut cluster = encoding::decode_cluster(bytes)?;
     let Some(known) = cluster.nodes.get_mut(&node) else { return Ok(AddressVerdict::UnknownNode) };
     if known.incarnation != incarnation {
         return Ok(AddressVerdict::OtherIncarnation);
@@ -295,7 +295,7 @@ fn update_address(
 /// Activates a newer format. An older one is never activated again, because nodes could not read
 /// what was written since.
 fn activate_format(overlay: &mut Overlay<'_>, wanted: Format, pending: &mut Pending) -> Result<SystemAnswer, StoreError> {
-    let known = overlay.get(&cluster::key())?.map(cluster_codec::decode_cluster).transpose()?;
+    let known = overlay.get(&cluster::key())?.map(encoding::decode_cluster).transpose()?;
     let Some(cluster) = known.filter(|cluster| cluster.format < wanted) else {
         return Ok(SystemAnswer::ClusterChanged { changed: false });
     };
@@ -316,7 +316,7 @@ fn set_unverified_approvals(
     switch: Switch,
     pending: &mut Pending,
 ) -> Result<SystemAnswer, StoreError> {
-    let known = overlay.get(&cluster::key())?.map(cluster_codec::decode_cluster).transpose()?;
+    let known = overlay.get(&cluster::key())?.map(encoding::decode_cluster).transpose()?;
     // Format 1 can't store who changed the setting, so the command has no effect before format 2.
     let Some(cluster) = known.filter(|cluster| at.format >= Format::V2 && cluster.allow_unverified_approvals != allow) else {
         return Ok(SystemAnswer::ClusterChanged { changed: false });
@@ -331,7 +331,7 @@ fn change_members(
     change: MembersChange,
     pending: &mut Pending,
 ) -> Result<SystemAnswer, StoreError> {
-    let known = overlay.get(&cluster::key())?.map(cluster_codec::decode_cluster).transpose()?;
+    let known = overlay.get(&cluster::key())?.map(encoding::decode_cluster).transpose()?;
     // Older formats can't store what the command changes.
     let Some(mut cluster) = known.filter(|_| at.format >= Format::V3) else {
         return Ok(SystemAnswer::ClusterChanged { changed: false });
@@ -347,7 +347,7 @@ fn change_members(
 }
 
 fn change_hold(overlay: &mut Overlay<'_>, at: AppliedAt, change: HoldChange, pending: &mut Pending) -> Result<SystemAnswer, StoreError> {
-    let known = overlay.get(&cluster::key())?.map(cluster_codec::decode_cluster).transpose()?;
+    let known = overlay.get(&cluster::key())?.map(encoding::decode_cluster).transpose()?;
     // Older formats can't store what the command changes.
     let Some(mut cluster) = known.filter(|_| at.format >= Format::V3) else {
         return Ok(SystemAnswer::ClusterChanged { changed: false });
@@ -360,7 +360,7 @@ fn change_hold(overlay: &mut Overlay<'_>, at: AppliedAt, change: HoldChange, pen
 }
 
 fn change_trust(overlay: &mut Overlay<'_>, at: AppliedAt, change: TrustChange, pending: &mut Pending) -> Result<SystemAnswer, StoreError> {
-    let known = overlay.get(&cluster::key())?.map(cluster_codec::decode_cluster).transpose()?;
+    let known = overlay.get(&cluster::key())?.map(encoding::decode_cluster).transpose()?;
     // Older formats can't store what the command changes.
     let Some(mut cluster) = known.filter(|_| at.format >= Format::V3) else {
         return Ok(SystemAnswer::ClusterChanged { changed: false });
@@ -373,6 +373,6 @@ fn change_trust(overlay: &mut Overlay<'_>, at: AppliedAt, change: TrustChange, p
 }
 
 fn put_cluster(overlay: &mut Overlay<'_>, cluster: ClusterInfo, pending: &mut Pending) {
-    overlay.put(cluster::key(), cluster_codec::encode_cluster(&cluster));
+    overlay.put(cluster::key(), encoding::encode_cluster(&cluster));
     pending.cluster = Some(Arc::new(cluster));
 }

@@ -272,7 +272,7 @@ fn commands_and_state_keep_their_bytes() {
         golden::check(name, &bytes);
         assert_eq!(SystemCommand::decode(bytes).unwrap(), (time, command));
     }
-    golden::check("system_cluster_v1", &cluster_codec::encode_cluster(&cluster("one")));
+    golden::check("system_cluster_v1", &cluster::encoding::encode_cluster(&cluster("one")));
     let version = WorkflowVersion {
         namespace: String::new(),
         name: String::new(),
@@ -381,7 +381,7 @@ fn a_program_of_the_first_release_stops_at_format_2() {
     for record in [activate(2), approvals(true), SystemCommand::RegisterCluster(ClusterInfo { format: Format::V2, ..cluster("one") })] {
         assert!(log::SystemRecord::decode(record.encode(Timestamp(1), Format::V1)).is_err(), "{record:?}");
     }
-    let row = |format| cluster_codec::encode_cluster(&ClusterInfo { format, ..cluster("one") });
+    let row = |format| cluster::encoding::encode_cluster(&ClusterInfo { format, ..cluster("one") });
     assert!(log::Cluster::decode(row(Format::V1)).is_ok());
     assert!(log::Cluster::decode(row(Format::V2)).is_err());
 }
@@ -409,8 +409,8 @@ fn format_3_keeps_its_bytes() {
     let node = third.nodes.get_mut(&2).unwrap();
     (node.state, node.changed) = (NodeState::Drained { boot_id: 7 }, changed);
     third.placements.get_mut(&1).unwrap().replicas.insert(60, ReplicaInfo { node: 4, learner: true, leaving: true });
-    golden::check("system_cluster_v3", &cluster_codec::encode_cluster(&third));
-    assert_eq!(cluster_codec::decode_cluster(cluster_codec::encode_cluster(&third)).unwrap(), third);
+    golden::check("system_cluster_v3", &cluster::encoding::encode_cluster(&third));
+    assert_eq!(cluster::encoding::decode_cluster(cluster::encoding::encode_cluster(&third)).unwrap(), third);
 
     let (shard, epoch, node) = (3, 9, 4);
     for (name, change) in [
@@ -464,7 +464,7 @@ fn format_2_keeps_its_bytes() {
         golden::check(name, &bytes);
         assert_eq!(SystemCommand::decode(bytes).unwrap(), (time, command));
     }
-    golden::check("system_cluster_v2", &cluster_codec::encode_cluster(&second));
+    golden::check("system_cluster_v2", &cluster::encoding::encode_cluster(&second));
 }
 
 #[test]

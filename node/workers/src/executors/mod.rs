@@ -11,7 +11,7 @@
 //! - [`session`]: starts, stops and reports attempts, as the rules of leases decide. These are in
 //!   the crate `quorus_lease`.
 //! - [`attempt`]: what an executor gets and returns. Inserts secrets, and masks them in results.
-//! - [`outgoing`]: HTTP calls, to allowed addresses ([`quorus_node_base::addresses`]), also after a [`redirect`].
+//! - [`outgoing`]: HTTP calls, to allowed addresses ([`quorus_node_base::net::addresses`]), also after a [`redirect`].
 //! - One file for each kind of step.
 //!
 //! The request of a step is defined where plans make it: in the built-in steps of `quorus_engine`.

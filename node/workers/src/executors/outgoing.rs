@@ -10,9 +10,11 @@ use std::{error::Error as StdError, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use quorus_node_base::{
-    addresses::{AllowedAddresses, Refusal},
     causes::with_causes,
-    http_client, http_url,
+    net::{
+        addresses::{AllowedAddresses, Refusal},
+        http_client, http_url,
+    },
 };
 use reqwest::{
     Client, ClientBuilder, Method, Response, Url,

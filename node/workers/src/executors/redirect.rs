@@ -11,7 +11,7 @@
 //! Credentials are only sent to the host that they are for. A request that contains secrets is
 //! never sent to another host.
 
-use quorus_node_base::http_url;
+use quorus_node_base::net::http_url;
 use reqwest::{
     Method, Request, Url,
     header::{self, HeaderMap, HeaderName},

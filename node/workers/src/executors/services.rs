@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorus_node_base::addresses::AllowedAddresses;
+use quorus_node_base::net::addresses::AllowedAddresses;
 use quorus_secrets::Secrets;
 
 use super::{

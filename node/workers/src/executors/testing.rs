@@ -10,7 +10,7 @@ use axum::{
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorus_node_base::addresses::AllowedAddresses;
+use quorus_node_base::net::addresses::AllowedAddresses;
 use quorus_proto::v1;
 use quorus_secrets::Secrets;
 use serde_json::Value;

@@ -10,9 +10,10 @@ use super::CachedRun;
 use crate::{
     replica::index::ChangingListFields,
     store::{
-        ShardStore, StoreError, discarded, head, history, info, payload,
+        ShardStore, StoreError, discarded, head, history,
+        index::{place, place::PlaceIndex},
+        info, payload,
         payload::PayloadKind,
-        place::{self, PlaceIndex},
         reader::Reader,
         signal, step,
     },

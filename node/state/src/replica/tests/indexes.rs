@@ -12,9 +12,10 @@ use super::{
     world::{NAMESPACE, World, ops},
 };
 use crate::{
-    codec::{self, HeadNotes},
+    codec,
+    codec::HeadNotes,
     query::{Condition, RunFilter},
-    store::{PlaceEntry, RunPlace, Timer, head, open},
+    store::{PlaceEntry, RunPlace, Timer, head, index::open},
 };
 
 /// The entries of the timer index, the outbox index, and the indexes of open and of awaiting steps.

@@ -1,0 +1,193 @@
+//! The service for the cluster: its state as this node sees it, and the settings that operators
+//! change.
+
+use std::time::Duration;
+
+use quorus_engine::Timestamp;
+use quorus_node_base::clock::zones;
+use quorus_node_cluster::finalizer::Progress;
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_service::ServiceContext;
+use quorus_node_state::{
+    formats::Format,
+    system::{ClusterInfo, SystemAnswer, SystemCommand},
+};
+use quorus_proto::v1::{self, cluster_service_server::ClusterService};
+use tonic::{Code, Request, Response, Status};
+
+use super::{node_change, shard_status};
+use crate::{Api, flow::queue_service::switched};
+
+/// How long to wait for nodes that don't answer: they may have just been started.
+const HEARD_WITHIN: Duration = Duration::from_secs(3);
+/// Pause between two checks of which nodes answer.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+#[tonic::async_trait]
+impl ClusterService for Api {
+    async fn get_cluster_status(
+        &self,
+        request: Request<v1::GetClusterStatusRequest>,
+    ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
+        let context = &self.context;
+        let cluster = context.system.cluster();
+        let shards = shard_status::all(context, &RequestContext::of(&request), cluster.as_deref()).await;
+        let now = context.clock.now();
+        let reachable = |node: u64| node == context.node_id || context.liveness.seen(node).is_some();
+        let nodes = cluster.iter().flat_map(|cluster| &cluster.nodes).map(|(node_id, node)| {
+            let seen = context.liveness.seen(*node_id);
+            let own = (*node_id == context.node_id).then(|| (env!("CARGO_PKG_VERSION").to_owned(), zones::version().to_owned()));
+            let (version, time_zone_data) = own.or(seen.map(|seen| (seen.version, seen.time_zone_data))).unwrap_or_default();
+            let silent = context.liveness.silent_since(*node_id).map(|since| i64::try_from(since.elapsed().as_millis()).unwrap_or(0));
+            let led = shards.iter().filter(|shard| shard.shard > 0 && shard.leader_node == *node_id).count();
+            let replicas = cluster.iter().flat_map(|cluster| cluster.shards());
+            let replicas = replicas.filter(|(_, placement)| placement.replicas.values().any(|replica| replica.node == *node_id)).count();
+            let workers = context.liveness.seen(*node_id).map_or(0, |seen| seen.workers);
+            let own_workers = (*node_id == context.node_id).then(|| u32::try_from(context.gateway.view().len()).unwrap_or(u32::MAX));
+            v1::NodeStatus {
+                state: cluster.as_ref().map_or(v1::NodeState::Unspecified, |cluster| node_change::state_to_proto(cluster, *node_id)).into(),
+                changed: node.changed.as_ref().map(switched),
+                replicas: u32::try_from(replicas).unwrap_or(u32::MAX),
+                workers: own_workers.unwrap_or(workers),
+                labels: node.labels.clone().into_iter().collect(),
+                node_id: *node_id,
+                address: node.address.clone(),
+                reachable: reachable(*node_id),
+                version,
+                shards_led: u32::try_from(led).unwrap_or(0),
+                silent_since: silent.map(|silent| to_proto::time(Timestamp(now.0.saturating_sub(silent)))),
+                time_zone_data,
+            }
+        });
+        let nodes = nodes.collect();
+        let workers = context.gateway.view().into_iter().map(|worker| v1::WorkerStatus {
+            name: worker.name,
+            queues: worker.queues,
+            capacity: worker.capacity,
+            tasks: worker.tasks,
+        });
+        Ok(Response::new(v1::GetClusterStatusResponse {
+            cluster_id: cluster.as_ref().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default(),
+            answered_by: context.node_id,
+            nodes,
+            workers: workers.collect(),
+            shards,
+            format: cluster.as_ref().map(|cluster| format_status(context, cluster)),
+            unverified_approvals: cluster.as_ref().map(|cluster| v1::UnverifiedApprovals {
+                allowed: cluster.allow_unverified_approvals,
+                changed: cluster.approvals_changed.as_ref().map(switched),
+            }),
+            held: context.system.held().as_ref().map(switched),
+            moves: cluster.iter().flat_map(|cluster| context.planner.moves(cluster)).map(node_change::move_to_proto).collect(),
+            leader_regions: cluster.as_ref().map(|cluster| cluster.leader_regions.clone()).unwrap_or_default(),
+            nodes_awaited: cluster.as_ref().map_or(0, |cluster| cluster.nodes_awaited),
+        }))
+    }
+
+    async fn set_leader_regions(
+        &self,
+        request: Request<v1::SetLeaderRegionsRequest>,
+    ) -> Result<Response<v1::SetLeaderRegionsResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let answer = self.change_leader_regions(&request_context, request.into_inner().regions).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn list_nodes(&self, _: Request<v1::ListNodesRequest>) -> Result<Response<v1::ListNodesResponse>, Status> {
+        let context = &self.context;
+        let Some(cluster) = context.system.cluster() else { return Ok(Response::new(v1::ListNodesResponse::default())) };
+        let nodes = cluster.nodes.iter().map(|(node_id, node)| v1::ListedNode {
+            node_id: *node_id,
+            address: node.address.clone(),
+            labels: node.labels.clone().into_iter().collect(),
+            answers: *node_id == context.node_id || context.liveness.seen(*node_id).is_some(),
+            state: node_change::state_to_proto(&cluster, *node_id).into(),
+        });
+        Ok(Response::new(v1::ListNodesResponse { nodes: nodes.collect() }))
+    }
+
+    async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Result<Response<v1::ChangeNodeResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let changed = self.change_node_state(&request_context, request.into_inner()).await?;
+        Ok(Response::new(v1::ChangeNodeResponse { changed }))
+    }
+
+    async fn finalize_format(&self, request: Request<v1::FinalizeFormatRequest>) -> Result<Response<v1::FinalizeFormatResponse>, Status> {
+        let context = &self.context;
+        let _permit = context.admission.change()?;
+        // This node's replica of group 0 may be behind, but the answer that nothing is left to
+        // activate must be true.
+        context.port.read_barrier().await?;
+        let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
+        let progress = self.format_progress(&cluster).await;
+        let Some(next) = progress.next else {
+            return Ok(Response::new(v1::FinalizeFormatResponse { format: progress.active.number(), changed: false }));
+        };
+        if progress.possible().is_none() {
+            return Err(not_upgraded(next, &progress));
+        }
+        let changed = request.into_inner().dry_run || context.finalizer.activate(next).await?;
+        Ok(Response::new(v1::FinalizeFormatResponse { format: next.number(), changed }))
+    }
+
+    async fn set_unverified_approvals(
+        &self,
+        request: Request<v1::SetUnverifiedApprovalsRequest>,
+    ) -> Result<Response<v1::SetUnverifiedApprovalsResponse>, Status> {
+        let context = &self.context;
+        let request_context = RequestContext::of(&request);
+        let v1::SetUnverifiedApprovalsRequest { allow, reason, principal } = request.into_inner();
+        let _permit = context.admission.change()?;
+        if reason.trim().is_empty() {
+            return Err(errors::invalid(vec![("reason".into(), "is required: others will want to know why".into())]));
+        }
+        context.port.read_barrier().await?;
+        let active = context.system.format();
+        if active < Format::V2 {
+            return Err(errors::format_not_active("unverified approvals can be changed", Format::V2, active));
+        }
+        let command = SystemCommand::SetUnverifiedApprovals { allow, principal: from_proto::principal(principal), reason };
+        match context.port.propose_for(&request_context, &command).await? {
+            SystemAnswer::ClusterChanged { changed } => Ok(Response::new(v1::SetUnverifiedApprovalsResponse { changed })),
+            _ => Err(errors::outcome_unknown()),
+        }
+    }
+}
+
+impl Api {
+    /// Finds out which nodes prevent the next format. Waits up to [`HEARD_WITHIN`] for nodes that
+    /// don't answer.
+    async fn format_progress(&self, cluster: &ClusterInfo) -> Progress {
+        let until = tokio::time::Instant::now() + HEARD_WITHIN;
+        loop {
+            let progress = self.context.finalizer.progress(cluster);
+            let silent = progress.obstacles.iter().any(|obstacle| obstacle.version.is_none());
+            if !silent || tokio::time::Instant::now() >= until {
+                return progress;
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+}
+
+fn format_status(context: &ServiceContext, cluster: &ClusterInfo) -> v1::FormatStatus {
+    let progress = context.finalizer.progress(cluster);
+    let activates_in = context.finalizer.activates_in(&progress);
+    let obstacles = progress.obstacles.into_iter().map(|obstacle| v1::FormatObstacle {
+        node_id: obstacle.node,
+        address: obstacle.address,
+        version: obstacle.version.unwrap_or_default(),
+    });
+    v1::FormatStatus {
+        active: progress.active.number(),
+        next: progress.next.map_or(0, Format::number),
+        obstacles: obstacles.collect(),
+        activates_in: activates_in.and_then(|within| within.try_into().ok()),
+    }
+}
+
+fn not_upgraded(next: Format, progress: &Progress) -> Status {
+    let nodes = progress.obstacles.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let message = format!("{next} can't be activated before every node reads it: {nodes}. Start the new quorusd there, then ask again");
+    errors::status(Code::FailedPrecondition, reason::NODES_NOT_UPGRADED, message)
+}

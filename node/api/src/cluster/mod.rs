@@ -1,0 +1,10 @@
+//! The services about the cluster itself: nodes, shards, backups, and exports of replicas.
+
+pub(crate) mod audit_service;
+pub(crate) mod backup_service;
+pub(crate) mod cluster_service;
+pub(crate) mod node_change;
+pub(crate) mod node_service;
+pub(crate) mod replica_export;
+pub(crate) mod restore_service;
+pub(crate) mod shard_status;

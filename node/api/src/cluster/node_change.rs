@@ -1,0 +1,142 @@
+//! Drains, removes and replaces nodes, or takes that back, and reports the progress.
+
+use std::collections::BTreeSet;
+
+use quorus_node_cluster::members::{Move, Reason, Refusal, refuse};
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto};
+use quorus_node_state::{
+    formats::Format,
+    system::{ClusterInfo, MembersChange, NodeState, SystemAnswer, SystemCommand},
+};
+use quorus_proto::v1::{self, MoveReason, NodeChange};
+use tonic::{Code, Status};
+
+use crate::Api;
+
+impl Api {
+    /// Changes the state of a node. Returns false if the node already had it.
+    pub(crate) async fn change_node_state(&self, request_context: &RequestContext, request: v1::ChangeNodeRequest) -> Result<bool, Status> {
+        let context = &self.context;
+        let _permit = context.admission.change()?;
+        let change = request.change();
+        let v1::ChangeNodeRequest { node_id: node, dry_run, reason, principal, .. } = request;
+        context.port.read_barrier().await?;
+        let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
+        needs_format_3(&cluster)?;
+        let state = match change {
+            NodeChange::Drain => NodeState::Drained { boot_id: context.planner.boot_id(node).unwrap_or(0) },
+            NodeChange::Undrain | NodeChange::Keep => NodeState::Active,
+            NodeChange::Remove | NodeChange::Replace => NodeState::Removing,
+            NodeChange::Unspecified => return Err(errors::invalid(vec![("change".into(), "is required".into())])),
+        };
+        let now = cluster.state_of(node);
+        // `undrain` ends only a drain, and `keep` only a removal. For a node in any other state they change
+        // nothing.
+        let is_so = match (change, now) {
+            (NodeChange::Remove | NodeChange::Replace, None) => cluster.has_removed(node),
+            (_, None) => false,
+            (NodeChange::Undrain, Some(now)) => !matches!(now, NodeState::Drained { .. }),
+            (NodeChange::Keep, Some(now)) => now != NodeState::Removing,
+            (_, Some(now)) => now == state,
+        };
+        if is_so {
+            return Ok(false);
+        }
+        let is_lost = change == NodeChange::Replace;
+        if let Some(refusal) = refuse(&cluster, node, state, is_lost, |node| context.planner.health(node)) {
+            return Err(refused(&refusal));
+        }
+        if dry_run {
+            return Ok(true);
+        }
+        let change = MembersChange::SetState { node, state, principal: from_proto::principal(principal), reason };
+        match context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await? {
+            SystemAnswer::ClusterChanged { changed: true } => Ok(true),
+            SystemAnswer::ClusterChanged { changed: false } => {
+                // Another request changed the node first. It did the same, or it made this change impossible.
+                context.port.read_barrier().await?;
+                let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
+                match refuse(&cluster, node, state, is_lost, |node| context.planner.health(node)) {
+                    Some(refusal) if cluster.state_of(node) != Some(state) => Err(refused(&refusal)),
+                    _ => Ok(false),
+                }
+            }
+            _ => Err(errors::outcome_unknown()),
+        }
+    }
+
+    /// Changes the regions in which leaders should be.
+    pub(crate) async fn change_leader_regions(
+        &self,
+        request_context: &RequestContext,
+        mut regions: Vec<String>,
+    ) -> Result<v1::SetLeaderRegionsResponse, Status> {
+        let context = &self.context;
+        // An empty name stands for no region: `quorus cluster set leader-regions ""`. A region counts where it is named first.
+        let mut named = BTreeSet::new();
+        regions.retain(|region| !region.is_empty() && named.insert(region.clone()));
+        let _permit = context.admission.change()?;
+        context.port.read_barrier().await?;
+        let cluster = context.system.cluster().ok_or_else(|| errors::no_leader(0))?;
+        needs_format_3(&cluster)?;
+        let is_known = |region: &String| cluster.nodes.values().any(|node| node.labels.get("region") == Some(region));
+        let unknown = regions.iter().filter(|region| !is_known(region)).cloned().collect();
+        let change = MembersChange::SetLeaderRegions { regions };
+        match context.port.propose_for(request_context, &SystemCommand::ChangeMembers(change)).await? {
+            SystemAnswer::ClusterChanged { changed } => Ok(v1::SetLeaderRegionsResponse { changed, unknown }),
+            _ => Err(errors::outcome_unknown()),
+        }
+    }
+}
+
+/// Refuses a change that older formats can't store.
+fn needs_format_3(cluster: &ClusterInfo) -> Result<(), Status> {
+    if cluster.format >= Format::V3 {
+        return Ok(());
+    }
+    Err(errors::format_not_active("nodes and regions can be changed", Format::V3, cluster.format))
+}
+
+fn refused(refusal: &Refusal) -> Status {
+    let (code, reason) = match refusal {
+        Refusal::UnknownNode { .. } => (Code::NotFound, reason::NODE_NOT_FOUND),
+        Refusal::Answers { .. } => (Code::FailedPrecondition, reason::NODE_ANSWERS),
+        Refusal::Silent { .. } => (Code::FailedPrecondition, reason::NODE_SILENT),
+        Refusal::Leaves { .. } => (Code::FailedPrecondition, reason::NODE_LEAVES),
+        Refusal::NeedsMajority { .. } | Refusal::OnlyReplica { .. } | Refusal::AlsoDrained { .. } => {
+            (Code::FailedPrecondition, reason::NEEDS_MAJORITY)
+        }
+        Refusal::NeedsNodes { .. } => (Code::FailedPrecondition, reason::NEEDS_NODES),
+    };
+    errors::status(code, reason, refusal.to_string())
+}
+
+/// Converts the state of a node.
+pub(crate) fn state_to_proto(cluster: &ClusterInfo, node: u64) -> v1::NodeState {
+    match cluster.state_of(node) {
+        Some(NodeState::Active) | None => v1::NodeState::Active,
+        Some(NodeState::Drained { .. }) => v1::NodeState::Drained,
+        Some(NodeState::Removing) => v1::NodeState::Removing,
+    }
+}
+
+/// Converts a move of a replica.
+pub(crate) fn move_to_proto(planned: Move) -> v1::ReplicaMove {
+    let reason = match planned.reason {
+        Reason::Removed => MoveReason::Removed,
+        Reason::Silent => MoveReason::Silent,
+        Reason::Damaged => MoveReason::Damaged,
+        Reason::Missing => MoveReason::Missing,
+        Reason::Balance => MoveReason::Balance,
+        Reason::Spread => MoveReason::Spread,
+    };
+    v1::ReplicaMove {
+        shard: planned.shard,
+        from_node: planned.from.map_or(0, |(_, node)| node),
+        to_node: planned.to.unwrap_or(0),
+        begun: planned.begun,
+        reason: reason.into(),
+        begins_in: planned.begins_in.and_then(|within| within.try_into().ok()),
+        waits_for: planned.waits_for.unwrap_or_default(),
+    }
+}

@@ -1,0 +1,157 @@
+//! Answers the probes of other nodes: says which node this is, and whether it can lead. Nodes send probes at
+//! bootstrap, and later as signs of life.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
+
+use parking_lot::Mutex;
+use quorus_node_base::{
+    clock::{bound::ClockBound, zones},
+    folder::{Folder, identity::Identity},
+    net::connection::ConnectedPeer,
+};
+use quorus_node_cluster::{fitness::Fitness, members::Registrar};
+use quorus_node_request::{caller, caller::CallerKind, wire::errors};
+use quorus_node_state::{formats::OwnSupport, system::SystemStore};
+use quorus_node_workers::gateway::Gateway;
+use quorus_proto::peer::{
+    JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, node_service_server::NodeService,
+};
+use quorus_raft::{Group, Host};
+use tonic::{Request, Response, Status};
+
+/// The service that answers probes. Cheap to clone.
+#[derive(Clone)]
+pub struct Prober {
+    identity: Arc<Mutex<Identity>>,
+    address: Arc<str>,
+    folder: Folder,
+    clock: ClockBound,
+    fitness: Fitness,
+    draining: Arc<AtomicBool>,
+    support: OwnSupport,
+    system: SystemStore,
+    running: Arc<OnceLock<Running>>,
+}
+
+/// The parts of a node that exist once it has a cluster.
+pub struct Running {
+    /// The replicas on this node. Probes report those that differ from their leaders.
+    pub host: Host,
+    /// The workers that are connected to this node.
+    pub gateway: Gateway,
+    /// Adds nodes that want to join.
+    pub registrar: Registrar,
+}
+
+impl Prober {
+    /// Creates the service for a node with this identity.
+    pub fn new(
+        identity: Identity,
+        address: &str,
+        folder: Folder,
+        clock: ClockBound,
+        fitness: Fitness,
+        support: OwnSupport,
+        system: SystemStore,
+    ) -> Self {
+        Self {
+            identity: Arc::new(Mutex::new(identity)),
+            address: address.into(),
+            folder,
+            clock,
+            fitness,
+            draining: Arc::default(),
+            support,
+            system,
+            running: Arc::default(),
+        }
+    }
+
+    /// Called when this node is about to stop. From then on, probes fail, so that other nodes transfer no leadership
+    /// to this one.
+    pub fn drain(&self) {
+        self.draining.store(true, Ordering::Release);
+    }
+
+    /// Sets the parts that exist once this node has a cluster.
+    pub fn runs(&self, running: Running) {
+        self.running.set(running).ok();
+    }
+
+    /// Sets the new identity when this node has joined a cluster.
+    pub fn update(&self, identity: Identity) {
+        *self.identity.lock() = identity;
+    }
+}
+
+fn differing_groups(host: &Host) -> Vec<u32> {
+    host.groups().iter().filter(|group| group.differs_at().is_some()).map(Group::id).collect()
+}
+
+/// Who is at the other end of the connection.
+fn peer_of<T>(request: &Request<T>) -> ConnectedPeer {
+    request.extensions().get().cloned().unwrap_or_default()
+}
+
+#[tonic::async_trait]
+impl NodeService for Prober {
+    async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
+        if self.draining.load(Ordering::Acquire) {
+            return Err(Status::unavailable("the node is about to stop"));
+        }
+        let support = self.support.now();
+        let (request, identity) = (request.into_inner(), self.identity.lock().clone());
+        let heard = if identity.cluster_id.as_ref() == Some(&request.cluster_id) {
+            // Under access rules, anybody may send a probe, but only nodes may report the progress of their
+            // data folders.
+            let is_of_node = caller::serving(|serving| serving.caller.kind == CallerKind::Node).unwrap_or(true);
+            let heard = self.folder.hear(request.node_id, request.folder.as_ref().filter(|_| is_of_node));
+            heard.map_err(|error| Status::internal(error.to_string()))?
+        } else {
+            None
+        };
+        let cluster = self.system.cluster();
+        let is_ours = identity.cluster_id.as_ref() == Some(&request.cluster_id);
+        let running = self.running.get();
+        Ok(Response::new(ProbeResponse {
+            node_id: identity.node_id,
+            incarnation: identity.incarnation,
+            cluster_id: identity.cluster_id.unwrap_or_default(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            address: self.address.to_string(),
+            now_ms: self.clock.machine_now().0,
+            clock_outside: self.clock.outside().borrow().is_some(),
+            formats: support.formats,
+            reads_newest_for_ms: u64::try_from(support.newest_for.as_millis()).unwrap_or(u64::MAX),
+            boot_id: self.folder.boot_id().to_be_bytes().to_vec().into(),
+            heard,
+            differing_groups: running.map(|running| differing_groups(&running.host)).unwrap_or_default(),
+            unfit_shards: self.fitness.unfit().into_keys().collect(),
+            damaged_shards: self.fitness.damaged(),
+            time_zone_data: zones::version().to_owned(),
+            removed: is_ours && cluster.as_ref().is_some_and(|cluster| cluster.has_removed(request.node_id)),
+            workers: running.map_or(0, |running| u32::try_from(running.gateway.view().len()).unwrap_or(u32::MAX)),
+            drained: cluster.is_some_and(|cluster| cluster.is_drained(identity.node_id, self.folder.boot_id())),
+            disk_unfit: self.fitness.is_disk_unfit(),
+        }))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let peer = peer_of(&request);
+        match self.running.get() {
+            Some(running) => running.registrar.add(request.into_inner(), &peer).await.map(Response::new),
+            None => Err(errors::no_leader(0)),
+        }
+    }
+
+    async fn share_trust(&self, request: Request<ShareTrustRequest>) -> Result<Response<ShareTrustResponse>, Status> {
+        let peer = peer_of(&request);
+        match self.running.get() {
+            Some(running) => running.registrar.share(request.into_inner(), &peer).await.map(Response::new),
+            None => Err(errors::no_leader(0)),
+        }
+    }
+}

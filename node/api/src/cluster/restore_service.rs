@@ -1,0 +1,132 @@
+//! The service for a cluster that was restored from a backup.
+
+use quorus_engine::Timestamp;
+use quorus_node_automation::schedules::skip_paused;
+use quorus_node_cluster::backup::successor;
+use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_state::{
+    archive::SupersededFile,
+    store::StoreError,
+    system::{HoldChange, SystemAnswer, SystemCommand, SystemStore},
+};
+use quorus_proto::{
+    log,
+    v1::{self, OverdueTimers, restore_service_server::RestoreService},
+};
+use tonic::{Code, Request, Response, Status};
+
+use crate::{Api, flow::queue_service::switched};
+
+/// Maximum number of schedules that are listed. The others are only counted.
+const LISTED_MAX: usize = 100;
+/// Maximum number of times of a schedule that are counted.
+const TIMES_MAX: usize = 1_000;
+
+#[tonic::async_trait]
+impl RestoreService for Api {
+    async fn get_restore_report(
+        &self,
+        _request: Request<v1::GetRestoreReportRequest>,
+    ) -> Result<Response<v1::GetRestoreReportResponse>, Status> {
+        let context = &self.context;
+        let _permit = context.admission.read()?;
+        context.port.read_barrier().await?;
+        let held = context.system.held();
+        let report = context.system.restore_report().map_err(|error| errors::internal(&error))?;
+        if report.is_none() && held.is_none() {
+            let message = "the cluster was not restored from a backup, and is not held";
+            return Err(errors::status(Code::NotFound, reason::NOT_RESTORED, message));
+        }
+        let mut schedules = if held.is_some() {
+            missed(&context.system, context.clock.now()).map_err(|error| errors::internal(&error))?
+        } else {
+            Vec::new()
+        };
+        let schedules_count = schedules.len() as u64;
+        schedules.truncate(LISTED_MAX);
+        let was_restored = report.is_some();
+        let report = report.unwrap_or_default();
+        let time = |ms: i64| was_restored.then(|| to_proto::time(Timestamp(ms)));
+        Ok(Response::new(v1::GetRestoreReportResponse {
+            source: report.source,
+            restored_to: time(report.mark_time_ms),
+            restored_at: time(report.restored_at_ms),
+            era: context.system.era(),
+            held: held.as_ref().map(switched),
+            leased_count: report.leased_count,
+            leased: report.leased.into_iter().map(step).collect(),
+            awaiting_count: report.awaiting_count,
+            awaiting: report.awaiting.into_iter().map(step).collect(),
+            schedules_count,
+            schedules,
+        }))
+    }
+
+    async fn release_cluster(&self, request: Request<v1::ReleaseClusterRequest>) -> Result<Response<v1::ReleaseClusterResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let message = request.into_inner();
+        let _permit = self.context.admission.change()?;
+        self.must_not_be_replaced().await?;
+        if let Some(held) = self.context.system.held() {
+            skip_paused(&self.context, &request_context, held.since).await?;
+        }
+        let shift = message.overdue() == OverdueTimers::Shift;
+        let command = SystemCommand::ChangeHold(HoldChange::Release { shift });
+        match self.context.port.propose_for(&request_context, &command).await? {
+            SystemAnswer::ClusterChanged { changed } => {
+                if changed {
+                    tracing::info!(by = from_proto::principal(message.principal).subject, shift, "the cluster was released");
+                }
+                Ok(Response::new(v1::ReleaseClusterResponse { changed }))
+            }
+            _ => Err(errors::outcome_unknown()),
+        }
+    }
+}
+
+impl Api {
+    /// Refuses to release this cluster while another one that was restored from its backup may execute the same runs.
+    async fn must_not_be_replaced(&self) -> Result<(), Status> {
+        let context = &self.context;
+        context.port.read_barrier().await?;
+        if context.system.held().is_none() {
+            return Ok(());
+        }
+        let found = successor(&context.system).await.map_err(|error| {
+            let message = format!(
+                "can't find out whether another cluster was restored from the backup of this one: {error}. If none was, use `quorus backup stop`, and try again"
+            );
+            errors::status(Code::FailedPrecondition, reason::BACKUP_UNUSABLE, message)
+        })?;
+        let Some(SupersededFile { by, .. }) = found else { return Ok(()) };
+        let message = format!(
+            "cluster {by} was restored from the backup of this one, and both would execute the same runs: stop the other one, begin a backup elsewhere (`quorus backup start`), and try again"
+        );
+        Err(errors::status(Code::FailedPrecondition, reason::CLUSTER_REPLACED, message))
+    }
+}
+
+fn step(step: log::DoubtfulStep) -> v1::DoubtfulStep {
+    let log::DoubtfulStep { namespace, run_id, step, attempt, worker } = step;
+    v1::DoubtfulStep { namespace, run_id, step, attempt, worker }
+}
+
+/// The schedules with times that have come and are not decided yet. Paused ones are left out, and those whose
+/// definition this node can't read: it does not fire them either.
+fn missed(system: &SystemStore, now: Timestamp) -> Result<Vec<v1::MissedFirings>, StoreError> {
+    let mut missed = Vec::new();
+    for key in system.schedule_keys()? {
+        let Some(state) = system.schedule(&key)?.filter(|state| state.pause.is_none()) else { continue };
+        let Ok((_, definition)) = system.schedule_definition(state.definition.clone()) else { continue };
+        let next = |after: Timestamp| definition.timing.after(after).filter(|time| *time <= now);
+        let Some(first) = next(Timestamp(state.decided_until_ms)) else { continue };
+        let count = std::iter::successors(Some(first), |time| next(*time)).take(TIMES_MAX).count();
+        missed.push(v1::MissedFirings {
+            namespace: key.namespace,
+            schedule: key.name,
+            count: u32::try_from(count).unwrap_or(u32::MAX),
+            first: Some(to_proto::time(first)),
+        });
+    }
+    Ok(missed)
+}

@@ -1,0 +1,119 @@
+//! The state of all shards as this node sees it: which node leads a shard, and what is missing if
+//! none does.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use quorus_node_request::wire::RequestContext;
+use quorus_node_service::ServiceContext;
+use quorus_node_state::system::ClusterInfo;
+use quorus_proto::v1::{self, ShardState, cluster_service_client::ClusterServiceClient};
+use quorus_raft::{GroupId, NodeId};
+
+/// A node that takes longer to report its shards is left out.
+const TELLS_WITHIN: Duration = Duration::from_secs(1);
+
+/// Returns all shards by number; 0 is group 0. If another node asks, only this node's own replicas
+/// are used.
+pub(crate) async fn all(context: &ServiceContext, request_context: &RequestContext, cluster: Option<&ClusterInfo>) -> Vec<v1::ShardStatus> {
+    let count = cluster.map_or(0, |cluster| cluster.shard_count);
+    let mut shards: Vec<_> = (0..=count).map(|number| shard(context, cluster, number)).collect();
+    if !request_context.forwarded {
+        complete(context, request_context, &mut shards).await;
+    }
+    shards
+}
+
+/// The state of a shard. Without a replica on this node, it is known only which nodes answer.
+fn shard(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: GroupId) -> v1::ShardStatus {
+    let replica_nodes: Vec<NodeId> = match cluster.map(|cluster| (cluster, cluster.placements.get(&shard))) {
+        Some((_, Some(placement))) => placement.replicas.values().map(|replica| replica.node).collect(),
+        Some((cluster, None)) => cluster.nodes.keys().copied().collect(),
+        None => Vec::new(),
+    };
+    let learns = |node: &NodeId| {
+        let placement = cluster.and_then(|cluster| cluster.placements.get(&shard));
+        placement.is_some_and(|placement| placement.replicas.values().any(|replica| replica.node == *node && replica.learner))
+    };
+    let group = context.host.group(shard);
+    let known = group.as_ref().map(|group| group.status()).unwrap_or_default();
+    let says_so = |node: &NodeId| context.liveness.seen(*node).is_some_and(|seen| seen.differing_groups.contains(&shard));
+    let differs = group.is_some_and(|group| group.differs_at().is_some()) || replica_nodes.iter().any(says_so);
+    let own = context.fitness.unfit();
+    let is_unfit = |node: &NodeId| match context.liveness.seen(*node) {
+        _ if *node == context.node_id => own.contains_key(&shard),
+        seen => seen.is_some_and(|seen| seen.unfit_shards.contains(&shard)),
+    };
+    let unfit_nodes = replica_nodes.iter().copied().filter(is_unfit).collect();
+    let voters: Vec<_> = replica_nodes.iter().filter(|node| !learns(node)).collect();
+    let silent = voters.iter().filter(|node| context.liveness.silent_since(***node).is_some()).count();
+    let state = match state(known.healthy, voters.len(), silent) {
+        ShardState::Led | ShardState::NoLeader if differs => ShardState::Differs,
+        state => state,
+    };
+    let led = matches!(state, ShardState::Led | ShardState::Differs);
+    v1::ShardStatus {
+        shard,
+        leader_node: known.leader.filter(|_| led).unwrap_or(0),
+        term: known.term,
+        applied_index: known.applied.unwrap_or(0),
+        replica_nodes,
+        healthy: state == ShardState::Led,
+        state: state.into(),
+        unfit_nodes,
+    }
+}
+
+/// Asks other nodes about the shards without a replica on this node.
+async fn complete(context: &ServiceContext, request_context: &RequestContext, shards: &mut [v1::ShardStatus]) {
+    let elsewhere: Vec<_> = shards.iter_mut().filter(|status| context.host.group(status.shard).is_none()).collect();
+    let holders: BTreeSet<NodeId> = elsewhere.iter().filter_map(|status| context.holder_of(status.shard)).collect();
+    let asked = holders.into_iter().filter(|node| *node != context.node_id).filter_map(|node| {
+        let channel = context.peers.channel(node).ok()?;
+        let request = request_context.forward(v1::GetClusterStatusRequest {});
+        let ask = async move { ClusterServiceClient::new(channel).get_cluster_status(request).await };
+        Some(async move { tokio::time::timeout(TELLS_WITHIN, ask).await.ok()?.ok() })
+    });
+    let answers = futures::future::join_all(asked).await;
+    let told = answers.into_iter().flatten().flat_map(|answer| answer.into_inner().shards);
+    // A node without a replica of the shard knows less: it reports term 0.
+    let mut latest: BTreeMap<u32, v1::ShardStatus> = BTreeMap::new();
+    for status in told {
+        let known = latest.entry(status.shard).or_default();
+        if (status.healthy, status.term) > (known.healthy, known.term) {
+            *known = status;
+        }
+    }
+    for status in elsewhere {
+        if let Some(told) = latest.remove(&status.shard).filter(|told| told.term > 0) {
+            *status = told;
+        }
+    }
+}
+
+/// The state of a shard with `replicas` voters, of which `silent` are on nodes that don't answer.
+fn state(has_leader: bool, replicas: usize, silent: usize) -> ShardState {
+    if 2 * (replicas - silent) <= replicas {
+        // The leader may not have noticed yet that it has lost its majority.
+        return ShardState::NoMajority;
+    }
+    if has_leader { ShardState::Led } else { ShardState::NoLeader }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_leader_with_a_majority_leads() {
+        assert_eq!(state(true, 3, 0), ShardState::Led);
+        assert_eq!(state(true, 3, 1), ShardState::Led);
+        assert_eq!(state(false, 3, 1), ShardState::NoLeader, "an election is under way");
+        assert_eq!(state(true, 3, 2), ShardState::NoMajority, "what is remembered of a leader says nothing");
+        assert_eq!(state(true, 4, 2), ShardState::NoMajority);
+        assert_eq!(state(true, 1, 0), ShardState::Led);
+        assert_eq!(state(false, 0, 0), ShardState::NoMajority, "before there is a cluster");
+    }
+}

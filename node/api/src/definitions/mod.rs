@@ -1,0 +1,9 @@
+//! The services that apply, list and delete definitions.
+
+pub(crate) mod calendars;
+pub(crate) mod notifier_service;
+pub(crate) mod schedule_service;
+pub(crate) mod secret_service;
+pub(crate) mod slo_service;
+pub(crate) mod trigger_service;
+pub(crate) mod workflow_service;

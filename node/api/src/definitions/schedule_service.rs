@@ -1,0 +1,441 @@
+//! The service for schedules: apply, read, list, delete, pause, resume, fire, backfill. Changes go
+//! to the leader of group 0, which also starts the runs when they are due.
+
+use quorus_engine::Timestamp;
+use quorus_node_automation::schedules::{
+    decide,
+    firing::owned,
+    replace::settle,
+    view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
+};
+use quorus_node_request::{
+    definitions::{resource, schedule, schedule::Definition},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits},
+};
+use quorus_node_service::{
+    LeaderCall,
+    system::change::{named, propose, propose_at, refused},
+    version_of,
+};
+use quorus_node_state::{
+    codec,
+    system::{ScheduleKey, SystemAnswer, SystemCommand},
+};
+use quorus_proto::{
+    log::{
+        self, ApplySchedule, BackfillSchedule, ChangeSchedule, DeleteSchedule, FireSchedule, PauseSchedule, ResumeSchedule,
+        ScheduleChanged, ScheduleRange, StoredSchedule, change_schedule::Change, schedule_changed::Verdict,
+    },
+    v1::{self, OverlapPolicy, schedule_service_client::ScheduleServiceClient, schedule_service_server::ScheduleService},
+};
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use super::calendars;
+use crate::Api;
+
+/// Maximum number of firings that one backfill can make.
+const BACKFILL_TIMES_MAX: u64 = 10_000;
+
+fn client(channel: Channel) -> ScheduleServiceClient<Channel> {
+    ScheduleServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+#[tonic::async_trait]
+impl ScheduleService for Api {
+    async fn apply_schedule(&self, request: Request<v1::ApplyScheduleRequest>) -> Result<Response<v1::ApplyScheduleResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let message = request.into_inner();
+        let _permit = self.context.admission.change()?;
+        let mut schedule = message.schedule.clone().unwrap_or_default();
+        let mut definition = schedule::compile(&schedule).map_err(|problems| refused(&problems))?;
+        self.context.system.leave_out(&mut definition);
+        if let Some(problem) = schedule::never_fires(&schedule, &definition, self.context.clock.now()) {
+            return Err(refused(&[problem]));
+        }
+        let metadata = schedule.metadata.get_or_insert_default();
+        named(&mut metadata.namespace, &metadata.name)?;
+        let key = ScheduleKey::new(&metadata.namespace, &metadata.name);
+        let principal = principal(message.principal.clone());
+        let applied = StoredSchedule { applied_by: Some(principal.clone()), ..StoredSchedule::default() };
+        owned(&key, &applied).decide_when_applied(&self.context).await?;
+        let warnings = self.schedule_warnings(&key, &definition).await?;
+        let (bytes, digest) = schedule::canonical(&schedule);
+        if message.dry_run {
+            let known = self.fresh_schedule(&key).await?;
+            let changed = known.as_ref().is_none_or(|known| known.digest != digest);
+            let state = StoredSchedule { definition: bytes, digest, ..known.unwrap_or_default() };
+            let schedule = Some(view(&self.context, &key, &state, message.next, 0)?);
+            return Ok(Response::new(v1::ApplyScheduleResponse { schedule, changed, warnings }));
+        }
+        let (namespace, name) = (key.namespace.clone(), key.name.clone());
+        let apply = ApplySchedule { namespace, name, definition: bytes, digest: digest.clone(), principal: Some(principal) };
+        let command = SystemCommand::ApplySchedule(apply);
+        let group = self.context.system_group()?;
+        let here = || async {
+            let from = match settle(&self.context, &group, &key, &digest).await? {
+                Ok(from) => from,
+                Err(status) => return Some(Err(status)),
+            };
+            let answer = match verdict(&key, propose_at(&self.context, &group, &command, from).await?) {
+                Ok(answer) => answer,
+                Err(status) => return Some(Err(status)),
+            };
+            let schedule = view(&self.context, &key, &answer.state.clone().unwrap_or_default(), message.next, 0);
+            let changed = answer.verdict() == Verdict::Changed;
+            Some(schedule.map(|schedule| v1::ApplyScheduleResponse { schedule: Some(schedule), changed, warnings: warnings.clone() }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).apply_schedule(request).await })
+            .await
+    }
+
+    async fn get_schedule(&self, request: Request<v1::GetScheduleRequest>) -> Result<Response<v1::GetScheduleResponse>, Status> {
+        let v1::GetScheduleRequest { mut namespace, name, next } = request.into_inner();
+        named(&mut namespace, &name)?;
+        let _permit = self.context.admission.read()?;
+        let key = ScheduleKey::new(namespace, name);
+        let state = self.existing_schedule(&key).await?;
+        let schedule = Some(view(&self.context, &key, &state, next, limits::RECENT)?);
+        Ok(Response::new(v1::GetScheduleResponse { schedule }))
+    }
+
+    async fn list_schedules(&self, request: Request<v1::ListSchedulesRequest>) -> Result<Response<v1::ListSchedulesResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::ListSchedulesRequest { mut namespace, page_size, page_token } = request.into_inner();
+        named(&mut namespace, "any")?;
+        let _permit = self.context.admission.read()?;
+        let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
+        let page = self
+            .context
+            .system
+            .list_schedules(&namespace, after, limits::page_size(page_size))
+            .map_err(|error| errors::internal(&error))?;
+        let one = |(name, state): &(String, StoredSchedule)| view(&self.context, &ScheduleKey::new(&namespace, name), state, 1, 1);
+        let mut schedules = page.schedules.iter().map(one).collect::<Result<Vec<_>, _>>()?;
+        let is_cut = size_limit.cut(&mut schedules) > 0;
+        let next = if is_cut { page.schedules.get(schedules.len() - 1).map(|(name, _)| name.clone()) } else { page.next };
+        Ok(Response::new(v1::ListSchedulesResponse { schedules, next_page_token: next.unwrap_or_default() }))
+    }
+
+    async fn delete_schedule(&self, request: Request<v1::DeleteScheduleRequest>) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        let key = ScheduleKey::new(&message.namespace, &message.name);
+        let command = change(&key, message.principal.clone(), Change::Delete(DeleteSchedule {}));
+        let group = self.context.system_group()?;
+        let here = || async {
+            let answer = self.ask_schedule(&group, &key, &command).await?;
+            Some(answer.map(|_| v1::DeleteScheduleResponse {}))
+        };
+        // A repeated deletion would find nothing to delete. So it is not repeated after an unknown
+        // outcome, and the caller gets that error.
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .at_most_once()
+            .of_group(&group, here, |channel, request| async move { client(channel).delete_schedule(request).await })
+            .await
+    }
+
+    async fn pause_schedule(&self, request: Request<v1::PauseScheduleRequest>) -> Result<Response<v1::PauseScheduleResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        let key = ScheduleKey::new(&message.namespace, &message.name);
+        let command = change(&key, message.principal.clone(), Change::Pause(PauseSchedule { reason: message.reason.clone() }));
+        let group = self.context.system_group()?;
+        let here = || async {
+            let schedule = self.changed_schedule(&group, &key, &command).await?;
+            Some(schedule.map(|schedule| v1::PauseScheduleResponse { schedule: Some(schedule) }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).pause_schedule(request).await })
+            .await
+    }
+
+    async fn resume_schedule(&self, request: Request<v1::ResumeScheduleRequest>) -> Result<Response<v1::ResumeScheduleResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        let key = ScheduleKey::new(&message.namespace, &message.name);
+        let command = change(&key, message.principal.clone(), Change::Resume(ResumeSchedule {}));
+        let group = self.context.system_group()?;
+        let here = || async {
+            let schedule = self.changed_schedule(&group, &key, &command).await?;
+            Some(schedule.map(|schedule| v1::ResumeScheduleResponse { schedule: Some(schedule) }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).resume_schedule(request).await })
+            .await
+    }
+
+    async fn trigger_schedule(
+        &self,
+        request: Request<v1::TriggerScheduleRequest>,
+    ) -> Result<Response<v1::TriggerScheduleResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        fill_request_id(&mut message.request_id)?;
+        let _permit = self.context.admission.change()?;
+        let key = ScheduleKey::new(&message.namespace, &message.name);
+        if self.context.access.is_secure() {
+            owned(&key, &self.existing_schedule(&key).await?).decide(&self.context)?;
+        }
+        let group = self.context.system_group()?;
+        let here = || async {
+            let policy = match self.overlap_policy(&key, message.overlap).await {
+                Ok(policy) => policy,
+                Err(status) => return Some(Err(status)),
+            };
+            let fire = FireSchedule {
+                request_id: format!("fire:{}", message.request_id),
+                run_id: decide::manual_run_id(&key.name, &message.request_id),
+                overlap: policy.into(),
+            };
+            let answer = self.ask_schedule(&group, &key, &change(&key, message.principal.clone(), Change::Fire(fire))).await?;
+            Some(answer.map(|answer| v1::TriggerScheduleResponse { firing: answer.firing.map(view_of_firing) }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).trigger_schedule(request).await })
+            .await
+    }
+
+    async fn backfill_schedule(
+        &self,
+        request: Request<v1::BackfillScheduleRequest>,
+    ) -> Result<Response<v1::BackfillScheduleResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        fill_request_id(&mut message.request_id)?;
+        let _permit = self.context.admission.change()?;
+        let key = ScheduleKey::new(&message.namespace, &message.name);
+        let (after, until) = self.backfill_range(&message)?;
+        let state = self.existing_schedule(&key).await?;
+        owned(&key, &state).decide(&self.context)?;
+        let definition = self.compiled_schedule(&state)?;
+        let (count, times) = times_of(&definition, after, until)?;
+        let answer = v1::BackfillScheduleResponse { count, times };
+        if message.dry_run || count == 0 {
+            return Ok(Response::new(answer));
+        }
+        let range = ScheduleRange {
+            id: decide::backfill_id(&message.request_id),
+            done_until_ms: after.0,
+            until_ms: until.0,
+            overlap: match message.overlap() {
+                OverlapPolicy::Unspecified => log::OverlapPolicy::Allow,
+                policy => schedule::stored_policy(policy),
+            }
+            .into(),
+            principal: Some(principal(message.principal.clone())),
+        };
+        let backfill = BackfillSchedule { request_id: format!("backfill:{}", message.request_id), range: Some(range) };
+        let command = change(&key, message.principal.clone(), Change::Backfill(backfill));
+        let group = self.context.system_group()?;
+        let here = || async {
+            let changed = self.ask_schedule(&group, &key, &command).await?;
+            Some(changed.map(|_| answer.clone()))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).backfill_schedule(request).await })
+            .await
+    }
+
+    async fn list_firings(&self, request: Request<v1::ListFiringsRequest>) -> Result<Response<v1::ListFiringsResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::ListFiringsRequest { mut namespace, name, statuses, page_size, page_token } = request.into_inner();
+        named(&mut namespace, &name)?;
+        let _permit = self.context.admission.read()?;
+        let before = match page_token.as_str() {
+            "" => u64::MAX,
+            token => token.parse().map_err(|_| errors::invalid(vec![("page_token".into(), "is not one that a list returned".into())]))?,
+        };
+        let key = ScheduleKey::new(namespace, name);
+        self.existing_schedule(&key).await?;
+        let limit = limits::page_size(page_size);
+        let mut firings: Vec<v1::Firing> = Vec::new();
+        let mut more = false;
+        let visitor = |firing: log::Firing| {
+            let firing = view_of_firing(firing);
+            if statuses.is_empty() || statuses.contains(&firing.status) {
+                if firings.len() == limit {
+                    more = true;
+                    return false;
+                }
+                firings.push(firing);
+            }
+            true
+        };
+        self.context.system.visit_firings(&key, before, visitor).map_err(|error| errors::internal(&error))?;
+        more |= size_limit.cut(&mut firings) > 0;
+        let next_page_token = firings.last().filter(|_| more).map(|last| last.number.to_string()).unwrap_or_default();
+        Ok(Response::new(v1::ListFiringsResponse { firings, next_page_token }))
+    }
+
+    async fn apply_calendar(&self, request: Request<v1::ApplyCalendarRequest>) -> Result<Response<v1::ApplyCalendarResponse>, Status> {
+        calendars::apply(self, request).await
+    }
+
+    async fn delete_calendar(&self, request: Request<v1::DeleteCalendarRequest>) -> Result<Response<v1::DeleteCalendarResponse>, Status> {
+        calendars::delete(self, request).await
+    }
+
+    async fn list_calendars(&self, request: Request<v1::ListCalendarsRequest>) -> Result<Response<v1::ListCalendarsResponse>, Status> {
+        calendars::list(self, request).await
+    }
+
+    async fn override_calendar(
+        &self,
+        request: Request<v1::OverrideCalendarRequest>,
+    ) -> Result<Response<v1::OverrideCalendarResponse>, Status> {
+        calendars::override_days(self, request).await
+    }
+}
+
+impl Api {
+    /// Proposes a change of a schedule. Fails if the schedule does not exist or takes no more
+    /// firings.
+    async fn ask_schedule(
+        &self,
+        group: &quorus_raft::Group,
+        key: &ScheduleKey,
+        command: &SystemCommand,
+    ) -> Option<Result<Box<ScheduleChanged>, Status>> {
+        Some(verdict(key, propose(&self.context, group, command).await?))
+    }
+
+    /// Proposes a change of a schedule, and returns the schedule after it.
+    async fn changed_schedule(
+        &self,
+        group: &quorus_raft::Group,
+        key: &ScheduleKey,
+        command: &SystemCommand,
+    ) -> Option<Result<v1::ScheduleState, Status>> {
+        let answer = self.ask_schedule(group, key, command).await?;
+        Some(answer.and_then(|answer| view(&self.context, key, &answer.state.unwrap_or_default(), NEXT_DEFAULT, limits::RECENT)))
+    }
+
+    fn find_schedule(&self, key: &ScheduleKey) -> Result<Option<StoredSchedule>, Status> {
+        self.context.system.schedule(key).map_err(|error| errors::internal(&error))
+    }
+
+    /// Reads a schedule after a read barrier, so that it includes all acknowledged changes.
+    async fn fresh_schedule(&self, key: &ScheduleKey) -> Result<Option<StoredSchedule>, Status> {
+        self.context.system_group()?.read_barrier().await.map_err(|_| errors::no_leader(0))?;
+        self.find_schedule(key)
+    }
+
+    async fn existing_schedule(&self, key: &ScheduleKey) -> Result<StoredSchedule, Status> {
+        self.fresh_schedule(key).await?.ok_or_else(|| not_found(key))
+    }
+
+    fn compiled_schedule(&self, state: &StoredSchedule) -> Result<Definition, Status> {
+        let compiled = self.context.system.schedule_definition(state.definition.clone());
+        let unreadable = |error| errors::status(Code::Internal, reason::INTERNAL, format!("the definition can't be read: {error}"));
+        compiled.map(|(_, definition)| definition).map_err(unreadable)
+    }
+
+    /// The overlap policy of a firing by request: the policy in the request, or else the
+    /// schedule's.
+    async fn overlap_policy(&self, key: &ScheduleKey, asked: i32) -> Result<log::OverlapPolicy, Status> {
+        match OverlapPolicy::try_from(asked) {
+            Ok(OverlapPolicy::Unspecified) => Ok(self.compiled_schedule(&self.existing_schedule(key).await?)?.overlap),
+            Ok(policy) => Ok(schedule::stored_policy(policy)),
+            Err(_) => Err(errors::invalid(vec![("overlap".into(), "is not a policy that this version knows".into())])),
+        }
+    }
+
+    /// Checks the range of a backfill. Times after the first and up to the second timestamp belong
+    /// to it.
+    fn backfill_range(&self, message: &v1::BackfillScheduleRequest) -> Result<(Timestamp, Timestamp), Status> {
+        let (Some(from), Some(until)) = (&message.from, &message.until) else {
+            return Err(errors::invalid(vec![("from".into(), "`from` and `until` are required".into())]));
+        };
+        let (from, until) = (Timestamp(millis(from)), Timestamp(millis(until)));
+        let mut violations = Vec::new();
+        if from > until {
+            violations.push(("until".to_owned(), "is before `from`".to_owned()));
+        }
+        if until > self.context.clock.now() {
+            violations.push(("until".to_owned(), "is in the future; what is to come fires by itself".to_owned()));
+        }
+        if OverlapPolicy::try_from(message.overlap).is_err() {
+            violations.push(("overlap".to_owned(), "is not a policy that this version knows".to_owned()));
+        }
+        if violations.is_empty() { Ok((Timestamp(from.0 - 1), until)) } else { Err(errors::invalid(violations)) }
+    }
+
+    async fn schedule_warnings(&self, key: &ScheduleKey, definition: &Definition) -> Result<Vec<v1::Problem>, Status> {
+        let run = &definition.run;
+        let mut problems = Vec::new();
+        let known = version_of(&self.context, &key.namespace, &run.workflow, run.workflow_version).await;
+        if known.is_err_and(|status| status.code() == Code::NotFound) {
+            let message = format!("workflow `{}` is not applied yet; firings fail until it is", run.workflow);
+            problems.push(quorus_spec::Problem::error("spec.run.workflow", "unknown-workflow", message));
+        }
+        let book = self.context.system.resources();
+        for (index, name) in definition.not_on.iter().enumerate().filter(|(_, name)| !book.calendars.contains_key(*name)) {
+            let message = format!("calendar `{name}` is not applied yet; the schedule fires on its days until it is");
+            problems.push(quorus_spec::Problem::error(format!("spec.not_on[{index}]"), "unknown-calendar", message));
+        }
+        Ok(problems.into_iter().map(|problem| v1::Problem { warning: true, ..resource::wire(problem) }).collect())
+    }
+}
+
+/// Converts the answer of group 0 to the changed schedule, or to an error.
+fn verdict(key: &ScheduleKey, answer: Result<SystemAnswer, Status>) -> Result<Box<ScheduleChanged>, Status> {
+    match answer? {
+        SystemAnswer::Schedule(changed) => match changed.verdict() {
+            Verdict::Unknown => Err(not_found(key)),
+            Verdict::Full => Err(errors::overloaded("firings and backfills of this schedule")),
+            Verdict::Changed | Verdict::Unchanged | Verdict::Stale | Verdict::Unspecified => Ok(changed),
+        },
+        _ => Err(errors::outcome_unknown()),
+    }
+}
+
+/// Counts the times of a schedule in a range, and returns the first of them.
+fn times_of(definition: &Definition, after: Timestamp, until: Timestamp) -> Result<(u64, Vec<v1::ScheduleTime>), Status> {
+    let count = definition.timing.span(after, until, BACKFILL_TIMES_MAX + 1).map_or(0, |(_, count)| count);
+    if count > BACKFILL_TIMES_MAX {
+        let message = format!("has more than {BACKFILL_TIMES_MAX} times; split the backfill into parts");
+        return Err(errors::invalid(vec![("until".into(), message)]));
+    }
+    Ok((count, local_times(definition, 0, after, NEXT_MAX, Some(until))))
+}
+
+fn change(key: &ScheduleKey, who: Option<v1::Principal>, change: Change) -> SystemCommand {
+    let (namespace, name) = (key.namespace.clone(), key.name.clone());
+    SystemCommand::ChangeSchedule(ChangeSchedule { namespace, name, principal: Some(principal(who)), change: Some(change) }.into())
+}
+
+/// Converts a client's principal to its stored form. Under access rules, the result is the authenticated
+/// caller.
+fn principal(principal: Option<v1::Principal>) -> log::Principal {
+    codec::principal_to_proto(&from_proto::principal(principal))
+}
+
+fn fill_request_id(request_id: &mut String) -> Result<(), Status> {
+    if request_id.is_empty() {
+        *request_id = uuid::Uuid::new_v4().to_string();
+    }
+    if request_id.len() > limits::NAME_CHARS_MAX {
+        return Err(errors::invalid(vec![("request_id".into(), "has at most 200 characters".into())]));
+    }
+    Ok(())
+}
+
+fn not_found(key: &ScheduleKey) -> Status {
+    let message = format!("there is no schedule {:?} in namespace {:?}", key.name, key.namespace);
+    errors::status(Code::NotFound, reason::SCHEDULE_NOT_FOUND, message)
+}

@@ -1,0 +1,332 @@
+//! The service for triggers: apply, read, list, delete, pause, resume, test. Changes go to the
+//! leader of group 0. Events are not received here, but at the HTTP port of any node.
+
+use prost::Message;
+use quorus_engine::Timestamp;
+use quorus_node_automation::triggers::{
+    auth,
+    event::{Event, events},
+    hook::owned,
+    map::{Owner, map},
+    post::Post,
+};
+use quorus_node_request::{
+    definitions::{resource, trigger, trigger::Definition},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
+};
+use quorus_node_service::{
+    LeaderCall,
+    system::change::{named, propose, refused},
+    version_of,
+};
+use quorus_node_state::{
+    codec,
+    system::{SystemAnswer, SystemCommand},
+};
+use quorus_proto::{
+    log::{
+        self, ApplyTrigger, ChangeTrigger, DeleteTrigger, PauseTrigger, ResumeTrigger, StoredTrigger, TriggerChanged,
+        change_trigger::Change,
+    },
+    v1::{self, trigger_service_client::TriggerServiceClient, trigger_service_server::TriggerService},
+};
+use quorus_raft::Group;
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use crate::Api;
+
+/// Bytes of event documents in the response to a test. The document of each alert contains the
+/// whole notification, so a few alerts can make a large response.
+const SHOWN_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+fn client(channel: Channel) -> TriggerServiceClient<Channel> {
+    TriggerServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+#[tonic::async_trait]
+impl TriggerService for Api {
+    async fn apply_trigger(&self, request: Request<v1::ApplyTriggerRequest>) -> Result<Response<v1::ApplyTriggerResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let message = request.into_inner();
+        let _permit = self.context.admission.change()?;
+        let mut trigger = message.trigger.clone().unwrap_or_default();
+        let definition = trigger::compile(&trigger).map_err(|problems| refused(&problems))?;
+        let metadata = trigger.metadata.get_or_insert_default();
+        named(&mut metadata.namespace, &metadata.name)?;
+        let (namespace, name) = (metadata.namespace.clone(), metadata.name.clone());
+        let principal = principal(message.principal.clone());
+        owned((&namespace, &name), Some(&principal), &definition).decide_when_applied(&self.context).await?;
+        let warnings = self.trigger_warnings(&namespace, &definition).await?;
+        let (bytes, digest) = trigger::canonical(&trigger);
+        if message.dry_run {
+            let known = self.fresh_trigger(&namespace, &name).await?;
+            let changed = known.as_ref().is_none_or(|known| known.digest != digest);
+            let state = StoredTrigger { definition: bytes, digest, ..known.unwrap_or_default() };
+            let trigger = Some(self.view_trigger(&namespace, &name, &state)?);
+            return Ok(Response::new(v1::ApplyTriggerResponse { trigger, changed, warnings }));
+        }
+        let command = SystemCommand::ApplyTrigger(ApplyTrigger {
+            namespace: namespace.clone(),
+            name: name.clone(),
+            definition: bytes,
+            digest,
+            principal: Some(principal),
+        });
+        let group = self.context.system_group()?;
+        let here = || async {
+            Some(self.ask_trigger(&group, &namespace, &name, &command).await?.and_then(|answer| {
+                let trigger = self.view_trigger(&namespace, &name, &answer.state.unwrap_or_default())?;
+                Ok(v1::ApplyTriggerResponse { trigger: Some(trigger), changed: answer.changed, warnings: warnings.clone() })
+            }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).apply_trigger(request).await })
+            .await
+    }
+
+    async fn get_trigger(&self, request: Request<v1::GetTriggerRequest>) -> Result<Response<v1::GetTriggerResponse>, Status> {
+        let v1::GetTriggerRequest { mut namespace, name } = request.into_inner();
+        named(&mut namespace, &name)?;
+        let _permit = self.context.admission.read()?;
+        let state = self.existing_trigger(&namespace, &name).await?;
+        Ok(Response::new(v1::GetTriggerResponse { trigger: Some(self.view_trigger(&namespace, &name, &state)?) }))
+    }
+
+    async fn list_triggers(&self, request: Request<v1::ListTriggersRequest>) -> Result<Response<v1::ListTriggersResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::ListTriggersRequest { mut namespace, page_size, page_token } = request.into_inner();
+        named(&mut namespace, "any")?;
+        let _permit = self.context.admission.read()?;
+        let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
+        let page =
+            self.context.system.list_triggers(&namespace, after, limits::page_size(page_size)).map_err(|error| errors::internal(&error))?;
+        let one = |(name, state): &(String, StoredTrigger)| self.view_trigger(&namespace, name, state);
+        let mut triggers = page.triggers.iter().map(one).collect::<Result<Vec<_>, _>>()?;
+        let is_cut = size_limit.cut(&mut triggers) > 0;
+        let next = if is_cut { page.triggers.get(triggers.len() - 1).map(|(name, _)| name.clone()) } else { page.next };
+        Ok(Response::new(v1::ListTriggersResponse { triggers, next_page_token: next.unwrap_or_default() }))
+    }
+
+    async fn delete_trigger(&self, request: Request<v1::DeleteTriggerRequest>) -> Result<Response<v1::DeleteTriggerResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        let (namespace, name) = (&message.namespace, &message.name);
+        let command = change(namespace, name, message.principal.clone(), Change::Delete(DeleteTrigger {}));
+        let group = self.context.system_group()?;
+        let here = || async { Some(self.ask_trigger(&group, namespace, name, &command).await?.map(|_| v1::DeleteTriggerResponse {})) };
+        // A repeated deletion would find nothing to delete. So it is not repeated after an unknown
+        // outcome, and the caller gets that error.
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .at_most_once()
+            .of_group(&group, here, |channel, request| async move { client(channel).delete_trigger(request).await })
+            .await
+    }
+
+    async fn pause_trigger(&self, request: Request<v1::PauseTriggerRequest>) -> Result<Response<v1::PauseTriggerResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        let (namespace, name) = (&message.namespace, &message.name);
+        let pause = Change::Pause(PauseTrigger { reason: message.reason.clone() });
+        let command = change(namespace, name, message.principal.clone(), pause);
+        let group = self.context.system_group()?;
+        let here = || async {
+            let trigger = self.changed_trigger(&group, namespace, name, &command).await?;
+            Some(trigger.map(|trigger| v1::PauseTriggerResponse { trigger: Some(trigger) }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).pause_trigger(request).await })
+            .await
+    }
+
+    async fn resume_trigger(&self, request: Request<v1::ResumeTriggerRequest>) -> Result<Response<v1::ResumeTriggerResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        let (namespace, name) = (&message.namespace, &message.name);
+        let command = change(namespace, name, message.principal.clone(), Change::Resume(ResumeTrigger {}));
+        let group = self.context.system_group()?;
+        let here = || async {
+            let trigger = self.changed_trigger(&group, namespace, name, &command).await?;
+            Some(trigger.map(|trigger| v1::ResumeTriggerResponse { trigger: Some(trigger) }))
+        };
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).resume_trigger(request).await })
+            .await
+    }
+
+    async fn test_trigger(&self, request: Request<v1::TestTriggerRequest>) -> Result<Response<v1::TestTriggerResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::TestTriggerRequest { mut namespace, mut name, trigger, body, headers } = request.into_inner();
+        let _permit = self.context.admission.read()?;
+        let (definition, principal) = match trigger {
+            Some(trigger) => {
+                let metadata = trigger.metadata.clone().unwrap_or_default();
+                (namespace, name) = (metadata.namespace, metadata.name);
+                (trigger::compile(&trigger).map_err(|problems| refused(&problems))?, None)
+            }
+            None => {
+                named(&mut namespace, &name)?;
+                let state = self.existing_trigger(&namespace, &name).await?;
+                (compiled(&state)?.1, state.applied_by.map(to_proto::stored_principal))
+            }
+        };
+        named(&mut namespace, &name)?;
+        let owner = Owner { namespace: &namespace, name: &name, principal: principal.as_ref() };
+        let mut post = Post::new(headers, body);
+        auth::forget_proofs(&definition.auth, &mut post);
+        let found = events(definition.format, definition.per, &post);
+        let found = found.map_err(|message| errors::status(Code::InvalidArgument, reason::INVALID_EVENT, message))?;
+        let mut documents = SHOWN_BYTES_MAX;
+        let mut shown = |event: &Event| {
+            if documents == 0 {
+                return None;
+            }
+            let json = event.document.to_string();
+            documents = documents.saturating_sub(json.len());
+            Some(v1::Payload { data: json.into(), encoding: String::new() })
+        };
+        let mut mapped = |event: Result<Event, String>| match event {
+            Err(error) => v1::MappedEvent { error, ..v1::MappedEvent::default() },
+            Ok(event) => match map(&owner, &definition, &event) {
+                Ok(mapped) => v1::MappedEvent {
+                    event_id: mapped.event_id.clone().unwrap_or_default(),
+                    passes: mapped.passes(),
+                    start: mapped.start,
+                    signal: mapped.signal,
+                    error: String::new(),
+                    event: shown(&event),
+                },
+                Err(error) => v1::MappedEvent {
+                    event_id: event.id.clone().unwrap_or_default(),
+                    error,
+                    event: shown(&event),
+                    ..v1::MappedEvent::default()
+                },
+            },
+        };
+        let mut answer = v1::TestTriggerResponse::default();
+        let mut bytes = 0;
+        for event in found {
+            if bytes >= size_limit.bytes() {
+                answer.left_out += 1;
+                continue;
+            }
+            let mut event = mapped(event);
+            if !size_limit.holds(std::slice::from_ref(&event)) {
+                event.event = None;
+            }
+            bytes += event.encoded_len();
+            answer.events.push(event);
+        }
+        answer.left_out += size_limit.cut(&mut answer.events);
+        Ok(Response::new(answer))
+    }
+}
+
+impl Api {
+    /// Proposes a change of a trigger. Fails if the trigger does not exist.
+    async fn ask_trigger(
+        &self,
+        group: &Group,
+        namespace: &str,
+        name: &str,
+        command: &SystemCommand,
+    ) -> Option<Result<TriggerChanged, Status>> {
+        Some(match propose(&self.context, group, command).await? {
+            Ok(SystemAnswer::Trigger(changed)) if changed.existed || changed.state.is_some() => Ok(*changed),
+            Ok(SystemAnswer::Trigger(_)) => Err(not_found(namespace, name)),
+            Ok(_) => Err(errors::outcome_unknown()),
+            Err(status) => Err(status),
+        })
+    }
+
+    async fn changed_trigger(
+        &self,
+        group: &Group,
+        namespace: &str,
+        name: &str,
+        command: &SystemCommand,
+    ) -> Option<Result<v1::TriggerState, Status>> {
+        let answer = self.ask_trigger(group, namespace, name, command).await?;
+        Some(answer.and_then(|answer| self.view_trigger(namespace, name, &answer.state.unwrap_or_default())))
+    }
+
+    /// Converts the state of a trigger.
+    fn view_trigger(&self, namespace: &str, name: &str, state: &StoredTrigger) -> Result<v1::TriggerState, Status> {
+        let exists = state.revision > 0;
+        let (trigger, definition) = compiled(state)?;
+        let warning = owned((namespace, name), state.applied_by.as_ref(), &definition).warning(&self.context).filter(|_| exists);
+        let pause = state.pause.clone().map(|pause| v1::TriggerPause {
+            since: Some(to_proto::time(Timestamp(pause.since_ms))),
+            principal: pause.principal.map(to_proto::stored_principal),
+            reason: pause.reason,
+        });
+        Ok(v1::TriggerState {
+            trigger: Some(trigger),
+            digest: data_encoding::HEXLOWER.encode(&state.digest),
+            created_by: state.created_by.clone().map(to_proto::stored_principal),
+            created_at: exists.then(|| to_proto::time(Timestamp(state.created_at_ms))),
+            applied_by: state.applied_by.clone().map(to_proto::stored_principal),
+            applied_at: exists.then(|| to_proto::time(Timestamp(state.applied_at_ms))),
+            pause,
+            path: format!("/hooks/{namespace}/{name}"),
+            warnings: warning.into_iter().map(resource::wire).collect(),
+        })
+    }
+
+    /// Reads a trigger after a read barrier, so that it includes all acknowledged changes.
+    async fn fresh_trigger(&self, namespace: &str, name: &str) -> Result<Option<StoredTrigger>, Status> {
+        self.context.system_group()?.read_barrier().await.map_err(|_| errors::no_leader(0))?;
+        self.context.system.trigger(namespace, name).map_err(|error| errors::internal(&error))
+    }
+
+    async fn existing_trigger(&self, namespace: &str, name: &str) -> Result<StoredTrigger, Status> {
+        self.fresh_trigger(namespace, name).await?.ok_or_else(|| not_found(namespace, name))
+    }
+
+    async fn trigger_warnings(&self, namespace: &str, definition: &Definition) -> Result<Vec<v1::Problem>, Status> {
+        let mut warnings = Vec::new();
+        if let Some(start) = definition.start.as_ref().map(|start| &start.run) {
+            let known = version_of(&self.context, namespace, &start.workflow, start.workflow_version).await;
+            if known.is_err_and(|status| status.code() == Code::NotFound) {
+                let path = if definition.signal.is_some() { "spec.signal.start.workflow" } else { "spec.start.workflow" };
+                let message = format!("workflow `{}` is not applied yet; events are refused until it is", start.workflow);
+                warnings.push(quorus_spec::Problem::error(path, "unknown-workflow", message));
+            }
+        }
+        if definition.auth.unsigned && !self.context.access.is_secure() {
+            let message = "whoever reaches the HTTP port can start or signal runs";
+            warnings.push(quorus_spec::Problem::error("spec.auth.unsigned", "unsigned", message));
+        }
+        Ok(warnings.into_iter().map(|problem| v1::Problem { warning: true, ..resource::wire(problem) }).collect())
+    }
+}
+
+fn compiled(state: &StoredTrigger) -> Result<(v1::Trigger, Definition), Status> {
+    trigger::decode(state.definition.clone())
+        .map_err(|error| errors::status(Code::Internal, reason::INTERNAL, format!("the definition can't be read: {error}")))
+}
+
+fn change(namespace: &str, name: &str, who: Option<v1::Principal>, change: Change) -> SystemCommand {
+    let (namespace, name) = (namespace.to_owned(), name.to_owned());
+    SystemCommand::ChangeTrigger(ChangeTrigger { namespace, name, principal: Some(principal(who)), change: Some(change) })
+}
+
+/// Converts a client's principal. `verified` is always false, because a client can claim anything.
+fn principal(principal: Option<v1::Principal>) -> log::Principal {
+    codec::principal_to_proto(&from_proto::principal(principal))
+}
+
+fn not_found(namespace: &str, name: &str) -> Status {
+    let message = format!("there is no trigger {name:?} in namespace {namespace:?}");
+    errors::status(Code::NotFound, reason::TRIGGER_NOT_FOUND, message)
+}

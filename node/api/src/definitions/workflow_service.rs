@@ -1,0 +1,344 @@
+//! The service for workflows: apply, read, list, delete, plan. Changes go to the leader of group 0;
+//! everything else is answered from this node's replica of group 0.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorus_node_request::{
+    definitions::resource,
+    origin,
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, from_proto, limits, to_proto},
+};
+use quorus_node_service::{
+    LeaderCall, ServiceContext,
+    change::schemas,
+    system::{
+        change, in_use, vouching,
+        workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
+    },
+};
+use quorus_node_state::{
+    limits::hosts_by_step,
+    system::{SystemAnswer, SystemCommand, WorkflowVersion},
+};
+use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
+use quorus_raft::Group;
+use tonic::{Request, Response, Status, transport::Channel};
+
+use crate::{Api, flow::queue_service::switched};
+
+/// Counting of parked runs stops at this number.
+const PARKED_COUNTED: usize = 10_000;
+
+fn client(channel: Channel) -> WorkflowServiceClient<Channel> {
+    WorkflowServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// A valid definition with its plan and warnings.
+struct Checked {
+    workflow: Workflow,
+    plan: Arc<quorus_engine::Plan>,
+    warnings: Vec<v1::Problem>,
+}
+
+#[tonic::async_trait]
+impl WorkflowService for Api {
+    async fn apply_workflow(&self, request: Request<v1::ApplyWorkflowRequest>) -> Result<Response<v1::ApplyWorkflowResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let size_limit = request_context.size_limit()?;
+        let message = request.into_inner();
+        let _permit = self.context.admission.change()?;
+        let definition = message.definition.clone().map(|definition| match definition {
+            v1::apply_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
+            v1::apply_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
+        });
+        let mut checked = check(definition).map_err(|problems| errors::invalid_workflow(&problems))?;
+        // If the definition is sent as text, the audit log can't read its namespace and name from the
+        // message.
+        let (namespace, name) = names(Some(&checked.workflow));
+        origin::is_about(&namespace, &name);
+        checked.warnings.extend(vouching::warning(&self.context, &checked.plan));
+        let group = self.context.system_group()?;
+        let answer = |mut answer: v1::ApplyWorkflowResponse| {
+            answer.workflow.iter_mut().for_each(|version| size_limit.half().version(version));
+            size_limit.half().problems(&mut answer.warnings);
+            Response::new(answer)
+        };
+        if message.dry_run {
+            return self.would_apply(&group, checked).await.map(answer);
+        }
+        let here = || self.apply_workflow_here(&group, &checked, &message);
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .of_group(&group, here, |channel, request| async move { client(channel).apply_workflow(request).await })
+            .await
+            .map(|response| answer(response.into_inner()))
+    }
+
+    async fn get_workflow(&self, request: Request<v1::GetWorkflowRequest>) -> Result<Response<v1::GetWorkflowResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::GetWorkflowRequest { mut namespace, name, version: number } = request.into_inner();
+        limits::check_namespace(&mut namespace)?;
+        let _permit = self.context.admission.read()?;
+        let find = || self.context.system.workflow(&namespace, &name, number).map_err(|error| errors::internal(&error));
+        let mut found = find()?;
+        // This node's replica of group 0 may be behind. So "latest" and "not found" need a read
+        // barrier.
+        if number == 0 || found.is_none() {
+            self.context.system_group()?.read_barrier().await.map_err(|_| errors::no_leader(0))?;
+            found = find()?;
+        }
+        let found = found.ok_or_else(|| errors::workflow_not_found(&namespace, &name, number))?;
+        let mut shown = version(&found)?;
+        show_parked(&self.context, &mut shown)?;
+        size_limit.version(&mut shown);
+        Ok(Response::new(v1::GetWorkflowResponse { workflow: Some(shown) }))
+    }
+
+    async fn list_workflows(&self, request: Request<v1::ListWorkflowsRequest>) -> Result<Response<v1::ListWorkflowsResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::ListWorkflowsRequest { mut namespace, page_size, page_token } = request.into_inner();
+        limits::check_namespace(&mut namespace)?;
+        let _permit = self.context.admission.read()?;
+        let after = Some(page_token.as_str()).filter(|token| !token.is_empty());
+        let page = self
+            .context
+            .system
+            .list_workflows(&namespace, after, limits::page_size(page_size))
+            .map_err(|error| errors::internal(&error))?;
+        let mut workflows = page.workflows.iter().map(version).collect::<Result<Vec<_>, _>>()?;
+        workflows.iter_mut().for_each(|shown| show_pause(&self.context, shown));
+        let next =
+            if size_limit.versions(&mut workflows) { workflows.last().map(|last| names(last.workflow.as_ref()).1) } else { page.next };
+        Ok(Response::new(v1::ListWorkflowsResponse { workflows, next_page_token: next.unwrap_or_default() }))
+    }
+
+    async fn list_workflow_versions(
+        &self,
+        request: Request<v1::ListWorkflowVersionsRequest>,
+    ) -> Result<Response<v1::ListWorkflowVersionsResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let v1::ListWorkflowVersionsRequest { mut namespace, name, page_size, page_token } = request.into_inner();
+        limits::check_namespace(&mut namespace)?;
+        let _permit = self.context.admission.read()?;
+        let before = match page_token.as_str() {
+            "" => 0,
+            token => token.parse().map_err(|_| errors::invalid(vec![("page_token".into(), "is not one that a list returned".into())]))?,
+        };
+        let limit = limits::page_size(page_size);
+        let find = || self.context.system.list_versions(&namespace, &name, before, limit).map_err(|error| errors::internal(&error));
+        let mut page = find()?;
+        if page.versions.is_empty() && before == 0 {
+            self.context.system_group()?.read_barrier().await.map_err(|_| errors::no_leader(0))?;
+            page = find()?;
+            if page.versions.is_empty() {
+                return Err(errors::workflow_not_found(&namespace, &name, 0));
+            }
+        }
+        let mut versions = page.versions.iter().map(version).collect::<Result<Vec<_>, _>>()?;
+        let next = if size_limit.versions(&mut versions) { versions.last().map(|last| last.version) } else { page.next };
+        let next_page_token = next.map(|version| version.to_string()).unwrap_or_default();
+        Ok(Response::new(v1::ListWorkflowVersionsResponse { versions, next_page_token }))
+    }
+
+    async fn delete_workflow(&self, request: Request<v1::DeleteWorkflowRequest>) -> Result<Response<v1::DeleteWorkflowResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        limits::check_namespace(&mut message.namespace)?;
+        let _permit = self.context.admission.change()?;
+        let group = self.context.system_group()?;
+        if !request_context.forwarded {
+            in_use::check(&self.context, &request_context, &message.namespace, &message.name).await?;
+        }
+        let here = || self.delete_workflow_here(&group, &message);
+        // A repeated deletion would find nothing to delete. So it is not repeated after an unknown
+        // outcome, and the caller gets that error.
+        LeaderCall::new(&self.context, &request_context, &message)
+            .with_permit()
+            .at_most_once()
+            .of_group(&group, here, |channel, request| async move { client(channel).delete_workflow(request).await })
+            .await
+    }
+
+    async fn pause_workflow(&self, request: Request<v1::PauseWorkflowRequest>) -> Result<Response<v1::PauseWorkflowResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let v1::PauseWorkflowRequest { namespace, name, reason, principal } = request.into_inner();
+        let principal = from_proto::principal(principal);
+        let paused = pause_workflow(&self.context, &request_context, (namespace, name), principal, reason).await?;
+        let PausedWorkflow { changed, revision, unconfirmed_shards } = paused;
+        Ok(Response::new(v1::PauseWorkflowResponse { changed, revision, unconfirmed_shards }))
+    }
+
+    async fn resume_workflow(&self, request: Request<v1::ResumeWorkflowRequest>) -> Result<Response<v1::ResumeWorkflowResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let v1::ResumeWorkflowRequest { namespace, name, principal } = request.into_inner();
+        let changed = resume_workflow(&self.context, &request_context, (namespace, name), from_proto::principal(principal)).await?;
+        Ok(Response::new(v1::ResumeWorkflowResponse { changed }))
+    }
+
+    async fn plan_workflow(&self, request: Request<v1::PlanWorkflowRequest>) -> Result<Response<v1::PlanWorkflowResponse>, Status> {
+        let size_limit = SizeLimit::of(request.metadata())?;
+        let _permit = self.context.admission.read()?;
+        let message = request.into_inner();
+        let definition = message.definition.map(|definition| match definition {
+            v1::plan_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
+            v1::plan_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
+        });
+        let Checked { workflow, plan, warnings } = match check(definition) {
+            Ok(checked) => checked,
+            Err(mut problems) => {
+                size_limit.problems(&mut problems);
+                return Ok(Response::new(v1::PlanWorkflowResponse { problems, ..v1::PlanWorkflowResponse::default() }));
+            }
+        };
+        if let Some(input) = message.input {
+            schemas::check_input(&plan, Some(&from_proto::payload(input)))?;
+        }
+        let (rules, hosts) = (self.context.dispatcher.rules(), hosts_by_step(&quorus_spec::to_json_value(&workflow)));
+        let step = |step| v1::PlannedStep { limits: rules.foreseen(step, &hosts), ..quorus_spec::planned_step(&plan, step) };
+        let mut answer = v1::PlanWorkflowResponse {
+            problems: warnings,
+            critical_path: plan.critical_path().iter().map(ToString::to_string).collect(),
+            ..v1::PlanWorkflowResponse::default()
+        };
+        size_limit.half().problems(&mut answer.problems);
+        let mut steps: Vec<_> = plan.steps.iter().map(step).collect();
+        answer.steps_left_out = size_limit.beside(&answer).cut(&mut steps);
+        answer.steps = steps;
+        Ok(Response::new(answer))
+    }
+}
+
+impl Api {
+    async fn apply_workflow_here(
+        &self,
+        group: &Group,
+        checked: &Checked,
+        message: &v1::ApplyWorkflowRequest,
+    ) -> Option<Result<v1::ApplyWorkflowResponse, Status>> {
+        let (bytes, digest) = quorus_spec::canonical(&checked.workflow);
+        let (namespace, name) = names(Some(&checked.workflow));
+        let principal = from_proto::principal(message.principal.clone());
+        let command = SystemCommand::ApplyWorkflow { namespace, name, workflow: bytes.clone(), digest, principal };
+        let answer = match change::propose(&self.context, group, &command).await? {
+            Ok(SystemAnswer::WorkflowApplied(applied)) => applied,
+            Ok(_) => return Some(Err(errors::outcome_unknown())),
+            Err(status) => return Some(Err(status)),
+        };
+        let workflow = v1::WorkflowVersion {
+            workflow: Some(checked.workflow.clone()),
+            version: answer.version,
+            digest: data_encoding::HEXLOWER.encode(&digest),
+            applied_at: Some(to_proto::time(answer.applied_at)),
+            applied_by: Some(to_proto::principal(&answer.applied_by)),
+            ..v1::WorkflowVersion::default()
+        };
+        let warnings = checked.warnings.clone();
+        Some(Ok(v1::ApplyWorkflowResponse { workflow: Some(workflow), changed: answer.changed, revision: answer.revision, warnings }))
+    }
+
+    async fn would_apply(&self, group: &Group, checked: Checked) -> Result<v1::ApplyWorkflowResponse, Status> {
+        group.read_barrier().await.map_err(|_| errors::no_leader(0))?;
+        let (_, digest) = quorus_spec::canonical(&checked.workflow);
+        let (namespace, name) = names(Some(&checked.workflow));
+        let latest = self.context.system.workflow(&namespace, &name, 0).map_err(|error| errors::internal(&error))?;
+        let changed = latest.as_ref().is_none_or(|latest| latest.digest != digest);
+        let workflow = v1::WorkflowVersion {
+            version: latest.map_or(0, |latest| latest.version) + u64::from(changed),
+            workflow: Some(checked.workflow),
+            digest: data_encoding::HEXLOWER.encode(&digest),
+            ..v1::WorkflowVersion::default()
+        };
+        Ok(v1::ApplyWorkflowResponse {
+            workflow: Some(workflow),
+            changed,
+            revision: self.context.system.revision(),
+            warnings: checked.warnings,
+        })
+    }
+
+    async fn delete_workflow_here(
+        &self,
+        group: &Group,
+        message: &v1::DeleteWorkflowRequest,
+    ) -> Option<Result<v1::DeleteWorkflowResponse, Status>> {
+        let principal = from_proto::principal(message.principal.clone());
+        let command = SystemCommand::DeleteWorkflow { namespace: message.namespace.clone(), name: message.name.clone(), principal };
+        Some(match change::propose(&self.context, group, &command).await? {
+            Ok(SystemAnswer::WorkflowDeleted { existed: true, revision }) => Ok(v1::DeleteWorkflowResponse { revision }),
+            Ok(SystemAnswer::WorkflowDeleted { .. }) => Err(errors::workflow_not_found(&message.namespace, &message.name, 0)),
+            Ok(_) => Err(errors::outcome_unknown()),
+            Err(status) => Err(status),
+        })
+    }
+}
+
+/// A definition, as a message or as text.
+enum DefinitionSource {
+    Message(Box<Workflow>),
+    Text(v1::Source),
+}
+
+/// Checks a definition. If it is invalid, returns all errors and warnings.
+fn check(definition: Option<DefinitionSource>) -> Result<Checked, Vec<v1::Problem>> {
+    match definition {
+        None => Err(vec![v1::Problem {
+            path: "definition".to_owned(),
+            code: "missing".to_owned(),
+            message: "neither `workflow` nor `source` is set".to_owned(),
+            ..v1::Problem::default()
+        }]),
+        Some(DefinitionSource::Text(source)) => match quorus_spec::load(&source.text, &source.name) {
+            Ok(loaded) => Ok(Checked {
+                workflow: loaded.workflow,
+                plan: loaded.plan,
+                warnings: loaded.warnings.iter().map(v1::Problem::from).collect(),
+            }),
+            Err(diagnostics) => Err(diagnostics.iter().map(v1::Problem::from).collect()),
+        },
+        Some(DefinitionSource::Message(workflow)) => {
+            let (plan, problems) = quorus_spec::check(&workflow);
+            let warnings = problems.into_iter().map(resource::wire).collect();
+            match plan {
+                Some(plan) => Ok(Checked { workflow: *workflow, plan: plan.into(), warnings }),
+                None => Err(warnings),
+            }
+        }
+    }
+}
+
+/// Converts a stored version of a workflow to the message for clients.
+fn version(stored: &WorkflowVersion) -> Result<v1::WorkflowVersion, Status> {
+    let workflow = Workflow::decode(Bytes::clone(&stored.workflow)).map_err(|error| errors::internal(&error))?;
+    Ok(v1::WorkflowVersion {
+        workflow: Some(workflow),
+        version: stored.version,
+        digest: data_encoding::HEXLOWER.encode(&stored.digest),
+        applied_at: Some(to_proto::time(stored.applied_at)),
+        applied_by: Some(to_proto::principal(&stored.applied_by)),
+        ..v1::WorkflowVersion::default()
+    })
+}
+
+/// The namespace and the name of a definition. Without a namespace, the default one.
+fn names(workflow: Option<&Workflow>) -> (String, String) {
+    let metadata = workflow.and_then(|workflow| workflow.metadata.clone()).unwrap_or_default();
+    let namespace = if metadata.namespace.is_empty() { quorus_spec::DEFAULT_NAMESPACE.to_owned() } else { metadata.namespace };
+    (namespace, metadata.name)
+}
+
+/// Adds to a workflow version who paused the workflow, if it is paused.
+fn show_pause(context: &ServiceContext, shown: &mut v1::WorkflowVersion) {
+    let (namespace, name) = names(shown.workflow.as_ref());
+    shown.paused = context.system.flow().paused_workflow(&namespace, &name).map(switched);
+}
+
+/// Adds to a workflow version who paused the workflow, and how many runs are parked.
+fn show_parked(context: &ServiceContext, shown: &mut v1::WorkflowVersion) -> Result<(), Status> {
+    show_pause(context, shown);
+    let (namespace, name) = names(shown.workflow.as_ref());
+    let parked = context.system.parked_runs(&namespace, &name, PARKED_COUNTED).map_err(|error| errors::internal(&error))?;
+    shown.parked_runs = u32::try_from(parked).unwrap_or(u32::MAX);
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! The service for workers of the whole cluster. Each node reports the workers that are connected
+//! to it.
+
+use data_encoding::HEXLOWER;
+use quorus_engine::Timestamp;
+use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, errors, from_proto, limits, to_proto};
+use quorus_node_service::{ServiceContext, system::change::change_flow};
+use quorus_node_state::system::FlowCommand;
+use quorus_node_workers::executors;
+use quorus_proto::v1::{self, worker_admin_service_client::WorkerAdminServiceClient, worker_admin_service_server::WorkerAdminService};
+use sha2::{Digest, Sha256};
+use tonic::{Request, Response, Status};
+
+use super::queue_service::switched;
+use crate::{Api, fan_out};
+
+#[tonic::async_trait]
+impl WorkerAdminService for Api {
+    async fn list_workers(&self, request: Request<v1::ListWorkersRequest>) -> Result<Response<v1::ListWorkersResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let message = request.into_inner();
+        let _permit = self.context.admission.read()?;
+        let (mut workers, missing_nodes) = all(&self.context, &request_context).await;
+        // The workers inside of the nodes are listed only if the request names their queue.
+        let built_in = |worker: &v1::WorkerInfo| worker.queues.iter().any(|queue| queue == executors::QUEUE);
+        workers.retain(|worker| if message.queue.is_empty() { !built_in(worker) } else { worker.queues.contains(&message.queue) });
+        if !request_context.forwarded && message.queue.is_empty() {
+            for (name, switch) in &self.context.system.flow().drained_workers {
+                if !workers.iter().any(|worker| worker.name == *name) {
+                    let drained = Some(switched(switch));
+                    workers.push(v1::WorkerInfo { name: name.clone(), drained, ..v1::WorkerInfo::default() });
+                }
+            }
+        }
+        workers.sort_by(|a, b| (&a.name, a.node_id).cmp(&(&b.name, b.node_id)));
+        // Only the node that the client called shortens the list.
+        let left_out = if request_context.forwarded { 0 } else { request_context.size_limit()?.cut(&mut workers) };
+        Ok(Response::new(v1::ListWorkersResponse { workers, missing_nodes, left_out }))
+    }
+
+    async fn drain_worker(&self, request: Request<v1::DrainWorkerRequest>) -> Result<Response<v1::DrainWorkerResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let v1::DrainWorkerRequest { name, reason, principal } = request.into_inner();
+        let changed = self.set_worker(&request_context, name, true, principal, reason).await?;
+        Ok(Response::new(v1::DrainWorkerResponse { changed }))
+    }
+
+    async fn undrain_worker(&self, request: Request<v1::UndrainWorkerRequest>) -> Result<Response<v1::UndrainWorkerResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let v1::UndrainWorkerRequest { name, principal } = request.into_inner();
+        let changed = self.set_worker(&request_context, name, false, principal, String::new()).await?;
+        Ok(Response::new(v1::UndrainWorkerResponse { changed }))
+    }
+}
+
+impl Api {
+    async fn set_worker(
+        &self,
+        request_context: &RequestContext,
+        worker: String,
+        on: bool,
+        principal: Option<v1::Principal>,
+        reason: String,
+    ) -> Result<bool, Status> {
+        let _permit = self.context.admission.change()?;
+        if worker.is_empty() || worker.len() > limits::NAME_CHARS_MAX {
+            return Err(errors::invalid(vec![("name".into(), "is required, at most 200 characters".into())]));
+        }
+        let command = FlowCommand::SetWorkerDrained { worker, on, principal: from_proto::principal(principal), reason };
+        Ok(change_flow(&self.context, request_context, command).await?.changed)
+    }
+}
+
+/// Returns all connected workers, and the nodes that did not answer. If another node asks, only the
+/// workers of this node are returned.
+pub(crate) async fn all(context: &ServiceContext, request_context: &RequestContext) -> (Vec<v1::WorkerInfo>, Vec<u64>) {
+    let mut workers = here(context);
+    let (answers, missing) = fan_out::ask_others(context, request_context, |channel| {
+        let request = request_context.forward(v1::ListWorkersRequest::default());
+        async move { WorkerAdminServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).list_workers(request).await }
+    })
+    .await;
+    workers.extend(answers.into_iter().flat_map(|answer| answer.workers));
+    (workers, missing)
+}
+
+/// A digest of the incarnation, which still distinguishes processes. The incarnation itself must stay secret: a
+/// leader delivers the tasks of a worker to every stream with its name and incarnation.
+fn shown_incarnation(incarnation: &str) -> String {
+    HEXLOWER.encode(&Sha256::digest(incarnation)[..16])
+}
+
+fn here(context: &ServiceContext) -> Vec<v1::WorkerInfo> {
+    let flow = context.system.flow();
+    let now = context.clock.now();
+    let info = |worker: quorus_node_workers::gateway::SessionView| {
+        let age = i64::try_from(worker.since.elapsed().as_millis()).unwrap_or(0);
+        v1::WorkerInfo {
+            drained: flow.drained_workers.get(&worker.name).map(switched),
+            name: worker.name,
+            incarnation: shown_incarnation(&worker.incarnation),
+            node_id: context.node_id,
+            queues: worker.queues,
+            labels: worker.labels,
+            capacity: worker.capacity,
+            in_use: worker.tasks,
+            since: Some(to_proto::time(Timestamp(now.0.saturating_sub(age)))),
+            task_types: worker.task_types,
+        }
+    };
+    context.gateway.view().into_iter().map(info).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incarnation_is_shown_as_a_digest_that_tells_processes_apart() {
+        let [one, other] = ["one", "other"].map(shown_incarnation);
+        assert_eq!(one, "7692c3ad3540bb803c020b3aee66cd88");
+        assert_ne!(one, other);
+    }
+}

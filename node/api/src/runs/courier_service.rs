@@ -1,0 +1,45 @@
+//! The service for messages between runs on different shards, and for pauses that leaders of shards
+//! have to know.
+
+use quorus_node_request::wire::RequestContext;
+use quorus_node_service::{internal::children, system::workflow_pause};
+use quorus_proto::peer::{self, courier_service_server::CourierService};
+use tonic::{Request, Response, Status};
+
+use crate::Api;
+
+#[tonic::async_trait]
+impl CourierService for Api {
+    async fn start_child(&self, request: Request<peer::StartChildRequest>) -> Result<Response<peer::StartChildResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        children::start_child(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn cancel_child(&self, request: Request<peer::CancelChildRequest>) -> Result<Response<peer::CancelChildResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        children::cancel_child(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn compensate_child(
+        &self,
+        request: Request<peer::CompensateChildRequest>,
+    ) -> Result<Response<peer::CompensateChildResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        children::compensate_child(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn child_ended(&self, request: Request<peer::ChildEndedRequest>) -> Result<Response<peer::ChildEndedResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        children::child_ended(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn redrive_item(&self, request: Request<peer::RedriveItemRequest>) -> Result<Response<peer::RedriveItemResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        children::redrive_item(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn learn_revision(&self, request: Request<peer::LearnRevisionRequest>) -> Result<Response<peer::LearnRevisionResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        workflow_pause::learn_revision(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+}

@@ -1,0 +1,365 @@
+//! Explains why a run does not continue: what each waiting step waits for, and since when. For a
+//! run that failed or was stopped: why.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use quorus_engine::{
+    Plan, PlannedKind, PlannedStep, Role, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, Timestamp, UNBOUNDED_KEY,
+    failed_step,
+};
+use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
+use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
+use quorus_node_service::{ServiceContext, system::vouching};
+use quorus_node_state::{
+    slo::{Count, SloKey, is_change},
+    store::LoadedRun,
+    system::{FlowState, SlotStatus, Switch},
+};
+use quorus_proto::v1;
+use quorus_raft::GroupId;
+use quorus_spec::text::{namespace_option, plural, shell_word};
+use tonic::Status;
+
+/// Maximum number of waiting steps in one response. People don't read more.
+const REASONS_MAX: usize = 1_000;
+/// Maximum number of failed steps that are named as causes. The others are only counted; clients
+/// find them among the run's steps.
+const CAUSES_MAX: usize = 10;
+
+/// Explains what a run waits for. This node leads the run's shard.
+pub(crate) fn explain(
+    context: &ServiceContext,
+    shard: GroupId,
+    message: &v1::ExplainRunRequest,
+    size_limit: SizeLimit,
+) -> Result<v1::ExplainRunResponse, Status> {
+    let store = context.store(shard);
+    let unknown = || errors::run_not_found(&message.namespace, &message.run_id);
+    let uid = store.current_uid(&message.namespace, &message.run_id).map_err(|error| errors::internal(&error))?.ok_or_else(unknown)?;
+    let run = store.load_run(uid).map_err(|error| errors::internal(&error))?.ok_or_else(unknown)?;
+    let plan = context.plans.get(&store, run.digest()).map_err(|error| errors::internal(&error))?;
+    let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
+    let mut run_reasons = causes(&plan, &run);
+    let mut waiting = Vec::new();
+    if !run.head.status.is_final() {
+        if let Some(held) = context.system.held() {
+            run_reasons
+                .push(with_reason(format!("the cluster is held since {}: `quorus restore release` ends that", held.since), &held.reason));
+        }
+        run_reasons.extend(of_run(context, &run)?);
+        waiting = of_steps(&ReasonContext { flow: &context.system.flow(), dispatcher: &context.dispatcher, plan: &plan, run: &run });
+    }
+    let asks = |reason: &&mut v1::WaitingReason| reason.kind == "approval" && reason.status() == v1::StepStatus::Awaiting;
+    waiting.iter_mut().filter(asks).for_each(|asks| asks.reason = vouching::missing(context, &asks.reason));
+    // The failure of the run may have details of up to 2 MiB.
+    size_limit.half().run(&mut summary);
+    let waiting_left_out = size_limit.beside(&summary).cut(&mut waiting);
+    Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out })
+}
+
+/// Why a run has failed or was stopped, also while it is still compensating. Empty for all other runs.
+fn causes(plan: &Plan, run: &LoadedRun) -> Vec<String> {
+    let head = &run.head;
+    let mut causes = Vec::new();
+    if let Some((principal, reason)) = &head.cancelled_by {
+        let what = if head.status == RunStatus::Terminated { "terminated" } else { "cancelled" };
+        causes.push(with_reason(format!("{what} by {}", principal.subject), reason));
+    }
+    let Some(failure) = &head.failure else { return causes };
+    let place = namespace_option(&run.info.namespace);
+    let is_cause = |state: &StepState| state.status == StepStatus::Failed && !state.handled;
+    // Groups, loops and the run itself fail with the failure of a step inside of them. If that step is listed, its
+    // message is not repeated.
+    let inner = |message: &str| {
+        let (step, _) = failed_step(message)?;
+        run.steps.get(&step).is_some_and(|state| is_cause(state)).then_some(step)
+    };
+    let is_outer =
+        |id: &StepId, state: &StepState| state.failure.as_ref().and_then(|failure| inner(&failure.message)).is_some_and(|step| step != *id);
+    let mut failed: Vec<_> = run.steps.iter().filter(|(id, state)| is_cause(state) && !is_outer(id, state)).collect();
+    failed.sort_by_key(|(id, _)| (plan.planned(id).map(|step| step.index), *id));
+    let more = failed.len().saturating_sub(CAUSES_MAX);
+    failed.truncate(CAUSES_MAX);
+    let is_listed = inner(&failure.message).is_some_and(|step| failed.iter().any(|(id, _)| **id == step));
+    causes.push(with_reason(format!("failed with {}", failure.kind), if is_listed { "" } else { &failure.message }));
+    for (id, state) in failed {
+        let failure = state.failure.as_ref().map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();
+        let attempt = match &state.worker {
+            Some(worker) if state.attempt > 0 => format!(", attempt {} on worker {}", state.attempt, worker.name),
+            _ => String::new(),
+        };
+        let child = state.child.as_ref().map(|child| format!("; `quorus runs why {}{place}` says why its run did", child.run_id));
+        causes.push(with_reason(format!("step {id} failed{attempt}"), &format!("{failure}{}", child.unwrap_or_default())));
+    }
+    if more > 0 {
+        causes.push(format!("{more} more steps failed"));
+    }
+    causes
+}
+
+fn of_run(context: &ServiceContext, run: &LoadedRun) -> Result<Vec<String>, Status> {
+    let head = &run.head;
+    let mut reasons = Vec::new();
+    if let Some((principal, reason)) = &head.paused_by {
+        reasons.push(with_reason(format!("paused by {}: no new attempts begin", principal.subject), reason));
+    }
+    if let Some(spent) = &head.spent {
+        let since = spent.since;
+        reasons.push(format!("its budget is used up since {since}: {spent}; `quorus runs resume --raise-budget` continues the run"));
+    }
+    if let Some(attention) = &head.attention {
+        let step = attention.step.as_ref().map(|step| format!(", step {step}")).unwrap_or_default();
+        // The causes name the failure of the run already.
+        let other = attention.failure.as_ref().filter(|&failure| head.failure.as_ref() != Some(failure));
+        let why = other.map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();
+        let what = format!("needs attention since {} ({}{step})", attention.since, attention_cause(attention.cause));
+        reasons.push(with_reason(what, &why));
+    }
+    if head.status == RunStatus::Queued
+        && let Some(slot) = &head.slot
+    {
+        reasons.push(for_slot(context, run, slot)?);
+    }
+    if let Some(step) = &head.rewinds_to {
+        reasons.push(format!("the steps that need step {step} are being compensated; then step {step} begins again"));
+    }
+    Ok(reasons)
+}
+
+/// What a queued run waits for: for the end of a calendar's days, for the end of a pause, for group 0, or for a
+/// concurrency slot.
+fn for_slot(context: &ServiceContext, run: &LoadedRun, slot: &SlotState) -> Result<String, Status> {
+    if let Some((name, until)) = context.system.resources().holding_changes(context.clock.now())
+        && run.head.generation == 0
+        && is_change(&run.info)
+    {
+        return Ok(format!(
+            "it is a change, and the calendar {name:?} holds changes back until {until}. \
+             `quorus calendars override {name} --for 1h --reason TEXT` lets changes begin"
+        ));
+    }
+    let standing = context.system.slot_of(run.info.uid).map_err(|error| errors::internal(&error))?;
+    // Group 0 will park a run that it does not know yet.
+    let is_parked = run.head.generation == 0 && standing.is_none_or(|standing| standing.status == SlotStatus::Parked);
+    if is_parked && let Some(reason) = held_by_slo(context, run)? {
+        return Ok(reason);
+    }
+    let flow = context.system.flow();
+    Ok(match flow.paused_workflow(&run.info.namespace, &run.info.workflow) {
+        Some(Switch { since, by, reason }) if is_parked => {
+            with_reason(format!("its workflow is paused by {} since {since}", by.subject), reason)
+        }
+        _ if slot.key == UNBOUNDED_KEY => "waits for group 0 to confirm that nothing holds it back".to_owned(),
+        _ => format!("waits for a slot of the concurrency key {:?}, which {} may hold at a time", slot.key, slot.limit),
+    })
+}
+
+/// Explains which objective holds back the start of a run, because its error budget is spent. `None` if no objective
+/// does, or if the workflow is also paused.
+fn held_by_slo(context: &ServiceContext, run: &LoadedRun) -> Result<Option<String>, Status> {
+    let RunInfo { namespace, workflow, .. } = &run.info;
+    if !is_change(&run.info) || context.system.flow().paused_workflow(namespace, workflow).is_some() {
+        return Ok(None);
+    }
+    let held = context.system.holding_changes(namespace, context.clock.now()).map_err(|error| errors::internal(&error))?;
+    Ok(held.map(|(SloKey { name, .. }, Count { good, bad })| {
+        let runs = good + bad;
+        let place = namespace_option(namespace);
+        format!(
+            "it is a change, and the budget of the objective {name:?} is spent: {bad} of {runs} runs were bad. \
+             `quorus slo override {name}{place} --for 1h --reason TEXT` lets changes begin"
+        )
+    }))
+}
+
+/// The data from which the reason of a waiting step is derived.
+struct ReasonContext<'a> {
+    flow: &'a FlowState,
+    dispatcher: &'a Dispatcher,
+    plan: &'a Plan,
+    run: &'a LoadedRun,
+}
+
+fn of_steps(context: &ReasonContext<'_>) -> Vec<v1::WaitingReason> {
+    let ReasonContext { plan, run, .. } = *context;
+    let mut waiting = Vec::new();
+    let open = run.steps.iter().filter(|(_, state)| state.status.is_open());
+    let mut open: Vec<_> = open.filter_map(|(id, state)| plan.planned(id).map(|step| (step, id, state))).collect();
+    open.sort_by_key(|(step, id, _)| (step.index, *id));
+    // To find a reason, all workers are looked at. So limit the number of reasons first.
+    open.truncate(REASONS_MAX);
+    for (step, id, state) in open {
+        let (reason, since) = why(context, step, id, state);
+        waiting.push(v1::WaitingReason {
+            step: id.to_string(),
+            kind: step.kind.name().to_owned(),
+            status: to_proto::step_status(state.status).into(),
+            reason,
+            since: since.map(to_proto::time),
+            until: until(state).map(to_proto::time),
+        });
+    }
+    // Steps of the run itself that have not begun wait for the steps that they need.
+    if run.head.status == RunStatus::Running {
+        let not_begun = |step: &&PlannedStep| step.parent.is_none() && step.role == Role::Body && !run.steps.contains_key(&step.id);
+        for step in plan.steps.iter().filter(not_begun) {
+            let missing: Vec<_> = step.needs.iter().map(|need| &plan.steps[need.index]).filter(|need| !has_ended(run, &need.id)).collect();
+            let names = missing.iter().map(|need| need.id.as_str()).collect::<Vec<_>>().join(", ");
+            let reason = if missing.is_empty() { "about to begin".to_owned() } else { format!("the end of {names}") };
+            waiting.push(v1::WaitingReason {
+                step: step.id.to_string(),
+                kind: step.kind.name().to_owned(),
+                status: v1::StepStatus::Pending.into(),
+                reason,
+                ..v1::WaitingReason::default()
+            });
+        }
+    }
+    waiting.truncate(REASONS_MAX);
+    waiting
+}
+
+fn has_ended(run: &LoadedRun, id: &StepId) -> bool {
+    run.steps.get(id).is_some_and(|state| state.status.is_final())
+}
+
+/// What an unfinished step waits for, and since when.
+fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &StepState) -> (String, Option<Timestamp>) {
+    let ReasonContext { flow, dispatcher, plan, run } = *context;
+    let held = match run.head.status {
+        _ if run.head.paused_by.is_some() => "the run is paused; then ",
+        RunStatus::NeedsAttention if quorus_engine::goes_forward(plan, id) => "the run needs attention; then ",
+        _ if run.head.spent.is_some() && quorus_engine::goes_forward(plan, id) => "the budget is used up; then ",
+        _ => "",
+    };
+    match state.status {
+        StepStatus::Queued => {
+            let what = match flow.paused_queues.get(&state.queue) {
+                Some(paused) => {
+                    with_reason(format!("the end of the pause of queue {:?} by {}", state.queue, paused.by.subject), &paused.reason)
+                }
+                None => match dispatcher.awaited_limits(run.info.uid, id) {
+                    limits if limits.is_empty() => awaited_worker(flow, dispatcher, &run.info.namespace, step, state),
+                    limits => format!("the limits {}, see `quorus limits list`", limits.join(", ")),
+                },
+            };
+            (format!("{held}{what}"), state.ready_at)
+        }
+        StepStatus::Leased => {
+            let worker = state.worker.as_ref().map(|worker| worker.name.as_str()).unwrap_or_default();
+            let since = state.lease.as_ref().map(|lease| lease.leased_at);
+            let stopping = if state.cancel_deadline.is_some() { ", which was asked to stop" } else { "" };
+            let missing = dispatcher.absence(run.info.uid, id).map(|missing| absent(&missing)).unwrap_or_default();
+            (format!("attempt {} on worker {worker}{stopping}{missing}", state.attempt), since)
+        }
+        StepStatus::BackingOff => {
+            let why = state.failure.as_ref().map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();
+            (with_reason(format!("{held}the next attempt, after attempt {}", state.attempt), &why), state.started_at)
+        }
+        StepStatus::Waiting if matches!(step.kind, PlannedKind::Workflow(_)) => {
+            (format!("{held}the start of its child run"), state.ready_at)
+        }
+        StepStatus::Waiting => ("time to pass".to_owned(), state.ready_at),
+        StepStatus::Awaiting => (awaited(step, state), state.ready_at),
+        StepStatus::Running => (inside(plan, run, id, state), state.started_at),
+        StepStatus::Pending | StepStatus::Succeeded | StepStatus::Failed | StepStatus::Skipped | StepStatus::Cancelled => {
+            (String::new(), state.ready_at)
+        }
+    }
+}
+
+/// Says which worker a queued step needs, and whether such a worker is connected.
+fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, step: &PlannedStep, state: &StepState) -> String {
+    let selectors = match &step.kind {
+        PlannedKind::Task(task) => task.selectors.clone(),
+        _ => BTreeMap::new(),
+    };
+    let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors) };
+    let QueueWorkers { of_queue, fitting } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
+    let queue = &sub_queue.queue;
+    if of_queue == 0 {
+        // There is a ready-made worker for commands only.
+        let remedy = match &step.kind {
+            PlannedKind::Task(task) if task.task_type == "exec" => {
+                format!("; `quorus worker exec --queue {}` starts one", shell_word(queue))
+            }
+            _ => String::new(),
+        };
+        return format!("a worker for queue {queue:?}: none is connected that serves it{remedy}");
+    }
+    if fitting.is_empty() && sub_queue.selectors.is_empty() {
+        return format!(
+            "a worker for queue {queue:?} whose key is for the namespace {namespace:?}: none of the {of_queue} that serve it has one"
+        );
+    }
+    if fitting.is_empty() {
+        let labels: Vec<_> = sub_queue.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        return format!(
+            "a worker for queue {queue:?} with the labels {}: none of the {of_queue} that serve it has them",
+            labels.join(", ")
+        );
+    }
+    if fitting.iter().all(|worker| flow.drained_workers.contains_key(worker)) {
+        return format!("a worker for queue {queue:?}: all that serve it are drained, see `quorus workers list`");
+    }
+    format!("a free worker for queue {queue:?}, priority {}", state.priority)
+}
+
+/// The addition to the reason if the worker of an attempt has left or does not answer.
+fn absent(missing: &Absence) -> String {
+    let how = if missing.gone { "which has disconnected" } else { "which does not answer" };
+    format!(", {how}: the attempt is abandoned in {} s unless the worker returns", missing.given_up_in.as_secs())
+}
+
+fn awaited(step: &PlannedStep, state: &StepState) -> String {
+    match &step.kind {
+        PlannedKind::Signal(signal) => {
+            let matching = signal.matches.as_ref().map(|matches| format!(" that matches {}", matches.source())).unwrap_or_default();
+            format!("a signal {:?}{matching}", signal.name)
+        }
+        PlannedKind::Approval(approval) => {
+            let given = state.approvals.iter().filter(|given| given.approve).count();
+            let missing = usize::try_from(approval.required).unwrap_or(usize::MAX).saturating_sub(given);
+            let approvals = match given {
+                0 => plural(missing, "approval"),
+                _ => format!("{missing} more of {} approvals", approval.required),
+            };
+            format!("{approvals} by {}", approval.approvers.join(" or "))
+        }
+        _ => "something outside".to_owned(),
+    }
+}
+
+/// What a running container or child run waits for.
+fn inside(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> String {
+    if let Some(child) = &state.child {
+        let what = match (child.compensates, child.cancel.is_some(), child.started) {
+            (true, _, _) => "to undo what it did",
+            (false, true, _) => "to stop",
+            (false, false, true) => "to end",
+            (false, false, false) => "to be accepted",
+        };
+        return format!("run {} {what}", child.run_id);
+    }
+    let is_below = |other: &StepId| match plan.planned(other).and_then(|step| step.parent) {
+        Some(parent) => plan.steps[parent].id.as_str() == id.planned() && other != id,
+        None => false,
+    };
+    let items =
+        run.steps.iter().filter(|(other, state)| state.status.is_open() && other.as_item().is_some_and(|(of, _)| of == *id)).count();
+    if items > 0 {
+        return format!("the end of {}", plural(items, "item"));
+    }
+    let open = run.steps.iter().filter(|(other, state)| state.status.is_open() && is_below(other)).count();
+    format!("the end of {} in it", plural(open, "step"))
+}
+
+/// The earliest deadline of a step: when it continues or fails at the latest.
+fn until(state: &StepState) -> Option<Timestamp> {
+    let attempt = state.lease.as_ref().and_then(|lease| lease.attempt_deadline);
+    state.due.into_iter().chain(state.schedule_deadline).chain(state.cancel_deadline).chain(attempt).chain(state.step_deadline).min()
+}
+
+fn with_reason(text: String, reason: &str) -> String {
+    if reason.is_empty() { text } else { format!("{text}: {reason}") }
+}

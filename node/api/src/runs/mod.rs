@@ -1,0 +1,18 @@
+//! The services about runs, and the views of a run that they return.
+
+pub(crate) mod approvals;
+pub(crate) mod change;
+pub(crate) mod courier_service;
+pub(crate) mod dead_letter;
+pub(crate) mod explain;
+pub(crate) mod history;
+pub(crate) mod index_service;
+pub(crate) mod items;
+pub(crate) mod lifecycle_service;
+pub(crate) mod log_service;
+pub(crate) mod reference;
+pub(crate) mod run_service;
+pub(crate) mod run_view;
+pub(crate) mod steps;
+pub(crate) mod watch;
+pub(crate) mod write_only;

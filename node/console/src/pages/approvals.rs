@@ -1,0 +1,128 @@
+//! The page of pending approvals: which runs wait for one, and who may give it.
+
+use axum::response::Response;
+use maud::{Markup, html};
+use quorus_proto::v1;
+use quorus_spec::text;
+use tonic::Status;
+
+use crate::{
+    answer::{Page, Refusal},
+    approver::Approver,
+    params::Params,
+    parts::{Tone, badge, block, plain, search, table, when},
+    visitor::Visitor,
+};
+
+/// The number of approvals on a page.
+const APPROVALS: u32 = 100;
+/// The largest number of API calls for one page. The API may return empty pages before the last one.
+const READS: usize = 20;
+
+/// Shows the pending approvals. With the parameter `role`, only those that this role may give.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let (answer, approver) = tokio::join!(list(&visitor, &params), Approver::of(&visitor, &params));
+    Ok(visitor.show(&params, Page::new("Approvals", body(&params, &answer?, &approver?))))
+}
+
+/// Returns a page of pending approvals.
+pub(crate) async fn list(visitor: &Visitor, params: &Params) -> Result<v1::ListApprovalsResponse, Status> {
+    let mut request = v1::ListApprovalsRequest {
+        namespace: params.namespace().to_owned(),
+        role: params.get("role").to_owned(),
+        page_size: APPROVALS,
+        page_token: params.get("page").to_owned(),
+    };
+    let mut answer = v1::ListApprovalsResponse::default();
+    for _ in 0..READS {
+        answer = visitor.api.lifecycle().list_approvals(request.clone()).await?.into_inner();
+        if !answer.approvals.is_empty() || answer.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token.clone_from(&answer.next_page_token);
+    }
+    Ok(answer)
+}
+
+fn body(params: &Params, answer: &v1::ListApprovalsResponse, approver: &Approver) -> Markup {
+    let next = answer.next_page_token.as_str();
+    let list = html! {
+        @if answer.approvals.is_empty() && next.is_empty() {
+            p { "No run of the namespace " (params.namespace()) " waits for an approval." }
+        } @else {
+            (table("Pending approvals", &HEADERS, &answer.approvals.iter().map(|pending| row(params, pending, approver)).collect::<Vec<_>>()))
+        }
+        p class="pages" {
+            @if !params.get("page").is_empty() { a href=(params.with("page", "").link("approvals")) { "First page" } " " }
+            @if !next.is_empty() { a href=(params.with("page", next).link("approvals")) rel="next" { "Next page" } }
+        }
+    };
+    html! {
+        h1 { "Approvals" }
+        (search(params, "approvals", "role", ("Role", "release_managers"), &Markup::default()))
+        (block("approvals", "Pending approvals", &list))
+    }
+}
+
+const HEADERS: [&str; 7] = ["Approval", "Workflow", "Started by", "Who may approve", "So far", "Since", "Until"];
+
+/// A link to the page about an approval.
+pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Markup {
+    let step = pending.step.as_ref().map(|step| step.step.as_str()).unwrap_or_default();
+    let link = params.to_run(&pending.run_id, &pending.run_uid).with("step", step).link("approval");
+    html! { a href=(link) { (pending.run_id) ", " (step) } }
+}
+
+fn row(params: &Params, pending: &v1::PendingApproval, approver: &Approver) -> Vec<Markup> {
+    let step = pending.step.clone().unwrap_or_default();
+    let approval = step.approval.clone().unwrap_or_default();
+    let is_for_visitor = approver.why_not(&approval, pending.started_by.as_ref()).is_none();
+    vec![
+        link(params, pending),
+        plain(&pending.workflow),
+        plain(pending.started_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default()),
+        html! { (approval.approvers.join(", ")) @if is_for_visitor { " " (badge(Tone::Good, "you can")) } },
+        so_far(&approval),
+        when(step.ready_at.as_ref()),
+        when(step.due_at.as_ref()),
+    ]
+}
+
+/// How many approvals were given, of how many, and by whom.
+pub(crate) fn so_far(approval: &v1::ApprovalState) -> Markup {
+    let by: Vec<_> = approval.decisions.iter().filter_map(|decision| decision.principal.as_ref()).map(|by| by.subject.as_str()).collect();
+    html! {
+        (approval.decisions.iter().filter(|decision| decision.approved).count()) " of " (approval.required)
+        @if !by.is_empty() { ": " (text::cut(&by.join(", "), 100)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_approval_names_its_approvers_and_links_to_its_page() {
+        let by = |subject: &str| Some(v1::Principal { subject: subject.into(), ..v1::Principal::default() });
+        let decision = v1::Decision { principal: by("ada"), approved: true, ..v1::Decision::default() };
+        let approval =
+            v1::ApprovalState { approvers: vec!["managers".into()], required: 2, decisions: vec![decision], ..Default::default() };
+        let step = Some(v1::StepState { step: "sign_off".into(), approval: Some(approval), ..v1::StepState::default() });
+        let pending =
+            v1::PendingApproval { run_id: "release-7".into(), run_uid: "a1".into(), step, started_by: by("bob"), ..Default::default() };
+        let answer = v1::ListApprovalsResponse { approvals: vec![pending], next_page_token: "2.".into() };
+        let text = body(&Params::parse("role=managers"), &answer, &Approver::default()).into_string();
+        for part in [
+            "approval?id=release-7&amp;step=sign_off&amp;uid=a1",
+            "managers",
+            "bob",
+            "1 of 2: ada",
+            "you can",
+            "approvals?page=2.&amp;role=managers",
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        let none = body(&Params::default(), &v1::ListApprovalsResponse::default(), &Approver::default()).into_string();
+        assert!(none.contains("waits for an approval"), "{none}");
+    }
+}

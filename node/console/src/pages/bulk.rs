@@ -1,0 +1,388 @@
+//! Changes all runs or failed items that a filter finds.
+//!
+//! The first page shows how many there are, and asks for a confirmation. Its form contains the filter with fixed
+//! times, so runs that start later are not changed. Each request stops after some seconds. If something is left, the
+//! response has a form that continues from there. So the node stores nothing between two requests.
+
+use std::time::Duration;
+
+use axum::{http::StatusCode, response::Response};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use maud::{Markup, html};
+use quorus_engine::Timestamp;
+use quorus_node_base::clock::{Clock as _, SystemClock};
+use quorus_node_request::wire::{errors, room::is_item};
+use quorus_node_state::{
+    query,
+    query::{Comparison, Condition},
+};
+use quorus_proto::v1;
+use quorus_spec::text;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{
+    change::{Change, unknown},
+    deadletters::{Settle, letters},
+    runs::run_table,
+};
+use crate::{
+    answer::{Page, Refusal},
+    calls::Calls,
+    offer,
+    offer::{Offer, Offers, in_namespace},
+    params::Params,
+    parts::{Tone, plain, result, table},
+    visitor::{Form, Visitor},
+};
+
+/// The number of changes that are made at the same time.
+const AT_ONCE: usize = 16;
+/// The number of runs or items that one API call returns.
+const FOUND: u32 = 100;
+/// A request reads no further runs or items after this time.
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+/// The largest numbers of runs and of items that are counted for the first page.
+const RUNS_COUNTED: u64 = 1_000_000;
+const ITEMS_COUNTED: u64 = 10_000;
+/// The largest number of runs or items that are listed before the change, and of failures that are listed after it.
+const SHOWN: usize = 20;
+
+/// The change that is made to each run or item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verb {
+    /// Changes runs, for example by pausing them.
+    Runs(Change),
+    /// Redrives or discards items that failed for good.
+    Items(Settle),
+}
+
+/// A change that begins when it is polled. Returns the name of the run or item, and the result.
+type Pending = BoxFuture<'static, (String, Result<(), Status>)>;
+
+impl Verb {
+    /// Reads the parameter `change`.
+    fn of(params: &Params) -> Result<Self, Refusal> {
+        let name = params.get("change");
+        let of_items = || Settle::named(name).map(Self::Items);
+        Change::named(name).map(Self::Runs).or_else(of_items).ok_or_else(unknown)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Runs(change) => change.name(),
+            Self::Items(settle) => settle.name(),
+        }
+    }
+
+    fn about(self) -> &'static str {
+        match self {
+            Self::Runs(change) => change.about(),
+            Self::Items(settle) => settle.about(),
+        }
+    }
+
+    /// The title of the pages for this change.
+    fn title(self) -> String {
+        let (first, rest) = self.name().split_at(1);
+        format!("{}{rest} {}s", first.to_uppercase(), self.noun())
+    }
+
+    /// The participle for messages, such as `cancelled`.
+    fn done(self) -> &'static str {
+        match self {
+            Self::Runs(change) => change.done(),
+            Self::Items(Settle::Redrive) => "redriven",
+            Self::Items(Settle::Discard) => "discarded",
+        }
+    }
+
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Runs(_) => "run",
+            Self::Items(_) => "item",
+        }
+    }
+
+    /// A filter condition that excludes runs and items for which the change is impossible. An item can only be
+    /// redriven when its run has ended.
+    fn only(self) -> &'static str {
+        match self {
+            Self::Runs(change) => change.only(),
+            Self::Items(_) => "status=ended",
+        }
+    }
+
+    /// The command line that makes the same change. No command discards several items, so for that it is the command
+    /// for one.
+    fn command(self, filter: &str, params: &Params) -> String {
+        let rest = format!("--filter {} --reason TEXT --yes{}", text::shell_word(filter), in_namespace(params));
+        match self {
+            Self::Runs(change) => format!("quorus runs {} {rest}", change.name()),
+            Self::Items(Settle::Redrive) => format!("quorus deadletters redrive --items {rest}"),
+            Self::Items(Settle::Discard) => format!("quorus deadletters discard RUN --item ITEM --reason TEXT{}", in_namespace(params)),
+        }
+    }
+}
+
+/// The runs or items that a change would affect.
+struct Preview {
+    count: u64,
+    /// True if the filter finds more runs or items than were counted.
+    more: bool,
+    /// A list of the first runs or items.
+    first: Markup,
+}
+
+/// Shows how many runs or items the parameter `filter` finds, and asks whether to change them.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let verb = Verb::of(&params)?;
+    let fixed = fixed(params.namespace(), &format!("{} {}", params.get("filter"), verb.only()), SystemClock.now())?;
+    let preview = match verb {
+        Verb::Runs(_) => runs(&visitor, &params, &fixed).await?,
+        Verb::Items(_) => items(&visitor, &params, &fixed).await?,
+    };
+    let why_not = offer::why_not(&visitor, &params, "CancelRun").await;
+    let request = format!("console-{:032x}", SystemClock.unique());
+    let body = question(&params, verb, &preview, vec![("found", fixed), ("request", request)], why_not.as_deref());
+    Ok(visitor.show(&params, Page::new(verb.title(), body)))
+}
+
+/// Replaces relative times in a filter by absolute ones, and excludes runs that start after `now`.
+fn fixed(namespace: &str, filter: &str, now: Timestamp) -> Result<String, Refusal> {
+    let filter = query::parse(namespace, filter, now).map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, format!("filter: {error}")))?;
+    Ok(filter.and(Condition::Started(Comparison::LessOrEqual, now)).to_text())
+}
+
+async fn runs(visitor: &Visitor, params: &Params, filter: &str) -> Result<Preview, Status> {
+    let (namespace, filter) = (params.namespace().to_owned(), filter.to_owned());
+    let count = v1::CountRunsRequest { namespace: namespace.clone(), filter: filter.clone(), max: RUNS_COUNTED, ..Default::default() };
+    let list = v1::ListRunsRequest { namespace, filter, page_size: SHOWN as u32, ..Default::default() };
+    let counted = visitor.api.index().count_runs(count).await?.into_inner();
+    let first = visitor.api.runs().list_runs(list).await?.into_inner();
+    Ok(Preview { count: counted.count, more: counted.more, first: run_table(params, &first.runs) })
+}
+
+async fn items(visitor: &Visitor, params: &Params, filter: &str) -> Result<Preview, Status> {
+    let (mut first, mut count, mut token) = (Vec::new(), 0, String::new());
+    loop {
+        let (found, next) = found_items(&visitor.api, params.namespace(), filter, &token, 1000).await?;
+        count += found.len() as u64;
+        first.extend(found.into_iter().take(SHOWN - first.len()));
+        if next.is_empty() || count >= ITEMS_COUNTED {
+            return Ok(Preview { count, more: !next.is_empty(), first: letters(&params.with("change", ""), &first) });
+        }
+        token = next;
+    }
+}
+
+/// Returns a page of items that failed for good, and where the next page begins.
+async fn found_items(
+    api: &Calls,
+    namespace: &str,
+    filter: &str,
+    token: &str,
+    page_size: u32,
+) -> Result<(Vec<v1::DeadLetter>, String), Status> {
+    let (namespace, filter, page_token) = (namespace.to_owned(), filter.to_owned(), token.to_owned());
+    let request = v1::ListDeadLettersRequest { namespace, filter, page_size, page_token };
+    let mut answer = api.index().list_dead_letters(request).await?.into_inner();
+    answer.dead_letters.retain(is_item);
+    Ok((answer.dead_letters, answer.next_page_token))
+}
+
+fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'static str, String)>, why_not: Option<&str>) -> Markup {
+    let &Preview { count, more, .. } = preview;
+    let several = text::plural(usize::try_from(count).unwrap_or(usize::MAX), verb.noun());
+    let at_least = if more { "more than " } else { "" };
+    let change = Offer::new(verb.name(), verb.about(), verb.command(params.get("filter"), params));
+    let change = Offer { label: format!("{} {at_least}{several}", verb.name()), ..change };
+    let offers = Offers { address: params.link("bulk"), fields, offers: vec![change], ..Offers::default() };
+    let words = if count == 0 {
+        format!("No {} can be {}", verb.noun(), verb.done())
+    } else {
+        format!("{at_least}{several} would be {}", verb.done())
+    };
+    html! {
+        h1 { (verb.title()) }
+        (result(if count == 0 { Tone::Quiet } else { Tone::Unsure }, &words, &[plain(verb.about())]))
+        p { "Found by " code { (params.get("filter")) " " (verb.only()) } " in the namespace " (params.namespace()) "." }
+        @if count > 0 {
+            (offers.show(why_not))
+            h2 { @if count > SHOWN as u64 { "The first " (SHOWN) } @else { "All of them" } }
+            (preview.first)
+        }
+    }
+}
+
+/// The results of the changes so far.
+#[derive(Default)]
+struct Summary {
+    done: usize,
+    /// How many runs or items needed no change, because they had already ended or were already settled.
+    skipped: usize,
+    /// The runs or items that could not be changed, each with the reason.
+    failed: Vec<(String, String)>,
+    /// Why the remaining runs or items could not be read.
+    fault: Option<String>,
+    /// The page token of the remaining runs or items. Empty if none are left.
+    next: String,
+}
+
+impl Summary {
+    fn add(&mut self, (what, changed): (String, Result<(), Status>)) {
+        match changed {
+            Ok(()) => self.done += 1,
+            Err(status) => match errors::reason_of(&status).as_deref() {
+                Some("RUN_ENDED" | "RUN_NOT_FOUND" | "NO_DEAD_LETTER") => self.skipped += 1,
+                _ => self.failed.push((what, status.message().to_owned())),
+            },
+        }
+    }
+}
+
+/// Changes the runs or items of a confirmed form, and shows the results.
+pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
+    let verb = Verb::of(&params)?;
+    let (visitor, fields) = (form.visitor, form.fields);
+    let until = Instant::now() + ANSWER_WITHIN;
+    let mut summary = Summary { next: fields.get("page").to_owned(), ..Summary::default() };
+    loop {
+        let (changes, next) = match find(&visitor.api, verb, params.namespace(), &fields, &summary.next).await {
+            Ok(found) => found,
+            Err(status) => {
+                summary.fault = Some(status.message().to_owned());
+                break;
+            }
+        };
+        let changed: Vec<_> = stream::iter(changes).buffer_unordered(AT_ONCE).collect().await;
+        changed.into_iter().for_each(|changed| summary.add(changed));
+        summary.next = next;
+        if summary.next.is_empty() || Instant::now() >= until {
+            break;
+        }
+    }
+    Ok(visitor.show(&params, Page::new(verb.title(), outcome(&params, verb, &fields, &summary))))
+}
+
+/// Reads the next runs or items. Returns the changes to make, and the token of the following page.
+async fn find(api: &Calls, verb: Verb, namespace: &str, fields: &Params, token: &str) -> Result<(Vec<Pending>, String), Status> {
+    let (filter, reason) = (fields.get("found"), fields.get("reason"));
+    match verb {
+        Verb::Runs(change) => {
+            let request = v1::ListRunsRequest {
+                namespace: namespace.to_owned(),
+                filter: filter.to_owned(),
+                page_size: FOUND,
+                page_token: token.to_owned(),
+                ..v1::ListRunsRequest::default()
+            };
+            let answer = api.runs().list_runs(request).await?.into_inner();
+            let pending = |run: v1::Run| {
+                let (api, namespace, reason) = (api.clone(), namespace.to_owned(), reason.to_owned());
+                // If the form is sent again, the request ids are the same, so nothing is changed twice.
+                let request_id = format!("{}-{}", fields.get("request"), run.run_uid);
+                async move { (run.run_id.clone(), change.carry_out(api, namespace, run.run_id, reason, request_id).await) }.boxed()
+            };
+            Ok((answer.runs.into_iter().map(pending).collect(), answer.next_page_token))
+        }
+        Verb::Items(settle) => {
+            let (found, next) = found_items(api, namespace, filter, token, FOUND).await?;
+            let pending = |letter: v1::DeadLetter| {
+                let (api, reason) = (api.clone(), reason.to_owned());
+                async move { (format!("{} {}", letter.run_id, letter.step), settle.carry_out(api, letter, reason).await.map(drop)) }.boxed()
+            };
+            Ok((found.into_iter().map(pending).collect(), next))
+        }
+    }
+}
+
+fn outcome(params: &Params, verb: Verb, fields: &Params, summary: &Summary) -> Markup {
+    let Summary { done, skipped, failed, fault, next } = summary;
+    let has_rest = fault.is_some() || !next.is_empty();
+    let tone = if !failed.is_empty() || fault.is_some() {
+        Tone::Bad
+    } else if has_rest {
+        Tone::Unsure
+    } else {
+        Tone::Good
+    };
+    let mut reasons = Vec::new();
+    if *skipped > 0 {
+        reasons.push(html! { (skipped) " needed no change" });
+    }
+    if !failed.is_empty() {
+        reasons.push(html! { (failed.len()) " could not be changed" });
+    }
+    if let Some(fault) = fault {
+        reasons.push(html! { "The rest could not be found: " (fault) });
+    }
+    let fields = ["found", "request", "reason"].map(|field| (field, fields.get(field).to_owned()));
+    let rest = Offers {
+        address: params.link("bulk"),
+        fields: fields.into_iter().chain([("page", next.clone())]).collect(),
+        offers: vec![Offer { label: "continue with the rest".to_owned(), ..Offer::new(verb.name(), verb.about(), String::new()) }],
+        ..Offers::default()
+    };
+    let rows: Vec<_> = failed.iter().take(SHOWN).map(|(what, why)| vec![plain(what), plain(why)]).collect();
+    html! {
+        h1 { (verb.title()) }
+        (result(tone, &format!("{} {}", text::plural(*done, verb.noun()), verb.done()), &reasons))
+        @if has_rest { p { "There may be more." } (rest.show(None)) }
+        @if !rows.is_empty() { (table("What could not be changed", &["What", "Why"], &rows)) }
+        p { a href=(params.elsewhere().with("filter", params.get("filter")).link("runs")) { "The runs" } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_form_finds_only_runs_that_had_started() {
+        let now = Timestamp(1_764_014_401_250);
+        let text = fixed("default", "workflow=release started>1h status=open", now).unwrap();
+        assert!(text.starts_with("workflow=release started>@1764010801250 status="), "{text}");
+        assert!(text.ends_with(" started<=@1764014401250"), "{text}");
+        assert!(fixed("default", "colour=red", now).is_err());
+    }
+
+    #[test]
+    fn the_number_of_changes_is_shown_before() {
+        let params = Params::parse("change=cancel&filter=workflow%3Drelease");
+        let verb = Verb::of(&params).unwrap();
+        let preview = |count, more| Preview { count, more, first: Markup::default() };
+        let ask = |preview: &Preview, why_not| {
+            question(&params, verb, preview, vec![("found", "workflow=release".into())], why_not).into_string()
+        };
+        let text = ask(&preview(4213, false), None);
+        assert!(text.contains("4213 runs would be cancelled") && text.contains(">cancel 4213 runs</button>"), "{text}");
+        assert!(ask(&preview(1_000_000, true), None).contains("cancel more than 1000000 runs"));
+        assert!(!ask(&preview(0, false), None).contains("<form"));
+        let text = ask(&preview(2, false), Some("no role"));
+        assert!(text.contains("quorus runs cancel --filter workflow=release --reason TEXT --yes"), "{text}");
+        assert!(Verb::of(&Params::parse("change=guess")).is_err());
+    }
+
+    #[test]
+    fn the_remaining_runs_can_be_changed_by_the_next_request() {
+        let (params, fields) = (Params::parse("change=retry"), Params::parse("found=status%3Dfailed&request=r&reason=fixed"));
+        let mut summary = Summary { next: "7.a".into(), ..Summary::default() };
+        let ended = errors::status(tonic::Code::FailedPrecondition, "RUN_ENDED", "it has ended".to_owned());
+        for changed in [Ok(()), Err(ended), Err(Status::unavailable("no <leader>"))] {
+            summary.add(("r-1".to_owned(), changed));
+        }
+        let text = outcome(&params, Verb::Runs(Change::Retry), &fields, &summary).into_string();
+        for part in [
+            "1 run retried",
+            "1 needed no change",
+            "no &lt;leader&gt;",
+            r#"name="page" value="7.a""#,
+            r#"name="found" value="status=failed""#,
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        let text = outcome(&params, Verb::Runs(Change::Retry), &fields, &Summary { done: 3, ..Summary::default() }).into_string();
+        assert!(text.contains("3 runs retried") && !text.contains("<form"), "{text}");
+    }
+}

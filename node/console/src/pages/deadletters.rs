@@ -1,0 +1,245 @@
+//! The page of dead letters: runs that need attention, and items that failed for good in runs that went on without them.
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Redirect, Response},
+};
+use maud::{Markup, html};
+use quorus_node_request::wire::room::is_item;
+use quorus_proto::v1::{self, DeadLetter};
+use quorus_spec::text;
+use tonic::{Code, Status};
+
+use super::{
+    change::{Change, unknown},
+    runs::filter,
+};
+use crate::{
+    answer::{Page, Refusal},
+    calls::Calls,
+    offer,
+    offer::{Offer, Offers, in_namespace},
+    params::Params,
+    parts::{block, pairs, plain, run_badge, table, when},
+    visitor::{Form, Visitor},
+};
+
+/// The number of dead letters on a page.
+const LETTERS: u32 = 100;
+/// Longest failure in the list, in characters.
+const FAILURE_MAX: usize = 120;
+
+/// The ways to settle an item that failed for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Settle {
+    Redrive,
+    Discard,
+}
+
+impl Settle {
+    pub(crate) const ALL: [Self; 2] = [Self::Redrive, Self::Discard];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|settle| settle.name() == name)
+    }
+
+    /// The name of the way to settle an item, which is also the subcommand of `quorus deadletters`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Redrive => "redrive",
+            Self::Discard => "discard",
+        }
+    }
+
+    pub(crate) fn about(self) -> &'static str {
+        match self {
+            Self::Redrive => "execute the item again, in a new run",
+            Self::Discard => "remove the item from this list; the history keeps the reason",
+        }
+    }
+
+    /// Settles an item. Returns the new run if the item is redriven.
+    pub(crate) async fn carry_out(self, api: Calls, letter: DeadLetter, reason: String) -> Result<Option<v1::Run>, Status> {
+        let DeadLetter { namespace, run_id, run_uid, step, .. } = letter;
+        let principal = offer::principal();
+        match self {
+            Self::Redrive => {
+                let request = v1::RedriveDeadLetterRequest { namespace, run_id, run_uid, step, reason, principal };
+                Ok(api.index().redrive_dead_letter(request).await?.into_inner().run)
+            }
+            Self::Discard => {
+                let request = v1::DiscardDeadLetterRequest { namespace, run_id, run_uid, step, reason, principal };
+                api.index().discard_dead_letter(request).await.map(|_| None)
+            }
+        }
+    }
+}
+
+/// Shows the dead letters of runs that match the parameter `filter`. The parameters `id`, `uid` and `item` choose an
+/// item to show in detail.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let request = v1::ListDeadLettersRequest {
+        namespace: params.namespace().to_owned(),
+        filter: params.get("filter").to_owned(),
+        page_size: LETTERS,
+        page_token: params.get("page").to_owned(),
+    };
+    let found = match visitor.api.index().list_dead_letters(request).await {
+        Ok(answer) => Ok(answer.into_inner()),
+        // A mistake in the filter is shown beside it.
+        Err(status) if status.code() == Code::InvalidArgument => Err(status),
+        Err(status) => return Err(status.into()),
+    };
+    let chosen = if params.get("item").is_empty() { None } else { item(&visitor, &params).await? };
+    let why_not = offer::why_not(&visitor, &params, "RedriveDeadLetter").await;
+    Ok(visitor.show(&params, Page::new("Dead letters", body(&params, &found, chosen.as_ref(), why_not.as_deref()))))
+}
+
+/// Finds the item that the parameters name. `None` if it was settled.
+async fn item(visitor: &Visitor, params: &Params) -> Result<Option<DeadLetter>, Status> {
+    let mut request = v1::ListDeadLettersRequest {
+        namespace: params.namespace().to_owned(),
+        filter: format!("id={}", params.get("id")),
+        page_size: 1000,
+        page_token: String::new(),
+    };
+    // An address that somebody typed may have no uid.
+    let uid = params.get("uid");
+    loop {
+        let answer = visitor.api.index().list_dead_letters(request.clone()).await?.into_inner();
+        let is_it = |letter: &DeadLetter| (uid.is_empty() || letter.run_uid == uid) && letter.step == params.get("item");
+        if let Some(letter) = answer.dead_letters.into_iter().find(is_it) {
+            return Ok(Some(letter));
+        }
+        if answer.next_page_token.is_empty() {
+            return Ok(None);
+        }
+        request.page_token = answer.next_page_token;
+    }
+}
+
+fn body(params: &Params, found: &Result<v1::ListDeadLettersResponse, Status>, item: Option<&DeadLetter>, why_not: Option<&str>) -> Markup {
+    html! {
+        h1 { "Dead letters" }
+        @if let Some(letter) = item { (block("item", &format!("Item {} of {}", letter.step, letter.run_id), &detail(params, letter, why_not))) }
+        @if item.is_none() && !params.get("item").is_empty() { p { "The item " (params.get("item")) " is settled." } }
+        (filter(params, "deadletters"))
+        @match found {
+            Ok(answer) => { (block("deadletters", "Runs and items", &list(params, answer))) }
+            Err(status) => { p class="bad" role="alert" { (status.message()) } }
+        }
+    }
+}
+
+fn list(params: &Params, answer: &v1::ListDeadLettersResponse) -> Markup {
+    let next = answer.next_page_token.as_str();
+    html! {
+        @if answer.dead_letters.is_empty() && next.is_empty() {
+            p { "There are none in the namespace " (params.namespace()) "." }
+        } @else {
+            (letters(params, &answer.dead_letters))
+            (all(params))
+        }
+        p class="pages" {
+            @if !params.get("page").is_empty() { a href=(params.with("page", "").link("deadletters")) { "First page" } " " }
+            @if !next.is_empty() { a href=(params.with("page", next).link("deadletters")) rel="next" { "Next page" } }
+        }
+    }
+}
+
+/// Links for changing all dead letters that the filter finds.
+fn all(params: &Params) -> Markup {
+    let held = format!("{} status=needs_attention", params.get("filter"));
+    let of_runs = [Change::Retry, Change::Compensate, Change::Terminate];
+    html! {
+        p { "All runs that need attention: " (offer::for_all(params, held.trim(), of_runs.map(|change| (change.name(), change.about())))) }
+        p { "All items: " (offer::for_all(params, params.get("filter"), Settle::ALL.map(|settle| (settle.name(), settle.about())))) }
+    }
+}
+
+/// A table of dead letters. Other pages use it, too.
+pub(crate) fn letters(params: &Params, letters: &[DeadLetter]) -> Markup {
+    let row = |letter: &DeadLetter| {
+        let of_item = || params.with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters");
+        let link = if is_item(letter) { of_item() } else { params.to_run(&letter.run_id, &letter.run_uid).link("run") };
+        vec![
+            html! { a href=(link) { (letter.run_id) @if !letter.step.is_empty() { ", " (letter.step) } } },
+            plain(&letter.workflow),
+            run_badge(letter.run_status()),
+            plain(&letter.cause.replace('_', " ")),
+            when(letter.since.as_ref()),
+            plain(&text::cut(&text::failure(letter.failure.as_ref()), FAILURE_MAX)),
+        ]
+    };
+    table(
+        "Dead letters",
+        &["Run or item", "Workflow", "Status of the run", "Cause", "Since", "Failure"],
+        &letters.iter().map(row).collect::<Vec<_>>(),
+    )
+}
+
+fn detail(params: &Params, letter: &DeadLetter, why_not: Option<&str>) -> Markup {
+    let to_run = params.to_run(&letter.run_id, &letter.run_uid);
+    let about = vec![
+        ("Run", html! { a href=(to_run.link("run")) { (letter.run_id) } " of " (letter.workflow) " " (run_badge(letter.run_status())) }),
+        ("Failed", when(letter.since.as_ref())),
+        ("Failure", plain(&text::failure(letter.failure.as_ref()))),
+        ("Steps", html! { a href=(to_run.with("step", &letter.step).link("run")) { "what the item did" } }),
+    ];
+    let offer = |settle: Settle| {
+        let reason = if settle == Settle::Discard { " --reason TEXT" } else { "" };
+        let (run, item) = (&letter.run_id, text::shell_word(&letter.step));
+        let command = format!("quorus deadletters {} {run} --item {item}{reason}{}", settle.name(), in_namespace(params));
+        Offer { needs_reason: settle == Settle::Discard, ..Offer::new(settle.name(), settle.about(), command) }
+    };
+    let offers = Offers { address: params.link("deadletters"), offers: Settle::ALL.map(offer).to_vec(), ..Offers::default() };
+    html! { (pairs("About the item", about)) (offers.show(why_not)) }
+}
+
+/// Settles the item that the parameters name. Redirects to the new run if there is one, otherwise to the list.
+pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
+    let (visitor, fields) = (form.visitor, form.fields);
+    let settle = Settle::named(fields.get("change")).ok_or_else(unknown)?;
+    let letter = item(&visitor, &params).await?;
+    let letter = letter.ok_or_else(|| Refusal::new(StatusCode::CONFLICT, "The item is already settled. Nothing was changed."))?;
+    let next = match settle.carry_out(visitor.api, letter, fields.get("reason").to_owned()).await? {
+        Some(run) => params.to_run(&run.run_id, &run.run_uid).link("run"),
+        None => params.with("id", "").with("uid", "").with("item", "").link("deadletters"),
+    };
+    Ok(Redirect::to(&next).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn letter(step: &str, cause: &str) -> DeadLetter {
+        DeadLetter { run_id: "scan-3".into(), run_uid: "a1".into(), step: step.into(), cause: cause.into(), ..DeadLetter::default() }
+    }
+
+    #[test]
+    fn a_run_leads_to_its_page_and_an_item_to_its_form() {
+        let dead_letters = vec![letter("deploy", "no_return"), letter("hosts[12]", "item_failed")];
+        let answer = Ok(v1::ListDeadLettersResponse { dead_letters, next_page_token: "1.a".into() });
+        let text = body(&Params::parse("filter=workflow%3Dscan"), &answer, None, None).into_string();
+        for part in [
+            "run?id=scan-3&amp;uid=a1",
+            "deadletters?filter=workflow%3Dscan&amp;id=scan-3&amp;item=hosts%5B12%5D&amp;uid=a1",
+            "no return",
+            "page=1.a",
+            "bulk?change=retry&amp;filter=workflow%3Dscan+status%3Dneeds_attention",
+            "bulk?change=redrive&amp;filter=workflow%3Dscan\"",
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+    }
+
+    #[test]
+    fn an_item_is_discarded_only_with_a_reason() {
+        let item = letter("hosts[12]", "item_failed");
+        let text = detail(&Params::parse("id=scan-3&uid=a1&item=hosts%5B12%5D"), &item, None).into_string();
+        assert!(text.contains(" required>") && text.contains(r#"value="redrive""#), "{text}");
+        let text = detail(&Params::default(), &item, Some("no role")).into_string();
+        assert!(text.contains("quorus deadletters discard scan-3 --item 'hosts[12]' --reason TEXT"), "{text}");
+    }
+}

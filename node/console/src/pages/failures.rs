@@ -1,0 +1,182 @@
+//! The page of failures: the steps that made the most runs fail, among the runs that a filter finds.
+
+use std::collections::BTreeMap;
+
+use axum::response::Response;
+use maud::{Markup, html};
+use quorus_engine::failed_step;
+use quorus_proto::v1;
+use quorus_spec::text;
+use tonic::{Code, Status};
+
+use super::runs::{filter, times, wanted};
+use crate::{
+    answer::{Page, Refusal},
+    params::Params,
+    parts::{Tone, plain, result, table, when},
+    visitor::Visitor,
+};
+
+/// The number of failed runs in an API call, and the largest number of calls.
+const RUNS: u32 = 1000;
+const READS: usize = 10;
+/// The largest number of groups that are shown.
+const GROUPS: usize = 100;
+/// Longest message of a failure, in characters.
+const MESSAGE_MAX: usize = 200;
+
+/// The group that a failed run belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    workflow: String,
+    /// The step's id in the definition, without the positions of loop items. Empty if no step made the run fail.
+    step: String,
+    /// The type of the runs' failure.
+    kind: String,
+}
+
+/// Failed runs, grouped by workflow, step and type of failure.
+#[derive(Default)]
+struct Groups {
+    /// The number of runs in each group, and its newest run.
+    groups: BTreeMap<Key, (usize, v1::Run)>,
+    runs: usize,
+    /// True if there are older failed runs that were not counted.
+    more: bool,
+}
+
+impl Groups {
+    /// Adds a run. Runs must be added from the newest to the oldest.
+    fn add(&mut self, run: v1::Run) {
+        let Some(failure) = &run.failure else { return };
+        let step = failed_step(&failure.message).map(|(step, _)| step.planned().to_owned()).unwrap_or_default();
+        let key = Key { workflow: run.workflow.clone(), step, kind: failure.r#type.clone() };
+        self.runs += 1;
+        self.groups.entry(key).or_insert((0, run)).0 += 1;
+    }
+
+    /// The groups of similar failures, the largest first.
+    fn sorted(&self) -> Vec<(&Key, usize, &v1::Run)> {
+        let mut sorted: Vec<_> = self.groups.iter().map(|(key, (count, newest))| (key, *count, newest)).collect();
+        sorted.sort_by_key(|(_, count, _)| std::cmp::Reverse(*count));
+        sorted
+    }
+}
+
+/// Shows the steps that made runs fail, the most frequent first.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let found = match read(&visitor, &params).await {
+        Err(status) if status.code() != Code::InvalidArgument => return Err(status.into()),
+        // A mistake in the filter is shown beside it.
+        found => found,
+    };
+    Ok(visitor.show(&params, Page::new("Failures", body(&params, &found))))
+}
+
+async fn read(visitor: &Visitor, params: &Params) -> Result<Groups, Status> {
+    let mut request = v1::ListRunsRequest {
+        namespace: params.namespace().to_owned(),
+        filter: format!("{} error!=\"\"", wanted(params)),
+        page_size: RUNS,
+        ..v1::ListRunsRequest::default()
+    };
+    let mut groups = Groups::default();
+    for _ in 0..READS {
+        let answer = visitor.api.runs().list_runs(request.clone()).await?.into_inner();
+        answer.runs.into_iter().for_each(|run| groups.add(run));
+        groups.more = !answer.next_page_token.is_empty();
+        if !groups.more {
+            break;
+        }
+        request.page_token = answer.next_page_token;
+    }
+    Ok(groups)
+}
+
+fn body(params: &Params, found: &Result<Groups, Status>) -> Markup {
+    html! {
+        h1 { "Which steps failed" }
+        (filter(params, "failures"))
+        (times(params, "failures"))
+        @match found {
+            Ok(groups) => { (list(params, groups)) }
+            Err(status) => { p class="bad" role="alert" { (status.message()) } }
+        }
+    }
+}
+
+/// The failed step, or words for the run itself.
+fn name(key: &Key) -> &str {
+    if key.step.is_empty() { "the run as a whole" } else { &key.step }
+}
+
+fn list(params: &Params, groups: &Groups) -> Markup {
+    let sorted = groups.sorted();
+    let Some((worst, count, _)) = sorted.first() else {
+        return result(Tone::Good, "No run failed", &[]);
+    };
+    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+    let row = |(key, count, newest): &(&Key, usize, &v1::Run)| {
+        let filter = format!("{} workflow={} error={}", params.get("filter"), quoted(&key.workflow), quoted(&key.kind));
+        let failure = newest.failure.clone().unwrap_or_default();
+        let message = failed_step(&failure.message).map_or(failure.message.as_str(), |(_, message)| message);
+        vec![
+            plain(name(key)),
+            plain(&key.workflow),
+            html! { a href=(params.with("filter", filter.trim()).link("runs")) { (count) } },
+            plain(&key.kind),
+            html! { a href=(params.to_run(&newest.run_id, &newest.run_uid).link("run")) { (newest.run_id) } " " (when(newest.started_at.as_ref())) },
+            plain(&text::cut(message, MESSAGE_MAX)),
+        ]
+    };
+    let runs = text::plural(groups.runs, "failed run");
+    let words = match sorted.iter().filter(|(_, other, _)| other == count).count() {
+        1 => format!("{} of {} failed most: {count} of {runs}", name(worst), worst.workflow),
+        equal => format!("{equal} steps failed equally often: each in {count} of {runs}"),
+    };
+    html! {
+        (result(Tone::Bad, &words, &[]))
+        @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
+        (table("Failures by step", &["Step", "Workflow", "Runs", "Type", "Newest", "Its message"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed(id: &str, kind: &str, message: &str) -> v1::Run {
+        let failure = Some(v1::Failure { r#type: kind.into(), message: message.into(), ..v1::Failure::default() });
+        v1::Run { run_id: id.into(), workflow: "release".into(), failure, ..v1::Run::default() }
+    }
+
+    #[test]
+    fn failures_are_grouped_by_step_without_its_item() {
+        let mut groups = Groups::default();
+        groups.add(failed("r-4", "QuorusRunTimeout", "it took longer than 1h"));
+        groups.add(failed("r-3", "ExitCode", "step hosts failed: step hosts[7] failed: step hosts[7].deploy failed: exit code <1>"));
+        groups.add(failed("r-2", "ExitCode", "step hosts failed: step hosts[2] failed: step hosts[2].deploy failed: exit code 2"));
+        let text = body(&Params::parse("since=12h"), &Ok(groups)).into_string();
+        for part in [
+            "deploy of release failed most: 2 of 3 failed runs",
+            "runs?filter=workflow%3D%22release%22+error%3D%22ExitCode%22&amp;since=12h",
+            "exit code &lt;1&gt;",
+            "the run as a whole",
+            r#"aria-current="true">last 12 hours<"#,
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        let mut equal = Groups::default();
+        equal.add(failed("r-2", "ExitCode", "step build failed: exit code 1"));
+        equal.add(failed("r-1", "ExitCode", "step test failed: exit code 1"));
+        assert!(list(&Params::default(), &equal).into_string().contains("2 steps failed equally often: each in 1 of 2 failed runs"));
+        assert!(text.contains("r-3") && !text.contains("r-2"), "the newest run is the example: {text}");
+    }
+
+    #[test]
+    fn no_failure_is_a_good_result_and_a_mistake_is_shown() {
+        assert!(body(&Params::default(), &Ok(Groups::default())).into_string().contains("No run failed"));
+        let mistake = Err(Status::invalid_argument("filter: column 1: <it>"));
+        assert!(body(&Params::default(), &mistake).into_string().contains("column 1: &lt;it&gt;"));
+    }
+}

@@ -1,0 +1,288 @@
+//! The first page: everything that needs a person's attention.
+
+use axum::response::Response;
+use maud::{Markup, html};
+use quorus_proto::v1::{self, BreakerState, FiringStatus, RunStatus};
+use quorus_spec::text;
+use tonic::{Code, Status};
+
+use super::{approvals, cluster, objectives, runs::run_table};
+use crate::{
+    answer::{Page, Refusal},
+    params::Params,
+    parts::{Tone, block, facts, missing, plain, run_words, table, verdict, when},
+    visitor::Visitor,
+};
+
+/// The largest number of runs, schedules and breakers in a list. Their own pages list all of them.
+const LISTED: usize = 20;
+
+/// The API's response for each subject. A visitor may have the permission for some subjects only.
+struct Answers {
+    attention: Result<v1::ListRunsResponse, Status>,
+    approvals: Result<v1::ListApprovalsResponse, Status>,
+    open: Result<v1::CountRunsResponse, Status>,
+    queues: Result<v1::ListQueuesResponse, Status>,
+    cluster: Result<v1::GetClusterStatusResponse, Status>,
+    limits: Result<v1::ListLimitsResponse, Status>,
+    schedules: Result<v1::ListSchedulesResponse, Status>,
+    objectives: Result<v1::ListSlosResponse, Status>,
+}
+
+/// Shows all problems of the cluster and the namespace.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let namespace = || params.namespace().to_owned();
+    let attention = v1::ListRunsRequest {
+        namespace: namespace(),
+        statuses: vec![RunStatus::NeedsAttention.into()],
+        page_size: LISTED as u32,
+        ..v1::ListRunsRequest::default()
+    };
+    let open = v1::CountRunsRequest { namespace: namespace(), filter: "status=open".to_owned(), ..v1::CountRunsRequest::default() };
+    let schedules = v1::ListSchedulesRequest { namespace: namespace(), page_size: 1000, page_token: String::new() };
+    let api = &visitor.api;
+    let (mut runs, mut index, mut queues) = (api.runs(), api.index(), api.queues());
+    let (mut cluster, mut limits, mut firing, mut slos) = (api.cluster(), api.limits(), api.schedules(), api.slos());
+    let (attention, approvals, open, queues, cluster, limits, schedules, objectives) = tokio::join!(
+        runs.list_runs(attention),
+        approvals::list(&visitor, &params),
+        index.count_runs(open),
+        queues.list_queues(v1::ListQueuesRequest::default()),
+        cluster.get_cluster_status(v1::GetClusterStatusRequest {}),
+        limits.list_limits(v1::ListLimitsRequest::default()),
+        firing.list_schedules(schedules),
+        slos.list_slos(v1::ListSlosRequest { namespace: namespace(), name: String::new() }),
+    );
+    let answers = Answers {
+        attention: attention.map(tonic::Response::into_inner),
+        approvals,
+        open: open.map(tonic::Response::into_inner),
+        queues: queues.map(tonic::Response::into_inner),
+        cluster: cluster.map(tonic::Response::into_inner),
+        limits: limits.map(tonic::Response::into_inner),
+        schedules: schedules.map(tonic::Response::into_inner),
+        objectives: objectives.map(tonic::Response::into_inner),
+    };
+    Ok(visitor.show(&params, Page::new("Now", body(&params, &answers))))
+}
+
+/// A subject of the page: its title, and a row for each thing that needs a person.
+struct Subject {
+    id: &'static str,
+    title: &'static str,
+    headers: &'static [&'static str],
+    rows: Vec<Vec<Markup>>,
+}
+
+fn body(params: &Params, answers: &Answers) -> Markup {
+    let subjects = [
+        answers.approvals.as_ref().map(|answer| pending_approvals(params, answer)),
+        answers.queues.as_ref().map(|answer| unserved_queues(params, answer)),
+        answers.cluster.as_ref().map(ill_cluster),
+        answers.limits.as_ref().map(open_breakers),
+        answers.schedules.as_ref().map(|answer| failed_firings(params, answer)),
+        answers.objectives.as_ref().map(|answer| spent_budgets(params, answer)),
+    ];
+    let held = answers.attention.as_ref().map(|answer| answer.runs.as_slice()).unwrap_or_default();
+    let open = held.len() + subjects.iter().flatten().map(|subject| subject.rows.len()).sum::<usize>();
+    // A pending approval needs a person, but nothing is wrong.
+    let pending = subjects[0].as_ref().map_or(0, |subject| subject.rows.len());
+    let tone = if open > pending { Tone::Bad } else { Tone::Unsure };
+    let refused: Vec<&Status> = [answers.attention.as_ref().err(), answers.open.as_ref().err()]
+        .into_iter()
+        .chain(subjects.iter().map(|subject| subject.as_ref().err().copied()))
+        .flatten()
+        .collect();
+    // A missing permission does not make the result uncertain: a visitor without it is not responsible for the
+    // subject.
+    let unknown = refused.iter().any(|status| status.code() != Code::PermissionDenied);
+    let (tone, words) = match (open, unknown) {
+        (0, false) => (Tone::Good, "Nothing needs your attention".to_owned()),
+        (0, true) => (Tone::Unsure, "Not everything can be seen".to_owned()),
+        (1, _) => (tone, "One thing needs your attention".to_owned()),
+        (open, _) => (tone, format!("{open} things need your attention")),
+    };
+    html! {
+        h1 { "Now" }
+        (verdict(tone, &words, &[]))
+        (block("open", "Open runs", &open_runs(params, &answers.open)))
+        @if !held.is_empty() {
+            (block("attention", "Runs that need attention", &html! {
+                (run_table(params, held))
+                @if held.len() == LISTED { p { a href=(of_status(params, "needs_attention")) { "All of them" } } }
+            }))
+        }
+        @for subject in subjects.iter().flatten().filter(|subject| !subject.rows.is_empty()) {
+            (block(subject.id, subject.title, &table(subject.title, subject.headers, &subject.rows)))
+        }
+        @if !refused.is_empty() {
+            (block("refused", "What can't be seen", &html! { @for status in &refused { (missing(status)) } }))
+        }
+    }
+}
+
+/// The address of the list of runs with this status.
+fn of_status(params: &Params, status: &str) -> String {
+    params.elsewhere().with("filter", &format!("status={status}")).link("runs")
+}
+
+fn open_runs(params: &Params, open: &Result<v1::CountRunsResponse, Status>) -> Markup {
+    let Ok(counts) = open else { return Markup::default() };
+    if counts.count == 0 {
+        return html! { p { "The namespace " (params.namespace()) " has no open runs. " a href=(params.elsewhere().link("runs")) { "All runs" } } };
+    }
+    let link = |part: &v1::RunStatusCount| of_status(params, &text::run_status(part.status()));
+    let figure = |part: &v1::RunStatusCount| (html! { a href=(link(part)) { (part.count) } }, run_words(part.status()));
+    facts(&counts.by_status.iter().map(figure).collect::<Vec<_>>())
+}
+
+fn pending_approvals(params: &Params, answer: &v1::ListApprovalsResponse) -> Subject {
+    let row = |pending: &v1::PendingApproval| {
+        let step = pending.step.clone().unwrap_or_default();
+        let approvers = step.approval.map(|approval| approval.approvers.join(", ")).unwrap_or_default();
+        vec![
+            approvals::link(params, pending),
+            plain(&pending.workflow),
+            plain(&approvers),
+            when(step.ready_at.as_ref()),
+            when(step.due_at.as_ref()),
+        ]
+    };
+    Subject {
+        id: "approvals",
+        title: "Approvals",
+        headers: &["Approval", "Workflow", "Who may approve", "Since", "Until"],
+        rows: answer.approvals.iter().take(LISTED).map(row).collect(),
+    }
+}
+
+/// Queues in which tasks wait and that no worker serves, or that are paused.
+fn unserved_queues(params: &Params, answer: &v1::ListQueuesResponse) -> Subject {
+    let is_stuck = |queue: &&v1::QueueStatus| queue.waiting > 0 && (queue.workers == 0 || queue.paused.is_some());
+    let row = |queue: &v1::QueueStatus| {
+        let why = match &queue.paused {
+            Some(paused) => {
+                html! { "paused since " (text::time(paused.since.as_ref())) @if !paused.reason.is_empty() { ": " (paused.reason) } }
+            }
+            None => plain("no worker serves it"),
+        };
+        let link = params.elsewhere().with("queue", &queue.queue).link("queues");
+        vec![html! { a href=(link) { (queue.queue) } }, html! { (queue.waiting) }, when(queue.oldest_since.as_ref()), why]
+    };
+    Subject {
+        id: "queues",
+        title: "Queues that are paused or have no workers",
+        headers: &["Queue", "Waiting tasks", "Oldest", "Why"],
+        rows: answer.queues.iter().filter(is_stuck).map(row).collect(),
+    }
+}
+
+fn ill_cluster(answer: &v1::GetClusterStatusResponse) -> Subject {
+    let rows = cluster::problems(answer).into_iter().map(|problem| vec![problem]).collect();
+    Subject { id: "cluster", title: "Nodes and shards", headers: &["What is wrong"], rows }
+}
+
+fn open_breakers(answer: &v1::ListLimitsResponse) -> Subject {
+    let mut rows = Vec::new();
+    for limit in &answer.limits {
+        let name =
+            limit.limit.as_ref().and_then(|limit| limit.metadata.as_ref()).map(|metadata| metadata.name.as_str()).unwrap_or_default();
+        for part in limit.uses.iter().filter(|part| part.breaker() == BreakerState::Open) {
+            let failures = html! { (part.failures) " of " (part.outcomes) };
+            rows.push(vec![plain(name), plain(&part.key), failures, html! { (part.waiting) }, when(part.opens_until.as_ref())]);
+        }
+    }
+    rows.truncate(LISTED);
+    Subject { id: "breakers", title: "Open breakers", headers: &["Limit", "Key", "Failed attempts", "Waiting tasks", "Next try"], rows }
+}
+
+/// Schedules whose last firing started no run because that was refused.
+fn failed_firings(params: &Params, answer: &v1::ListSchedulesResponse) -> Subject {
+    let row = |state: &v1::ScheduleState| {
+        let firing = state.recent.first().filter(|firing| firing.status() == FiringStatus::Failed)?;
+        let name = state.schedule.as_ref().and_then(|schedule| schedule.metadata.as_ref()).map(|metadata| metadata.name.as_str());
+        let name = name.unwrap_or_default();
+        let link = params.elsewhere().with("schedule", name).link("schedules");
+        Some(vec![html! { a href=(link) { (name) } }, when(firing.scheduled_at.as_ref()), plain(&firing.reason), plain(&firing.message)])
+    };
+    Subject {
+        id: "firings",
+        title: "Schedules that could not start their run",
+        headers: &["Schedule", "Due", "Reason", "Message"],
+        rows: answer.schedules.iter().filter_map(row).take(LISTED).collect(),
+    }
+}
+
+fn spent_budgets(params: &Params, answer: &v1::ListSlosResponse) -> Subject {
+    let (headers, rows) = objectives::spent(params, answer);
+    Subject { id: "objectives", title: "Objectives whose budget is spent", headers, rows }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn quiet() -> Answers {
+        Answers {
+            attention: Ok(v1::ListRunsResponse::default()),
+            approvals: Ok(v1::ListApprovalsResponse::default()),
+            open: Ok(v1::CountRunsResponse::default()),
+            queues: Ok(v1::ListQueuesResponse::default()),
+            cluster: Ok(v1::GetClusterStatusResponse::default()),
+            limits: Ok(v1::ListLimitsResponse::default()),
+            schedules: Ok(v1::ListSchedulesResponse::default()),
+            objectives: Ok(v1::ListSlosResponse::default()),
+        }
+    }
+
+    fn text(answers: &Answers) -> String {
+        body(&Params::default(), answers).into_string()
+    }
+
+    #[test]
+    fn each_problem_is_counted_and_shown() {
+        assert!(text(&quiet()).contains("Nothing needs your attention"));
+        let queue = |queue: &str, workers| v1::QueueStatus { queue: queue.into(), waiting: 7, workers, ..v1::QueueStatus::default() };
+        let run = v1::Run { run_id: "release-7".into(), status: RunStatus::NeedsAttention.into(), ..v1::Run::default() };
+        let firing = v1::Firing { status: FiringStatus::Failed.into(), reason: "WORKFLOW_NOT_FOUND".into(), ..v1::Firing::default() };
+        let breaker = v1::LimitUse { key: "shop".into(), breaker: BreakerState::Open.into(), ..v1::LimitUse::default() };
+        let answers = Answers {
+            attention: Ok(v1::ListRunsResponse { runs: vec![run], ..Default::default() }),
+            queues: Ok(v1::ListQueuesResponse { queues: vec![queue("gpu", 0), queue("served", 2)], ..Default::default() }),
+            limits: Ok(v1::ListLimitsResponse {
+                limits: vec![v1::LimitStatus { uses: vec![breaker], ..Default::default() }],
+                ..Default::default()
+            }),
+            schedules: Ok(v1::ListSchedulesResponse {
+                schedules: vec![v1::ScheduleState { recent: vec![firing], ..Default::default() }],
+                ..Default::default()
+            }),
+            objectives: Ok(v1::ListSlosResponse { slos: vec![v1::SloStatus { spent: true, ..Default::default() }], left_out: 0 }),
+            ..quiet()
+        };
+        let text = text(&answers);
+        assert!(text.contains("5 things need your attention"), "{text}");
+        for what in ["release-7", "gpu", "shop", "WORKFLOW_NOT_FOUND"] {
+            assert!(text.contains(what), "{what} is not in {text}");
+        }
+        assert!(!text.contains("served"), "{text}");
+    }
+
+    #[test]
+    fn a_pending_approval_is_no_problem() {
+        let step = Some(v1::StepState { step: "sign_off".into(), ..v1::StepState::default() });
+        let pending = v1::PendingApproval { run_id: "release-7".into(), step, ..v1::PendingApproval::default() };
+        let approvals = Ok(v1::ListApprovalsResponse { approvals: vec![pending], ..Default::default() });
+        let text = text(&Answers { approvals, ..quiet() });
+        assert!(text.contains("One thing needs your attention") && text.contains("approval?id=release-7&amp;step=sign_off"), "{text}");
+        assert!(text.contains("verdict unsure"), "{text}");
+    }
+
+    #[test]
+    fn a_missing_permission_is_no_problem_but_a_missing_answer_is() {
+        let denied = Answers { queues: Err(Status::permission_denied("no role")), ..quiet() };
+        assert!(text(&denied).contains("Nothing needs your attention") && text(&denied).contains("no role"));
+        let silent = Answers { queues: Err(Status::unavailable("no leader")), ..quiet() };
+        assert!(text(&silent).contains("Not everything can be seen") && text(&silent).contains("no leader"));
+    }
+}

@@ -1,0 +1,205 @@
+//! The page of objectives: the remaining error budgets, and the times of maintenance.
+//!
+//! The parameter `slo` chooses an objective to show in detail.
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Redirect, Response},
+};
+use maud::{Markup, html};
+use quorus_proto::v1::{self, MaintenanceStatus, Metadata, SloStatus};
+use quorus_spec::text;
+
+use super::change::unknown;
+use crate::{
+    answer::{Page, Refusal},
+    offer,
+    offer::{Offer, Offers, in_namespace},
+    params::Params,
+    parts::{Tone, badge, block, pairs, plain, table, web_link, when},
+    visitor::{Form, Visitor},
+};
+
+/// Shows the objectives and the maintenance of a namespace.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let namespace = || params.namespace().to_owned();
+    let (mut objectives, mut maintenances) = (visitor.api.slos(), visitor.api.slos());
+    let (objectives, maintenances) = tokio::join!(
+        objectives.list_slos(v1::ListSlosRequest { namespace: namespace(), name: String::new() }),
+        maintenances.list_maintenances(v1::ListMaintenancesRequest { namespace: namespace(), name: String::new() }),
+    );
+    let (objectives, maintenances) = (objectives?.into_inner().slos, maintenances?.into_inner().maintenances);
+    let why_not = offer::why_not(&visitor, &params, "OverrideSlo").await;
+    Ok(visitor.show(&params, Page::new("Objectives", body(&params, &objectives, &maintenances, why_not.as_deref()))))
+}
+
+fn body(params: &Params, objectives: &[SloStatus], maintenances: &[MaintenanceStatus], why_not: Option<&str>) -> Markup {
+    let chosen = objectives.iter().find(|status| !params.get("slo").is_empty() && metadata(status).name == params.get("slo"));
+    html! {
+        h1 { "Objectives" }
+        @if let Some(status) = chosen { (block("slo", &format!("Objective {}", params.get("slo")), &detail(params, status, why_not))) }
+        (block("slos", "Error budgets", &list(params, objectives)))
+        (block("maintenance", "Maintenance", &maintenance(params, maintenances)))
+    }
+}
+
+fn metadata(status: &SloStatus) -> Metadata {
+    status.slo.as_ref().and_then(|slo| slo.metadata.clone()).unwrap_or_default()
+}
+
+fn spec(status: &SloStatus) -> v1::SloSpec {
+    status.slo.as_ref().and_then(|slo| slo.spec.clone()).unwrap_or_default()
+}
+
+const HEADERS: [&str; 6] = ["Objective", "Workflows", "Target", "Runs", "Budget left", "State"];
+
+fn list(params: &Params, objectives: &[SloStatus]) -> Markup {
+    html! {
+        @if objectives.is_empty() {
+            p { "There are no objectives in the namespace " (params.namespace()) ". " code { "quorus slo --help" } " has an example." }
+        } @else {
+            (table("Objectives", &HEADERS, &objectives.iter().map(|status| row(params, status)).collect::<Vec<_>>()))
+        }
+    }
+}
+
+fn row(params: &Params, status: &SloStatus) -> Vec<Markup> {
+    let (name, spec) = (metadata(status).name, spec(status));
+    vec![
+        html! { a href=(params.elsewhere().with("slo", &name).link("objectives")) { (name) } },
+        plain(&spec.workflows.join(", ")),
+        plain(&text::slo_demand(&spec)),
+        html! { (status.good) " good, " (status.bad) " bad" },
+        plain(&text::slo_left(status)),
+        state(status),
+    ]
+}
+
+fn state(status: &SloStatus) -> Markup {
+    let tone = match status {
+        SloStatus { spent: true, overridden: None, .. } => Tone::Bad,
+        SloStatus { spent: true, .. } => Tone::Unsure,
+        _ => Tone::Good,
+    };
+    badge(tone, text::slo_state(status))
+}
+
+/// Headers and rows for objectives whose budget is spent, for the first page.
+pub(crate) fn spent(params: &Params, answer: &v1::ListSlosResponse) -> (&'static [&'static str], Vec<Vec<Markup>>) {
+    (&HEADERS, answer.slos.iter().filter(|status| status.spent).map(|status| row(params, status)).collect())
+}
+
+fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup {
+    let (metadata, spec) = (metadata(status), spec(status));
+    let window = spec.window.as_ref().map_or_else(|| "30d".to_owned(), quorus_spec::format_duration);
+    let of_workflows = format!("workflow={} parent=\"\"", spec.workflows.join(","));
+    let failures = params.elsewhere().with("filter", &of_workflows).with("since", &window).link("failures");
+    let overridden = |made: &v1::Override| {
+        let by = made.by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+        html! { "by " (by) " " (when(made.since.as_ref())) ", until " (when(made.until.as_ref())) ": " (made.reason) }
+    };
+    let about = vec![
+        ("Description", plain(&metadata.description)),
+        ("Target", plain(&text::slo_demand(&spec))),
+        ("Runs", html! { (status.good) " good, " (status.bad) " bad. " a href=(failures) { "Which steps failed" } }),
+        ("Budget", html! { (text::slo_left(status)) " left; it is spent with " (status.budget) " bad runs" }),
+        ("State", state(status)),
+        ("Overridden", status.overridden.as_ref().map(overridden).unwrap_or_default()),
+        ("Owner", plain(&metadata.owner)),
+        ("Runbook", web_link(&metadata.runbook)),
+        ("Link", web_link(&spec.link)),
+    ];
+    html! {
+        (pairs("The objective", about))
+        @if spec.when_spent() == v1::WhenSpent::HoldChanges { (offers(params, status).show(why_not)) }
+    }
+}
+
+fn offers(params: &Params, status: &SloStatus) -> Offers {
+    let command = |rest: &str| format!("quorus slo override {} {rest}{}", metadata(status).name, in_namespace(params));
+    let begin = Offer::new("override", "let changes begin although the budget is spent", command("--for 1h --reason TEXT"));
+    let begin = Offer { label: "let changes begin".to_owned(), needs_reason: true, ..begin };
+    let end = Offer { label: "end the override".to_owned(), ..Offer::new("end", "hold back changes again", command("--end")) };
+    let questions = html! {
+        label for="lasts" { "For" }
+        input id="lasts" name="lasts" value="1h" size="5" autocomplete="off";
+    };
+    let offers = if status.overridden.is_some() { vec![begin, end] } else { vec![begin] };
+    Offers { address: params.link("objectives"), questions, offers, ..Offers::default() }
+}
+
+fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
+    let row = |status: &MaintenanceStatus| {
+        let maintenance = status.maintenance.clone().unwrap_or_default();
+        let (metadata, spec) = (maintenance.metadata.unwrap_or_default(), maintenance.spec.unwrap_or_default());
+        vec![
+            plain(&metadata.name),
+            html! { @if spec.workflows.is_empty() { "all" } @else { (spec.workflows.join(", ")) } },
+            html! { @if status.until.is_some() { (badge(Tone::Busy, "under way")) " until " (when(status.until.as_ref())) } },
+            when(status.next.as_ref()),
+            plain(&spec.lasts.as_ref().map(quorus_spec::format_duration).unwrap_or_default()),
+            plain(&metadata.description),
+        ]
+    };
+    let headers = ["Maintenance", "Workflows", "Now", "Next", "Lasts", "Description"];
+    html! {
+        @if maintenances.is_empty() {
+            p { "There is no maintenance in the namespace " (params.namespace()) ". " code { "quorus maintenance start" } " begins maintenance." }
+        } @else {
+            (table("Maintenance", &headers, &maintenances.iter().map(row).collect::<Vec<_>>()))
+        }
+    }
+}
+
+/// Begins or ends an override of an objective, and redirects to the objective.
+pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
+    let (api, fields) = (form.visitor.api, form.fields);
+    let lasts = match fields.get("change") {
+        "override" => Some(quorus_spec::parse_duration(fields.get("lasts")).map_err(|error| {
+            let message = format!("{error}; {}. Nothing was changed.", error.hint);
+            Refusal::new(StatusCode::BAD_REQUEST, message)
+        })?),
+        "end" => None,
+        _ => return Err(unknown()),
+    };
+    let (namespace, name, reason) = (params.namespace().to_owned(), params.get("slo").to_owned(), fields.get("reason").to_owned());
+    api.slos().override_slo(v1::OverrideSloRequest { namespace, name, lasts, reason, principal: offer::principal() }).await?;
+    Ok(Redirect::to(&params.link("objectives")).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spent_budget() -> SloStatus {
+        let spec = v1::SloSpec {
+            workflows: vec!["release".into(), "deploy".into()],
+            objective: 99.5,
+            when_spent: v1::WhenSpent::HoldChanges.into(),
+            link: "javascript:alert(1)".into(),
+            ..v1::SloSpec::default()
+        };
+        let metadata = Some(Metadata { name: "release-success".into(), ..Metadata::default() });
+        let slo = Some(v1::Slo { metadata, spec: Some(spec), ..v1::Slo::default() });
+        SloStatus { slo, good: 90, bad: 5, budget: 3, spent: true, holds_changes: true, ..SloStatus::default() }
+    }
+
+    #[test]
+    fn held_back_changes_can_be_released_with_a_reason() {
+        let text = body(&Params::parse("slo=release-success"), &[spent_budget()], &[], None).into_string();
+        for part in ["spent, holds changes", "99.5% in 30d", "90 good, 5 bad", r#"value="override""#, " required>", "since=30d"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert!(!text.contains("href=\"javascript"), "{text}");
+        let made = Some(v1::Override { reason: "the fix".into(), ..v1::Override::default() });
+        let status = SloStatus { overridden: made, holds_changes: false, ..spent_budget() };
+        let text = body(&Params::parse("slo=release-success"), &[status], &[], None).into_string();
+        assert!(text.contains("spent, overridden") && text.contains("the fix") && text.contains(r#"value="end""#), "{text}");
+    }
+
+    #[test]
+    fn the_first_page_lists_only_spent_budgets() {
+        let answer = v1::ListSlosResponse { slos: vec![SloStatus::default(), spent_budget()], ..v1::ListSlosResponse::default() };
+        assert_eq!(spent(&Params::default(), &answer).1.len(), 1);
+    }
+}

@@ -1,0 +1,189 @@
+//! The page of queues: waiting tasks, the workers, and the limits.
+//!
+//! `workers.rs` has the workers, `limits.rs` the limits with their breakers and budgets. The parameters `queue`,
+//! `worker` and `limit` each choose one to show in detail.
+
+mod limits;
+mod workers;
+
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::{Markup, html};
+use quorus_proto::v1::{self, QueueStatus, SelectorDemand, Switched};
+use quorus_spec::text;
+
+use super::change::unknown;
+use crate::{
+    answer::{Page, Refusal},
+    offer,
+    offer::{Offer, Offers},
+    params::Params,
+    parts::{Tone, badge, block, pairs, plain, table, when},
+    visitor::{Form, Visitor},
+};
+
+/// The API's response for each subject.
+#[derive(Default)]
+struct Answers {
+    queues: v1::ListQueuesResponse,
+    workers: v1::ListWorkersResponse,
+    limits: v1::ListLimitsResponse,
+    /// The limit that is shown in detail, with more of its keys than a list has.
+    limit: Option<v1::LimitStatus>,
+}
+
+/// Shows all queues, workers and limits of the cluster.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let (mut queues, mut workers, mut limits) = (visitor.api.queues(), visitor.api.workers(), visitor.api.limits());
+    // Of a chosen queue, only its own workers are listed.
+    let of_queue = v1::ListWorkersRequest { queue: params.get("queue").to_owned() };
+    let (queues, workers, all) = tokio::join!(
+        queues.list_queues(v1::ListQueuesRequest::default()),
+        workers.list_workers(of_queue),
+        limits.list_limits(v1::ListLimitsRequest::default()),
+    );
+    let limit = match params.get("limit") {
+        "" => None,
+        name => limits.list_limits(v1::ListLimitsRequest { name: name.to_owned() }).await?.into_inner().limits.pop(),
+    };
+    let answers = Answers { queues: queues?.into_inner(), workers: workers?.into_inner(), limits: all?.into_inner(), limit };
+    // All changes of the page need the same permission.
+    let why_not = offer::why_not(&visitor, &params, "PauseQueue").await;
+    Ok(visitor.show(&params, Page::new("Queues", body(&params, &answers, why_not.as_deref()))))
+}
+
+fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Markup {
+    let Answers { queues, workers, limits, limit } = answers;
+    let chosen = queues.queues.iter().find(|queue| !queue.queue.is_empty() && queue.queue == params.get("queue"));
+    let worker = workers.workers.iter().find(|worker| !worker.name.is_empty() && worker.name == params.get("worker"));
+    html! {
+        h1 { "Queues" }
+        // A page has one form at most, so only one subject is shown in detail.
+        @if let Some(queue) = chosen.filter(|_| worker.is_none()) { (block("queue", &format!("Queue {}", queue.queue), &detail(params, queue, why_not))) }
+        @if let Some(worker) = worker { (block("worker", &format!("Worker {}", worker.name), &workers::detail(params, worker, why_not))) }
+        @if let Some(limit) = limit { (block("limit", &format!("Limit {}", limits::name(limit)), &limits::detail(params, limit, why_not))) }
+        (block("queues", "Queues", &list(params, queues)))
+        (block("workers", &chosen.map_or_else(|| "Workers".to_owned(), |queue| format!("Workers of {}", queue.queue)), &workers::list(params, workers)))
+        (block("limits", "Limits, breakers and budgets", &limits::list(params, limits)))
+    }
+}
+
+fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
+    let row = |queue: &QueueStatus| {
+        vec![
+            html! { a href=(params.elsewhere().with("queue", &queue.queue).link("queues")) { (queue.queue) } },
+            html! { (queue.waiting) },
+            when(queue.oldest_since.as_ref()),
+            html! { (queue.workers) },
+            html! { (queue.in_use) " of " (queue.capacity) },
+            state(queue),
+        ]
+    };
+    html! {
+        @if answer.queues.is_empty() {
+            p { "No task waits, and no worker is connected." }
+        } @else {
+            (table("Queues", &["Queue", "Waiting tasks", "Oldest", "Workers", "In use", "State"], &answer.queues.iter().map(row).collect::<Vec<_>>()))
+        }
+        (missing(&answer.missing_nodes, answer.left_out))
+    }
+}
+
+fn state(queue: &QueueStatus) -> Markup {
+    match &queue.paused {
+        Some(_) => badge(Tone::Unsure, "paused"),
+        None if queue.waiting > 0 && queue.workers == 0 => badge(Tone::Bad, "no worker serves it"),
+        None if queue.waiting > 0 && queue.limited == queue.waiting => badge(Tone::Unsure, "waits for limits"),
+        None => badge(Tone::Good, "open"),
+    }
+}
+
+fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup {
+    let by_priority = queue.waiting_by_priority.iter().zip(1..).filter(|(waiting, _)| **waiting > 0);
+    let by_priority: Vec<_> = by_priority.map(|(waiting, priority)| format!("{waiting} of priority {priority}")).collect();
+    let about = vec![
+        ("Paused", queue.paused.as_ref().map(switched).unwrap_or_default()),
+        ("Waiting tasks", html! { (queue.waiting) }),
+        ("By priority", plain(&by_priority.join(", "))),
+        ("Wait for limits", html! { @if queue.limited > 0 { (queue.limited) " of them" } }),
+        ("Oldest", when(queue.oldest_since.as_ref())),
+        ("Workers", html! { (queue.workers) " with room for " (queue.capacity) ", " (queue.in_use) " in use" }),
+    ];
+    let demand = |demand: &SelectorDemand| {
+        let labels: Vec<_> = demand.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        vec![plain(&labels.join(", ")), html! { (demand.waiting) }, html! { (demand.workers) }]
+    };
+    let offer = match &queue.paused {
+        Some(_) => Offer::new("resume", "hand out tasks again", format!("quorus queues resume {}", text::shell_word(&queue.queue))),
+        None => {
+            Offer::new("pause", "hand out no more tasks", format!("quorus queues pause {} --reason TEXT", text::shell_word(&queue.queue)))
+        }
+    };
+    let offers = Offers { address: params.link("queues"), offers: vec![offer], ..Offers::default() };
+    html! {
+        (pairs("The queue", about))
+        @if !queue.demands.is_empty() {
+            (table("Labels that tasks demand", &["Workers with", "Waiting tasks", "Workers"], &queue.demands.iter().map(demand).collect::<Vec<_>>()))
+        }
+        (offers.show(why_not))
+    }
+}
+
+/// Who paused a queue or drained a worker, when and why.
+fn switched(switched: &Switched) -> Markup {
+    let by = switched.by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+    html! { "by " (by) " " (when(switched.since.as_ref())) @if !switched.reason.is_empty() { ": " (switched.reason) } }
+}
+
+/// Notes about what is missing in a list that several nodes answered.
+fn missing(nodes: &[u64], left_out: u32) -> Markup {
+    html! {
+        @for node in nodes { p class="unsure" { "Node " (node) " does not answer, so this page may be incomplete." } }
+        @if left_out > 0 { p class="quiet" { (left_out) " more are left out." } }
+    }
+}
+
+/// Carries out the change of a form, and redirects to the queue, worker or limit.
+pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
+    let (api, fields) = (form.visitor.api, form.fields);
+    let (reason, principal) = (fields.get("reason").to_owned(), offer::principal());
+    let (queue, name) = (params.get("queue").to_owned(), params.get("worker").to_owned());
+    match fields.get("change") {
+        "pause" => drop(api.queues().pause_queue(v1::PauseQueueRequest { queue, reason, principal }).await?),
+        "resume" => drop(api.queues().resume_queue(v1::ResumeQueueRequest { queue, principal }).await?),
+        "drain" => drop(api.workers().drain_worker(v1::DrainWorkerRequest { name, reason, principal }).await?),
+        "undrain" => drop(api.workers().undrain_worker(v1::UndrainWorkerRequest { name, principal }).await?),
+        "reset" => {
+            let request = v1::ResetBreakerRequest { name: params.get("limit").to_owned(), key: String::new(), principal };
+            api.limits().reset_breaker(request).await?;
+        }
+        _ => return Err(unknown()),
+    }
+    Ok(Redirect::to(&params.link("queues")).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queue(name: &str) -> QueueStatus {
+        QueueStatus { queue: name.into(), waiting: 7, waiting_by_priority: vec![0, 7, 0, 0, 0], ..QueueStatus::default() }
+    }
+
+    #[test]
+    fn a_queue_says_why_its_tasks_wait() {
+        let paused = Switched { reason: "broken <disk>".into(), ..Switched::default() };
+        let queues = vec![queue("gpu"), QueueStatus { paused: Some(paused), workers: 2, ..queue("images") }];
+        let answers = Answers { queues: v1::ListQueuesResponse { queues, missing_nodes: vec![3], left_out: 0 }, ..Answers::default() };
+        let text = body(&Params::default(), &answers, None).into_string();
+        for part in ["queues?queue=gpu", "no worker serves it", "paused", "Node 3 does not answer"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert!(!text.contains("<form"), "{text}");
+        let text = body(&Params::parse("queue=images"), &answers, None).into_string();
+        for part in ["broken &lt;disk&gt;", "7 of priority 2", r#"value="resume""#, "Workers of images"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        let text = body(&Params::parse("queue=gpu"), &answers, Some("no role")).into_string();
+        assert!(text.contains("no role") && text.contains("quorus queues pause gpu --reason TEXT"), "{text}");
+    }
+}

@@ -1,0 +1,241 @@
+//! The page about one approval: what has to be approved, who may approve it, and the form for the decision.
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Redirect, Response},
+};
+use maud::{Markup, html};
+use quorus_engine::StepId;
+use quorus_proto::v1::{self, StepState, StepStatus};
+use quorus_spec::text;
+use serde_json::Value;
+
+use super::{
+    Subject,
+    data::{value, value_or_none},
+    of_run, version, whole, workflow,
+};
+use crate::{
+    answer::{Page, Refusal, fingerprint},
+    approver::Approver,
+    offer::{Offer, Offers, in_namespace},
+    pages::{
+        approvals::so_far,
+        change::{still_newest, unknown},
+    },
+    params::Params,
+    parts::{block, pairs, plain, step_tone, verdict, when},
+    visitor::{Form, Visitor},
+};
+
+/// The data that the page shows.
+struct Shown {
+    run: v1::Run,
+    step: StepState,
+    /// The definition of the step. Null if the workflow was deleted.
+    definition: Value,
+}
+
+/// Shows the approval that the parameters `id`, `uid` and `step` name.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    if version::is_current(&visitor, &params).await {
+        return Ok(visitor.unchanged());
+    }
+    let id = params.get("step");
+    let subject = Subject { namespace: params.namespace(), run_id: params.get("id"), run_uid: params.get("uid").to_owned() };
+    let run = whole(&visitor, &subject).await?;
+    let step = find(&visitor, &subject, &run, id).await?.filter(|step| step.approval.is_some());
+    let step = step.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, format!("The run has no approval {id} now.")))?;
+    // The page is also useful without the definition, so an error is ignored.
+    let workflow = workflow(&visitor, &subject, &run).await.unwrap_or_default().map(|workflow| quorus_spec::to_json_value(&workflow));
+    let definition = workflow.as_ref().and_then(|workflow| defined(&workflow["spec"], StepId::from(id).planned())).cloned();
+    let approver = Approver::of(&visitor, &params).await?;
+    let version = version::of(&visitor, &params, &run);
+    let shown = Shown { run, step, definition: definition.unwrap_or_default() };
+    Ok(visitor.show(&params, Page { title: format!("Approve {id}"), body: body(&params, &shown, &approver), version: Some(version) }))
+}
+
+/// Finds a step of a run. A run can have more steps than fit into one response, so this may take several calls.
+async fn find(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run, step: &str) -> Result<Option<StepState>, Refusal> {
+    if let Some(found) = run.steps.iter().find(|state| state.step == step) {
+        return Ok(Some(found.clone()));
+    }
+    let mut next = run.more_steps.clone();
+    while !next.is_empty() {
+        let request = v1::GetRunRequest {
+            namespace: subject.namespace.to_owned(),
+            run_id: subject.run_id.to_owned(),
+            run_uid: run.run_uid.clone(),
+            page_token: next,
+            ..v1::GetRunRequest::default()
+        };
+        let more = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default();
+        if let Some(found) = more.steps.into_iter().find(|state| state.step == step) {
+            return Ok(Some(found));
+        }
+        next = more.more_steps;
+    }
+    Ok(None)
+}
+
+/// Finds the definition of an approval anywhere in the definition of its workflow.
+fn defined<'v>(value: &'v Value, id: &str) -> Option<&'v Value> {
+    match value {
+        Value::Object(fields) if fields.contains_key("approval") && fields.get("id").is_some_and(|own| own == id) => Some(value),
+        Value::Object(fields) => fields.values().find_map(|field| defined(field, id)),
+        Value::Array(items) => items.iter().find_map(|item| defined(item, id)),
+        _ => None,
+    }
+}
+
+fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
+    let Shown { run, step, definition } = shown;
+    let approval = step.approval.clone().unwrap_or_default();
+    let given = approval.decisions.iter().filter(|decision| decision.approved).count();
+    let words = match step.status() {
+        StepStatus::Awaiting => format!("waits for {}", text::plural((approval.required as usize).saturating_sub(given), "approval")),
+        StepStatus::Succeeded => "approved".to_owned(),
+        status => text::step_status(status).replace('_', " "),
+    };
+    let failure = text::failure(step.failure.as_ref());
+    let reasons: Vec<_> = [definition["description"].as_str().unwrap_or_default(), failure.as_str()]
+        .into_iter()
+        .filter(|reason| !reason.is_empty())
+        .map(plain)
+        .collect();
+    html! {
+        h1 { "Approve " (step.step) " of " (run.run_id) }
+        (verdict(step_tone(step.status()), &words, &reasons))
+        @if step.status() == StepStatus::Awaiting { (block("decide", "Decide", &decide(params, shown, &approval, approver))) }
+        (block("about", "About the approval", &about(params, run, step, &approval)))
+        (block("input", "Input of the run", &value_or_none(run.input.as_ref())))
+        (before(run, step, definition))
+    }
+}
+
+/// The form for the decision, or the reason why the visitor can't decide.
+fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver: &Approver) -> Markup {
+    let Shown { run, step, .. } = shown;
+    let role = if approver.is_asked() { " --role ROLE" } else { "" };
+    let command = |change: &str| {
+        format!("quorus runs {change} {} {}{role} --reason TEXT{}", run.run_id, text::shell_word(&step.step), in_namespace(params))
+    };
+    let reject = Offer { needs_reason: true, ..Offer::new("reject", "the step fails", command("reject")) };
+    let questions = html! {
+        @if approver.is_asked() {
+            label for="name" { "Your name" }
+            input id="name" name="name" maxlength="200" autocomplete="username" required;
+            label for="role" { "Your role" }
+            select id="role" name="role" { @for role in &approval.approvers { option { (role) } } }
+        }
+    };
+    let offers = Offers {
+        address: params.link("approval"),
+        fields: vec![("uid", run.run_uid.clone()), ("sequence", run.sequence.to_string())],
+        questions,
+        offers: vec![Offer::new("approve", "the run continues when enough people have approved", command("approve")), reject],
+    };
+    // For a child run, the person who started its first ancestor counts. This response does not have that name, so
+    // the API alone checks it.
+    let starter = run.started_by.as_ref().filter(|_| run.parent.is_none());
+    offers.show(approver.why_not(approval, starter).as_deref())
+}
+
+fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::ApprovalState) -> Markup {
+    let labels: Vec<_> = run.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let decision = |decision: &v1::Decision| {
+        let by = decision.principal.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+        let what = if decision.approved { "approved by" } else { "rejected by" };
+        html! { li { (what) " " (by) " " (when(decision.time.as_ref())) @if !decision.reason.is_empty() { ": " (decision.reason) } } }
+    };
+    let rows = vec![
+        ("Run", html! { a href=(of_run(params).link("run")) { (run.run_id) } " of " (run.workflow) ", version " (run.workflow_version) }),
+        ("Started by", plain(run.started_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default())),
+        ("Labels", plain(&labels.join(", "))),
+        ("Who may approve", plain(&approval.approvers.join(", "))),
+        ("Excluded", if approval.exclude_starter { plain("the person who started the run") } else { Markup::default() }),
+        ("So far", so_far(approval)),
+        ("Decisions", html! { @if !approval.decisions.is_empty() { ul { @for one in &approval.decisions { (decision(one)) } } } }),
+        ("Waits since", when(step.ready_at.as_ref())),
+        ("Until", when(step.due_at.as_ref())),
+    ];
+    pairs("About the approval", rows)
+}
+
+/// The outputs of the steps that the approval needs, such as a plan of changes.
+fn before(run: &v1::Run, step: &StepState, definition: &Value) -> Markup {
+    // The needed steps belong to the same loop item as the approval, so their ids have the same prefix.
+    let within = step.step.rsplit_once('.').map(|(item, _)| format!("{item}.")).unwrap_or_default();
+    let needs = definition["needs"].as_array().into_iter().flatten();
+    let needs: Vec<_> = needs.filter_map(|need| need.as_str().or(need["step"].as_str())).map(|need| format!("{within}{need}")).collect();
+    let outputs = run.steps.iter().filter(|state| needs.contains(&state.step));
+    html! {
+        @for (state, output) in outputs.filter_map(|state| Some((state, state.output.as_ref()?))) {
+            (block(&format!("output-{}", state.step), &format!("Output of {}", state.step), &value(output)))
+        }
+    }
+}
+
+/// Records the decision of a form, and redirects to the approval.
+pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
+    let (visitor, fields) = (form.visitor, form.fields);
+    let reject = match fields.get("change") {
+        "approve" => false,
+        "reject" => true,
+        _ => return Err(unknown()),
+    };
+    still_newest(&visitor, &params, fields.get("uid")).await?;
+    // In a secure cluster, name and roles come from the credential.
+    let subject = Some(visitor.name.as_str()).filter(|name| !name.is_empty()).unwrap_or(fields.get("name")).to_owned();
+    if subject.is_empty() {
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "Who decides? The form needs your name. Nothing was changed."));
+    }
+    let roles = Some(fields.get("role")).filter(|role| !role.is_empty()).map(str::to_owned).into_iter().collect();
+    // If the form is sent twice, the request id is the same, so the decision counts once. The name is part of the id,
+    // so that two people who see the same page can both decide.
+    let decision = format!("{} {} {} {subject}", fields.get("uid"), params.get("step"), fields.get("sequence"));
+    let request = v1::ApproveStepRequest {
+        namespace: params.namespace().to_owned(),
+        run_id: params.get("id").to_owned(),
+        step: params.get("step").to_owned(),
+        reject,
+        reason: fields.get("reason").to_owned(),
+        principal: Some(v1::Principal { subject, roles, ..v1::Principal::default() }),
+        request_id: format!("console-{}", fingerprint(decision.as_bytes())),
+    };
+    visitor.api.lifecycle().approve_step(request).await?;
+    Ok(Redirect::to(&params.link("approval")).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn shown(status: StepStatus) -> Shown {
+        let approval = v1::ApprovalState { approvers: vec!["managers".into()], required: 2, ..Default::default() };
+        let step = StepState { step: "hosts[3].ok".into(), status: status.into(), approval: Some(approval), ..StepState::default() };
+        let output = Some(v1::Payload { data: r#""2 to destroy""#.into(), encoding: String::new() });
+        let plan = StepState { step: "hosts[3].plan".into(), output, ..StepState::default() };
+        let input = Some(v1::Payload { data: r#"{"to":"<b>"}"#.into(), encoding: String::new() });
+        let run = v1::Run { run_id: "r".into(), run_uid: "a1".into(), input, steps: vec![plan, step.clone()], ..v1::Run::default() };
+        let ok = json!({"id": "ok", "needs": ["plan"], "description": "Look at the plan.", "approval": {"approvers": ["managers"]}});
+        let workflow = json!({"steps": [{"id": "hosts", "for_each": {"steps": [{"id": "plan", "set": {"id": "ok"}}, ok]}}]});
+        let definition = defined(&workflow, StepId::from(step.step.as_str()).planned()).cloned().unwrap();
+        Shown { run, step, definition }
+    }
+
+    #[test]
+    fn people_see_what_they_approve() {
+        let params = Params::parse("id=r&uid=a1&step=hosts%5B3%5D.ok");
+        let text = body(&params, &shown(StepStatus::Awaiting), &Approver::default()).into_string();
+        for part in
+            ["waits for 2 approvals", "Look at the plan.", "&lt;b&gt;", "2 to destroy", r#"value="approve""#, "<option>managers</option>"]
+        {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        let text = body(&params, &shown(StepStatus::Succeeded), &Approver::default()).into_string();
+        assert!(text.contains("approved") && !text.contains("<form"), "{text}");
+    }
+}

@@ -1,0 +1,335 @@
+//! What runs on different shards tell each other, such as the start and the end of a child run.
+//! Each message is brought to the leader of the receiving run's shard, and carried out there.
+//!
+//! Each function is safe to repeat. The parent chooses the uid of a child, which is also the
+//! request id of the child's start. So a second start finds the run of the first one.
+
+use futures::FutureExt;
+use quorus_engine::{Command, EventKind, Failure, Parent, Principal, Rejection, RunInfo, RunStatus, RunUid, StepId, failure_type};
+use quorus_node_leader::leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{RequestContext, errors, from_proto, to_proto},
+};
+use quorus_node_state::codec;
+use quorus_proto::{peer, v1};
+use quorus_raft::GroupId;
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use crate::{
+    LeaderCall, ServiceContext, ask_run,
+    change::dead_letters,
+    route::other_nodes,
+    run_error,
+    start::workflows::{pinned, version_taking},
+};
+
+/// Starts a child run. A repeated request finds the run of the first one.
+pub async fn start_child(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: peer::StartChildRequest,
+) -> Result<peer::StartChildResponse, Status> {
+    let run = message.child.clone().unwrap_or_default();
+    let key = RunKey::new(&run.namespace, &run.run_id);
+    let here = |led, key, message| start_child_here(context, led, key, message);
+    by_leader(context, request_context, key, message, here, |channel, request| async move {
+        other_nodes::courier(channel).start_child(request).await
+    })
+    .await
+}
+
+/// Cancels a child run, or a run that another one replaces.
+pub async fn cancel_child(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: peer::CancelChildRequest,
+) -> Result<peer::CancelChildResponse, Status> {
+    let run = message.child.clone().unwrap_or_default();
+    let key = RunKey::new(&run.namespace, &run.run_id);
+    let here = |led, key, message| cancel_child_here(context, led, key, message);
+    by_leader(context, request_context, key, message, here, |channel, request| async move {
+        other_nodes::courier(channel).cancel_child(request).await
+    })
+    .await
+}
+
+/// Lets a child run undo what it has done.
+pub async fn compensate_child(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: peer::CompensateChildRequest,
+) -> Result<peer::CompensateChildResponse, Status> {
+    let key = RunKey::new(&message.namespace, &message.run_id);
+    let here = |led, key, message| compensate_child_here(context, led, key, message);
+    by_leader(context, request_context, key, message, here, |channel, request| async move {
+        other_nodes::courier(channel).compensate_child(request).await
+    })
+    .await
+}
+
+/// Tells a parent how its child run has ended.
+pub async fn child_ended(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: peer::ChildEndedRequest,
+) -> Result<peer::ChildEndedResponse, Status> {
+    let run = message.parent.clone().unwrap_or_default();
+    let key = RunKey::new(&run.namespace, &run.run_id);
+    let here = |led, key, message| note_end_here(context, led, key, message);
+    by_leader(context, request_context, key, message, here, |channel, request| async move {
+        other_nodes::courier(channel).child_ended(request).await
+    })
+    .await
+}
+
+/// Starts a run that executes a failed item of another run again.
+pub async fn redrive_item(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: peer::RedriveItemRequest,
+) -> Result<peer::RedriveItemResponse, Status> {
+    let key = RunKey::new(&message.namespace, &message.run_id);
+    let here = |led, key, message| redrive_here(led, key, message);
+    by_leader(context, request_context, key, message, here, |channel, request| async move {
+        other_nodes::courier(channel).redrive_item(request).await
+    })
+    .await
+}
+
+/// Forwards a request to the leader of the run's shard. `here` handles it if this node is the leader; `there` calls
+/// the same method on another node.
+async fn by_leader<M, A, Here, There>(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    key: RunKey,
+    message: M,
+    here: impl Fn(LedShard, RunKey, M) -> Here + Sync,
+    there: impl Fn(Channel, Request<M>) -> There + Sync,
+) -> Result<A, Status>
+where
+    M: Clone + Send + Sync,
+    A: Send,
+    Here: Future<Output = Result<A, Status>> + Send,
+    There: Future<Output = Result<Response<A>, Status>> + Send,
+{
+    let (shard, group) = context.shard_of(&key.namespace, &key.run_id)?;
+    let here = || async {
+        let led = context.led.get(shard)?;
+        Some(here(led, key.clone(), message.clone()).await)
+    };
+    // The request needs no permit here: the node that sent it limits how many it has in flight.
+    let call = LeaderCall::new(context, request_context, &message).with_permit();
+    call.of_shard(shard, group.as_ref(), here, there).await.map(Response::into_inner)
+}
+
+async fn start_child_here(
+    context: &ServiceContext,
+    led: LedShard,
+    key: RunKey,
+    message: peer::StartChildRequest,
+) -> Result<peer::StartChildResponse, Status> {
+    let child = message.child.unwrap_or_default();
+    let uid = uid(&child.run_uid)?;
+    let ask = match start_of(context, &child, uid).await? {
+        Ok(start) => Ask::Start(Box::new(start)),
+        Err(failure) => return Ok(peer::StartChildResponse { refused: Some(to_proto::failure(&failure)) }),
+    };
+    let refused = match ask_run(&led, &key, None, ask, None).await {
+        Ok(answer) if answer.uid == uid => None,
+        Ok(_) | Err(Refusal::Rejected(Rejection::RunExists)) => {
+            Some(refusal(failure_type::CHILD_REFUSED, format!("a run {:?} exists already", child.run_id)))
+        }
+        Err(Refusal::Rejected(rejection)) => Some(refusal(failure_type::CHILD_REFUSED, rejection.to_string())),
+        Err(other) => return Err(run_error(&child.namespace, &child.run_id, &other)),
+    };
+    Ok(peer::StartChildResponse { refused: refused.as_ref().map(to_proto::failure) })
+}
+
+async fn cancel_child_here(
+    context: &ServiceContext,
+    led: LedShard,
+    key: RunKey,
+    message: peer::CancelChildRequest,
+) -> Result<peer::CancelChildResponse, Status> {
+    let peer::CancelChildRequest { child, reason, no_compensate } = message;
+    let child = child.unwrap_or_default();
+    let uid = uid(&child.run_uid)?;
+    let principal = principal(context, child.principal.clone());
+    let command = Command::Cancel { principal, reason, compensate: !no_compensate };
+    let refusal = match ask_run(&led, &key, Some(uid), Ask::Command(command), None).await {
+        Ok(_) => None,
+        Err(Refusal::Rejected(rejection)) => Some(rejection),
+        Err(other) => return Err(run_error(&child.namespace, &child.run_id, &other)),
+    };
+    if let Some(end) = end_of(context, led.shard, uid)? {
+        return Ok(peer::CancelChildResponse { ended: Some(end) });
+    }
+    if refusal == Some(Rejection::UnknownRun) {
+        // The child does not exist yet. Record it as a run that began and ended at once, so that a
+        // late start finds it. If its workflow does not exist, a late start fails anyway.
+        if !child.workflow.is_empty()
+            && let Ok(start) = start_of(context, &child, uid).await?
+        {
+            let buried = ask_run(&led, &key, None, Ask::Bury(Box::new(start)), None).await;
+            if let Err(other @ (Refusal::NotLeader { .. } | Refusal::OutcomeUnknown | Refusal::Broken(_))) = buried {
+                return Err(run_error(&child.namespace, &child.run_id, &other));
+            }
+        }
+        let never = peer::ChildEnd { status: v1::RunStatus::Terminated.into(), ..Default::default() };
+        return Ok(peer::CancelChildResponse { ended: Some(end_of(context, led.shard, uid)?.unwrap_or(never)) });
+    }
+    Ok(peer::CancelChildResponse { ended: None })
+}
+
+async fn compensate_child_here(
+    context: &ServiceContext,
+    led: LedShard,
+    key: RunKey,
+    message: peer::CompensateChildRequest,
+) -> Result<peer::CompensateChildResponse, Status> {
+    let uid = uid(&message.run_uid)?;
+    let notify = Some(message.notify.as_str().into());
+    let principal = principal(context, message.principal.clone());
+    let command = Command::Compensate { principal, reason: message.reason.clone(), notify };
+    let rejection = match ask_run(&led, &key, Some(uid), Ask::Command(command), None).await {
+        Ok(_) => return Ok(peer::CompensateChildResponse::default()),
+        Err(Refusal::Rejected(rejection)) => rejection,
+        Err(other) => return Err(run_error(&message.namespace, &message.run_id, &other)),
+    };
+    match rejection {
+        // An earlier delivery of this request has started the compensation. The child tells its
+        // parent when it is done.
+        Rejection::RunActive(_) => Ok(peer::CompensateChildResponse::default()),
+        Rejection::NothingToCompensate(_) => Ok(peer::CompensateChildResponse { refused: None, ended: end_of(context, led.shard, uid)? }),
+        other => {
+            let failure = refusal(failure_type::CHILD_REFUSED, format!("run {:?} can't undo what it did: {other}", message.run_id));
+            Ok(peer::CompensateChildResponse { refused: Some(to_proto::failure(&failure)), ended: None })
+        }
+    }
+}
+
+async fn note_end_here(
+    context: &ServiceContext,
+    led: LedShard,
+    key: RunKey,
+    message: peer::ChildEndedRequest,
+) -> Result<peer::ChildEndedResponse, Status> {
+    let parent = message.parent.unwrap_or_default();
+    let malformed = || errors::invalid(vec![("end".to_owned(), "is missing or can't be read".to_owned())]);
+    let (status, output, failure, no_return) = message.end.and_then(from_proto::child_end).ok_or_else(malformed)?;
+    let (child, step) = (uid(&message.child_uid)?, StepId::from(parent.step.as_str()));
+    let parent_uid = uid_of_text(&parent.run_uid)?;
+    if step.as_item().is_some() {
+        return note_redriven(context, &led, parent_uid, &step, status).await;
+    }
+    let command = Command::ChildEnded { step, child, status, output, failure, no_return };
+    match ask_run(&led, &key, Some(parent_uid), Ask::Command(command), None).await {
+        // A parent that refuses does not wait for this child, or no longer exists.
+        Ok(_) | Err(Refusal::Rejected(_)) => {}
+        Err(other) => return Err(run_error(&parent.namespace, &parent.run_id, &other)),
+    }
+    Ok(peer::ChildEndedResponse {})
+}
+
+/// Records the end of a run that redrove an item. If it succeeded, the item is no longer a dead
+/// letter.
+async fn note_redriven(
+    context: &ServiceContext,
+    led: &LedShard,
+    parent: RunUid,
+    item: &StepId,
+    status: RunStatus,
+) -> Result<peer::ChildEndedResponse, Status> {
+    // The item is read from this node's store below, which is up to date only on the leader.
+    if !led.confirmed().await {
+        return Err(errors::no_leader(led.shard));
+    }
+    if status == RunStatus::Succeeded
+        && let Some(generation) = dead_letters::item(context, &context.store(led.shard), parent, item)?
+    {
+        dead_letters::settle(led, parent, item, generation).await?;
+    }
+    Ok(peer::ChildEndedResponse {})
+}
+
+/// Starts a run that redrives an item. The message has the first events of the new run.
+async fn redrive_here(led: LedShard, key: RunKey, message: peer::RedriveItemRequest) -> Result<peer::RedriveItemResponse, Status> {
+    let malformed = || errors::invalid(vec![("events".to_owned(), "are missing or can't be read".to_owned())]);
+    let events: Result<Vec<_>, _> = message.events.into_iter().map(|event| codec::decode_event(event).map(|event| event.kind)).collect();
+    let mut events = events.map_err(|_| malformed())?.into_iter();
+    let Some(EventKind::RunStarted(info)) = events.next() else { return Err(malformed()) };
+    let (on_conflict, on_reuse) = (OnConflict::Reject, OnReuse::Allow);
+    let start = StartAsk { info: *info, definition: message.definition, on_conflict, on_reuse, ended: events.collect(), started: None };
+    match ask_run(&led, &key, None, Ask::Start(Box::new(start)), None).await {
+        Ok(answer) => Ok(peer::RedriveItemResponse { existing: answer.existing }),
+        Err(refusal) => Err(run_error(&message.namespace, &message.run_id, &refusal)),
+    }
+}
+
+/// Collects what a child run is started with. Returns a failure if its workflow can't be started.
+async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid) -> Result<Result<StartAsk, Box<Failure>>, Status> {
+    let input = child.input.clone().map(from_proto::payload);
+    // Boxed, because the compiler limits how deep futures are nested.
+    let found = version_taking(context, (&child.namespace, &child.workflow), child.version, input.as_ref()).boxed().await;
+    let (version, plan) = match found {
+        Ok(found) => found,
+        Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
+            return Ok(Err(Box::new(refusal(failure_type::CHILD_REFUSED, status.message().to_owned()))));
+        }
+        Err(status) => return Err(status),
+    };
+    let now = context.clock.now();
+    let parent = child.parent.clone().unwrap_or_default();
+    let parent_uid = uid_of_text(&parent.run_uid)?;
+    let info = RunInfo {
+        namespace: child.namespace.clone(),
+        run_id: child.run_id.clone(),
+        uid,
+        workflow: child.workflow.clone(),
+        version: version.version,
+        digest: version.digest,
+        input: input.unwrap_or_default(),
+        labels: plan.labels.clone(),
+        principal: principal(context, child.principal.clone()),
+        request_id: uid.to_string(),
+        traceparent: child.traceparent.clone(),
+        tracestate: child.tracestate.clone(),
+        steps_total: u32::try_from(plan.steps.len()).unwrap_or(u32::MAX),
+        deadline: plan.timeout.map(|timeout| now.plus(timeout)),
+        retention: plan.retention,
+        parent: Some(Parent { namespace: parent.namespace, run_id: parent.run_id, uid: parent_uid, step: parent.step }),
+        root_principal: child.root_principal.clone().map(|root| principal(context, Some(root))),
+        pinned: pinned(context, &plan)?,
+        expected_by: context.expected_by(&plan, now, None),
+    };
+    let (on_conflict, on_reuse) = (OnConflict::Reject, OnReuse::Allow);
+    Ok(Ok(StartAsk { info, definition: version.workflow, on_conflict, on_reuse, ended: Vec::new(), started: None }))
+}
+
+/// How a run ended; `None` if it has not ended.
+fn end_of(context: &ServiceContext, shard: GroupId, uid: RunUid) -> Result<Option<peer::ChildEnd>, Status> {
+    let head = context.store(shard).run_head(uid).map_err(|error| errors::internal(&error))?;
+    Ok(head.filter(|head| head.status.is_final()).map(|head| to_proto::child_end(&head)))
+}
+
+/// Converts a principal that another node sent. Without one, the result is empty. The mark that the identity was
+/// verified is kept only in a secure cluster: in others, anybody could have sent the request.
+fn principal(context: &ServiceContext, principal: Option<v1::Principal>) -> Principal {
+    let sent = principal.map(from_proto::principal_of_node).unwrap_or_default();
+    Principal { verified: sent.verified && context.system.is_secure(), ..sent }
+}
+
+fn refusal(kind: &str, message: String) -> Failure {
+    Failure { kind: kind.to_owned(), message, non_retryable: true, nothing_done: true, ..Failure::default() }
+}
+
+fn uid(bytes: &[u8]) -> Result<RunUid, Status> {
+    RunUid::from_bytes(bytes).ok_or_else(|| errors::invalid(vec![("run_uid".to_owned(), "has 16 bytes".to_owned())]))
+}
+
+/// Parses a uid in the form that the API uses: 32 hexadecimal digits.
+fn uid_of_text(text: &str) -> Result<RunUid, Status> {
+    let malformed = |_| errors::invalid(vec![("parent.run_uid".to_owned(), "has 32 hexadecimal digits".to_owned())]);
+    u128::from_str_radix(text, 16).map(RunUid).map_err(malformed)
+}

@@ -1,0 +1,95 @@
+//! Lists runs over all shards.
+
+use quorus_engine::{RunUid, Timestamp};
+use quorus_node_request::wire::{RequestContext, errors, limits, to_proto, value_location::run_name};
+use quorus_node_state::store::{ListedRun, RunCursor, RunPage, row_of};
+use quorus_proto::v1;
+use tonic::Status;
+
+use crate::{
+    ServiceContext, oldest, read_fresh_shards,
+    route::{other_nodes, spread, spread::Spread},
+};
+
+/// Returns a page of runs over all shards. Shards with a replica on this node are read here; other
+/// nodes are asked about the rest.
+pub async fn list_runs(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    mut message: v1::ListRunsRequest,
+) -> Result<v1::ListRunsResponse, Status> {
+    let size_limit = request_context.size_limit()?;
+    let filter = spread::filter_of_list(&mut message, context.clock.now())?;
+    let cursor = cursor(&message.page_token)?;
+    let limit = limits::page_size(message.page_size);
+    let Spread { here, elsewhere } = Spread::of(context, request_context, &filter)?;
+    let mut times = read_fresh_shards(context, &here, request_context, message.max_staleness).await?;
+    let mut pages = Vec::new();
+    for shard in here {
+        pages.push(context.store(shard).list_runs(&filter, cursor, limit).map_err(|error| errors::internal(&error))?);
+        // A page may read thousands of keys, so let other tasks of this thread run in between.
+        tokio::task::yield_now().await;
+    }
+    let merged = RunPage::merge(pages, limit);
+    let mut runs: Vec<v1::Run> = Vec::with_capacity(merged.runs.len());
+    for ListedRun { shard, cursor } in merged.runs {
+        let run = context.store(shard).run_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
+        // The run may have changed or been removed since the list was read.
+        let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
+        runs.extend(run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)));
+    }
+    // Each partial list may end before its last run. Beyond the nearest such end, runs could be
+    // missing. So the page ends there, and the rest belongs to the next page.
+    let mut horizon = merged.next;
+    for (node, shards) in elsewhere {
+        let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+        let forwarded = Spread::forward(request_context, &shards, message.clone());
+        let answer = other_nodes::runs(channel).list_runs(forwarded).await?.into_inner();
+        runs.extend(answer.runs);
+        times.push(answer.as_of);
+        horizon = nearer(horizon, RunCursor::from_token(&answer.next_page_token));
+    }
+    runs.sort_by(|a, b| newest_first(a).cmp(&newest_first(b)));
+    if let Some(horizon) = horizon {
+        runs.retain(|run| cursor_of(run).is_none_or(|cursor| place(cursor) <= place(horizon)));
+    }
+    let is_cut = runs.len() > limit;
+    runs.truncate(limit);
+    let next = if size_limit.page(&mut runs, |run| run_name(&run.namespace, &run.run_id, &run.run_uid)) || is_cut {
+        runs.last().and_then(cursor_of)
+    } else {
+        horizon
+    };
+    Ok(v1::ListRunsResponse { runs, next_page_token: next.map(RunCursor::to_token).unwrap_or_default(), as_of: oldest(times) })
+}
+
+fn cursor(token: &str) -> Result<Option<RunCursor>, Status> {
+    if token.is_empty() {
+        return Ok(None);
+    }
+    RunCursor::from_token(token).map(Some).ok_or_else(errors::bad_page_token)
+}
+
+fn newest_first(run: &v1::Run) -> (std::cmp::Reverse<(i64, i32)>, &str) {
+    let started = run.started_at.unwrap_or_default();
+    (std::cmp::Reverse((started.seconds, started.nanos)), &run.run_uid)
+}
+
+/// The sort key of a cursor: newest runs first.
+fn place(cursor: RunCursor) -> (std::cmp::Reverse<Timestamp>, RunUid) {
+    (std::cmp::Reverse(cursor.started_at), cursor.uid)
+}
+
+fn nearer(a: Option<RunCursor>, b: Option<RunCursor>) -> Option<RunCursor> {
+    match (a, b) {
+        (Some(a), Some(b)) => Some(if place(a) <= place(b) { a } else { b }),
+        (a, b) => a.or(b),
+    }
+}
+
+fn cursor_of(run: &v1::Run) -> Option<RunCursor> {
+    let started = run.started_at?;
+    let started_at = Timestamp(started.seconds.saturating_mul(1000).saturating_add(i64::from(started.nanos) / 1_000_000));
+    let uid = RunUid(u128::from_str_radix(&run.run_uid, 16).ok()?);
+    Some(RunCursor { started_at, uid })
+}

@@ -1,0 +1,198 @@
+//! Starts a run. Read from top to bottom: [`start_run`] on the node that gets the request, then [`start_here`] on the
+//! node that leads the run's shard. Next is the run's actor, in `leader/run_actor/start.rs`.
+
+pub(crate) mod open_runs;
+pub(crate) mod owned;
+pub(crate) mod with_signal;
+pub(crate) mod workflows;
+
+mod request;
+
+use quorus_engine::{Payload, RunInfo, RunUid};
+use quorus_node_base::observe::names;
+use quorus_node_leader::leadership::{Ask, LedShard, StartAsk, StartedSlot};
+use quorus_node_request::{
+    routing::RunKey,
+    wire::{RequestContext, errors},
+};
+use quorus_node_state::store::LoadedRun;
+use quorus_proto::v1;
+use quorus_raft::GroupId;
+use serde_json::Value;
+use tonic::{Request, Response, Status, transport::Channel};
+
+pub use self::request::StartRun;
+use crate::{
+    Answered, LeaderCall, ServiceContext, ask_run,
+    route::other_nodes,
+    run_error,
+    start::{
+        open_runs::check_quota,
+        workflows::{await_revision, pinned, version_taking},
+    },
+};
+
+/// Prefixes of the request ids that nodes make for events of triggers and for times of schedules.
+/// Such an id alone identifies the request: an event that is delivered again may differ in a
+/// header, and a schedule may have been changed since its firing was recorded.
+const OF_NODES: [&str; 2] = ["trigger:", "schedule:"];
+
+/// The run that a request started or found. This node leads its shard.
+pub struct StartedRun {
+    pub shard: GroupId,
+    pub uid: RunUid,
+    /// True if the run was there before the request.
+    pub existing: bool,
+    /// The run right after its start. `None` if it has to be read from the disk.
+    pub run: Option<Box<LoadedRun>>,
+}
+
+/// Starts a run on the leader of its shard. Fills in what the request leaves out.
+///
+/// # Errors
+/// If the request has mistakes, if the run can't be started, or if no leader answers in time.
+pub async fn start_run(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    start: &mut StartRun,
+) -> Result<Answered<StartedRun, v1::StartRunResponse>, Status> {
+    start.complete(request_context)?;
+    let start = &*start;
+    let (shard, group) = context.shard_of(&start.namespace, &start.run_id)?;
+    let here = || async {
+        let led = context.led.get(shard)?;
+        Some(start_here(context, &led, start).await.map(Answered::Here))
+    };
+    let answer = LeaderCall::new(context, request_context, start).of_shard(shard, group.as_ref(), here, start_elsewhere).await?;
+    Ok(answer.into_inner())
+}
+
+/// Sends the request to another node.
+async fn start_elsewhere(
+    channel: Channel,
+    request: Request<StartRun>,
+) -> Result<Response<Answered<StartedRun, v1::StartRunResponse>>, Status> {
+    Ok(other_nodes::runs(channel).start_run(request.map(v1::StartRunRequest::from)).await?.map(Answered::Elsewhere))
+}
+
+/// Starts the run that a completed request describes. This node leads the run's shard.
+pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: &StartRun) -> Result<StartedRun, Status> {
+    // A request that waits for a revision must not take a permit from those that change something.
+    await_revision(context, start.min_revision).await?;
+    let named = (start.namespace.as_str(), start.workflow.as_str());
+    let (version, plan) = version_taking(context, named, start.workflow_version, start.input.as_ref()).await?;
+    let permit = context.admission.start()?;
+    if context.access.is_secure() {
+        context.admission.count_start(&start.namespace, context.clock.now())?;
+    }
+    check_quota(context, led, start).await?;
+    let now = context.clock.now();
+    let mut labels = plan.labels.clone();
+    labels.extend(start.labels.clone());
+    let info = RunInfo {
+        namespace: start.namespace.clone(),
+        run_id: start.run_id.clone(),
+        uid: RunUid(context.clock.unique()),
+        workflow: start.workflow.clone(),
+        version: version.version,
+        digest: version.digest,
+        input: start.input.clone().unwrap_or_default(),
+        labels,
+        principal: start.principal.clone(),
+        request_id: start.request_id.clone(),
+        traceparent: start.traceparent.clone(),
+        tracestate: start.tracestate.clone(),
+        steps_total: u32::try_from(plan.steps.len()).unwrap_or(u32::MAX),
+        deadline: plan.timeout.map(|timeout| now.plus(timeout)),
+        retention: plan.retention,
+        parent: None,
+        root_principal: None,
+        pinned: pinned(context, &plan)?,
+        expected_by: context.expected_by(&plan, now, start.expected_by),
+    };
+    let policies = start.on_conflict.zip(start.on_reuse);
+    let (on_conflict, on_reuse) = policies.ok_or_else(|| errors::invalid(vec![("on_conflict".into(), "is not known".into())]))?;
+    let slot = StartedSlot::default();
+    let (definition, started) = (version.workflow, Some(slot.clone()));
+    let ask = Ask::Start(Box::new(StartAsk { info, definition, on_conflict, on_reuse, ended: Vec::new(), started }));
+    let key = RunKey::new(&start.namespace, &start.run_id);
+    let answer =
+        ask_run(led, &key, None, ask, Some(permit)).await.map_err(|refusal| run_error(&start.namespace, &start.run_id, &refusal))?;
+    let run = if answer.existing {
+        let started = context.store(led.shard).run_info(answer.uid).map_err(|error| errors::internal(&error))?;
+        let started = started.ok_or_else(|| errors::run_purged(&start.run_id, answer.uid))?;
+        if !is_repeated(start, &started) {
+            return Err(errors::request_id_reused(&start.request_id, &start.run_id));
+        }
+        None
+    } else {
+        metrics::counter!(names::RUNS_STARTED).increment(1);
+        slot.lock().take()
+    };
+    Ok(StartedRun { shard: led.shard, uid: answer.uid, existing: answer.existing, run })
+}
+
+/// False if the run was started by a request with the same id but other content. Only the workflow,
+/// its version and the input count, because they determine what the run does. Principal, labels and
+/// policies may differ, and a request without a version matches any.
+fn is_repeated(start: &StartRun, started: &RunInfo) -> bool {
+    if started.request_id != start.request_id || OF_NODES.iter().any(|prefix| start.request_id.starts_with(prefix)) {
+        return true;
+    }
+    let input = start.input.clone().unwrap_or_default();
+    start.workflow == started.workflow && [0, started.version].contains(&start.workflow_version) && is_same(&input, &started.input)
+}
+
+/// True if both payloads have the same value. JSON values are compared without regard to
+/// formatting.
+fn is_same(a: &Payload, b: &Payload) -> bool {
+    let read = |payload: &Payload| match &payload.data[..] {
+        b"" => Some(Value::Null),
+        data => serde_json::from_slice(data).ok(),
+    };
+    if a.is_json() && b.is_json() { a.data == b.data || read(a) == read(b) } else { a == b }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_id_belongs_to_a_workflow_and_an_input() {
+        let json = |text: &'static str| Payload { data: text.into(), encoding: String::new() };
+        let started = RunInfo {
+            workflow: "w".into(),
+            version: 3,
+            request_id: "q".into(),
+            input: json(r#"{"a": 1, "b": [2]}"#),
+            ..RunInfo::default()
+        };
+        let request = |workflow: &str, workflow_version, input: &'static str| {
+            StartRun::from(v1::StartRunRequest {
+                workflow: workflow.into(),
+                workflow_version,
+                request_id: "q".into(),
+                input: Some(v1::Payload { data: input.into(), encoding: "json".into() }),
+                ..v1::StartRunRequest::default()
+            })
+        };
+        let same = r#"{"b":[2],"a":1}"#;
+        assert!(is_repeated(&request("w", 0, same), &started), "written by another library, when there was a newer version perhaps");
+        assert!(is_repeated(&request("w", 3, same), &started));
+        assert!(!is_repeated(&request("w", 4, same), &started));
+        assert!(!is_repeated(&request("x", 0, same), &started));
+        assert!(!is_repeated(&request("w", 0, r#"{"a": 2, "b": [2]}"#), &started));
+        let by_event = StartRun { request_id: "trigger:t:1".into(), ..request("w", 0, "1") };
+        assert!(is_repeated(&by_event, &RunInfo { request_id: "trigger:t:1".into(), ..started.clone() }));
+        let other = StartRun { request_id: "p".into(), ..request("x", 0, "1") };
+        assert!(is_repeated(&other, &started), "the run was there before, and the policy is content with it");
+    }
+
+    #[test]
+    fn no_input_is_null_and_opaque_values_are_compared_as_they_are() {
+        let payload = |data: &'static str, encoding: &str| Payload { data: data.into(), encoding: encoding.into() };
+        assert!(is_same(&payload("", ""), &payload("null", "json")));
+        assert!(!is_same(&payload("", ""), &payload("0", "")));
+        assert!(is_same(&payload("x", "aes"), &payload("x", "aes")) && !is_same(&payload("1 ", "aes"), &payload("1", "aes")));
+    }
+}

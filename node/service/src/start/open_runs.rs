@@ -1,0 +1,237 @@
+//! The quota of open runs that each namespace has in a secure cluster.
+//!
+//! A node decides alone. It counts the open runs of the shards that it leads, and allows as large a part of the quota as it
+//! leads of all shards. Runs are spread evenly over the shards, so these parts add up to nearly the quota.
+//!
+//! Counting reads a key for each open run. So the node keeps the count, and adds the starts that follow. When the part seems
+//! to be used up, it counts again, which takes the runs into account that have ended.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quorus_node_base::observe::names;
+use quorus_node_leader::leadership::LedShard;
+use quorus_node_request::wire::errors;
+use quorus_node_state::store::{ShardStore, StoreError};
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::{ServiceContext, StartRun};
+
+/// How many keys may be read per millisecond to count the runs of one namespace, or to list those of all. Until the next
+/// count, an earlier one is used.
+const KEYS_PER_MS: u64 = 100;
+/// How long a count is used at most. The node may lead other shards by then.
+const COUNT_KEPT: Duration = Duration::from_secs(10);
+/// Maximum number of namespaces whose counts are kept.
+const NAMESPACES_MAX: usize = 10_000;
+
+/// The quota of open runs, and how many each namespace has on this node.
+pub struct OpenRuns {
+    /// Maximum number of open runs of a namespace in the whole cluster; 0 for any number.
+    quota: u64,
+    counts: Mutex<BTreeMap<String, Known>>,
+    /// The last count of all namespaces, and its time.
+    listed: tokio::sync::Mutex<Option<(Instant, BTreeMap<String, u64>)>>,
+}
+
+/// The last count of a namespace; `None` before the first one.
+type Known = Arc<tokio::sync::Mutex<Option<Count>>>;
+
+/// The open runs of a namespace in the shards that this node leads.
+#[derive(Clone, Copy)]
+struct Count {
+    counted: u64,
+    counted_at: Instant,
+    /// The counted runs and the starts since then.
+    runs: u64,
+}
+
+impl Count {
+    /// True if the runs have to be counted again before the next decision. `part` is how many are allowed.
+    fn is_due(self, part: u64, now: Instant) -> bool {
+        let age = now.duration_since(self.counted_at);
+        age >= pause_after(self.counted) && (self.runs >= part || age >= COUNT_KEPT)
+    }
+}
+
+/// The shortest time until the next count, after one that has read this many keys.
+fn pause_after(counted: u64) -> Duration {
+    Duration::from_millis(counted / KEYS_PER_MS)
+}
+
+impl OpenRuns {
+    /// Allows each namespace this many open runs; 0 for any number.
+    pub fn new(quota: u64) -> Self {
+        Self { quota, counts: Mutex::default(), listed: tokio::sync::Mutex::default() }
+    }
+
+    /// The largest number of open runs of a namespace; 0 for any number.
+    pub fn quota(&self) -> u64 {
+        self.quota
+    }
+
+    /// Adds a run to those of a namespace, which may have `part` of them on this node. Returns how many it has if there is
+    /// no room for another one. `count` counts the open runs; it is only awaited if that is necessary.
+    async fn add(
+        &self,
+        namespace: &str,
+        part: u64,
+        count: impl Future<Output = Result<u64, StoreError>>,
+    ) -> Result<Option<u64>, StoreError> {
+        let known = {
+            let mut counts = self.counts.lock();
+            if counts.len() >= NAMESPACES_MAX {
+                counts.clear();
+            }
+            counts.entry(namespace.to_owned()).or_default().clone()
+        };
+        // Other starts in this namespace wait for the count, and those in other namespaces don't.
+        let mut known = known.lock().await;
+        let now = Instant::now();
+        let mut current = match *known {
+            Some(current) if !current.is_due(part, now) => current,
+            _ => {
+                let counted = count.await?;
+                Count { counted, counted_at: now, runs: counted }
+            }
+        };
+        let is_full = current.runs >= part;
+        if !is_full {
+            current.runs += 1;
+        }
+        *known = Some(current);
+        Ok(is_full.then_some(current.runs))
+    }
+
+    /// Returns the number of open runs by namespace. `count` counts them; it is only awaited if the last count is too old.
+    /// A page of the console asks every two seconds.
+    async fn list(
+        &self,
+        count: impl Future<Output = Result<BTreeMap<String, u64>, StoreError>>,
+    ) -> Result<BTreeMap<String, u64>, StoreError> {
+        let mut listed = self.listed.lock().await;
+        let now = Instant::now();
+        if let Some((counted_at, runs)) = &*listed
+            && now.duration_since(*counted_at) < pause_after(runs.values().sum())
+        {
+            return Ok(runs.clone());
+        }
+        let runs = count.await?;
+        *listed = Some((now, runs.clone()));
+        Ok(runs)
+    }
+}
+
+/// Checks that the namespace of a run that is about to be started has room for another open run. This node leads the shard
+/// of the run.
+///
+/// # Errors
+/// QUOTA_EXCEEDED if there is no room.
+pub(crate) async fn check_quota(context: &ServiceContext, led: &LedShard, start: &StartRun) -> Result<(), Status> {
+    let quota = context.open_runs.quota;
+    if quota == 0 || !context.access.is_secure() {
+        return Ok(());
+    }
+    let broken = |error: StoreError| errors::internal(&error);
+    let led_here = context.led.terms().len().max(1) as u64;
+    let part = (quota * led_here).div_ceil(u64::from(context.shards()?).max(1));
+    let full = context.open_runs.add(&start.namespace, part, count_here(context, &start.namespace)).await;
+    let Some(runs) = full.map_err(broken)? else { return Ok(()) };
+    if opens_none(&context.store(led.shard), start).map_err(broken)? {
+        return Ok(());
+    }
+    metrics::counter!(names::QUOTA_REFUSALS).increment(1);
+    Err(errors::quota_exceeded(&start.namespace, runs, part, quota))
+}
+
+/// True if the request adds no open run: it is a repetition, or the run with its id is still open.
+fn opens_none(store: &ShardStore, start: &StartRun) -> Result<bool, StoreError> {
+    let Some(uid) = store.current_uid(&start.namespace, &start.run_id)? else { return Ok(false) };
+    let run = store.run_summary(uid)?;
+    Ok(run.is_some_and(|run| !run.head.status.is_final() || run.info.request_id == start.request_id))
+}
+
+/// Counts the open runs of a namespace in the shards that this node leads.
+async fn count_here(context: &ServiceContext, namespace: &str) -> Result<u64, StoreError> {
+    let mut runs = 0;
+    for (shard, _) in context.led.terms() {
+        runs += context.store(shard).open_runs(namespace, context.open_runs.quota)?;
+        // This may read thousands of keys, so let other tasks of this thread run in between.
+        tokio::task::yield_now().await;
+    }
+    Ok(runs)
+}
+
+/// Counts the open runs of all namespaces in the shards that this node leads. Returns nothing if there is no quota.
+pub async fn open_runs_here(context: &ServiceContext) -> Result<BTreeMap<String, u64>, Status> {
+    let quota = context.open_runs.quota;
+    if quota == 0 || !context.access.is_secure() {
+        return Ok(BTreeMap::new());
+    }
+    let count = async {
+        let mut runs: BTreeMap<String, u64> = BTreeMap::new();
+        for (shard, _) in context.led.terms() {
+            for (namespace, count) in context.store(shard).open_runs_by_namespace(quota)? {
+                *runs.entry(namespace).or_default() += count;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok::<_, StoreError>(runs)
+    };
+    context.open_runs.list(count).await.map_err(|error| errors::internal(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn runs_are_counted_when_the_part_seems_to_be_used_up() {
+        let open_runs = OpenRuns::new(9);
+        let (open, counts) = (Cell::new(0), Cell::new(0));
+        let count = || async {
+            counts.set(counts.get() + 1);
+            Ok::<_, StoreError>(open.get())
+        };
+        for _ in 0..3 {
+            assert_eq!(open_runs.add("shop", 3, count()).await.unwrap(), None);
+        }
+        assert_eq!(counts.get(), 1);
+        open.set(3);
+        assert_eq!(open_runs.add("shop", 3, count()).await.unwrap(), Some(3));
+        assert_eq!(open_runs.add("bank", 4, count()).await.unwrap(), None, "the other namespace has room");
+        open.set(2);
+        assert_eq!(open_runs.add("shop", 3, count()).await.unwrap(), None, "a run has ended");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_refused_starts_count_the_runs_rarely() {
+        let (open_runs, counts) = (OpenRuns::new(1_000), Cell::new(0));
+        let count = || async {
+            counts.set(counts.get() + 1);
+            Ok::<_, StoreError>(1_000)
+        };
+        for _ in 0..100 {
+            assert_eq!(open_runs.add("shop", 1_000, count()).await.unwrap(), Some(1_000));
+        }
+        assert_eq!(counts.get(), 1);
+        tokio::time::advance(Duration::from_millis(1_000 / KEYS_PER_MS)).await;
+        open_runs.add("shop", 1_000, count()).await.unwrap();
+        assert_eq!(counts.get(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_of_many_runs_is_used_again_for_a_while() {
+        let (open_runs, open) = (OpenRuns::new(1_000), Cell::new(0));
+        let list = async |now_open| {
+            open.set(now_open);
+            open_runs.list(async { Ok(BTreeMap::from([("shop".to_owned(), open.get())])) }).await.unwrap()["shop"]
+        };
+        assert_eq!((list(1).await, list(500).await, list(501).await), (1, 500, 500));
+        tokio::time::advance(Duration::from_millis(500 / KEYS_PER_MS)).await;
+        assert_eq!(list(502).await, 502);
+    }
+}

@@ -1,0 +1,8 @@
+//! The key families that are derived from the state of runs, to find them by something else than their id.
+
+pub(crate) mod expiry;
+pub mod list;
+pub(crate) mod listed;
+pub(crate) mod open;
+pub mod place;
+pub(crate) mod timer;
