@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use super::schedule::GenerationStart;
-use super::{Decider, End, permanent};
-use crate::expr::{parse_millis, parse_timestamp};
-use crate::run::{Instance, States, Verdict, verdict};
+use super::{Decider, End, permanent, task::schedule::GenerationStart};
 use crate::{
     EvaluationError, EventKind, Failure, Payload, Phase, PlannedFail, PlannedKind, PlannedTask, PlannedTemplate, PlannedWait, RunOn,
-    SkipCause, StepStatus, Timestamp, failure_type,
+    SkipCause, StepStatus, Timestamp,
+    expr::{parse_millis, parse_timestamp},
+    failure_type,
+    run::{Instance, States, Verdict, verdict},
 };
 
 impl<'d> Decider<'_, 'd, '_> {

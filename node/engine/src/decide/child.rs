@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::activate::{bounded_input, output};
-use super::{Decider, End, reserved};
-use crate::run::{Instance, States, View};
+use super::{
+    Decider, End,
+    activate::{bounded_input, output},
+    reserved,
+};
 use crate::{
     EventKind, Failure, Payload, Phase, PlannedChild, PlannedKind, Rejection, RunStatus, RunUid, StepId, StepStatus, failure_type,
+    run::{Instance, States, View},
 };
 
 /// The child run was accepted, or has begun to undo its work. A repeated answer changes nothing.
@@ -122,7 +125,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let parent = self.draft.run.info().uid.0;
         let words = [parent as u64, (parent >> 64) as u64, self.context.seed, self.draft.head().seq, u64::from(attempt)];
         let bytes = instance.id.as_str().bytes().map(u64::from);
-        let mix = |start: u64| words.into_iter().chain(bytes.clone()).fold(start, |hash, word| super::backoff::splitmix(hash ^ word));
+        let mix = |start: u64| words.into_iter().chain(bytes.clone()).fold(start, |hash, word| super::task::backoff::splitmix(hash ^ word));
         RunUid(u128::from(mix(1)) << 64 | u128::from(mix(2)))
     }
 

@@ -1,12 +1,11 @@
 //! FireTimer: a durable timer is due. The command is rejected as stale if the state has no such
 //! timer.
 
-use super::schedule::GenerationStart;
-use super::{Decider, reserved};
-use crate::run::{Instance, States};
+use super::{Decider, reserved, task::schedule::GenerationStart};
 use crate::{
     AttentionCause, EventKind, Failure, Outcome, PlannedKind, Rejection, RunStatus, StepId, StepState, StepStatus, TimerKind, Timestamp,
     failure_type,
+    run::{Instance, States},
 };
 
 pub(super) fn fire_timer(

@@ -1,7 +1,6 @@
 //! The dispatcher ends an attempt: its worker is gone, or the attempt ran out of time.
 
-use super::complete::is_recorded;
-use super::{Decider, reserved};
+use super::{Decider, reserved, task::complete::is_recorded};
 use crate::{AttemptRef, Outcome, Rejection};
 
 pub(super) fn abandon(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, reason: &str) -> Result<(), Rejection> {

@@ -6,7 +6,7 @@
 //!
 //! - [`activate`] starts a step that became ready, [`scope`] a container, [`child`] a child run;
 //! - [`budget`] checks whether the budget is used up;
-//! - [`attempt`] decides what follows from an attempt's outcome, [`end`] records the end of a step,
+//! - [`task::attempt`] decides what follows from an attempt's outcome, [`end`] records the end of a step,
 //!   [`stop`] stops the open steps of a scope;
 //! - [`settle`] runs at the end of each command: it starts ready steps and reviews each scope that
 //!   changed ([`review`] for containers, [`review_run`] for the run) until nothing more follows;
@@ -15,40 +15,34 @@
 mod activate;
 mod advance;
 mod approve;
-mod attempt;
-mod backoff;
 mod budget;
 mod cancel;
-mod checkpoint;
 mod child;
-mod complete;
 mod end;
 mod fire_timer;
 mod give_up;
-mod lease;
 mod limit_exceeded;
 mod pause;
 mod repair;
 mod review;
 mod review_run;
-mod schedule;
-mod schedule_timeout;
 mod scope;
 mod settle;
 mod signal;
 mod slot;
 mod start;
 mod stop;
+mod task;
 mod terminate;
 mod unwind;
 
 use end::End;
 use repair::Justification;
 
-use crate::run::{Draft, Instance, ScopeId, States, entry_at};
 use crate::{
     AttemptRef, Command, Context, Decision, Event, Failure, NextState, Phase, Rejection, Run, RunHead, RunStatus, StepId, StepState,
     failure_type,
+    run::{Draft, Instance, ScopeId, States, entry_at},
 };
 
 /// Decides which events a command leads to. The run does not change until these events are applied
@@ -114,15 +108,15 @@ impl<'d> Decider<'_, 'd, '_> {
     fn carry_out(&mut self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::Start(_) | Command::Redrive { .. } => Err(Rejection::RunExists),
-            Command::Lease { step, worker } => lease::lease(self, step, worker),
-            Command::Complete { attempt, outcome } => complete::complete(self, attempt, outcome),
-            Command::Checkpoint { attempt, checkpoint } => checkpoint::checkpoint(self, attempt, checkpoint),
+            Command::Lease { step, worker } => task::lease::lease(self, step, worker),
+            Command::Complete { attempt, outcome } => task::complete::complete(self, attempt, outcome),
+            Command::Checkpoint { attempt, checkpoint } => task::checkpoint::checkpoint(self, attempt, checkpoint),
             Command::ReportUsage { attempt, usage, ended } => budget::report_usage(self, attempt, usage, *ended),
             Command::Abandon { attempt, reason } => give_up::abandon(self, attempt, reason),
             Command::AttemptTimeout { attempt } => give_up::time_out(self, attempt, failure_type::ATTEMPT_TIMEOUT),
             Command::HeartbeatTimeout { attempt } => give_up::time_out(self, attempt, failure_type::HEARTBEAT_TIMEOUT),
             Command::LimitExceeded { step, limit } => limit_exceeded::limit_exceeded(self, step, limit),
-            Command::ScheduleTimeout { step, deadline } => schedule_timeout::schedule_timeout(self, step, *deadline),
+            Command::ScheduleTimeout { step, deadline } => task::schedule_timeout::schedule_timeout(self, step, *deadline),
             Command::FireTimer { step, kind, due } => fire_timer::fire_timer(self, step.as_ref(), *kind, *due),
             Command::Advance => advance::advance(self),
             Command::Cancel { principal, reason, compensate } => cancel::cancel(self, principal, reason, *compensate),

@@ -3,10 +3,11 @@
 
 use std::ops::Bound;
 
-use super::schedule::GenerationStart;
-use super::{Decider, Justification};
-use crate::run::{Instance, States, entry_at};
-use crate::{EventKind, Principal, Rejection, RunStatus, StepStatus, TimerKind, Timestamp};
+use super::{Decider, Justification, task::schedule::GenerationStart};
+use crate::{
+    EventKind, Principal, Rejection, RunStatus, StepStatus, TimerKind, Timestamp,
+    run::{Instance, States, entry_at},
+};
 
 /// Pausing a paused run changes nothing.
 pub(super) fn pause(decider: &mut Decider<'_, '_, '_>, principal: &Principal, reason: &str) -> Result<(), Rejection> {

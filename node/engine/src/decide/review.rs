@@ -3,12 +3,11 @@
 
 use std::ops::Bound;
 
-use super::activate::output;
-use super::{Decider, End, backoff, reserved};
-use crate::run::{Instance, ScopeId, States};
+use super::{Decider, End, activate::output, reserved, task::backoff};
 use crate::{
     EventKind, Failure, Millis, Payload, Phase, PlannedKind, PlannedRepeat, RetryPolicy, RunOn, ScopeState, StepId, StepStatus,
     failure_type,
+    run::{Instance, ScopeId, States},
 };
 
 /// What happens after a scope failed.
@@ -228,8 +227,8 @@ impl<'d> Decider<'_, 'd, '_> {
     pub(super) fn next_try(&self, instance: &Instance<'d>, failure: &Failure) -> Option<Millis> {
         let policy: &RetryPolicy = instance.step.retry.as_ref()?;
         let failures = self.draft.current(instance)?.failures + 1;
-        (super::attempt::is_retryable(policy, failure) && failures < policy.max_attempts).then(|| {
-            let delay = backoff::delay(policy, failures, self.context.seed, super::attempt::salt(instance, failures));
+        (super::task::attempt::is_retryable(policy, failure) && failures < policy.max_attempts).then(|| {
+            let delay = backoff::delay(policy, failures, self.context.seed, super::task::attempt::salt(instance, failures));
             failure.retry_after.map_or(delay, |after| delay.max(after))
         })
     }

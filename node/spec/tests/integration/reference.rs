@@ -77,7 +77,7 @@ fn bounds() -> String {
         ),
         (
             "preemptions of a step without pools",
-            number(constant("node/engine/src/decide/attempt.rs", "PREEMPTIONS_MAX")),
+            number(constant("node/engine/src/decide/task/attempt.rs", "PREEMPTIONS_MAX")),
             "a `gate` and a guard, which only watch, bear any number".into(),
         ),
         ("`for_each.max_parallel`", number(kind("containers", "PARALLEL")), number(kind("containers", "PARALLEL_MAX"))),

@@ -11,10 +11,13 @@
 //! `fold` decides whether the outcome leaves the step in doubt. A step that was asked to stop is
 //! not retried.
 
-use super::schedule::GenerationStart;
-use super::{Decider, End, backoff, reserved};
-use crate::run::{Instance, States};
-use crate::{BuiltIn, EventKind, Failure, Millis, Outcome, Payload, PlannedTask, RetryPolicy, StepState, StepStatus, failure_type};
+use super::{backoff, schedule::GenerationStart};
+use crate::{
+    BuiltIn, EventKind, Failure, Millis, Outcome, Payload, PlannedTask, RetryPolicy, StepState, StepStatus,
+    decide::{Decider, End, reserved},
+    failure_type,
+    run::{Instance, States},
+};
 
 /// Maximum number of preemptions of a step. Steps with pools have their own limits, and gates have
 /// none.
@@ -32,7 +35,7 @@ enum Next {
 
 impl<'d> Decider<'_, 'd, '_> {
     /// Records how the current attempt ended, and retries or ends the step.
-    pub(super) fn end_attempt(&mut self, instance: &Instance<'d>, outcome: Outcome) {
+    pub(in crate::decide) fn end_attempt(&mut self, instance: &Instance<'d>, outcome: Outcome) {
         let Some((task, state)) = instance.step.kind.task().zip(self.draft.step(&instance.id)) else { return };
         let (attempt, pool) = (state.attempt, state.pool);
         let next = self.next(instance, task, state, &outcome);
@@ -125,14 +128,14 @@ fn preempted(task: &PlannedTask, state: &StepState) -> Option<Next> {
 }
 
 /// Salt for the jitter, so that steps that are retried by the same decision get different delays.
-pub(super) fn salt(instance: &Instance<'_>, attempt: u32) -> u64 {
+pub(in crate::decide) fn salt(instance: &Instance<'_>, attempt: u32) -> u64 {
     let items =
         instance.id.as_str().bytes().filter(u8::is_ascii_digit).fold(0_u64, |hash, digit| hash.wrapping_mul(31).wrapping_add(digit.into()));
     let items = if instance.id.is_plain() && instance.within().is_none() { 0 } else { items };
     ((instance.step.index as u64) << 32 | u64::from(attempt)) ^ items.wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
-pub(super) fn is_retryable(policy: &RetryPolicy, failure: &Failure) -> bool {
+pub(in crate::decide) fn is_retryable(policy: &RetryPolicy, failure: &Failure) -> bool {
     !failure.non_retryable && !policy.non_retryable.contains(&failure.kind)
 }
 

@@ -2,11 +2,14 @@
 //! has none. It is never queued in the same pool again.
 
 use super::schedule::GenerationStart;
-use super::{Decider, reserved};
-use crate::run::{Instance, States};
-use crate::{EventKind, Failure, Rejection, StepId, StepStatus, Timestamp, failure_type};
+use crate::{
+    EventKind, Failure, Rejection, StepId, StepStatus, Timestamp,
+    decide::{Decider, reserved},
+    failure_type,
+    run::{Instance, States},
+};
 
-pub(super) fn schedule_timeout(decider: &mut Decider<'_, '_, '_>, step: &StepId, deadline: Timestamp) -> Result<(), Rejection> {
+pub(in crate::decide) fn schedule_timeout(decider: &mut Decider<'_, '_, '_>, step: &StepId, deadline: Timestamp) -> Result<(), Rejection> {
     decider.alive()?;
     let instance = decider.instance(step)?;
     let Some(state) = decider.draft.current(&instance) else { return Err(Rejection::StaleTimer) };
@@ -23,7 +26,7 @@ pub(super) fn schedule_timeout(decider: &mut Decider<'_, '_, '_>, step: &StepId,
 }
 
 impl<'d> Decider<'_, 'd, '_> {
-    pub(super) fn not_taken(&mut self, instance: &Instance<'d>) {
+    pub(in crate::decide) fn not_taken(&mut self, instance: &Instance<'d>) {
         let Some((state, task)) = self.draft.current(instance).zip(instance.step.kind.task()) else { return };
         let pool = state.pool + 1;
         if (pool as usize) < task.pools.len() {

@@ -1,11 +1,9 @@
 //! Lease: a worker has room for a queued task and gets its lease.
 
-use super::Decider;
 use super::schedule::GenerationStart;
-use crate::run::States;
-use crate::{Rejection, StepId, StepStatus, WorkerId};
+use crate::{Rejection, StepId, StepStatus, WorkerId, decide::Decider, run::States};
 
-pub(super) fn lease(decider: &mut Decider<'_, '_, '_>, step: &StepId, worker: &WorkerId) -> Result<(), Rejection> {
+pub(in crate::decide) fn lease(decider: &mut Decider<'_, '_, '_>, step: &StepId, worker: &WorkerId) -> Result<(), Rejection> {
     decider.alive()?;
     let instance = decider.instance(step)?;
     let is_queued = decider.draft.current(&instance).is_some_and(|state| state.status == StepStatus::Queued);

@@ -1,9 +1,12 @@
 //! Checkpoint: a worker stores its progress for the next attempt.
 
-use super::Decider;
-use crate::{AttemptRef, EventKind, Payload, Rejection};
+use crate::{AttemptRef, EventKind, Payload, Rejection, decide::Decider};
 
-pub(super) fn checkpoint(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, checkpoint: &Payload) -> Result<(), Rejection> {
+pub(in crate::decide) fn checkpoint(
+    decider: &mut Decider<'_, '_, '_>,
+    attempt: &AttemptRef,
+    checkpoint: &Payload,
+) -> Result<(), Rejection> {
     let (instance, state) = decider.live(attempt)?;
     // Every heartbeat repeats the last checkpoint, so record only one that changed or is from a new
     // attempt.

@@ -1,11 +1,14 @@
 //! Complete: a worker reports how its attempt ended.
 
-use super::{Decider, reserved};
-use crate::{AttemptRef, Failure, Outcome, Payload, Rejection, failure_type};
+use crate::{
+    AttemptRef, Failure, Outcome, Payload, Rejection,
+    decide::{Decider, reserved},
+    failure_type,
+};
 
 /// A repeated report gets the same answer, even after the run ended. Any other report about an
 /// ended attempt is rejected.
-pub(super) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, outcome: &Outcome) -> Result<(), Rejection> {
+pub(in crate::decide) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, outcome: &Outcome) -> Result<(), Rejection> {
     let outcome = within_bounds(outcome);
     match decider.live(attempt).map(|(instance, _)| instance) {
         Ok(instance) => {
@@ -19,7 +22,7 @@ pub(super) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, 
 }
 
 /// True if this outcome of the attempt is recorded already.
-pub(super) fn is_recorded(decider: &Decider<'_, '_, '_>, attempt: &AttemptRef, outcome: &Outcome) -> bool {
+pub(in crate::decide) fn is_recorded(decider: &Decider<'_, '_, '_>, attempt: &AttemptRef, outcome: &Outcome) -> bool {
     let recorded = decider.draft.step(&attempt.step).map(|state| state.outcomes.as_slice()).unwrap_or_default();
     recorded.iter().any(|known| known.attempt == attempt.attempt && known.token == attempt.token && known.kind == outcome.kind())
 }

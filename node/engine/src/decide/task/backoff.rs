@@ -6,7 +6,7 @@ use crate::{Millis, RetryPolicy};
 /// coefficient^(failed-1))`. With jitter it is a random time between zero and that. `seed` is the
 /// random seed of the decision; `salt` gives each step and attempt of one decision a different
 /// delay.
-pub(super) fn delay(policy: &RetryPolicy, failed: u32, seed: u64, salt: u64) -> Millis {
+pub(in crate::decide) fn delay(policy: &RetryPolicy, failed: u32, seed: u64, salt: u64) -> Millis {
     let growth = policy.backoff_coefficient.powi(i32::try_from(failed.saturating_sub(1)).unwrap_or(i32::MAX));
     // `growth` may be infinite, and zero times infinity is not a number. So a policy without delay
     // is handled separately.
@@ -16,7 +16,7 @@ pub(super) fn delay(policy: &RetryPolicy, failed: u32, seed: u64, salt: u64) -> 
 }
 
 /// SplitMix64: spreads the bits of its input.
-pub(super) fn splitmix(seed: u64) -> u64 {
+pub(in crate::decide) fn splitmix(seed: u64) -> u64 {
     let mut z = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

@@ -1,19 +1,21 @@
 //! Schedules a task: leases it at once if a worker has room, and queues it otherwise.
 
-use super::Decider;
-use crate::run::{Instance, States};
-use crate::{EventKind, Payload, PlannedPool, PlannedTask, Timestamp, Token, WorkerId};
+use crate::{
+    EventKind, Payload, PlannedPool, PlannedTask, Timestamp, Token, WorkerId,
+    decide::Decider,
+    run::{Instance, States},
+};
 
 /// Values that are recorded only with the first event of a step's generation.
 #[derive(Default)]
-pub(super) struct GenerationStart {
-    pub(super) input: Option<Payload>,
-    pub(super) step_deadline: Option<Timestamp>,
+pub(in crate::decide) struct GenerationStart {
+    pub(in crate::decide) input: Option<Payload>,
+    pub(in crate::decide) step_deadline: Option<Timestamp>,
 }
 
 impl<'d> Decider<'_, 'd, '_> {
     /// Leases or queues the task, for its first attempt or a retry.
-    pub(super) fn schedule(&mut self, instance: &Instance<'d>, task: &PlannedTask, first: GenerationStart) {
+    pub(in crate::decide) fn schedule(&mut self, instance: &Instance<'d>, task: &PlannedTask, first: GenerationStart) {
         let step_deadline = first.step_deadline.or_else(|| self.draft.current(instance)?.step_deadline);
         self.leave_late_pools(instance, task, step_deadline);
         let queue = self.queue(instance, task);
@@ -36,7 +38,7 @@ impl<'d> Decider<'_, 'd, '_> {
         }
     }
 
-    pub(super) fn lease(&mut self, instance: &Instance<'d>, task: &PlannedTask, worker: WorkerId, first: GenerationStart) {
+    pub(in crate::decide) fn lease(&mut self, instance: &Instance<'d>, task: &PlannedTask, worker: WorkerId, first: GenerationStart) {
         let queue = self.queue(instance, task);
         let attempt = self.draft.current(instance).map_or(0, |state| state.attempt) + 1;
         let token = Token::new(self.context.era, self.draft.head().seq + 1);

@@ -1,0 +1,9 @@
+//! The decisions about the attempts of a task, from its queue to its outcome.
+
+pub(super) mod attempt;
+pub(super) mod backoff;
+pub(super) mod checkpoint;
+pub(super) mod complete;
+pub(super) mod lease;
+pub(super) mod schedule;
+pub(super) mod schedule_timeout;
