@@ -11,10 +11,10 @@
 #![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod actors;
 pub mod clock_guard;
 pub mod dispatch;
-pub mod leader;
-pub mod leadership;
-pub mod replicas;
+pub mod local_replicas;
+pub mod mailboxes;
 pub mod supervisor;
 pub mod traces;

@@ -17,9 +17,9 @@ use quorus_raft::{Group, GroupId, Leadership};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
 use crate::{
+    actors::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor},
     dispatch::Ticker,
-    leader::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor},
-    leadership::ShardMessage,
+    mailboxes::ShardMessage,
 };
 
 /// Pause before a failed supervisor is started again, if this node still leads the shard.

@@ -13,9 +13,9 @@ use quorus_node_base::{
 };
 use quorus_node_cluster::{backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner};
 use quorus_node_leader::{
+    actors::{LeaderContext, PlanCache, Retention},
     dispatch::{Dispatcher, PermitPort},
-    leader::{LeaderContext, PlanCache, Retention},
-    leadership::LedShards,
+    mailboxes::LedShards,
     traces::Traces,
 };
 use quorus_node_request::{

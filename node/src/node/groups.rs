@@ -10,7 +10,7 @@ use quorus_node_cluster::{
     members::{Keeper, Mover},
     recover,
 };
-use quorus_node_leader::replicas::{ChangedReplicas, Replicas};
+use quorus_node_leader::local_replicas::{ChangedReplicas, LocalReplicas};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{SYSTEM_GROUP, SystemReplica};
 use quorus_raft::{Group, GroupConfig};
@@ -78,9 +78,9 @@ impl Node {
         planner.start(host.clone(), system.clone(), draining.clone());
     }
 
-    pub(super) fn replicas(&self) -> Replicas {
+    pub(super) fn replicas(&self) -> LocalReplicas {
         let ServiceContext { node_id, host, disk, changes, system, .. } = &*self.context;
-        Replicas {
+        LocalReplicas {
             me: *node_id,
             host: host.clone(),
             disk: disk.clone(),

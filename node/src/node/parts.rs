@@ -22,9 +22,9 @@ use quorus_node_cluster::{
     members::{Planner, Registrar, Rules},
 };
 use quorus_node_leader::{
+    actors::{Exporter, PlanCache, Retention},
     dispatch::{Dispatcher, PermitPort, PermitPortParts, Times},
-    leader::{Exporter, PlanCache, Retention},
-    leadership::LedShards,
+    mailboxes::LedShards,
     traces::Traces,
 };
 use quorus_node_request::admission::Admission;

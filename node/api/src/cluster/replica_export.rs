@@ -12,7 +12,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use quorus_engine::RunUid;
-use quorus_node_leader::leader::PlanCache;
+use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::wire::{history_event, to_proto};
 use quorus_node_state::{
     replica::hash_row,

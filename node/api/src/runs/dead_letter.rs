@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use quorus_engine::{RunUid, StepId};
-use quorus_node_leader::leader::DeadLetter;
+use quorus_node_leader::actors::DeadLetter;
 use quorus_node_request::{
     routing,
     wire::{RequestContext, SizeLimit, errors, limits, room::is_item, to_proto, value_location::run_name},

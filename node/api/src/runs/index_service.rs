@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_node_leader::leadership::LedShard;
+use quorus_node_leader::mailboxes::LedShard;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto};
 use quorus_node_service::{
     LeaderCall,

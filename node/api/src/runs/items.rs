@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::{PlannedKind, Rejection, StepId};
-use quorus_node_leader::leadership::Refusal;
+use quorus_node_leader::mailboxes::Refusal;
 use quorus_node_request::wire::{SizeLimit, errors, limits, value_location::run_name};
 use quorus_node_service::{ServiceContext, run_error, uid_of};
 use quorus_node_state::store::LoadedRun;

@@ -4,7 +4,7 @@
 //! that must never be seen has to be a secret.
 
 use quorus_engine::{Event, EventKind, Payload, Plan};
-use quorus_node_leader::leader::PlanCache;
+use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::wire::to_proto;
 use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;

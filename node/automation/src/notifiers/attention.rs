@@ -10,7 +10,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use quorus_node_leader::leader::{DeadLetter, PlanError};
+use quorus_node_leader::actors::{DeadLetter, PlanError};
 use quorus_node_service::ServiceContext;
 use quorus_node_workers::executors::{CloudEvent, NotTaken, OperatorClient};
 use reqwest::Url;

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_node_base::observe::names;
-use quorus_node_leader::leadership::LedShard;
+use quorus_node_leader::mailboxes::LedShard;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     store::{NoticeKey, StoreError},

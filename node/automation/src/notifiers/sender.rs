@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorus_node_base::net::http_url;
-use quorus_node_leader::leader::secret_places;
+use quorus_node_leader::actors::secret_places;
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{SecretBook, SystemStore};
 use quorus_node_workers::executors::{NotTaken, OperatorClient};

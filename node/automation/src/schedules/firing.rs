@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, StreamExt};
 use quorus_node_base::observe::names;
-use quorus_node_leader::leadership::{OnConflict, OnReuse};
+use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::{
     definitions::{schedule::Definition, timing::rfc3339},
     wire::{RequestContext, errors, errors::reason, from_proto, to_proto},

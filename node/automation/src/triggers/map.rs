@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::FormulaTemplate;
-use quorus_node_leader::leader::{ALERT_LABEL, alert_time};
+use quorus_node_leader::actors::{ALERT_LABEL, alert_time};
 use quorus_node_request::definitions::{
     resource::short_hash,
     trigger::{Definition, Start},

@@ -4,7 +4,7 @@
 use quorus_engine::{Credits, PlannedStep, PlannedTask, WorkerId};
 
 use super::{Dispatcher, Selectors, SubQueue};
-use crate::leadership::{Credit, ReservedCredit};
+use crate::mailboxes::{Credit, ReservedCredit};
 
 /// The credits that one decision takes. Each credit names the worker's session that granted it. Dropping this value
 /// returns the credits that were not spent.

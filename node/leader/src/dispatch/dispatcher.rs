@@ -32,7 +32,7 @@ use super::{
     LeaseEntry, LeaseName, Overdue, PermitEnd, SubQueue, WaitingTask, may_serve,
     tables::{Tables, send},
 };
-use crate::leadership::{Ask, Credit, CreditOwner, LedShard, LedShards, Reply, Request, SessionKey};
+use crate::mailboxes::{Ask, Credit, CreditOwner, LedShard, LedShards, Reply, Request, SessionKey};
 
 /// Durations of leases, heartbeats and elections.
 #[derive(Clone, Copy, Debug)]

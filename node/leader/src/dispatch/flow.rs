@@ -12,7 +12,7 @@ use quorus_node_state::{
 };
 
 use super::{Depth, Dispatcher};
-use crate::leadership::Ask;
+use crate::mailboxes::Ask;
 
 /// The permits that the leaders on this node hold, and those that they want. The limit coordinator
 /// gets this report.

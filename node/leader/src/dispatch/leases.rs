@@ -16,7 +16,7 @@ use quorus_engine::{AttemptRef, Millis, RunUid, StepId, Timestamp, WorkerId};
 use tokio::time::Instant;
 
 use super::LeaseName;
-use crate::leadership::SessionKey;
+use crate::mailboxes::SessionKey;
 
 /// The lease of an attempt, with its deadlines.
 #[derive(Clone, Debug)]

@@ -17,7 +17,7 @@ use quorus_proto::{
 };
 
 use super::{Dispatcher, LeaseName, LinkSender, OutcomeAction, Session};
-use crate::leadership::{Ask, LedShard, Refusal, Reply, Request, SessionKey};
+use crate::mailboxes::{Ask, LedShard, Refusal, Reply, Request, SessionKey};
 
 /// Serves a gateway's link until the link ends or the same gateway opens a newer one.
 pub async fn serve(dispatcher: Dispatcher, requests: impl Stream<Item = LinkRequest>, link: LinkSender) {

@@ -13,7 +13,7 @@ use super::{
     may_serve,
     tables::{Link, demand, send},
 };
-use crate::leadership::{Ask, SessionKey};
+use crate::mailboxes::{Ask, SessionKey};
 
 /// How to handle an outcome that a worker reports.
 #[derive(Clone, Debug, PartialEq)]
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
     use crate::{
         dispatch::{LeaseEntry, SubQueue, Times, serve_link},
-        leadership::LedShards,
+        mailboxes::LedShards,
     };
 
     fn dispatcher() -> Dispatcher {

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::{
         dispatch::{LeaseEntry, LeaseName, Session, Times},
-        leadership::{LedShards, SessionKey},
+        mailboxes::{LedShards, SessionKey},
     };
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use super::{
     Dispatcher, PermitEnd, SubQueue, WaitingTask,
     tables::{Parked, Tables},
 };
-use crate::leadership::{Answer, Ask, Credit, Refusal, Reply, Request, ReservedCredit, SessionKey};
+use crate::mailboxes::{Answer, Ask, Credit, Refusal, Reply, Request, ReservedCredit, SessionKey};
 
 /// How long a task is kept back after the engine failed on it, before it is queued again.
 const PARKED_FOR: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use quorus_proto::peer::LinkResponse;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::{SubQueue, bound, fits};
-use crate::leadership::{Credit, SessionKey};
+use crate::mailboxes::{Credit, SessionKey};
 
 /// Sends a leader's messages to a gateway. The channel has no bound of its own: credits, held
 /// leases and heartbeats limit how many messages are in it.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     LeaseEntry, LeaseName, Leases, LinkSender, Sessions, SubQueue, Waiting, WaitingTask, bound, permits::Permits, sub_queue::in_namespace,
 };
-use crate::leadership::SessionKey;
+use crate::mailboxes::SessionKey;
 
 #[derive(Default)]
 pub(super) struct Tables {

@@ -2,8 +2,8 @@
 
 use quorus_engine::{Command, RunUid, StepId};
 use quorus_node_leader::{
-    leader::DeadLetter,
-    leadership::{Ask, LedShard},
+    actors::DeadLetter,
+    mailboxes::{Ask, LedShard},
 };
 use quorus_node_request::{
     routing::RunKey,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorus_engine::{Command, Context, Millis, NoCredits, Plan, PlanRef, PlannedStep, Principal, Run, decide};
-use quorus_node_leader::leadership::Refusal;
+use quorus_node_leader::mailboxes::Refusal;
 use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_node_state::{
     store::{LoadedRun, ShardStore},

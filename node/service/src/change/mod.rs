@@ -10,7 +10,7 @@ pub(crate) mod redrive;
 pub mod schemas;
 
 use quorus_engine::{Command, Payload, Principal};
-use quorus_node_leader::leadership::Ask;
+use quorus_node_leader::mailboxes::Ask;
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, limits},

@@ -7,7 +7,7 @@
 
 use prost::Message;
 use quorus_engine::Command;
-use quorus_node_leader::leadership::Ask;
+use quorus_node_leader::mailboxes::Ask;
 use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_node_state::store::{RequestDigest, id_of_change};
 use quorus_proto::v1;

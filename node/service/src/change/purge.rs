@@ -1,7 +1,7 @@
 //! Removes an ended run by request, before its retention is over.
 
 use quorus_engine::RunUid;
-use quorus_node_leader::{leader::RemoveError, leadership::LedShard};
+use quorus_node_leader::{actors::RemoveError, mailboxes::LedShard};
 use quorus_node_request::wire::errors;
 use quorus_node_state::replica::BatchAnswer;
 use quorus_proto::v1;

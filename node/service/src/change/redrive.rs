@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use prost::Message as _;
 use quorus_engine::{Command, Event, EventKind, Parent, Payload, Run, RunInfo, RunUid, SkipCause, StepId, StepState, StepStatus};
-use quorus_node_leader::leadership::{Ask, LedShard};
+use quorus_node_leader::mailboxes::{Ask, LedShard};
 use quorus_node_request::{
     routing::RunKey,
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors, errors::reason, from_proto},

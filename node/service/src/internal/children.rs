@@ -6,7 +6,7 @@
 
 use futures::FutureExt;
 use quorus_engine::{Command, EventKind, Failure, Parent, Principal, Rejection, RunInfo, RunStatus, RunUid, StepId, failure_type};
-use quorus_node_leader::leadership::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
+use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, from_proto, to_proto},

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorus_node_leader::leader::RunMessages;
+use quorus_node_leader::actors::RunMessages;
 use quorus_node_request::wire::{RequestContext, errors};
 use quorus_proto::peer;
 use tonic::Status;

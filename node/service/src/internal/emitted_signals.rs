@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::{Payload, Principal};
-use quorus_node_leader::leadership::{OnConflict, OnReuse};
+use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, from_proto};
 use quorus_node_workers::executors::{SignalError, SignalRequest, Signals};
 use serde_json::Value;

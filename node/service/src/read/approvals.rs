@@ -5,7 +5,7 @@
 //! approval is not searched at all.
 
 use quorus_engine::{Plan, PlannedApproval, PlannedKind, StepId, StepStatus};
-use quorus_node_leader::leader::PlanCache;
+use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::{LoadedRun, RunPlace, ShardStore, StoreError, digest};
 use tonic::Status;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorus_engine::Rejection;
-use quorus_node_leader::leadership::Refusal;
+use quorus_node_leader::mailboxes::Refusal;
 use quorus_node_request::{
     caller,
     caller::CallerKind,

@@ -1,7 +1,7 @@
 //! Sends a request to the actor of a run on this node.
 
 use quorus_engine::RunUid;
-use quorus_node_leader::leadership::{Answer, Ask, LedShard, Refusal, Reply, Request};
+use quorus_node_leader::mailboxes::{Answer, Ask, LedShard, Refusal, Reply, Request};
 use quorus_node_request::{admission::Permit, routing::RunKey};
 use tokio::sync::oneshot;
 

@@ -10,7 +10,7 @@ mod request;
 
 use quorus_engine::{Payload, RunInfo, RunUid};
 use quorus_node_base::observe::names;
-use quorus_node_leader::leadership::{Ask, LedShard, StartAsk, StartedSlot};
+use quorus_node_leader::mailboxes::{Ask, LedShard, StartAsk, StartedSlot};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorus_node_base::observe::names;
-use quorus_node_leader::leadership::LedShard;
+use quorus_node_leader::mailboxes::LedShard;
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::{ShardStore, StoreError};
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::{Payload, Principal, Timestamp};
-use quorus_node_leader::leadership::{OnConflict, OnReuse};
+use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits, to_proto};
 use quorus_node_state::store::CHANGE_MARK;
 use quorus_proto::{REFERENCE_ENCODING, v1};

@@ -7,7 +7,7 @@
 
 use futures::FutureExt;
 use quorus_engine::Rejection;
-use quorus_node_leader::leadership::{Ask, LedShard, OnConflict, Refusal};
+use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, Refusal};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors},

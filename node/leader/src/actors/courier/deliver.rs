@@ -22,8 +22,8 @@ use tonic::Status;
 
 use super::held::{HeldBack, HeldRuns};
 use crate::{
-    leader::{LeaderContext, OutboxEntry, RunMessages},
-    leadership::{Ask, LedShard, Refusal, Reply, Request},
+    actors::{LeaderContext, OutboxEntry, RunMessages},
+    mailboxes::{Ask, LedShard, Refusal, Reply, Request},
     traces::Traces,
 };
 

@@ -102,7 +102,7 @@ mod tests {
     use quorus_engine::Command;
 
     use super::*;
-    use crate::leadership::{Ask, Reply};
+    use crate::mailboxes::{Ask, Reply};
 
     fn request() -> Request {
         Request { uid: None, ask: Ask::Command(Command::Advance), credit: None, reply: Reply::nobody(), permit: None }

@@ -42,7 +42,7 @@ use self::{
     pending::Pending,
 };
 use super::OutboxEntry;
-use crate::leadership::LedShard;
+use crate::mailboxes::LedShard;
 
 /// Maximum number of deliveries that are under way at a time.
 const IN_FLIGHT_MAX: usize = 64;

@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
-    leadership::{LedShard, ShardMessage},
+    mailboxes::{LedShard, ShardMessage},
     traces::{ShardTraces, Traces},
 };
 

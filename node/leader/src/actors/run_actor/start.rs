@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     dispatch::CreditDraw,
-    leadership::{Answer, OnConflict, OnReuse, Refusal, StartAsk},
+    mailboxes::{Answer, OnConflict, OnReuse, Refusal, StartAsk},
 };
 
 /// A started run with more steps is not copied for the caller: the copy would keep this thread busy.

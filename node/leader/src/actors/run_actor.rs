@@ -49,7 +49,7 @@ use super::{
 };
 use crate::{
     dispatch::CreditDraw,
-    leadership::{Answer, Ask, Decided, LedShard, Mailbox, Refusal, Reply, Request},
+    mailboxes::{Answer, Ask, Decided, LedShard, Mailbox, Refusal, Reply, Request},
     traces::ShardTraces,
 };
 

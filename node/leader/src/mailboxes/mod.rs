@@ -1,7 +1,7 @@
 //! What the rest of a node sees of the shards that it leads: the mailboxes of their runs, and the
 //! requests that are put into them.
 //!
-//! [`crate::dispatch`] and the API send requests; the run actors of [`crate::leader`] answer them.
+//! [`crate::dispatch`] and the API send requests; the run actors of [`crate::actors`] answer them.
 //!
 //! Reading order: [`request`] (the messages to a run actor), [`credit`] (the capacity of workers
 //! that comes with a request), [`mailbox`] (the waiting requests of a run), [`led`] (the shards).

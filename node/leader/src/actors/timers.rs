@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use super::due::{Cursor, PAGE, ScanEnd};
 use crate::{
     dispatch::Dispatcher,
-    leadership::{Ask, LedShard, Reply, Request},
+    mailboxes::{Ask, LedShard, Reply, Request},
 };
 
 /// If a timer is still in the index this long after its command was sent, the command is sent

@@ -32,7 +32,7 @@ const FIRST_EPOCH: u64 = 1;
 
 /// The replicas on this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Replicas {
+pub struct LocalReplicas {
     /// The id of this node.
     pub me: NodeId,
     /// The host of the open Raft groups.
@@ -56,7 +56,7 @@ pub struct ChangedReplicas {
     pub deleted: Vec<GroupId>,
 }
 
-impl Replicas {
+impl LocalReplicas {
     /// Makes this node's replicas match the record in group 0, several of them at once. Adds each change to `changed` as
     /// soon as it is made.
     ///

@@ -1,7 +1,7 @@
 //! The work that only a shard's leader does: it decides requests, acts on the decisions and fires
 //! timers.
 //!
-//! Requests come through the mailboxes of [`crate::leadership`]. Reading order: [`run_actor`] (decides), [`proposer`]
+//! Requests come through the mailboxes of [`crate::mailboxes`]. Reading order: [`run_actor`] (decides), [`proposer`]
 //! (replicates decisions), [`timers`] (fires timers), [`retention`] (removes ended runs), [`shard`] (binds all of
 //! them to one term), [`export`], [`dead_letter`], [`effects`], [`outbox`], [`courier`] and [`run_messages`] (deliver
 //! the outbox of runs), [`meters`] (usage of budgets that runs share), [`results`] (the results of runs, for

@@ -19,7 +19,7 @@ use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::{PlanCache, dead_letter, export::Exporter};
-use crate::leadership::LedShard;
+use crate::mailboxes::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
 const LOOK: Duration = Duration::from_secs(1);

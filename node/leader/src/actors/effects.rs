@@ -21,7 +21,7 @@ use ractor::ActorRef;
 use super::{secrets, task, timers::TimerMessage};
 use crate::{
     dispatch::{CreditDraw, Dispatcher, LeaseEntry, LeaseName, PermitEnd},
-    leadership::{Credit, SessionKey},
+    mailboxes::{Credit, SessionKey},
     traces::Traces,
 };
 
@@ -333,7 +333,7 @@ mod tests {
     use super::*;
     use crate::{
         dispatch::{Times, serve_link},
-        leadership::LedShards,
+        mailboxes::LedShards,
     };
 
     struct NoTimers;

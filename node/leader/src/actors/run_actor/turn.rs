@@ -9,7 +9,7 @@ use quorus_node_request::routing::RunKey;
 use quorus_node_state::{formats::Format, limits::Meter, store::RequestDigest};
 use quorus_proto::log;
 
-use crate::{leader::results::FirstEnd, leadership::SessionKey, traces::Traced};
+use crate::{actors::results::FirstEnd, mailboxes::SessionKey, traces::Traced};
 
 /// The decisions that a run actor has made so far in this turn.
 #[derive(Default)]
