@@ -4,6 +4,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 lines_max=600
+entries_max=25
 bad=0
 
 complain() {
@@ -34,11 +35,11 @@ for file in "${sources[@]}"; do
 done
 
 # Each crate may depend only on what the architecture allows.
-forbid() { # forbid MANIFEST CRATE...
+forbid() { # forbid MANIFEST CRATE...: a name also stands for those that have one more word
     local manifest=$1 crate
     shift
     for crate in "$@"; do
-        if sed '/^\[dev-dependencies\]/,/^\[[^d]/d' "$manifest" | grep -qE "^$crate(\.workspace)? *="; then
+        if sed '/^\[dev-dependencies\]/,/^\[[^d]/d' "$manifest" | grep -qE "^$crate(-[a-z]+)?(\.workspace)? *="; then
             complain "$manifest: must not depend on $crate (ARCHITECTURE.md, Code map)"
         fi
     done
@@ -48,7 +49,10 @@ forbid node/lease/Cargo.toml tokio tonic rand quorus-engine quorus-raft quorus-n
 forbid node/tls/Cargo.toml tonic prost quorus-proto quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
 forbid raft/Cargo.toml quorus-engine quorus-spec quorus-node quorus-client quorus-mutants ractor
 forbid proto/Cargo.toml quorus-engine quorus-spec quorus-raft quorus-node quorus-client
-forbid node/Cargo.toml openraft quorus-client quorus-chaos quorus-mutants quorus-benches
+for manifest in node/Cargo.toml node/*/Cargo.toml; do
+    forbid "$manifest" openraft quorus-client quorus-chaos quorus-mutants quorus-benches
+done
+forbid node/console/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
 forbid benches/options/Cargo.toml quorus-proto quorus-engine quorus-client quorus-node quorus-chaos tokio
 forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-spec quorus-client quorus-node quorus-chaos
 forbid client/Cargo.toml openraft rocksdb quorus-raft quorus-node quorus-chaos quorus-mutants quorus-benches
@@ -57,6 +61,19 @@ forbid client/Cargo.toml openraft rocksdb quorus-raft quorus-node quorus-chaos q
 while IFS= read -r hit; do
     complain "$hit: a stored message must not import the API (quorus/v1)"
 done < <(grep -nE '^import .*"quorus/v1/' proto/proto/quorus/log/v1/*.proto | cut -d: -f1,2)
+
+# A longer listing does not show where a thing belongs.
+while IFS= read -r folder; do
+    entries=$(find "$folder" -mindepth 1 -maxdepth 1 | wc -l)
+    ((entries <= entries_max)) || complain "$folder: $entries entries, more than $entries_max: group them in folders"
+done < <(find node/src node/*/src -type d ! -name golden ! -name snapshots)
+
+# Nobody would run the examples of a crate with `doctest = false`.
+while IFS= read -r manifest; do
+    while IFS= read -r hit; do
+        complain "$hit: an example, but $manifest has \`doctest = false\`"
+    done < <(find "$(dirname "$manifest")/src" -name '*.rs' -exec awk '/^ *\/\/[\/!] *```/ && ++fences % 2 && /```(rust|no_run|should_panic|$)/ { print FILENAME ":" FNR }' {} +)
+done < <(grep -rlx --include=Cargo.toml --exclude-dir=target 'doctest = false' .)
 
 # Every link from a document to a file must lead to an existing file.
 while IFS= read -r paper; do

@@ -1,9 +1,11 @@
-//! The library behind `quorusd`, a node of Quorus.
+//! The process `quorusd`: its command line, and the start and stop of a node. The parts of a node are the crates
+//! beside this folder; `ARCHITECTURE.md` has a picture of them.
 //!
-//! The modules are listed by layer, from the lowest to the highest. A module uses only modules of
-//! its own layer and of the layers before it, and no two modules need each other
-//! (`scripts/tidy.sh` checks both). So read upwards to learn what a module stands on, and downwards
-//! to learn who uses it. `ARCHITECTURE.md` says more about each module.
+//! - [`cli`], [`serve`]: the commands. [`dev`]: a local cluster to try things out.
+//! - [`node`]: starts the parts in order, and stops them.
+//! - [`platform`]: disk, clock and network, which a simulation replaces.
+//! - [`disk_guard`], [`drain`]: give leaderships away while the disk is full or the node is drained.
+//! - [`indicators`]: the metrics of objectives.
 
 // The futures of requests are nested deeper than the compiler's default limit.
 #![recursion_limit = "256"]

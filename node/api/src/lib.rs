@@ -1,6 +1,9 @@
 //! The gRPC services. They check a request, forward it to the node that can answer it, and translate between
 //! protobuf messages and engine types. They decide nothing.
 //!
+//! - [`runs`], [`definitions`], [`flow`], [`cluster`], [`security`]: the services, by subject. [`Api`] implements nearly all.
+//! - [`server`]: all of them on one port, behind the layers that each request passes.
+//!
 //! Invariant: protobuf types are used only up to the conversions of [`quorus_node_request::wire`].
 
 // The futures of requests are nested deeper than the compiler's default limit.

@@ -2,23 +2,23 @@
 //!
 //! A request passes through these modules:
 //! - `visitor.rs`: identifies the visitor. `guard.rs` refuses requests that other sites make a browser send.
-//!   `login.rs` lets people log in, and `session.rs` has the cookies for that.
+//!   `pages/login.rs` lets people log in, and `session.rs` has the cookies for that.
 //! - `params.rs`: the parameters in the address, which have the whole state of a page.
-//! - one module per page, such as `runs.rs`: calls the API, and turns the responses into HTML.
+//! - `pages/`: one module per page, such as `runs.rs`.
 //! - `calls.rs`: calls the API within the process, with the credential of the visitor.
 //! - `parts.rs`: tables, statuses and other parts of pages. `offer.rs`: buttons and commands. `frame.rs`: the layout
 //!   of all pages.
 //! - `answer.rs`: the HTTP response. `assets.rs`: style sheet and scripts.
 //!
 //! To add a page:
-//! 1. Write `async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal>` in a module of its own. It
+//! 1. Write `async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal>` in a module of `pages/`. It
 //!    calls the API through `visitor.api`, and ends with `visitor.show(&params, Page::new(TITLE, body))`. `?` turns
 //!    an error of the API into a response.
 //! 2. Build the body in a function that takes only the API's responses, so that tests need no cluster. Each part that
 //!    can change is a `parts::block`.
 //! 3. Add its route to [`Console::router`], and its title to the menu in `frame.rs`.
 //!
-//! A handler that changes something takes a `visitor::Form` instead of a visitor, as in `change.rs`. `offer.rs`
+//! A handler that changes something takes a `visitor::Form` instead of a visitor, as in `pages/change.rs`. `offer.rs`
 //! builds the form, or shows commands to visitors who can't make the change in the console.
 //!
 //! A script updates each page: it requests the same address again, and replaces the blocks that differ. It does not

@@ -4,34 +4,12 @@
 //! other parts of the node call them directly, without a message or a connection.
 //!
 //! - [`start`]: starts a run. Begin here.
-//! - [`change`]: signals, cancels and terminates a run.
-//! - [`mod@change_once`]: the other changes of a run, which have request ids.
-//! - [`migrate`]: moves a run to another version of its workflow.
-//! - [`dead_letters`], [`mod@redrive`]: discards items that have failed, or executes them again.
-//! - [`purge`]: removes a run that has ended.
-//! - [`workflow_pause`]: pauses and resumes workflows.
-//! - [`start_and_signal`]: signals a run, and starts it first if it is not active.
-//! - [`emitted_signals`]: gives the signals of `emit` steps to these functions.
-//! - [`builtin_worker`]: starts the worker that executes these steps.
-//! - [`children`]: what runs on different shards tell each other.
-//! - [`delivered_messages`]: gives the messages of the courier to these functions.
-//! - [`approvals`]: finds the steps that wait for an approval.
-//! - [`reads`]: brings a replica up to date for a read; whether a run has ended.
-//! - [`mod@list_runs`]: lists runs over all shards.
-//! - [`open_runs`]: limits how many runs of a namespace are open at a time.
-//! - [`in_use`]: refuses to delete a workflow that something uses.
-//! - [`owned`]: checks whether the owner of a schedule or trigger may start runs.
-//!
-//! What these need:
-//! - [`context`]: the parts of a node that a service uses.
-//! - [`leader_call`]: the way of a request to the leader of its shard.
-//! - [`spread`]: the ways of a request about all shards.
-//! - [`system_change`]: changes of group 0.
-//! - [`overrides`]: checks overrides, which let changes begin although something holds them back.
-//! - [`other_nodes`]: clients and messages, if the leader is another node.
-//! - [`workflows`]: the definition that a run is started with.
-//! - [`command_check`], [`schemas`]: what is refused before it gets to a run.
-//! - [`run_request`]: the way to the run itself.
+//! - [`change`]: signals, cancels, repairs and removes a run.
+//! - [`read`]: reads and lists runs.
+//! - [`system`]: changes group 0.
+//! - [`internal`]: the requests of other runs and of `emit` steps.
+//! - [`route`]: the way of all of these to a leader.
+//! - [`context`]: the parts of a node that they use.
 
 // The futures of requests are nested deeper than the compiler's default limit.
 #![recursion_limit = "256"]

@@ -1,5 +1,11 @@
 //! Changes existing runs: signals, cancels and terminates them. Read from top to bottom: [`change_run`] on the node
 //! that gets the request, then [`change_here`] on the node that leads the run's shard.
+//!
+//! - [`once`]: the other changes of a run, which have request ids.
+//! - [`migrate`]: moves a run to another version of its workflow.
+//! - [`dead_letters`], [`redrive`]: discards items that have failed, or executes them again.
+//! - [`purge`]: removes a run that has ended.
+//! - [`command_check`], [`schemas`]: what is refused before it gets to a run.
 
 pub(crate) mod command_check;
 pub mod dead_letters;

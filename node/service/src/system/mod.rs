@@ -1,4 +1,9 @@
 //! Changes of group 0, and the checks before them.
+//!
+//! - [`change`]: proposes a change.
+//! - [`workflow_pause`]: pauses and resumes workflows.
+//! - [`in_use`]: refuses to delete a workflow that something uses.
+//! - [`overrides`]: checks overrides, which let changes begin although something holds them back.
 
 pub mod change;
 pub mod in_use;
