@@ -21,7 +21,7 @@ quick=
 if [[ ${1:-} == --quick ]]; then
     shift
     quick=1
-    targets=(--lib --bin quorus --bin quorus-bench --test integration --test surface --test vectors)
+    targets=(--lib --bin quorus --bin quorus-bench --bin quorus-demo --test integration --test surface --test vectors)
 fi
 
 # Prints a line "NEED TEST" for each need of each test. Fails if a test is ignored without a need.

@@ -53,6 +53,8 @@ for manifest in node/Cargo.toml node/*/Cargo.toml; do
     forbid "$manifest" openraft quorus-client quorus-chaos quorus-mutants quorus-benches
 done
 forbid node/console/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
+forbid chaos/base/Cargo.toml turmoil quorus-node-state
+forbid chaos/demo/Cargo.toml turmoil quorus-node-state
 forbid benches/options/Cargo.toml quorus-proto quorus-engine quorus-client quorus-node quorus-chaos tokio
 forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-spec quorus-client quorus-node quorus-chaos
 forbid client/Cargo.toml openraft rocksdb quorus-raft quorus-node quorus-chaos quorus-mutants quorus-benches

@@ -7,7 +7,7 @@
 
 use anyhow::Context as _;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use quorus_chaos::cluster::free_ports;
+use quorus_chaos_base::cluster::free_ports;
 use quorus_client::{Client, Options, Worker};
 use quorus_node::node;
 use quorus_node_base::config::Config;

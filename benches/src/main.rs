@@ -79,7 +79,7 @@ impl Cli {
     }
 }
 
-// The nodes end with the thread that starts them (see `quorus_chaos::process`). The main thread
+// The nodes end with the thread that starts them (see `quorus_chaos_base::process`). The main thread
 // starts them here, and ends last.
 #[tokio::main]
 async fn main() -> ExitCode {

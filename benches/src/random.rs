@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorus_chaos::splitmix;
+use quorus_chaos_base::splitmix;
 
 /// A step needs only steps among this many before it, so that plans are long rather than broad.
 const WINDOW: usize = 8;

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorus_chaos::cluster::Cluster;
+use quorus_chaos_base::cluster::Cluster;
 use serde_json::{Value, json};
 
 /// The longest that any wait may take, even on a slow machine.

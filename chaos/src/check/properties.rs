@@ -8,15 +8,15 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use proptest::prelude::*;
+use quorus_chaos_base::splitmix;
 use quorus_client::LedgerEvent;
 use quorus_proto::v1::{EventType, RunStatus, StepStatus};
 
-use super::testing::{Scene, event, violated};
-use super::{Verdict, judge};
-use crate::{
-    record::{Answer, Call, Ending, Evidence, Operation, RecordedRun, Shape, StepShape},
-    splitmix,
+use super::{
+    Verdict, judge,
+    testing::{Scene, event, violated},
 };
+use crate::record::{Answer, Call, Ending, Evidence, Operation, RecordedRun, Shape, StepShape};
 
 /// A stream of random numbers.
 struct Chance(u64);

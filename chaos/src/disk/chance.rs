@@ -1,6 +1,6 @@
 //! Random numbers for damaging files: the same seed always changes the same bytes.
 
-use crate::splitmix;
+use quorus_chaos_base::splitmix;
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]

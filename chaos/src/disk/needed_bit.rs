@@ -133,10 +133,10 @@ impl OpenCopy {
 
 #[cfg(test)]
 mod tests {
+    use quorus_chaos_base::splitmix;
     use quorus_raft::disk::{Batch, Durability};
 
     use super::*;
-    use crate::splitmix;
 
     /// The files of a database with three shards. Each has some blocks before and after its index of open steps.
     fn files() -> Files {

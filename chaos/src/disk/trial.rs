@@ -20,6 +20,12 @@ use std::{
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
 use parking_lot::Mutex;
+use quorus_chaos_base::{
+    audit,
+    cluster::Cluster,
+    process::{Process, Programs},
+    workers::Workers,
+};
 use quorus_client::Client;
 use quorus_proto::v1::{self, GetRunRequest, Payload, StartRunRequest, apply_workflow_request::Definition};
 use tokio::time::{Instant, sleep, timeout};
@@ -34,12 +40,6 @@ use super::{
         keep::Keep,
         served::{mount, place_of, socket_of},
     },
-};
-use crate::{
-    audit,
-    cluster::Cluster,
-    process::{Process, Programs},
-    workers::Workers,
 };
 
 /// Three short steps, so that faults hit runs in the middle.

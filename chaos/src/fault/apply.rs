@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use quorus_chaos_base::process::Signal;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
     rolling::Roll,
 };
 use crate::{
-    process::Signal,
     record::FaultPhase,
     stage::{network::Pull, versions::Change},
 };

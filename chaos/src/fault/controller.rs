@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::view::View;
 use quorus_client::monotonic_us;
 use tokio::{
     sync::{Mutex, MutexGuard, Notify},
@@ -29,7 +30,6 @@ use super::{
     order::{InjectedFault, Order, Report},
     regions::by_region,
     select::{Known, LEADER_OF_MOVING, Selector, minority},
-    view::View,
 };
 use crate::{
     record::{Fault, FaultPhase},

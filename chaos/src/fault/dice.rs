@@ -1,6 +1,6 @@
 //! Random choices for faults: the same seed always gives the same choices.
 
-use crate::splitmix;
+use quorus_chaos_base::splitmix;
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]

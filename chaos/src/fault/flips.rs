@@ -15,12 +15,12 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::view::View;
 use tokio::task::spawn_blocking;
 
 use super::{
     catalogue::Settled,
     controller::{AFTERMATH, ResolvedFault, State, Undo},
-    view::View,
 };
 use crate::{
     disk::flip::{self, Damage, FileKind},

@@ -15,17 +15,19 @@ mod regions;
 use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::{
+    cluster::Cluster,
+    probe,
+    probe::{Probe, Report},
+    process::Programs,
+    view::View,
+};
 use quorus_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{command::duration, probes::percentile, view::View};
-use crate::{
-    cluster::Cluster,
-    probe::{self, Probe, Report},
-    process::Programs,
-    stage::regions::{Regions, RoundTrips},
-};
+use super::{command::duration, probes::percentile};
+use crate::stage::regions::{Regions, RoundTrips};
 
 /// How long nodes may take to start, and leaders to settle.
 const READY_PATIENCE: Duration = Duration::from_secs(60);

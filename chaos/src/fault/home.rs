@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorus_chaos_base::view::View;
 use quorus_proto::v1::{NodeState, NodeStatus};
-
-use super::view::View;
 
 /// Describes each leader that is in the wrong place. Empty if all leaders are where they should be.
 pub fn strays(view: &View) -> Vec<String> {

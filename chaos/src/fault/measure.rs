@@ -22,6 +22,11 @@ use std::{
 };
 
 use anyhow::Context as _;
+use quorus_chaos_base::{
+    probe,
+    probe::{MEASURING, Probe},
+    view::View,
+};
 use quorus_client::Client;
 use quorus_node_base::net::http_client;
 use quorus_proto::v1::StartRunRequest;
@@ -32,12 +37,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::view::View;
-use crate::{
-    probe::{self, MEASURING, Probe},
-    record::figure,
-    stage::target::TargetArgs,
-};
+use crate::{record::figure, stage::target::TargetArgs};
 
 /// The largest number of shards whose gap is measured. Each one costs about a hundred starts per second, which is
 /// much for a debug build.

@@ -7,22 +7,24 @@
 use std::{sync::Weak, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::{
+    cluster::serves,
+    node_change::{self, ACCEPTED_WITHIN},
+    view::View,
+    whole,
+};
 use quorus_client::Client;
-use quorus_proto::v1::{ChangeNodeRequest, NodeChange};
+use quorus_proto::v1::NodeChange;
 use tokio::time::{Instant, sleep};
 
 use super::{
     controller::{FaultController, ResolvedFault, State},
     name::FaultName,
-    view::View,
-    whole,
 };
-use crate::{cluster::serves, record::FaultPhase};
+use crate::record::FaultPhase;
 
 /// How long a new node may take to be ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How long the cluster may take to notice that a node is gone, and to accept a change.
-const ACCEPTED_WITHIN: Duration = Duration::from_secs(30);
 /// How long a change may take that the cluster has accepted.
 const DONE_WITHIN: Duration = Duration::from_secs(420);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -132,22 +134,7 @@ impl MemberChange {
 
 async fn ask(controller: &FaultController, node: u64, what: NodeChange) -> anyhow::Result<()> {
     let endpoints = controller.lock().await.cluster.endpoints()?;
-    change(&Client::with_endpoints(endpoints)?, node, what).await
-}
-
-/// Asks the cluster to change a node, and repeats that until it accepts: it may not have noticed yet
-/// that the node is gone, or that another one has joined.
-pub(crate) async fn change(client: &Client, node: u64, change: NodeChange) -> anyhow::Result<()> {
-    let reason = "a game day".to_owned();
-    let request = ChangeNodeRequest { node_id: node, change: change.into(), reason, ..ChangeNodeRequest::default() };
-    let deadline = Instant::now() + ACCEPTED_WITHIN;
-    loop {
-        match client.change_node(request.clone()).await {
-            Ok(_) => return Ok(()),
-            Err(error) if Instant::now() > deadline => return Err(error).with_context(|| format!("changing node {node}")),
-            Err(_) => sleep(LOOK_AGAIN).await,
-        }
-    }
+    node_change::ask(&Client::with_endpoints(endpoints)?, node, what).await
 }
 
 /// Waits until a node that joins is ready. Fails if the cluster has given it another number.

@@ -7,10 +7,10 @@
 //!   `cuts` the affected links.
 //!   `regions` has the faults that hit a whole region.
 //!   `rolling` restarts nodes one after another, also with other programs.
-//!   `members` lets nodes join, drains, removes and replaces them. [`whole`] decides when that is done.
+//!   `members` lets nodes join, drains, removes and replaces them.
 //! - [`proxy`]: a TCP proxy for each direction of a link.
 //! - [`overload`]: many clients that start runs at the same time.
-//! - [`view`]: the state of the cluster as each node reports it. [`probes`]: questions about it
+//! - [`probes`]: questions about the state of the cluster
 //!   that are answered with yes or no, and a value. [`home`]: where leaders should be. `replicas`: whether
 //!   they are the same, and whether damaged ones were replaced.
 //! - [`nemesis`]: random faults, one after another, drawn from a seed.
@@ -43,8 +43,6 @@ mod rolling;
 pub mod select;
 #[cfg(test)]
 pub(crate) mod testing;
-pub mod view;
-pub mod whole;
 
 pub use controller::FaultController;
 pub use nemesis::Nemesis;

@@ -7,15 +7,13 @@
 use std::{fmt, fs::File, io::Write as _, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use quorus_chaos_base::probe::WORKFLOW;
 use quorus_client::{Client, content_digest, monotonic_us};
 use quorus_proto::v1::{self, ConflictPolicy, StartRunRequest, run_service_client::RunServiceClient};
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 use tonic::{Code, transport::Endpoint};
 
-use crate::{
-    probe::WORKFLOW,
-    record::{Answer, Call, Ending, Operation},
-};
+use crate::record::{Answer, Call, Ending, Operation};
 
 /// Name of the file with the recorded operations, in the stage's folder.
 pub const RECORD: &str = "overload.jsonl";

@@ -4,13 +4,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Context as _;
+use quorus_chaos_base::{cluster::serves, probe::WORKFLOW, view::View, whole};
 use quorus_client::{Client, Options};
 use quorus_proto::v1;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{home, replicas, view::View, whole};
-use crate::{cluster::serves, probe::WORKFLOW, stage::target::TargetArgs};
+use super::{home, replicas};
+use crate::stage::target::TargetArgs;
 
 /// Pause before a question is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(100);

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::process::Signal;
 
 use super::{
     catalogue::{Bounds, DELAY, JITTER, Kind, NODE, Parameter, Scope},
@@ -14,7 +15,7 @@ use super::{
     proxy::{Flow, Rules},
     select::{Known, REGION_OF_LEADERS, Selector},
 };
-use crate::{process::Signal, stage::card::NodeCard};
+use crate::stage::card::NodeCard;
 
 /// The feature of a cluster that these faults need.
 pub(super) const REGIONS: &[&str] = &["regions"];

@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::bail;
+use quorus_chaos_base::view::View;
 use quorus_client::export_replica;
 use quorus_proto::v1::{ReplicaHead, export_replica_response::Part};
 use serde_json::json;
@@ -17,7 +18,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{probes::Answer, view::View};
+use super::probes::Answer;
 use crate::{disk::flip, stage::card::NodeCard};
 
 /// Time limit for a node to compute a digest.

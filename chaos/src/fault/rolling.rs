@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::{cluster::serves, view::View};
 use quorus_node_cluster::{recover, recover::End};
 use quorus_raft::{
     GroupId,
@@ -22,8 +23,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{controller::FaultController, view::View};
-use crate::{cluster::serves, record::FaultPhase, stage::versions::Change};
+use super::controller::FaultController;
+use crate::{record::FaultPhase, stage::versions::Change};
 
 /// How long a node may take to be ready again. If it takes longer, the remaining nodes are not
 /// restarted.

@@ -12,7 +12,7 @@
 
 use std::{cell::Cell, time::Duration};
 
-use crate::splitmix;
+use quorus_chaos_base::splitmix;
 
 /// Start of simulated time, in seconds since 1970: 2026-01-01.
 pub(super) const WALL_AT_ZERO_S: u64 = 1_767_225_600;

@@ -1,6 +1,6 @@
 //! Random numbers for drawing a simulation from its seed.
 
-use crate::splitmix;
+use quorus_chaos_base::splitmix;
 
 /// A stream of random numbers. Each purpose has a stream of its own, so that drawing more for one
 /// purpose does not change what is drawn for another.

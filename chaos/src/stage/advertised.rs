@@ -18,6 +18,7 @@ use std::{
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use quorus_chaos_base::cluster::Pids;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::mpsc,
@@ -27,7 +28,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::play::{LinkName, LinkSource};
-use crate::{cluster::Pids, fault::proxy::Link};
+use crate::fault::proxy::Link;
 
 /// Pause after accepting a connection failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -10,8 +10,9 @@ use std::{
 };
 
 use anyhow::bail;
+use quorus_chaos_base::cluster::Cluster;
 
-use crate::{cluster::Cluster, disk::clock};
+use crate::disk::clock;
 
 /// The largest difference between two clocks of a stage, in milliseconds. It is a little below the
 /// 500 ms that nodes allow, because they measure it over a network.

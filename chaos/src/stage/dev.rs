@@ -8,11 +8,11 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::process::{Signal, send};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::card::NodeCard;
-use crate::process::{Signal, send};
 
 /// Name of the file that `quorusd dev` writes.
 const DEV_CARD: &str = "dev.json";

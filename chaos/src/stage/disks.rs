@@ -11,18 +11,16 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::process::Process;
 
-use crate::{
-    disk::{
-        lossy::{
-            control::{Answer, Order, order},
-            faults::Faults,
-            mount::unavailable,
-            served::{mount, place_of, socket_of},
-        },
-        mounts::detach,
+use crate::disk::{
+    lossy::{
+        control::{Answer, Order, order},
+        faults::Faults,
+        mount::unavailable,
+        served::{mount, place_of, socket_of},
     },
-    process::Process,
+    mounts::detach,
 };
 
 /// How long a disk may take to unmount.

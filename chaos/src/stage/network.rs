@@ -21,8 +21,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-
-use crate::{cluster::Home, process::Process};
+use quorus_chaos_base::{cluster::Home, process::Process};
 
 /// Environment variable that is set in every process inside the namespace of a stage.
 pub const INSIDE: &str = "QUORUS_CHAOS_NETWORK";

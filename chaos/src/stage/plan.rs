@@ -6,13 +6,13 @@ use std::{
 };
 
 use anyhow::Context as _;
+use quorus_chaos_base::{process::Programs, workers::WorkerProgram};
 use serde::{Deserialize, Serialize};
 
 use super::{
     network::Network,
     regions::{Places, REGION},
 };
-use crate::{process::Programs, workers::WorkerProgram};
 
 /// Default flags of the nodes that differ from a production cluster. Test clients approve steps
 /// under names that nobody verifies, and steps call HTTP stubs on this machine.

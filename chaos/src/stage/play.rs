@@ -8,6 +8,11 @@ use std::{
 };
 
 use anyhow::Context as _;
+use quorus_chaos_base::{
+    cluster::{Cluster, Home},
+    view::View,
+    workers::Workers,
+};
 
 use super::{
     DiskKind, Plan,
@@ -19,11 +24,7 @@ use super::{
     regions::{LABELS, Places},
     versions::Versions,
 };
-use crate::{
-    cluster::{Cluster, Home},
-    fault::{proxy::Link, view::View},
-    workers::Workers,
-};
+use crate::fault::proxy::Link;
 
 /// The side of a link that opens connections to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,9 +6,9 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::process::Signal;
 
 use super::{Stage, card::NodeCard, dev::Dev, disks::Disks};
-use crate::process::Signal;
 
 /// A cluster on which faults act.
 #[derive(Debug)]

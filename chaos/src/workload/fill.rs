@@ -7,12 +7,13 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Context as _;
 use data_encoding::BASE64;
+use quorus_chaos_base::{probe, splitmix};
 use quorus_client::Client;
 use quorus_proto::v1::{Payload, StartRunRequest};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::{probe, splitmix, stage::target::TargetArgs};
+use crate::stage::target::TargetArgs;
 
 /// Name of the workflow of these runs.
 const WORKFLOW: &str = "unrecorded-data";

@@ -1,6 +1,6 @@
 //! Random numbers for workloads: the same seed always gives the same workload.
 
-use crate::splitmix;
+use quorus_chaos_base::splitmix;
 
 /// A stream of random numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,13 +10,13 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::process::Process;
 use tokio::{
     process::Command,
     time::{Instant, sleep},
 };
 
 use super::control::{Order, order};
-use crate::process::Process;
 
 /// How long mounting a disk may take, also on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);

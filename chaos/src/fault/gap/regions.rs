@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::{probe, probe::Probe, view::View};
 use quorus_client::Client;
 use serde_json::json;
 use tokio::{
@@ -23,8 +24,7 @@ use tokio::{
 
 use super::{Args, READY_PATIENCE, STILL, Summary, count_lost};
 use crate::{
-    fault::{FaultController, Order, catalogue::FOR_MAX_MS, name::FaultName, view::View},
-    probe::{self, Probe},
+    fault::{FaultController, Order, catalogue::FOR_MAX_MS, name::FaultName},
     stage::{
         DiskKind, Plan, Stage, TargetCluster,
         network::Network,

@@ -4,15 +4,12 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::{cluster::Cluster, node_change, view::View, whole};
 use quorus_client::Client;
 use quorus_proto::v1::NodeChange;
 use tokio::time::{Instant, sleep};
 
-use super::{show, story::READY_PATIENCE};
-use crate::{
-    cluster::Cluster,
-    fault::{members, view::View, whole},
-};
+use crate::{show, story::READY_PATIENCE};
 
 /// Pause between two checks of the cluster.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -31,7 +28,7 @@ pub(super) async fn replace(cluster: &mut Cluster, client: &Client, lost: u64) -
     cluster.start_node(new)?;
     cluster.wait_ready(READY_PATIENCE).await.context("starting the node that joins")?;
     show::note(&format!("node {new} has joined with an empty folder, and replaces node {lost}"));
-    members::change(client, lost, NodeChange::Replace).await?;
+    node_change::ask(client, lost, NodeChange::Replace).await?;
 
     let deadline = Instant::now() + READY_PATIENCE;
     loop {

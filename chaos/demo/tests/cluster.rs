@@ -1,5 +1,7 @@
 //! Tests that people can watch the demo in a browser. It needs the programs of the whole workspace.
 
+#![allow(clippy::unwrap_used, reason = "a test that can't go on says so by panicking")]
+
 use std::{
     io::{BufRead as _, BufReader},
     process::{Child, Command, Stdio},

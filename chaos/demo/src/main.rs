@@ -12,9 +12,8 @@ use std::{fs, path::Path, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::Parser;
+use quorus_chaos_base::{audit::Audit, cluster::Cluster, probe::Report, workers::Workers};
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::{audit::Audit, cluster::Cluster, probe::Report, workers::Workers};
 
 /// Time limit of the whole demo, which takes about thirty seconds.
 const PATIENCE: Duration = Duration::from_secs(110);
@@ -26,16 +25,16 @@ const INTERRUPTED: u8 = 130;
 /// The command line of the demo.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "quorus-demo", about = "Kills the leader of a running workflow's shard and proves that nothing happened to the work")]
-pub struct Options {
+struct Options {
     /// Number of small runs besides the big one.
     #[arg(long, default_value_t = 20)]
-    pub small_runs: u32,
+    small_runs: u32,
     /// Keeps the folder with data, logs and ledgers.
     #[arg(long)]
-    pub keep: bool,
+    keep: bool,
     /// Flags for each node, as `quorusd serve` takes them.
     #[arg(last = true)]
-    pub flags: Vec<String>,
+    flags: Vec<String>,
 }
 
 /// The processes that must be stopped at the end.
@@ -53,7 +52,8 @@ struct Outcome {
 }
 
 /// Runs the demo and returns its exit code.
-pub fn main(options: &Options) -> ExitCode {
+fn main() -> ExitCode {
+    let options = &Options::parse();
     // A single thread, since child processes are killed when the thread that started them ends. The
     // main thread lives as long as the process.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -5,7 +5,7 @@ use std::{io::Write as _, path::Path, sync::LazyLock, time::Instant};
 use anstyle::{AnsiColor, Style};
 use quorus_proto::v1::{EventType, HistoryEvent};
 
-use super::Outcome;
+use crate::Outcome;
 
 const BOLD: Style = Style::new().bold();
 const DIM: Style = Style::new().dimmed();
@@ -109,8 +109,9 @@ fn last_line(outcome: &Outcome) -> String {
 mod tests {
     use std::time::Duration;
 
+    use quorus_chaos_base::{audit::Audit, probe::Report};
+
     use super::*;
-    use crate::{audit::Audit, probe::Report};
 
     #[test]
     fn the_last_line_has_the_promised_form() {

@@ -2,7 +2,7 @@
 //!
 //! The probe starts runs with a single `set` step, one after another, on the shard whose leader will fail. It tries
 //! all nodes in turn until one completes the start. The gap is the longest time between two completed starts. These
-//! starts are not recorded, so their runs are not part of the evidence ([`crate::record::evidence::is_unrecorded`]).
+//! starts are not recorded, so their runs are not part of the evidence (`is_unrecorded` in `chaos/src/record/evidence.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorus_proto::v1::{GetClusterStatusResponse, NodeState, NodeStatus};
 
-use super::view::View;
+use crate::view::View;
 
 /// How many replicas a shard has if the cluster has enough nodes, by default.
 const REPLICAS: usize = 3;

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::{audit, cluster::Cluster, probe, probe::Probe, process::Programs, workers::Workers};
 use quorus_client::Client;
 use quorus_proto::v1::{
     self, EventType, GetRunRequest, Payload, Run, StartRunRequest, WatchRunRequest, apply_workflow_request::Definition,
@@ -13,14 +14,7 @@ use tokio::{
     time::{Instant, interval, sleep, timeout},
 };
 
-use super::{Options, Outcome, Stage, replacement::replace, show};
-use crate::{
-    audit,
-    cluster::Cluster,
-    probe::{self, Probe},
-    process::Programs,
-    workers::Workers,
-};
+use crate::{Options, Outcome, Stage, replacement::replace, show};
 
 const FAN: &str = include_str!("../../../examples/fan.yaml");
 const HELLO: &str = include_str!("../../../examples/hello.yaml");
