@@ -19,7 +19,8 @@ use super::{Options, console, layout::NodeLayout};
 
 /// Log settings of the nodes, unless the environment has others. The output of a node is a pipe,
 /// but people read it. So it is text without details such as elections.
-const LOG_DEFAULTS: [(&str, &str); 2] = [("QUORUS_LOG_FORMAT", "human"), ("RUST_LOG", "info,quorus_raft=warn,quorus_node::leader=warn")];
+const LOG_DEFAULTS: [(&str, &str); 2] =
+    [("QUORUS_LOG_FORMAT", "human"), ("RUST_LOG", "info,quorus_raft=warn,quorus_node_leader::actors=warn")];
 
 /// The end of a node's process.
 #[derive(Debug)]
