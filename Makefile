@@ -9,6 +9,8 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorus/target
 
 CARGO := scripts/cargo
 WORKSPACE := --workspace --locked
+# Simulations and game days use debug builds, unless PROFILE is `measure` or `release`.
+PROGRAMS := $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(PROFILE)),debug)
 
 .PHONY: help
 help: ## This list
@@ -27,10 +29,10 @@ demo: setup ## Three nodes, one is killed and replaced by a fourth, and the proo
 	@scripts/demo.sh
 
 .PHONY: sim
-sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seed 1 --seeds 500" for others)
-	$(CARGO) build $(WORKSPACE) --bins
-	$(CARGO_TARGET_DIR)/debug/quorus-chaos sim $(or $(SIM),--seeds 40 --minutes 2)
-	$(if $(SIM),,$(CARGO_TARGET_DIR)/debug/quorus-chaos sim --regressions)
+sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seeds 500" PROFILE=measure for many)
+	$(CARGO) build $(WORKSPACE) --bin quorus-chaos --profile $(or $(PROFILE),dev)
+	$(PROGRAMS)/quorus-chaos sim $(or $(SIM),--seeds 40 --minutes 2)
+	$(if $(SIM),,$(PROGRAMS)/quorus-chaos sim --regressions)
 
 .PHONY: mutants
 mutants: setup ## Plants bugs in simulated clusters, one after another; fails if an invariant misses one
@@ -42,7 +44,7 @@ chaos: setup ## Two short game days with real processes: kill -9 of a leader and
 	@scripts/gameday.sh short
 
 .PHONY: gameday
-gameday: setup ## All game days, long: every shipped experiment; SEEDS="1 2 3"
+gameday: setup ## All game days, long: every shipped experiment; SEEDS="1 2 3", PROFILE=measure
 	@scripts/gameday.sh long $(SEEDS)
 
 .PHONY: test
@@ -72,5 +74,5 @@ budget: setup ## What a step costs in fsyncs, bytes, messages and allocations, b
 	$(if $(WRITE),QUORUS_BUDGET=write) $(CARGO) test $(WORKSPACE) --test budget
 
 .PHONY: bench-peer
-bench-peer: setup ## Quorus beside a peer, alternating rounds, ratios (ARGS="--rounds 5"); needs npm
+bench-peer: setup ## Quorus beside a peer, alternating rounds, ratios (ARGS="--rounds 5", PROFILE=measure); needs npm
 	@scripts/bench-peer.sh $(ARGS)

@@ -4,7 +4,7 @@
 # peer can't be installed, this script says so and succeeds.
 #
 #   scripts/bench-peer.sh                                   three rounds with 1, 64, 256 and 1024 clients, release builds
-#   PROFILE=dev scripts/bench-peer.sh --rounds 1 --concurrency 16
+#   PROFILE=measure scripts/bench-peer.sh --rounds 1 --concurrency 16
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -35,7 +35,7 @@ case $profile in
 dev) built=$target/debug ;;
 *) built=$target/$profile ;;
 esac
-scripts/cargo build --workspace --locked --bins --profile "$profile"
+scripts/cargo build --workspace --locked --bin quorusd --bin quorus --bin quorus-bench --profile "$profile"
 scripts/cargo build --manifest-path benches/peer/Cargo.toml --locked --profile "$profile"
 
 exec "$built/quorus-bench-peer" compare --server "$server" --server-version "$version" --quorus-bench "$built/quorus-bench" \

@@ -9,29 +9,32 @@
 # releases below, whose programs it builds if they are not there, and uses their clients and workers with
 # nodes of this version.
 #
+# With PROFILE=measure or PROFILE=release, the programs are optimised, and the experiments judge speeds, too.
+#
 # Exit code 0: all experiments are valid. 1: an experiment showed a broken promise. 2: an experiment
 # proved nothing.
 set -uo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 2
 
+profile=${PROFILE:-dev}
 # Commits of which the newest format of stored data is 1 and 2.
 releases=(5439346 d0f3bbda)
 if [[ ${1:-} == long ]]; then
     # Built first: cargo compiles the workspace again after the build of another checkout.
     for release in "${releases[@]}"; do scripts/released.sh "$release" >/dev/null || exit 2; done
 fi
-scripts/cargo build --workspace --locked --bins || exit 2
-chaos=${CARGO_TARGET_DIR:-target}/debug/quorus-chaos
+scripts/cargo build --workspace --locked --bins --profile "$profile" || exit 2
+chaos=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/quorus-chaos
 results=${RESULTS:-results}
 worst=0
 lines=()
 
 day() { # day EXPERIMENT ARGUMENT...
-    local code=0
+    local code=0 verdicts=(valid VIOLATED)
     "$chaos" run "$@" --results "$results" || code=$?
     # A broken promise (code 1) is worse than an experiment that proved nothing (code 2).
     if ((code == 1)) || ((worst == 0)); then worst=$code; fi
-    lines+=("$(printf '%-28s %s' "$1" "$([[ $code == 0 ]] && echo valid || { [[ $code == 1 ]] && echo VIOLATED || echo unknown; })")")
+    lines+=("$(printf '%-28s %s' "$1" "${verdicts[code]:-unknown}")")
 }
 
 upgrades() { # upgrades ARGUMENT...: upgrades a cluster from each release
@@ -67,11 +70,11 @@ long)
         while IFS= read -r name; do
             if [[ $name == rolling-upgrade ]]; then
                 upgrades --seed "$seed"
-            elif [[ $name == large-copy ]]; then
-                # These are debug builds, which can't start a thousand runs a second.
+            elif [[ $name == large-copy && $profile == dev ]]; then
+                # Debug builds can't start a thousand runs a second.
                 day "$name" --seed "$seed" --var starts=20
-            elif [[ $name == backup-under-load ]]; then
-                # Speeds are judged only in release builds, so a short load is enough.
+            elif [[ $name == backup-under-load && $profile == dev ]]; then
+                # Speeds are judged only in optimised builds, so a short load is enough.
                 day "$name" --seed "$seed" --var runs=200
             elif ! grep -qxF "$name" <<<"$left_out"; then
                 day "$name" --seed "$seed"

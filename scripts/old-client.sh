@@ -9,7 +9,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 old=$(scripts/released.sh "$@")/quorus
-chaos=${CARGO_TARGET_DIR:-target}/debug/quorus-chaos
+profile=${PROFILE:-dev}
+chaos=${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/quorus-chaos
 folder=$(mktemp -d)
 trap '"$chaos" cluster down --dir "$folder/stage" >&2 || true; rm -rf "$folder"' EXIT
 
