@@ -30,7 +30,12 @@ pub(crate) fn parse(key: &[u8]) -> Result<(RunUid, SignalKey), StoreError> {
     Ok((uid, SignalKey { name, seq }))
 }
 
-pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, signal: &SignalKey) -> Result<Option<SignalState>, StoreError> {
+pub(crate) fn get(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    uid: RunUid,
+    signal: &SignalKey,
+) -> Result<Option<SignalState>, StoreError> {
     Ok(reader.read(&key(group, uid, signal))?.map(codec::decode_signal).transpose()?)
 }
 
