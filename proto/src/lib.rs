@@ -2,6 +2,9 @@
 //!
 //! Generated from `proto/*.proto`, which are the reference. Fields and messages are only added, never changed: see the golden files of the
 //! crates that store them.
+//!
+//! The build needs no protoc. Stored messages import nothing of the API, so definitions are stored as their
+//! encoded bytes.
 
 // Generated code documents itself by the comments of the .proto files, and tonic's part of it has none.
 #![allow(clippy::doc_lazy_continuation, clippy::large_enum_variant, unreachable_pub)]

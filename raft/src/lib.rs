@@ -9,6 +9,8 @@
 //! Invariants:
 //! - A proposal is answered only after a quorum has committed it (each replica with a real fsync)
 //!   and after this replica has applied it.
+//! - A proposal is bound to the term that decided it. In another term it is refused, not appended.
+//! - A snapshot is installed as a whole or not at all.
 //! - The disk's write-ahead log orders votes, log and purges of all groups. A crash that loses its
 //!   unsynced end breaks no promise.
 //! - State may be missing in the write-ahead log ([`StateMachine::is_unlogged`]). The group's own log

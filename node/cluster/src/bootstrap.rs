@@ -4,6 +4,10 @@
 //! folder. The id of the cluster is a digest of all pairs of node and incarnation, so every node
 //! computes the same id without an election. A node whose folder was wiped has another incarnation.
 //! It computes another id, sees that the others belong to a different cluster, and stops.
+//!
+//! A cluster is made by one node, which others join, or by all nodes of a fixed list (`peers`).
+//!
+//! Invariant: each node that makes a cluster has a new data folder. So one list never makes two clusters.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,6 +9,9 @@
 //! no shard at all.
 //!
 //! Nothing of this is stored: after a restart, a replica counts as readable until a read fails.
+//!
+//! Invariant: a replica that could not be read leads again only after all of it was read, or if no other node
+//! can lead the shard.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 

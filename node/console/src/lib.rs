@@ -24,7 +24,8 @@
 //! A script updates each page: it requests the same address again, and replaces the blocks that differ. It does not
 //! update pages without blocks. Without the script, all pages work, but have to be reloaded by hand.
 //!
-//! Invariant: pages call only the API, never a store. So access rules, permits and redaction apply to them.
+//! Invariant: pages call only the API, never a store. Their calls pass the same layers as requests from the network.
+//! So access rules, permits and redaction apply to them.
 //! Invariant: links are relative, so a proxy can serve the console under any path.
 
 // The futures of requests are nested deeper than the compiler's default limit.

@@ -3,7 +3,9 @@
 //!
 //! Invariants: this crate has no clock, no randomness, no IO and no HashMap iteration
 //! (`clippy.toml` forbids them). The same state, command and context always give the same decision.
-//! The same events always give the same state.
+//! The same events always give the same state, also if a prefix of them is folded first and the rest
+//! later. Deciding and folding touch only the keys that the command names, so a step costs the same
+//! in a run of ten thousand.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

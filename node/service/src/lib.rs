@@ -10,6 +10,8 @@
 //! - [`internal`]: the requests of other runs and of `emit` steps.
 //! - [`route`]: the way of all of these to a leader.
 //! - [`context`]: the parts of a node that they use.
+//!
+//! Invariant: a request leaves this node only if another one leads its shard.
 
 // The futures of requests are nested deeper than the compiler's default limit.
 #![recursion_limit = "256"]

@@ -23,6 +23,8 @@
 //! - Log entries are purged only up to a snapshot, and a snapshot is made after the deferred entries
 //!   were applied. So no deferred entry is purged.
 //! - While entries are deferred, their [`DeferralTimer`] runs.
+//!
+//! An entry is deferred only while nothing waits for it. So code that waits for an entry must say so first.
 
 use std::{sync::Arc, time::Duration};
 

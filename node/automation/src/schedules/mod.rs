@@ -17,6 +17,9 @@
 //! the leader dies after recording, the next leader finds the firing still `starting`, and starts
 //! it again with the same ids. The run's shard recognises the request. So no firing is lost, and
 //! none starts two runs.
+//!
+//! Invariant: in a secure cluster, a firing starts its run only if the owner of the schedule has the
+//! permission at that moment.
 
 pub mod decide;
 mod driver;

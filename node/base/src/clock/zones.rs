@@ -2,6 +2,8 @@
 //!
 //! The data of a zone is read when it is first needed, and kept until the process ends. So after an
 //! update of the data, the node has to be restarted.
+//!
+//! Invariant: only the leader that decides computes with time zones. The result is recorded.
 
 use std::{
     fs::{self, File},

@@ -6,7 +6,10 @@
 //! `members::Keeper` makes this node follow that. Certificates can also come from files of the
 //! operator ([`files`]).
 //!
-//! Invariant: a node without a certificate behaves as if this module did not exist.
+//! Invariants:
+//! - A node without a certificate behaves as if this module did not exist, and encrypts nothing.
+//! - A certificate of another trust domain never identifies a node of this cluster.
+//! - Whoever dials a node by its number checks the number in its certificate.
 
 mod accept;
 mod authority;

@@ -16,6 +16,8 @@
 //!
 //! Invariant: the data folder has no identity before everything is written, and the record [`RESTORING`] until then.
 //! So an interrupted restore starts from the beginning, and is never taken for a cluster.
+//!
+//! Invariant: the new cluster executes nothing until an operator releases it.
 
 mod choose;
 mod doubt;

@@ -5,8 +5,9 @@
 //! Outbox entries are derived from the applied state ([`quorus_engine::Owed`]) and listed in an
 //! index on disk. Run actors tell the courier of new entries. In addition, the courier reads the
 //! whole index when a leadership begins, and again from time to time. An entry stays in the outbox
-//! until a command records in the run that it was delivered. Receivers recognise a repeated
-//! delivery. So each entry is delivered at least once and takes effect once.
+//! until a command records in the run that it was delivered. Each delivery has an id that was
+//! recorded with the decision behind it, by which receivers recognise a repeated delivery.
+//! So each entry is delivered at least once and takes effect once.
 //!
 //! Invariants: at most [`IN_FLIGHT_MAX`] deliveries are under way, and at most one for each step or
 //! run. The courier keeps nothing in memory for an entry that waits for an event elsewhere (a free

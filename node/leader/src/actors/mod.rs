@@ -7,6 +7,8 @@
 //! the outbox of runs), [`meters`] (usage of budgets that runs share), [`results`] (the results of runs, for
 //! indicators and objectives), [`notices`] (messages for the receivers of notifiers), [`plans`], [`task`] and
 //! [`secrets`].
+//!
+//! Invariant: nothing exists only in an actor's memory.
 
 mod courier;
 mod dead_letter;

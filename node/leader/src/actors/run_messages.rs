@@ -1,4 +1,7 @@
 //! The messages that the courier delivers to runs on other shards.
+//!
+//! The crate `quorus_node_service` implements `RunMessages`. So a delivery leaves this node only if another
+//! one leads the shard.
 
 use quorus_proto::peer;
 use tonic::Status;

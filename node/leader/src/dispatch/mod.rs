@@ -18,6 +18,9 @@
 //! - [`presence`]: which workers are connected, for users who ask why a run waits.
 //!
 //! The workers' side is `gateway`.
+//!
+//! Invariants: only the shard's leader renews a lease, and only while a quorum has confirmed that it leads. A
+//! new leader expires nothing before it has led for longer than a lease.
 
 mod bound;
 mod credits;

@@ -10,6 +10,8 @@
 //! - [`repeat`]: creates the spans of a run again from its history.
 //! - [`queue`]: the bounded queues of spans that wait to be sent.
 //! - [`collector`]: sends spans to the receiver.
+//!
+//! Invariant: a span depends only on the history of its run.
 
 mod collector;
 mod context;

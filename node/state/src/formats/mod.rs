@@ -20,8 +20,8 @@
 //!   format. A changed rule depends on the format that was active at the command's position in the
 //!   log (`AppliedAt::format`).
 //!
-//! Invariant: what is written while format 1 is active has no field that the first release lacks
-//! (tests: `codec::released`).
+//! Invariants: every registered node can read what is written. What is written while format 1 is
+//! active has no field that the first release lacks (tests: `codec::released`).
 
 mod format;
 mod support;

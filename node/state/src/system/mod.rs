@@ -4,7 +4,7 @@
 //! Unlike the shards, group 0 replicates commands, and decides about a command when it applies it.
 //! The rules are few (a definition with the same content makes no new version, the first cluster
 //! wins, the incarnation of a data folder never changes), and they stay the same for ever. Every
-//! node has a replica of group 0, and answers from it.
+//! node has a replica of group 0, and answers from it. Up to five of these replicas vote.
 //!
 //! Invariants: version numbers of a workflow only rise, even after a deletion; a revision is the
 //! log index of a change, so a node whose [`SystemView::revision`] is at least as high has applied

@@ -11,6 +11,8 @@
 //! - [`step_printer`]: writes log lines of steps to standard error.
 //!
 //! The gRPC service for workers is in `api`. The leaders' side is [`quorus_node_leader::dispatch`].
+//!
+//! Invariant: a gateway acknowledges an outcome only after the leader did.
 
 mod flow;
 #[expect(clippy::module_inception, reason = "the file has the main type of this folder, `Gateway`")]
