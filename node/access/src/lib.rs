@@ -2,8 +2,8 @@
 //!
 //! - [`methods`](mod@methods): the table of all methods, with what each needs. [`permission`] has the roles.
 //! - [`decision`]: whether a caller has a permission in a namespace, and what a refusal says.
-//! - [`authentication`]: from a credential to a caller. `api_key.rs`, `token.rs` and `local_admin.rs` know one kind of
-//!   credential each.
+//! - [`authentication`]: from a credential to a caller. `token.rs`, `local_admin.rs` and
+//!   `node/base/src/api_key.rs` know one kind of credential each.
 //! - [`admit`](mod@admit): all of this for one request.
 //! - `opened.rs`: decides again about streams that are open while the rules change.
 //! - `owner.rs`: checks the permissions of schedules and triggers, which act without a request.

@@ -5,7 +5,8 @@
 //! - [`server`]: all of them on one port, behind the layers that each request passes.
 //!
 //! Invariant: protobuf types are used only up to the conversions of [`quorus_node_request::wire`].
-//! Invariant: no answer is larger than its caller accepts, and it says what was left out (`wire/room.rs`).
+//! Invariant: no answer is larger than its caller accepts, and it says what was left out
+//! (`node/request/src/wire/room.rs`).
 
 // The futures of requests are nested deeper than the compiler's default limit.
 #![recursion_limit = "256"]

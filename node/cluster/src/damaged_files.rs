@@ -6,7 +6,7 @@
 //! the only current copy of a shard.
 //!
 //! If this node gets the new replica of such a shard, too, a scan of the new rows may still read the damaged block. Then the
-//! replica is opened after the start that removes the file (`replicas`).
+//! replica is opened after the start that removes the file (`local_replicas`).
 //!
 //! Invariant: nothing is deleted here. The cluster replaces a replica only if another node can read its own.
 

@@ -7,7 +7,7 @@
 //!    step, [`mover`] takes it. It adds the new replica, waits until that has caught up, and lets it
 //!    vote in place of the old one.
 //! 4. Each node opens the replicas that are recorded for it, and deletes those that are not any more
-//!    (`replicas`).
+//!    (`local_replicas`).
 //!
 //! No part keeps the progress of a move in memory: each compares the record with the replicas that exist.
 //! So if a node dies in the middle of a move, its successor continues.

@@ -1,5 +1,5 @@
 //! Starts a run. Read from top to bottom: [`start_run`] on the node that gets the request, then [`start_here`] on the
-//! node that leads the run's shard. Next is the run's actor, in `leader/run_actor/start.rs`.
+//! node that leads the run's shard. Next is the run's actor, in `node/leader/src/actors/run_actor/start.rs`.
 //!
 //! - [`with_signal`]: signals a run, and starts it first if it is not active.
 //! - [`workflows`]: the definition that a run is started with.

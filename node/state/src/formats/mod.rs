@@ -9,7 +9,7 @@
 //! How to add something that exists only from format N on:
 //! - A kind or field of an event: no leader may decide it before. Put
 //!   [`crate::system::SystemStore::format`] into the `Context` of decisions
-//!   (`leader/run_actor.rs`). A check in the encoder is too late, because a leader folds what it
+//!   (`node/leader/src/actors/run_actor.rs`). A check in the encoder is too late, because a leader folds what it
 //!   has decided.
 //! - A field of a shard's record: [`crate::codec::encode_record`] gets the format.
 //! - A row of a shard follows from events: a new field stays empty until an event of the new format

@@ -200,7 +200,7 @@ impl ShardStore {
 
     /// Returns at most `limit` index entries of dead letters following `after`: runs that need
     /// attention, and items that failed for good. Not every entry is a dead letter, see
-    /// `leader/dead_letter.rs`.
+    /// `node/leader/src/actors/dead_letter.rs`.
     ///
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.

@@ -111,7 +111,7 @@ pub(super) fn apply(overlay: &mut Overlay<'_>, at: AppliedAt, command: ApplySche
     state.applied_by = command.principal;
     state.applied_at_ms = at.time.0;
     // The leader has already decided about all times until now with the old definition
-    // (`schedules::settle`).
+    // (`schedules::replace::settle`).
     state.decided_until_ms = state.decided_until_ms.max(at.time.0);
     write(overlay, &key, &mut state);
     Ok(answer(Verdict::Changed, Some(state)))

@@ -3,7 +3,7 @@
 //! Changes are parked in the same way while an objective holds them back.
 //!
 //! Pauses are decided here, in the order of group 0's log, not where runs are started. A leader that may not know of a
-//! pause has its new runs ask group 0. An unnecessary request costs two commits. `leader::pauses` makes sure that no
+//! pause has its new runs ask group 0. An unnecessary request costs two commits. `actors::pauses` makes sure that no
 //! run begins without asking if it may have to wait.
 //!
 //! - While a workflow is paused, none of its runs that have not begun is in a queue for a slot: the pause takes them
