@@ -15,10 +15,9 @@ complain() {
 mapfile -t sources < <(find . \( -name target -o -name .git \) -prune -o -type f -name '*.rs' -print | sort)
 
 # Longer files usually contain two subjects, and can't be read in one sitting.
-for file in "${sources[@]}"; do
-    lines=$(wc -l <"$file")
-    ((lines <= lines_max)) || complain "$file: $lines lines, more than $lines_max: split it by subject"
-done
+while read -r lines file; do
+    [[ $file == total ]] || ((lines <= lines_max)) || complain "$file: $lines lines, more than $lines_max: split it by subject"
+done < <(wc -l "${sources[@]}")
 
 # No unfinished code and no debugging macro may be committed.
 while IFS= read -r hit; do
@@ -63,6 +62,21 @@ forbid client/Cargo.toml openraft rocksdb quorus-raft quorus-node quorus-chaos q
 while IFS= read -r hit; do
     complain "$hit: a stored message must not import the API (quorus/v1)"
 done < <(grep -nE '^import .*"quorus/v1/' proto/proto/quorus/log/v1/*.proto | cut -d: -f1,2)
+
+# Cargo forbids cycles between crates. In the crates with several parts, these must not import each other either.
+for folder in node/src node/{base,request,state,cluster,leader,workers,automation}/src; do
+    # Prints "PART IMPORTED" for each `use crate::...`. Tests may import what they need.
+    cycle=$(find "$folder" -name '*.rs' ! -path '*tests*' ! -name golden.rs ! -name released.rs -exec awk '
+        /^use crate::/, /;/ { text = text $0 }
+        text ~ /;/ {
+            part = FILENAME; sub(/.*\/src\//, "", part); sub(/[\/.].*/, "", part)
+            gsub(/use crate::[{]?| /, "", text)
+            while (gsub(/[{][^}{]*[}]/, "", text)) continue
+            for (count = split(text, paths, ","); count; count--) if (match(paths[count], /^[a-z_]+/)) print part, substr(paths[count], 1, RLENGTH)
+            text = ""
+        }' {} + | tsort 2>&1 >/dev/null) ||
+        complain "$folder: these modules import each other: $(sed -n 's/^tsort: \([a-z_]*\)$/\1/p' <<<"$cycle" | sort -u | paste -sd' ')"
+done
 
 # A longer listing does not show where a thing belongs.
 while IFS= read -r folder; do

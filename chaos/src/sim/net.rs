@@ -12,9 +12,9 @@ use futures::{StreamExt, stream::BoxStream};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorus_client::Connect;
-use quorus_node_base::net::{
-    AddressBook,
+use quorus_node_base::{
     connection::{Connection, Listen},
+    net::AddressBook,
 };
 use quorus_raft::{Net, NodeId};
 use tonic::transport::{Channel, Endpoint, Uri};

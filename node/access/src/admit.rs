@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD as BASE64};
 use bytes::Bytes;
 use prost::Message;
-use quorus_node_base::net::connection::ConnectedPeer;
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_node_request::{
     caller::{Caller, CallerKind, Serving},
     wire::{CALLER_METADATA, MESSAGE_BYTES_MAX, errors},

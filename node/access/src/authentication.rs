@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
 use quorus_node_base::{
     api_key,
-    net::connection::{ConnectedPeer, PeerCertificate},
+    connection::{ConnectedPeer, PeerCertificate},
     trust::Security,
 };
 use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds};

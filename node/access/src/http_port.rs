@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, FutureExt as _};
 use quorus_node_base::{
-    net::connection::ConnectedPeer,
+    connection::ConnectedPeer,
     observe::{Guard, Shown},
     trust::{Security, Trust},
 };

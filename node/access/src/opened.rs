@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
-use quorus_node_base::net::connection::ConnectedPeer;
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_node_request::{
     caller::{Caller, CallerKind},
     wire::{errors, errors::reason, is_sent_on},

@@ -1,7 +1,7 @@
 //! What every part of a node stands on: the machine and the process.
 //!
 //! - [`clock`]: wall time, its bound in the cluster, and time zones.
-//! - [`net`]: connections to and from other nodes, and calls to other services.
+//! - [`connection`]: incoming connections. [`net`]: connections to other nodes, and calls to other services.
 //! - [`trust`]: certificates and keys. [`api_key`]: how the keys of people and programs look.
 //! - [`config`]: settings from flags, environment and file.
 //! - [`folder`], [`disk_space`]: the data folder, and the room on its disk.
@@ -15,6 +15,7 @@ pub mod causes;
 pub mod child_process;
 pub mod clock;
 pub mod config;
+pub mod connection;
 pub mod crash_point;
 pub mod disk_space;
 pub mod folder;

@@ -10,7 +10,7 @@ use std::{
 
 use axum::http::{HeaderValue, header::AUTHORIZATION};
 use futures::future::BoxFuture;
-use quorus_node_base::net::connection::ConnectedPeer;
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1::{
     access_service_client::AccessServiceClient, audit_log_service_client::AuditLogServiceClient,
     cluster_service_client::ClusterServiceClient, index_service_client::IndexServiceClient,

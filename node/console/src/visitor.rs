@@ -5,7 +5,7 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Request},
     http::{HeaderMap, HeaderName, StatusCode, header, request::Parts},
 };
-use quorus_node_base::net::connection::ConnectedPeer;
+use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1;
 
 use crate::{

@@ -8,9 +8,9 @@ use quorus_node_api::{Prober, Running, server};
 use quorus_node_base::{
     clock::{bound::ClockBound, steady::SteadyClock},
     config::Config,
+    connection::Listen,
     disk_space::DiskSpace,
     folder::{Folder, identity::Identity},
-    net::connection::Listen,
     observe::{Check, Readiness},
 };
 use quorus_node_cluster::{

@@ -6,7 +6,7 @@ use quorus_node_api::{
     server,
     server::{Running, Server, health},
 };
-use quorus_node_base::{clock::bound::UntrustedClock, net::connection::Listen};
+use quorus_node_base::{clock::bound::UntrustedClock, connection::Listen};
 use quorus_node_cluster::{backup, damaged_files::DamagedFiles, restore};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
 use quorus_node_service::{ServiceContext, start_builtin_worker};

@@ -9,8 +9,8 @@ use std::sync::{
 use parking_lot::Mutex;
 use quorus_node_base::{
     clock::{bound::ClockBound, zones},
+    connection::ConnectedPeer,
     folder::{Folder, identity::Identity},
-    net::connection::ConnectedPeer,
 };
 use quorus_node_cluster::{fitness::Fitness, members::Registrar};
 use quorus_node_request::{caller, caller::CallerKind, wire::errors};

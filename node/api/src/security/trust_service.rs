@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorus_engine::Timestamp;
 use quorus_node_base::{
-    net::connection::ConnectedPeer,
+    connection::ConnectedPeer,
     trust::{FROM_FILES, JoinToken, Security, hash_of_secret},
 };
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};

@@ -10,7 +10,7 @@ mod routes;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use quorus_node_access::CheckAccess;
-use quorus_node_base::{net::connection::Listen, observe::MeasureRpcs, trust::Trust};
+use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
 use quorus_node_leader::dispatch::{LinkService, Times};
 use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
 use quorus_node_base::{
-    net::connection::ConnectedPeer,
+    connection::ConnectedPeer,
     trust::{Security, Trust},
 };
 use quorus_node_request::wire::errors;

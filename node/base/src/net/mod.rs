@@ -1,10 +1,8 @@
 //! The TCP addresses of the nodes.
 //!
-//! [`connection`] has the incoming connections. [`http_client`], [`http_url`] and [`addresses`] are for calls to other
-//! services.
+//! [`http_client`], [`http_url`] and [`addresses`] are for calls to other services.
 
 pub mod addresses;
-pub mod connection;
 pub mod http_client;
 pub mod http_url;
 

@@ -35,7 +35,7 @@ use super::{
     readiness::{Readiness, Verdict},
 };
 use crate::{
-    net::connection::{ConnectedPeer, Connection, tcp_streams},
+    connection::{ConnectedPeer, Connection, tcp_streams},
     trust::{Security, Trust, greeted},
     version::Version,
 };

@@ -12,7 +12,7 @@ use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::Trust;
-use crate::net::connection::{ConnectedPeer, Connection, Listen, PeerCertificate, tcp_streams};
+use crate::connection::{ConnectedPeer, Connection, Listen, PeerCertificate, tcp_streams};
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 22;

@@ -39,7 +39,7 @@ use rustls::{RootCertStore, ServerConfig};
 pub use token::{JoinToken, TOKEN_VARIABLE, hash_of_secret};
 
 use self::{authority::Validity, keys::Issuer, store::Store};
-use crate::net::connection::PeerCertificate;
+use crate::connection::PeerCertificate;
 
 /// Stands for the number of an issuer if certificates come from files of the operator.
 pub const FROM_FILES: u32 = u32::MAX;

@@ -11,10 +11,10 @@ use quorus_node_access::credential_id;
 use quorus_node_base::{
     causes,
     clock::Clock,
+    connection::ConnectedPeer,
     crash_point,
     crash_point::CrashPoint,
     folder::identity::{Identity, IdentityError},
-    net::connection::ConnectedPeer,
     observe::Check,
     trust,
     trust::{FROM_FILES, JoinToken, Roots, Security, SharedIssuer, Trust, hash_of_secret},

@@ -16,7 +16,7 @@ use futures::{
     future::{Either, Join, Map, Ready, join, ready as at_once},
 };
 use http_body::{Frame, SizeHint};
-use quorus_node_base::net::connection::ConnectedPeer;
+use quorus_node_base::connection::ConnectedPeer;
 use tokio::task::futures::TaskLocalFuture;
 use tonic::{
     Code, Status,

@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
 use crate::{
-    net::connection::Listen as _,
+    connection::Listen as _,
     trust::{JoinToken, Options, SecureListener},
 };
 
@@ -125,7 +125,7 @@ fn only_certificates_of_the_own_cluster_name_its_nodes() {
     let certificate = |cluster: &Trust| {
         let state = cluster.0.state.lock();
         let names = quorus_tls::names(&state.own.as_ref().unwrap().identity.chain[0]).unwrap();
-        crate::net::connection::PeerCertificate { name: names[0].clone(), fingerprint: [0; 32] }
+        crate::connection::PeerCertificate { name: names[0].clone(), fingerprint: [0; 32] }
     };
     assert_eq!(own.node_in(&certificate(&own)), Some(3));
     assert_eq!(own.node_in(&certificate(&other)), None);
