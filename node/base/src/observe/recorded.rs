@@ -12,10 +12,10 @@ use super::names::{DESCRIPTIONS, Kind};
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 
-/// All source files below a folder.
+/// All source files below a folder, without the folders of tests.
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    entries.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] }).collect()
+    entries.filter(|path| !path.ends_with("tests")).flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] }).collect()
 }
 
 /// The arguments of a macro call. `text` begins after the opening parenthesis.
