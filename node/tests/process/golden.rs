@@ -112,12 +112,7 @@ async fn until_ended_as(cluster: &Cluster, expected: &str) {
         if now == expected {
             return;
         }
-        assert!(
-            began.elapsed() < LONG,
-            "the runs ended otherwise:
-{}",
-            explain(cluster, expected, &now)
-        );
+        assert!(began.elapsed() < LONG, "the runs ended otherwise:\n{}", explain(cluster, expected, &now));
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
@@ -137,10 +132,7 @@ fn explain(cluster: &Cluster, expected: &str, now: &str) -> String {
             }
         }
     }
-    lines.join(
-        "
-",
-    )
+    lines.join("\n")
 }
 
 fn unpack(archive: &str) -> tempfile::TempDir {

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorus_client::{Output, Worker};
 use quorus_proto::v1::{self, RunStatus};
+use tokio::sync::Semaphore;
 
 use crate::harness::*;
 
@@ -21,15 +22,17 @@ async fn imported_workflows_execute_each_step_once_in_order_while_two_nodes_die(
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
     let times = Times::default();
-    let seen = times.clone();
+    // Steps wait for a permit, so that enough of them are left when a node dies.
+    let permits = Arc::new(Semaphore::new(0));
     let workers: Vec<_> = (1..=2)
         .map(|number| {
-            let seen = seen.clone();
+            let (seen, permits) = (times.clone(), permits.clone());
             let worker = Worker::builder(cluster.endpoints()).name(format!("replay-{number}")).queue("replay").concurrency(16);
             let worker = worker.register("replay", move |context| {
-                let seen = seen.clone();
+                let (seen, permits) = (seen.clone(), permits.clone());
                 async move {
                     let began = std::time::Instant::now();
+                    permits.acquire().await.unwrap().forget();
                     let input: serde_json::Value = context.input()?;
                     let seconds = input["runtime_seconds"].as_f64().unwrap_or(0.0).min(20.0);
                     tokio::time::sleep(Duration::from_secs_f64(seconds * 0.01)).await;
@@ -59,12 +62,15 @@ async fn imported_workflows_execute_each_step_once_in_order_while_two_nodes_die(
     }
     for node in [1, 2] {
         let before = times.lock().len();
+        permits.add_permits(40);
         eventually("steps are executed", || async { (times.lock().len() > before + 20).then_some(()) }).await;
         cluster.kill(node);
-        eventually("the others go on", || async { (times.lock().len() > before + 40).then_some(()) }).await;
+        permits.add_permits(40);
+        eventually("the others go on", || async { (times.lock().len() >= before + 80).then_some(()) }).await;
         cluster.restart(node);
         cluster.ready().await;
     }
+    permits.add_permits(Semaphore::MAX_PERMITS);
     for (run_id, workflow) in &runs {
         let ended = end(&client, run_id).await;
         assert_eq!(ended.status(), RunStatus::Succeeded, "{run_id}");
