@@ -1,6 +1,8 @@
 //! Tests that a printed message reads back as the same message. The messages are generated from the
 //! protobuf descriptors, so all fields are covered.
 
+use std::sync::LazyLock;
+
 use proptest::{prelude::*, strategy::ValueTree as _};
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Wire};
 use quorus_proto::v1::{Workflow, WorkflowSpec};
@@ -148,12 +150,12 @@ impl Choices {
 }
 
 fn workflow(mut choices: Choices) -> Workflow {
-    let pool = DescriptorPool::decode(quorus_proto::DESCRIPTORS).unwrap();
-    let mut workflow: Workflow = choices.message(&pool.get_message_by_name("quorus.v1.Workflow").unwrap(), 0).transcode_to().unwrap();
+    static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| DescriptorPool::decode(quorus_proto::DESCRIPTORS).unwrap());
+    let mut workflow: Workflow = choices.message(&POOL.get_message_by_name("quorus.v1.Workflow").unwrap(), 0).transcode_to().unwrap();
     workflow.api_version = "quorus/v1".into();
     workflow.kind = "Workflow".into();
     workflow.metadata.get_or_insert_default().name.push('x');
-    let spec: WorkflowSpec = choices.message(&pool.get_message_by_name("quorus.v1.WorkflowSpec").unwrap(), 0).transcode_to().unwrap();
+    let spec: WorkflowSpec = choices.message(&POOL.get_message_by_name("quorus.v1.WorkflowSpec").unwrap(), 0).transcode_to().unwrap();
     workflow.spec = Some(spec);
     workflow
 }
