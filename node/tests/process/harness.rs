@@ -14,6 +14,9 @@ use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus,
 
 pub use crate::{calls::*, ports::*, worker::*};
 
+/// The number of shards, unless a test sets another. Each one costs a node time at its start and with every heartbeat.
+pub const SHARDS: u32 = 4;
+
 pub struct Cluster {
     nodes: Vec<Node>,
     settings: Vec<(String, String)>,
@@ -251,6 +254,7 @@ impl Cluster {
         program
             .arg("serve")
             .env("QUORUS_DATA_DIR", data)
+            .env("QUORUS_SHARDS", SHARDS.to_string())
             .env("QUORUS_LISTEN", format!("127.0.0.1:{}", node.grpc.number))
             .env("QUORUS_HTTP_LISTEN", format!("127.0.0.1:{}", node.http.number))
             .stdin(Stdio::null())

@@ -82,17 +82,17 @@ async fn a_cluster_grows_from_one_node_and_a_lost_one_is_replaced() {
     let mut cluster = Cluster::start_joining(3).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
     start_runs(&cluster, revision, runs("first")).await;
-    assert_eq!(whole(&cluster).await, [(1, 16), (2, 16), (3, 16)].into());
+    assert_eq!(whole(&cluster).await, [(1, 4), (2, 4), (3, 4)].into());
 
     cluster.join(4).await;
-    assert_eq!(whole(&cluster).await, [(1, 12), (2, 12), (3, 12), (4, 12)].into());
+    assert_eq!(whole(&cluster).await, [(1, 3), (2, 3), (3, 3), (4, 3)].into());
     all_there(&cluster.client_of(4), runs("first")).await;
 
     // The new node at the old address makes clear that the old one will not come back.
     cluster.kill(2);
     cluster.wipe(2);
     cluster.rejoin(2, 5).await;
-    assert_eq!(whole(&cluster).await, [(1, 12), (3, 12), (4, 12), (5, 12)].into());
+    assert_eq!(whole(&cluster).await, [(1, 3), (3, 3), (4, 3), (5, 3)].into());
     start_runs(&cluster, revision, runs("second")).await;
 
     // Of the nodes that have the data, any two are enough.
@@ -118,7 +118,7 @@ async fn a_node_leaves_and_does_not_come_back() {
     let log = cluster.log(2);
     assert!(log.contains("the cluster has removed node 2"), "{log}");
     cluster.forget(2);
-    assert_eq!(whole(&cluster).await, [(1, 16), (3, 16), (4, 16)].into());
+    assert_eq!(whole(&cluster).await, [(1, 4), (3, 4), (4, 4)].into());
     all_there(&client, runs("before")).await;
     assert!(!change(&client, 2, NodeChange::Remove).await.unwrap(), "an interrupted command can be repeated");
 
