@@ -60,7 +60,7 @@ done
 
 status=0
 if cargo nextest --version >/dev/null 2>&1; then
-    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((3 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
     scripts/cargo nextest run --workspace --locked "${targets[@]}" --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
 else
     scripts/cargo test --workspace --locked "${targets[@]}" --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
