@@ -16,7 +16,7 @@ export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin
 # Tests compare snapshots, but never write them.
 export INSTA_UPDATE=no
 
-targets=(--tests)
+targets=()
 quick=
 if [[ ${1:-} == --quick ]]; then
     shift
@@ -61,12 +61,13 @@ done
 status=0
 if cargo nextest --version >/dev/null 2>&1; then
     export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
-    scripts/cargo nextest run --workspace --locked "${targets[@]}" --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
+    # nextest can't run documentation tests, and `--doc` would ignore `doctest = false`. Only their names contain "(line".
+    if [[ -z $quick && $# -eq 0 ]]; then
+        scripts/cargo test --workspace --locked -- '(line' | sed '/^running 0 tests$/d; /ok\. 0 passed/d; /^$/d' || status=$?
+    fi
+    scripts/cargo nextest run --workspace --locked ${targets[@]+"${targets[@]}"} --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
 else
-    scripts/cargo test --workspace --locked "${targets[@]}" --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
-fi
-if [[ -z $quick ]]; then
-    scripts/cargo test --workspace --locked --doc -- "$@" || status=$?
+    scripts/cargo test --workspace --locked ${targets[@]+"${targets[@]}"} --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
 ((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"
 exit "$status"
