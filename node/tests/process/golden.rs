@@ -20,7 +20,7 @@ use crate::{
     schedules::{firings, post},
 };
 
-/// How long nodes may take after a start to give the right answers.
+/// How long nodes may take to correct an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The time between two looks at all runs.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -180,14 +180,16 @@ fn ask(cluster: &Cluster, question: &str) -> Result<Value, String> {
 /// Waits until the cluster gives all recorded answers. Replicas answer requests for lists, and may
 /// have to catch up first.
 fn until_said(cluster: &Cluster, mut said: Vec<Said>) {
-    let began = Instant::now();
+    let mut first_differed = None;
     loop {
         let wrong = differences(cluster, &said);
         if wrong.is_empty() {
             return;
         }
+        // The first round can take longer than the patience. Its answers may be of a bad moment: for some seconds after
+        // a shard has moved, both of its leaders count its permits.
         assert!(
-            began.elapsed() < PATIENCE,
+            first_differed.get_or_insert_with(Instant::now).elapsed() < PATIENCE,
             "this version says something else:\n{}",
             wrong.into_values().flatten().collect::<Vec<_>>().join("\n")
         );
