@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use quorus_client::{Client, Error, Output};
+use quorus_node_request::routing::shard_of;
 use quorus_proto::v1::{self, RunStatus};
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -183,8 +184,16 @@ async fn an_outage_gathers_a_bounded_number_of_requests_and_tells_the_others_at_
     let mut cluster = Cluster::start_with(3, &[("QUORUS_LIMITS_CHANGES", "2")]).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
     start(&cluster.client(), "chain", "before", revision).await;
+    // Choose a run on a shard that another node leads. A change of a shard of node 1 could not be committed, and
+    // would still fill its room when the majority is back.
+    let client = cluster.client_of(1);
+    let elsewhere = eventually("another node leads a shard", || async {
+        client.cluster_status().await.ok()?.shards.into_iter().find(|status| status.shard > 0 && status.leader_node > 1)
+    })
+    .await;
     cluster.kill(2);
     cluster.kill(3);
+    let one = (0..1000).find(|number| shard_of("default", &format!("r{number}"), SHARDS) == elsewhere.shard).unwrap();
     let raw = v1::run_service_client::RunServiceClient::connect(cluster.endpoints()[0].clone()).await.unwrap();
     let start = |number: u32, within: Duration| {
         let mut raw = raw.clone();
@@ -194,14 +203,7 @@ async fn an_outage_gathers_a_bounded_number_of_requests_and_tells_the_others_at_
         request.set_timeout(within);
         async move { raw.start_run(request).await.map_err(|status| Error::from(status).reason().to_owned()) }
     };
-    // Find runs on shards that the dead nodes led. Node 1 still leads its own shards, but its room
-    // for 2 changes is soon full of changes that can't be committed.
-    let probed = futures::future::join_all((0..120).map(|number| start(number, Duration::from_millis(900)))).await;
-    let elsewhere =
-        (0..120).zip(probed).filter(|(_, ended)| ended.as_ref().is_err_and(|reason| reason.is_empty() || reason == "NO_LEADER"));
-    let elsewhere: Vec<u32> = elsewhere.map(|(number, _)| number).collect();
     // Eight requests for the same run find room to wait, and the other twelve are refused.
-    let &[one, ..] = elsewhere.as_slice() else { panic!("node 1 led every shard") };
     let mut waiting: futures::stream::FuturesUnordered<_> = (0..20).map(|_| start(one, Duration::from_mins(1))).collect();
     for _ in 0..12 {
         let reason = waiting.next().await.unwrap().unwrap_err();
