@@ -1,0 +1,6 @@
+//! Tests of what a cluster does without being asked.
+
+mod hooks;
+mod notifiers;
+pub mod objectives;
+pub mod schedules;

@@ -1,0 +1,203 @@
+//! Tests of notifiers. The receivers are stubs on this machine that respond as the documentation of PagerDuty and
+//! Slack says.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use axum::{
+    Router,
+    body::Bytes,
+    extract::{Path, State},
+    http::{HeaderMap, StatusCode},
+    routing::post,
+};
+use parking_lot::Mutex;
+use quorus_client::Client;
+use quorus_proto::v1;
+use serde_json::{Value, json};
+
+use crate::{automation::objectives::apply_slo, harness::*};
+
+/// A message that a stub received.
+#[derive(Clone, Debug)]
+struct Got {
+    receiver: String,
+    authorization: String,
+    body: Value,
+}
+
+/// Stubs for all kinds of receivers, at the paths `/pagerduty`, `/slack`, `/webhook` and `/events`.
+#[derive(Clone, Default)]
+struct Receivers {
+    taken: Arc<Mutex<Vec<Got>>>,
+    /// The messages that were answered with status 503.
+    refused: Arc<Mutex<Vec<Got>>>,
+    down: Arc<AtomicBool>,
+}
+
+impl Receivers {
+    async fn start(&self) -> String {
+        let take = |State(receivers): State<Self>, Path(receiver): Path<String>, headers: HeaderMap, body: Bytes| async move {
+            let authorization = headers.get("authorization").and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+            let got = Got { authorization, body: serde_json::from_slice(&body).unwrap(), receiver: receiver.clone() };
+            if receivers.down.load(Ordering::SeqCst) {
+                receivers.refused.lock().push(got);
+                return (StatusCode::SERVICE_UNAVAILABLE, String::new());
+            }
+            receivers.taken.lock().push(got);
+            match receiver.as_str() {
+                "pagerduty" => (StatusCode::ACCEPTED, json!({"status": "success", "message": "Event processed"}).to_string()),
+                "slack" => (StatusCode::OK, json!({"ok": true, "ts": "1.1"}).to_string()),
+                _ => (StatusCode::OK, "ok".to_owned()),
+            }
+        };
+        let router = Router::new().route("/{receiver}", post(take)).with_state(self.clone());
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        format!("http://{address}")
+    }
+
+    /// Waits until a stub has accepted a message for which `fits` returns true.
+    async fn took(&self, receiver: &str, what: &str, fits: impl Fn(&Value) -> bool) -> Got {
+        eventually(&format!("{receiver} takes {what}"), || async {
+            self.taken.lock().iter().find(|got| got.receiver == receiver && fits(&got.body)).cloned()
+        })
+        .await
+    }
+}
+
+async fn apply_notifier(client: &Client, spec: &str) {
+    let text = format!("api_version: quorus/v1\nkind: Notifier\nmetadata: {{name: team}}\nspec: {spec}\n");
+    let notifier: v1::Notifier = quorus_spec::read_resource(&text, "notifier.yaml", "Notifier").unwrap();
+    eventually("the cluster can store notifiers", || async {
+        let request = v1::ApplyNotifierRequest { notifier: Some(notifier.clone()), principal: None };
+        match client.apply_notifier(request).await {
+            Ok(answer) => Some(answer),
+            Err(error) => {
+                assert_eq!(error.reason(), "FORMAT_NOT_ACTIVE", "{error}");
+                None
+            }
+        }
+    })
+    .await;
+}
+
+const HELD: &str = "api_version: quorus/v1
+kind: Workflow
+metadata: {name: held, labels: {team: payments}, owner: payments@example.org, runbook: 'https://wiki.example/held'}
+spec:
+  on_failure: hold
+  steps: [{id: broken, fail: {type: Broken, message: it broke}}]
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_receiver_gets_its_message_although_the_leader_was_killed() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_SECRET_PAGERDUTY", "R0UT1NG"), ("QUORUS_SECRET_SLACK", "xoxb-1")]).await;
+    let client = cluster.client();
+    let spec = format!(
+        "{{on: [needs_attention], match: \"run.labels.team == 'payments'\", to: [\
+         {{pagerduty: {{key: '${{secrets.pagerduty}}', url: '{base}/pagerduty'}}}}, \
+         {{slack: {{channel: '#payments', token: '${{secrets.slack}}', url: '{base}/slack'}}}}, \
+         {{slack: {{url: '{base}/webhook'}}}}, {{http: {{url: '{base}/events'}}}}]}}"
+    );
+    apply_notifier(&client, &spec).await;
+    let tested = client.test_notifier(v1::TestNotifierRequest { name: "team".to_owned(), principal: None }).await.unwrap();
+    assert!(tested.receivers.len() == 4 && tested.receivers.iter().all(|tested| tested.error.is_empty()), "{tested:?}");
+    receivers.taken.lock().clear();
+
+    receivers.down.store(true, Ordering::SeqCst);
+    let revision = apply(&client, HELD).await;
+    let run = start(&client, "held", "r", revision).await;
+    let tried = eventually("the leader tries to tell PagerDuty", || async {
+        receivers.refused.lock().iter().find(|got| got.receiver == "pagerduty").cloned()
+    })
+    .await;
+    let leader = cluster.leader_of(run.shard).await;
+    cluster.kill(leader);
+    receivers.down.store(false, Ordering::SeqCst);
+
+    let is_begin = |body: &Value| body["event_action"] == "trigger";
+    let pagerduty = receivers.took("pagerduty", "what happened", is_begin).await.body;
+    assert_eq!(pagerduty["dedup_key"], tried.body["dedup_key"], "the next leader uses the same key");
+    assert_eq!(pagerduty["routing_key"], "R0UT1NG");
+    assert_eq!(pagerduty["payload"]["summary"], "Run default/r needs attention: Broken: step broken failed: it broke");
+    let details = &pagerduty["payload"]["custom_details"];
+    assert_eq!((&details["step"], &details["command"]), (&json!("broken"), &json!("quorus runs why r -n default")));
+    assert_eq!((&details["owner"], &details["runbook"]), (&json!("payments@example.org"), &json!("https://wiki.example/held")));
+    let slack = receivers.took("slack", "what happened", |_| true).await;
+    assert_eq!((slack.authorization.as_str(), &slack.body["channel"]), ("Bearer xoxb-1", &json!("#payments")));
+    assert!(slack.body["text"].as_str().unwrap().starts_with("*Run default/r needs attention*"), "{slack:?}");
+    receivers.took("webhook", "what happened", |body| body["text"] == slack.body["text"]).await;
+    let event = receivers.took("events", "what happened", |_| true).await.body;
+    assert_eq!((&event["type"], &event["data"]["key"]), (&json!("quorus.run.needs_attention"), &pagerduty["dedup_key"]));
+
+    let terminate = v1::TerminateRunRequest { run_id: "r".to_owned(), reason: "test".to_owned(), ..Default::default() };
+    client.terminate_run(terminate).await.unwrap();
+    let over = receivers.took("pagerduty", "that it is over", |body| body["event_action"] == "resolve").await.body;
+    assert_eq!(over["dedup_key"], pagerduty["dedup_key"]);
+    receivers.took("events", "that it is over", |body| body["data"]["over"] == true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_and_missing_runs_are_reported() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    apply_notifier(&client, &format!("{{on: [late, missing], to: [{{http: {{url: '{base}/events'}}}}]}}")).await;
+    let slow = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: slow}\nspec: {expect: {within: 100ms}, steps: [{id: go, signal: {name: go}}]}\n";
+    let revision = apply(&client, slow).await;
+    start(&client, "slow", "r", revision).await;
+    receivers.took("events", "that the run is late", |event| event["type"] == "quorus.run.late").await;
+    let request = v1::ListRunsRequest { filter: "late=true".to_owned(), ..Default::default() };
+    let listed = client.list_runs(request).await.unwrap().runs;
+    assert_eq!(listed.iter().map(|run| (run.run_id.as_str(), run.status())).collect::<Vec<_>>(), [("r", v1::RunStatus::Running)]);
+    assert!(listed[0].late_since.is_some() && listed[0].expected_by.is_some());
+
+    let schedule =
+        "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: beat}\nspec: {every: 1s, overlap: allow, run: {workflow: later}}\n";
+    let schedule = quorus_spec::read_resource(schedule, "schedule.yaml", "Schedule").unwrap();
+    client.apply_schedule(v1::ApplyScheduleRequest { schedule: Some(schedule), ..Default::default() }).await.unwrap();
+    let is_missing = |over: bool| move |event: &Value| event["type"] == "quorus.schedule.missing" && event["data"]["over"] == over;
+    let missing = receivers.took("events", "that runs are missing", is_missing(false)).await.body;
+    assert_eq!(missing["data"]["title"], "Schedule default/beat did not start a run");
+    apply(&client, &slow.replace("{name: slow}", "{name: later}")).await;
+    let over = receivers.took("events", "that it is over", is_missing(true)).await.body;
+    assert_eq!(over["data"]["key"], missing["data"]["key"]);
+    let told = receivers.taken.lock().iter().filter(|got| is_missing(false)(&got.body)).count();
+    assert_eq!(told, 1, "once, although each second has a missing run");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spent_budget_is_reported_until_it_has_recovered() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let cluster = Cluster::start_with(1, &[("QUORUS_SECRET_PAGERDUTY", "R0UT1NG")]).await;
+    let client = cluster.client();
+    let to = format!("{{pagerduty: {{key: '${{secrets.pagerduty}}', url: '{base}/pagerduty'}}}}, {{http: {{url: '{base}/events'}}}}");
+    apply_notifier(&client, &format!("{{on: [slo_burns], match: \"run.workflow == 'held'\", to: [{to}]}}")).await;
+    let slo = "api_version: quorus/v1\nkind: Slo\nmetadata: {name: all-good}\nspec: {workflows: [held], objective: 90, min_bad: 1}\n";
+    apply_slo(&client, slo).await;
+    let revision = apply(&client, HELD).await;
+    start(&client, "held", "r", revision).await;
+    let is_burn = |over: bool| move |event: &Value| event["type"] == "quorus.slo.burns" && event["data"]["over"] == over;
+    let burns = receivers.took("events", "that the budget is spent", is_burn(false)).await.body;
+    assert_eq!(
+        (&burns["data"]["title"], &burns["data"]["reason"]),
+        (&json!("The error budget of objective default/all-good is spent"), &json!("1 of 1 runs were bad"))
+    );
+    eventually("the page is counted", || async {
+        cluster.metrics(1).await.lines().any(|line| line == "quorus_pages_total{workflow=\"held\"} 1").then_some(())
+    })
+    .await;
+    client.delete_slo(v1::DeleteSloRequest { name: "all-good".to_owned(), ..Default::default() }).await.unwrap();
+    let over = receivers.took("events", "that it is over", is_burn(true)).await.body;
+    assert_eq!(over["data"]["key"], burns["data"]["key"]);
+    let told = receivers.taken.lock().iter().filter(|got| is_burn(false)(&got.body)).count();
+    assert_eq!(told, 1, "once, although the budget stayed spent");
+}

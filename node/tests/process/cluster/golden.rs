@@ -1,0 +1,291 @@
+//! Tests with data that an older release wrote: the current nodes open it, give the same answers
+//! about it as that release, and execute its runs to their ends.
+//!
+//! `node/tests/golden/README.md` describes the archives and how to make them.
+
+use std::{
+    fs::{self, File},
+    path::Path,
+    process::{Child, Stdio},
+    thread,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use quorus_client::Client;
+use quorus_proto::v1;
+use serde_json::{Value, json};
+
+use crate::{
+    automation::schedules::{firings, post},
+    harness::*,
+};
+
+/// How long nodes may take to correct an answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The time between two looks at all runs.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// The clock moves by this much, after which all timers in the data are due.
+const LATER_MS: i64 = 3 * 3_600_000;
+/// The test waits this long for the lease of the worker that is gone. The leases of the new worker must not
+/// expire, also on a busy machine: the expected ends name attempts, and some steps have only one.
+const LEASE: &str = "10s";
+
+/// Commands of people, for the runs that wait for them.
+const ACTS: &[&str] = &[
+    "runs signal signal paid --payload {\"amount\":5}",
+    "runs resume paused",
+    "runs signal paused paid --payload {\"amount\":6}",
+    "runs approve approval --role managers --as carol",
+    "runs signal slot-1 go --payload 1",
+    "runs signal slot-2 go --payload 2",
+    "runs signal rounds answer --payload {\"enough\":true}",
+    "runs signal first-version go",
+    "runs signal migrated go",
+    "runs resume budget --raise-budget 5",
+    "workflows resume remote",
+    "queues resume closed",
+];
+
+/// Repairs that succeed only while commands of workers succeed.
+const REPAIRS: &[&str] = &["runs retry held", "runs retry stuck", "runs retry no-return", "deadletters redrive letters --item hosts[1]"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_1_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
+    goes_on("format-1.tar.gz").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_2_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
+    goes_on("format-2.tar.gz").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_3_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
+    goes_on("format-3.tar.gz").await;
+}
+
+/// Opens an archive, compares all answers with the recorded ones, and executes the runs.
+async fn goes_on(archive: &str) {
+    let data = unpack(archive);
+    let said = answers(&data.path().join("said"));
+    let stopped_at: i64 = fs::read_to_string(data.path().join("stopped_at_ms")).unwrap().trim().parse().unwrap();
+    let clock = data.path().join("clock");
+    set_clock(&clock, stopped_at);
+    let settings = [("QUORUS_GAME_DAY_CLOCK_FILE", clock.to_str().unwrap()), ("QUORUS_LEASE", "10m")];
+    let mut cluster = Cluster::start_in(data, 3, &settings).await;
+    until_said(&cluster, said);
+
+    // Requests and events that the older release received are recognised as duplicates.
+    let again = ask(&cluster, "start hello --id done --request-id start-done --input {\"word\":\"hi\"} --label color=green").unwrap();
+    assert_eq!(again["run_uid"], ask(&cluster, "runs get done").unwrap()["run_uid"]);
+    let order = post(&cluster.http_address(1), "/hooks/default/orders", &[], r#"{"order": 1, "amount": 10}"#).await;
+    assert_eq!((order.status, &order.body["status"]), (200, &json!("duplicate")), "{:?}", order.body);
+    let paid = post(&cluster.http_address(2), "/hooks/default/payments", &[], r#"{"order": 1, "amount": 10}"#).await;
+    assert_eq!((paid.status, &paid.body["status"]), (202, &json!("accepted")), "{:?}", paid.body);
+
+    for act in ACTS {
+        ask(&cluster, act).unwrap();
+    }
+    let child = ask(&cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
+    ask(&cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();
+
+    // The worker that held a lease is gone, and the clock moves by hours.
+    (1..=3).for_each(|node| cluster.kill(node));
+    set_clock(&clock, stopped_at + LATER_MS);
+    cluster.set("QUORUS_LEASE", LEASE);
+    (1..=3).for_each(|node| cluster.restart(node));
+    cluster.ready().await;
+    let _worker = Worker::start(&cluster);
+    for repair in REPAIRS {
+        ask(&cluster, repair).unwrap();
+    }
+    until_ended_as(&cluster, include_str!("../../golden/ends.txt")).await;
+}
+
+/// Waits until the runs and firings are as expected. It is not enough to wait until no run is open: a
+/// schedule may not have fired yet, and the replica that answers a list may not know the latest runs.
+async fn until_ended_as(cluster: &Cluster, expected: &str) {
+    let client = cluster.client();
+    let began = Instant::now();
+    loop {
+        let now = ends(&client).await;
+        if now == expected {
+            return;
+        }
+        assert!(began.elapsed() < LONG, "the runs ended otherwise:\n{}", explain(cluster, expected, &now));
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// The lines that differ, and the history of each run that is not as expected.
+fn explain(cluster: &Cluster, expected: &str, now: &str) -> String {
+    let count = |text: &str, line: &str| text.lines().filter(|other| *other == line).count();
+    let missing = expected.lines().filter(|line| count(now, line) < count(expected, line));
+    let mut lines: Vec<_> = missing.map(|line| format!("missing: {line}")).collect();
+    let runs = ask(cluster, "runs list --limit 1000").unwrap_or_default();
+    for line in now.lines().filter(|line| count(now, line) > count(expected, line)) {
+        lines.push(format!("not expected: {line}"));
+        for run in runs["runs"].as_array().into_iter().flatten() {
+            let id = text(&run["run_id"]);
+            if line.starts_with(&format!("{} {}:", text(&run["workflow"]), without_chance(id))) {
+                lines.push(ask(cluster, &format!("runs history {id}")).map_or_else(|error| error, |history| format!("{history:#}")));
+            }
+        }
+    }
+    lines.join("\n")
+}
+
+fn unpack(archive: &str) -> tempfile::TempDir {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(archive);
+    let folder = tempfile::tempdir().unwrap();
+    tar::Archive::new(flate2::read::GzDecoder::new(File::open(path).unwrap())).unpack(folder.path()).unwrap();
+    folder
+}
+
+/// Sets the clock of all nodes to this time.
+fn set_clock(file: &Path, time_ms: i64) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    fs::write(file, (time_ms - i64::try_from(now).unwrap()).to_string()).unwrap();
+}
+
+/// The arguments of a `quorus` command, and its output.
+type Said = (String, Value);
+
+/// Reads the recorded answers of the older release. The name of each file is the command, its
+/// content the answer.
+fn answers(folder: &Path) -> Vec<Said> {
+    let mut said: Vec<Said> = fs::read_dir(folder)
+        .unwrap()
+        .map(|file| {
+            let path = file.unwrap().path();
+            let question = path.file_stem().unwrap().to_str().unwrap().to_owned();
+            (question, serde_json::from_slice(&fs::read(path).unwrap()).unwrap())
+        })
+        .collect();
+    said.sort_by(|one, other| one.0.cmp(&other.0));
+    assert!(said.len() > 100, "only {} answers", said.len());
+    said
+}
+
+fn ask(cluster: &Cluster, question: &str) -> Result<Value, String> {
+    let mut command = quorus(cluster);
+    let output = command.args(question.split(' ')).args(["-o", "json"]).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+    if !output.status.success() {
+        return Err(format!("quorus {question}: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    // Some commands print nothing.
+    Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+}
+
+/// Waits until the cluster gives all recorded answers. Replicas answer requests for lists, and may
+/// have to catch up first.
+fn until_said(cluster: &Cluster, mut said: Vec<Said>) {
+    let mut first_differed = None;
+    loop {
+        let wrong = differences(cluster, &said);
+        if wrong.is_empty() {
+            return;
+        }
+        // The first round can take longer than the patience. Its answers may be of a bad moment: for some seconds after
+        // a shard has moved, both of its leaders count its permits.
+        assert!(
+            first_differed.get_or_insert_with(Instant::now).elapsed() < PATIENCE,
+            "this version says something else:\n{}",
+            wrong.into_values().flatten().collect::<Vec<_>>().join("\n")
+        );
+        said.retain(|(question, _)| wrong.contains_key(question));
+    }
+}
+
+fn differences(cluster: &Cluster, said: &[Said]) -> std::collections::BTreeMap<String, Vec<String>> {
+    let differs = |(question, then): &Said| {
+        let mut found = Vec::new();
+        match ask(cluster, question) {
+            Ok(now) => compare(question, then, &now, &mut found),
+            Err(error) => found.push(error),
+        }
+        (!found.is_empty()).then(|| (question.clone(), found))
+    };
+    thread::scope(|scope| {
+        let parts: Vec<_> = said
+            .chunks(said.len().div_ceil(4))
+            .map(|part| scope.spawn(move || part.iter().filter_map(differs).collect::<Vec<_>>()))
+            .collect();
+        parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
+    })
+}
+
+/// Notes in `found` what is missing or different now. New fields are allowed.
+fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
+    match (then, now) {
+        (Value::Object(then), Value::Object(now)) => {
+            for (name, value) in then {
+                compare(&format!("{place}.{name}"), value, now.get(name).unwrap_or(&Value::Null), found);
+            }
+        }
+        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => {
+            for (index, (then, now)) in then.iter().zip(now).enumerate() {
+                compare(&format!("{place}[{index}]"), then, now, found);
+            }
+        }
+        _ if then == now => {}
+        _ => found.push(format!("{place}: it was {then}, now it is {now}")),
+    }
+}
+
+/// Lets the runs of the schedule `one-by-one` end. Returns a line for each run and each firing.
+async fn ends(client: &Client) -> String {
+    let list = |filter: &str| client.list_runs(v1::ListRunsRequest { filter: filter.into(), page_size: 1000, ..Default::default() });
+    // The schedule starts its second run only after the first one has ended.
+    for run in eventually("open runs are listed", || async { list("status=open label.quorus.schedule=one-by-one").await.ok() }).await.runs {
+        let go = v1::SignalRunRequest { run_id: run.run_id, name: "go".into(), signal_id: "go".into(), ..Default::default() };
+        client.signal_run(go).await.ok();
+    }
+    let mut lines = Vec::new();
+    for run in eventually("all runs are listed", || async { list("").await.ok() }).await.runs {
+        let run = client.get_run(v1::GetRunRequest { run_id: run.run_id, ..Default::default() }).await.unwrap();
+        let whole = quorus_spec::render::value(&run);
+        let result = if whole["output"].is_null() { &whole["failure"]["type"] } else { &whole["output"] };
+        lines.push(format!("{} {}: {} {result}", run.workflow, without_chance(&run.run_id), text(&whole["status"])));
+    }
+    for schedule in ["hourly", "once", "one-by-one"] {
+        for firing in eventually("the firings are listed", || firings(client, schedule)).await {
+            let firing = quorus_spec::render::value(&firing);
+            let when = if firing["cause"] == "time" { text(&firing["scheduled_at"]) } else { "by hand" };
+            let line = format!("schedule {schedule} {when}: {} {}", text(&firing["status"]), text(&firing["reason"]));
+            lines.push(line.trim_end().to_owned());
+        }
+    }
+    lines.sort();
+    lines.join("\n") + "\n"
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The id of a run, with its random ending replaced by `*`.
+fn without_chance(id: &str) -> String {
+    match id.rsplit_once('-') {
+        Some((begin, end)) if end.len() >= 12 && end.bytes().all(|byte| byte.is_ascii_hexdigit()) => format!("{begin}-*"),
+        _ => id.to_owned(),
+    }
+}
+
+/// A worker for all queues, with which every command succeeds.
+struct Worker(Child);
+
+impl Worker {
+    fn start(cluster: &Cluster) -> Self {
+        let mut command = quorus(cluster);
+        command.args(["worker", "exec", "--queue", "default,elsewhere,closed", "--concurrency", "20"]).stderr(Stdio::inherit());
+        Self(command.env("LATER", "yes").env("QUORUS_SECRET_TOKEN", "not-a-secret").spawn().unwrap())
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}

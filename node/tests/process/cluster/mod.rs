@@ -1,0 +1,14 @@
+//! Tests of nodes that fail, come, go and are upgraded.
+
+mod audit;
+mod basics;
+mod confirmed;
+mod crashes;
+mod damaged;
+mod disks;
+mod folders;
+mod formats;
+mod golden;
+pub mod members;
+mod outages;
+mod recover;

@@ -1,0 +1,6 @@
+//! Tests of the web console.
+
+mod browser;
+mod forms;
+mod in_browser;
+mod pages;

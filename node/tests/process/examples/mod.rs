@@ -1,0 +1,6 @@
+//! Tests that execute the examples, and imported workflows.
+
+mod imported;
+mod observability;
+pub mod scenarios;
+mod small;

@@ -1,0 +1,63 @@
+//! The data folders of a cluster's nodes.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::Cluster;
+
+impl Cluster {
+    /// Deletes the data folder of a node that is down.
+    pub fn wipe(&mut self, id: u64) {
+        std::fs::remove_dir_all(&self.node(id).data).unwrap();
+    }
+
+    /// Copies the database of a node that is down into a new data folder.
+    pub fn copy(&self, id: u64) -> tempfile::TempDir {
+        let copy = tempfile::tempdir().unwrap();
+        copy_database(&self.nodes.iter().find(|node| node.id == id).unwrap().data, copy.path());
+        copy
+    }
+
+    /// Replaces the database of a node that is down by a copy.
+    pub fn put_back(&mut self, id: u64, copy: &Path) {
+        let data = &self.node(id).data;
+        std::fs::remove_dir_all(data.join("db")).unwrap();
+        copy_database(copy, data);
+    }
+
+    /// Confirms with `quorusd accept-copy` that the copied data folder of a node is its latest one.
+    /// The node must be down.
+    pub fn accept_copy(&mut self, id: u64) {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_quorusd"));
+        assert!(program.args(["accept-copy", "--data-dir"]).arg(&self.node(id).data).status().unwrap().success());
+    }
+
+    /// The data folder of a node.
+    pub fn data(&self, id: u64) -> &Path {
+        &self.nodes.iter().find(|node| node.id == id).unwrap().data
+    }
+
+    /// All files that the nodes have written, including their logs.
+    pub fn disks(&self) -> Vec<(PathBuf, Vec<u8>)> {
+        fn read(path: PathBuf, files: &mut Vec<(PathBuf, Vec<u8>)>) {
+            if path.is_dir() {
+                std::fs::read_dir(path).unwrap().for_each(|entry| read(entry.unwrap().path(), files));
+            } else if let Ok(bytes) = std::fs::read(&path) {
+                files.push((path, bytes));
+            }
+        }
+        let mut files = Vec::new();
+        self.nodes.iter().for_each(|node| read(node.data.clone(), &mut files));
+        files
+    }
+}
+
+fn copy_database(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to.join("db")).unwrap();
+    for entry in std::fs::read_dir(from.join("db")).unwrap() {
+        let path = entry.unwrap().path();
+        std::fs::copy(&path, to.join("db").join(path.file_name().unwrap())).unwrap();
+    }
+}

@@ -1,0 +1,12 @@
+//! Tests of encrypted connections, identities and access rules.
+
+mod access;
+mod audit_log;
+mod auth;
+mod http_port;
+pub mod logins;
+mod matrix;
+mod modes;
+mod own_certificates;
+mod owners;
+mod secure;

@@ -1,0 +1,92 @@
+//! Tests of budgets on real nodes. The usage that attempts report counts on whichever node they
+//! run. When the budget is used up, no new attempt begins.
+
+use quorus_client::{Client, Output, TaskContext};
+use quorus_proto::v1::{self, RunStatus};
+
+use crate::{harness::*, workers::flow::until_limit_is_known};
+
+async fn get(client: &Client, run_id: &str) -> Option<v1::Run> {
+    client.get_run(v1::GetRunRequest { run_id: run_id.to_owned(), ..Default::default() }).await.ok()
+}
+
+/// A worker whose attempts report a usage of four dollars each.
+fn costly(cluster: &Cluster, record: &Record) -> Working {
+    work(cluster, "w", 4, record, |context: TaskContext| async move {
+        context.add_usage("usd", 1.5);
+        context.add_usage("usd", 2.5);
+        Ok(Output::from(serde_json::json!(1)))
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_without_money_waits_for_more_also_when_its_leader_dies() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client();
+    let yaml = chain("train", 4).replace("spec:\n", "spec:\n  budget: {unit: usd, limit: 8}\n");
+    let revision = apply(&client, &yaml).await;
+    let record = Record::default();
+    let _worker = costly(&cluster, &record);
+    let shard = start(&client, "train", "r", revision).await.shard;
+    let held = || async { get(&client, "r").await.filter(|run| run.budget.as_ref().is_some_and(|budget| budget.exceeded)) };
+    let run = eventually("the run is out of budget", held).await;
+    assert_eq!((run.status(), run.steps_ended, run.usage["usd"]), (RunStatus::Running, 2, 8.0));
+    assert_eq!(run.steps[1].usage["usd"], 4.0);
+
+    let leader = cluster.leader_of(shard).await;
+    cluster.kill(leader);
+    let resume = |raise_budget, request_id: &str| {
+        client.resume_run(v1::ResumeRunRequest { run_id: "r".into(), raise_budget, request_id: request_id.into(), ..Default::default() })
+    };
+    let refused = resume(0.0, "without").await.unwrap_err();
+    assert_eq!(refused.api().map(|error| error.reason.as_str()), Some("BUDGET_EXCEEDED"), "{refused:?}");
+    assert_eq!(record.attempts().len(), 2, "nothing began meanwhile");
+    resume(8.0, "with").await.unwrap();
+    resume(8.0, "with").await.unwrap();
+    let ended = end(&client, "r").await;
+    assert_eq!((ended.status(), ended.usage["usd"]), (RunStatus::Succeeded, 16.0));
+    let budget = ended.budget.unwrap();
+    assert_eq!((budget.limit, budget.exceeded), (16.0, false), "raised once");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_budget_of_a_limit_is_for_all_runs_on_all_nodes() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client();
+    let limit = |most| v1::Limit {
+        metadata: Some(v1::Metadata { name: "money".into(), ..Default::default() }),
+        spec: Some(v1::LimitSpec {
+            target: Some(v1::limit_spec::Target::TaskType("work".into())),
+            budget: Some(v1::Budget { unit: "usd".into(), limit: most, per: v1::BudgetPer::Month.into(), ..Default::default() }),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let put = |most| client.apply_limit(v1::ApplyLimitRequest { limit: Some(limit(most)), ..Default::default() });
+    put(20.0).await.unwrap();
+    until_limit_is_known(&cluster).await;
+    let revision = apply(&client, &chain("paid", 1)).await;
+    let record = Record::default();
+    let _worker = costly(&cluster, &record);
+    let status = || async { client.list_limits(v1::ListLimitsRequest { name: "money".into() }).await.ok()?.limits.pop()?.uses.pop() };
+    // The runs execute one after another, on different shards, until the reported sum reaches the
+    // budget.
+    for run in 0..5 {
+        start(&client, "paid", &format!("r-{run}"), revision).await;
+        assert_eq!(end(&client, &format!("r-{run}")).await.status(), RunStatus::Succeeded);
+        let used = f64::from(run + 1) * 4.0;
+        eventually(&format!("{used} dollars are counted"), || async { status().await.filter(|status| status.used >= used) }).await;
+    }
+    for run in 5..8 {
+        start(&client, "paid", &format!("r-{run}"), revision).await;
+    }
+    eventually("they wait for the next month", || async { status().await.filter(|status| status.waiting == 3) }).await;
+    assert_eq!(record.attempts().len(), 5);
+
+    // A higher budget lets the waiting runs begin, too.
+    put(1_000.0).await.unwrap();
+    for run in 5..8 {
+        assert_eq!(end(&client, &format!("r-{run}")).await.status(), RunStatus::Succeeded);
+    }
+    eventually("all of it is counted", || async { status().await.filter(|status| status.used == 32.0) }).await;
+}

@@ -1,0 +1,6 @@
+//! Tests of how tasks reach workers.
+
+mod budgets;
+mod flow;
+pub mod foreign_worker;
+mod pools;
