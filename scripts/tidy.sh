@@ -65,15 +65,20 @@ done < <(grep -nE '^import .*"quorus/v1/' proto/proto/quorus/log/v1/*.proto | cu
 
 # Cargo forbids cycles between crates. In the crates with several parts, these must not import each other either.
 for folder in node/src node/{base,request,state,cluster,leader,workers,automation}/src; do
-    # Prints "PART IMPORTED" for each `use crate::...`. Tests may import what they need.
+    # Prints "PART IMPORTED" for each path that begins with `crate::`. Tests may import what they need.
     cycle=$(find "$folder" -name '*.rs' ! -path '*tests*' ! -name golden.rs ! -name released.rs -exec awk '
-        /^use crate::/, /;/ { text = text $0 }
-        text ~ /;/ {
-            part = FILENAME; sub(/.*\/src\//, "", part); sub(/[\/.].*/, "", part)
-            gsub(/use crate::[{]?| /, "", text)
-            while (gsub(/[{][^}{]*[}]/, "", text)) continue
-            for (count = split(text, paths, ","); count; count--) if (match(paths[count], /^[a-z_]+/)) print part, substr(paths[count], 1, RLENGTH)
-            text = ""
+        FNR == 1 { in_tests = 0; part = FILENAME; sub(/.*\/src\//, "", part); sub(/[\/.].*/, "", part) }
+        /^mod tests [{]/ { in_tests = 1 }
+        in_tests || /^ *\/\// || part == "lib" || part == "main" { next }
+        /use crate::[{]/, /;/ { list = list $0 }
+        list ~ /;/ {
+            gsub(/^.*use crate::[{]| /, "", list)
+            while (gsub(/[{][^}{]*[}]/, "", list)) continue
+            for (count = split(list, paths, ","); count; count--) if (match(paths[count], /^[a-z_]+/)) print part, substr(paths[count], 1, RLENGTH)
+            list = ""
+        }
+        {
+            for (rest = $0; match(rest, /crate::[a-z_]+/); rest = substr(rest, RSTART + RLENGTH)) print part, substr(rest, RSTART + 7, RLENGTH - 7)
         }' {} + | tsort 2>&1 >/dev/null) ||
         complain "$folder: these modules import each other: $(sed -n 's/^tsort: \([a-z_]*\)$/\1/p' <<<"$cycle" | sort -u | paste -sd' ')"
 done
@@ -82,7 +87,7 @@ done
 while IFS= read -r folder; do
     entries=$(find "$folder" -mindepth 1 -maxdepth 1 | wc -l)
     ((entries <= entries_max)) || complain "$folder: $entries entries, more than $entries_max: group them in folders"
-done < <(find node/src node/*/src -type d ! -name golden ! -name snapshots)
+done < <(find node/src node/*/src node/tests -type d ! -name golden ! -name snapshots)
 
 # Nobody would run the examples of a crate with `doctest = false`.
 while IFS= read -r manifest; do
