@@ -9,7 +9,7 @@
 //! Invariants:
 //! - A node without a certificate behaves as if this module did not exist, and encrypts nothing.
 //! - A certificate of another trust domain never identifies a node of this cluster.
-//! - Whoever dials a node by its number checks the number in its certificate.
+//! - A connection to a node with a known number fails if its certificate has another number.
 
 mod accept;
 mod authority;
