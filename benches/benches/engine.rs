@@ -47,6 +47,7 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         used_by_all: 0.0,
         behind: &ApprovalsBehind::new(),
         era: 0,
+        format: quorus_engine::FORMAT_NEWEST,
         credits: &mut room,
     };
     decide(run, command, &mut context).ok()

@@ -108,6 +108,7 @@ impl<'w> World<'w> {
             used_by_all: 0.0,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            format: quorus_engine::FORMAT_NEWEST,
             credits: &mut credits,
         };
         let Ok(decision) = decide(&self.run, command, &mut context) else { return };

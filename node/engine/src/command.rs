@@ -414,6 +414,9 @@ pub enum Rejection {
     UnexpectedAnswer,
 }
 
+/// The newest format of stored data, for a [`Context`] without a cluster.
+pub const FORMAT_NEWEST: u32 = 4;
+
 /// Everything that a decision reads besides the state and the command. Time and randomness are
 /// inputs, so that a decision is deterministic.
 pub struct Context<'a> {
@@ -438,6 +441,8 @@ pub struct Context<'a> {
     pub behind: &'a ApprovalsBehind,
     /// The era of the cluster, which is a part of each [`crate::Token`].
     pub era: u32,
+    /// The active format of stored data. A decision has nothing that a later format brought.
+    pub format: u32,
     /// The workers that have room, so that one decision can both schedule and lease a ready step.
     pub credits: &'a mut dyn Credits,
 }

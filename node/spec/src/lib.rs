@@ -92,6 +92,7 @@ pub use workflow::{
     check::check,
     compile::{DEFAULT_NAMESPACE, compile},
     engine::{Plan, Problem},
+    format::{NeededFormat, needed_format},
     header::{API_VERSION, KIND},
     item::{ItemWorkflow, item_workflow},
     load::{Loaded, diagnose, load, load_all, syntax},

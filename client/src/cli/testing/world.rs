@@ -152,6 +152,7 @@ impl<'t> World<'t> {
             used_by_all,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            format: quorus_engine::FORMAT_NEWEST,
             credits: &mut credits,
         };
         let decision = decide(&self.run, command, &mut context)?;

@@ -49,6 +49,7 @@ impl Bare {
             used_by_all: 0.0,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            format: crate::FORMAT_NEWEST,
             credits: &mut NoCredits,
         };
         let events = decide(&self.run, command, &mut context).unwrap().events;
@@ -330,6 +331,7 @@ fn commands_that_are_decided_together_lead_to_the_same_as_one_after_another() {
             used_by_all: 0.0,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            format: crate::FORMAT_NEWEST,
             credits: &mut NoCredits,
         };
         events.extend(decisions.decide(command, &mut context).unwrap().events);

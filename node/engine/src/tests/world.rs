@@ -57,6 +57,7 @@ pub(super) struct World {
     pub(super) seed: u64,
     pub(super) pool: Pool,
     pub(super) allow_unverified: bool,
+    pub(super) format: u32,
     pub(super) parks: bool,
     pub(super) used_by_all: f64,
     pub(super) behind: ApprovalsBehind,
@@ -72,6 +73,7 @@ impl World {
             seed: 1,
             pool: Pool::default(),
             allow_unverified: false,
+            format: crate::FORMAT_NEWEST,
             parks: false,
             used_by_all: 0.0,
             behind: ApprovalsBehind::new(),
@@ -116,6 +118,7 @@ impl World {
                     used_by_all,
                     behind: &self.behind,
                     era: 0,
+                    format: self.format,
                     credits,
                 },
             )

@@ -285,6 +285,7 @@ impl RunState {
             used_by_all,
             behind: &behind,
             era: context.system.era(),
+            format: context.system.format().number(),
             credits: draw,
         };
         let (decision, next) = decide_safely(run, command, &mut context)?;

@@ -96,6 +96,7 @@ impl Migration {
             used_by_all: 0.0,
             behind: &behind,
             era: 0,
+            format: context.system.format().number(),
             credits: &mut NoCredits,
         };
         let decided = decide(&run, command, &mut inputs).map(drop);

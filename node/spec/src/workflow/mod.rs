@@ -7,6 +7,7 @@ pub(crate) mod canonical;
 pub(crate) mod check;
 pub(crate) mod compile;
 pub(crate) mod engine;
+pub(crate) mod format;
 pub(crate) mod header;
 pub(crate) mod item;
 pub(crate) mod load;

@@ -16,8 +16,10 @@ impl Format {
     /// Since this format, nodes can be added, drained, removed and replaced, the cluster can be backed
     /// up, and the state of shards is written without the disk's write-ahead log.
     pub const V3: Self = Self(3);
+    /// Since this format, definitions can have the fields and functions of version 0.3.0.
+    pub const V4: Self = Self(4);
     /// The newest format that this program can read. It can read all older ones, too.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self(quorus_engine::FORMAT_NEWEST);
 
     /// The format with this number. 0 means the first format, because old programs send no number.
     pub fn from_number(number: u32) -> Self {
@@ -66,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_new_cluster_begins_with_what_all_founders_read() {
-        assert_eq!(common([&[1, 2, 3][..]]), Format::NEWEST);
+        assert_eq!(common([&[1, 2, 3, 4][..]]), Format::NEWEST);
         assert_eq!(common([&[1, 2][..], &[1, 2, 3]]), Format::V2);
         assert_eq!(common([&[1, 2][..], &[]]), Format::V1, "a founder that says nothing reads the first one");
     }

@@ -7,10 +7,10 @@
 //! automatically, once every registered node can read it (see `finalizer`).
 //!
 //! How to add something that exists only from format N on:
-//! - A kind or field of an event: no leader may decide it before. Put
-//!   [`crate::system::SystemStore::format`] into the `Context` of decisions
-//!   (`node/leader/src/actors/run_actor.rs`). A check in the encoder is too late, because a leader folds what it
-//!   has decided.
+//! - A kind or field of an event: no leader may decide it before. The `Context` of a decision has the active
+//!   format. A check in the encoder is too late, because a leader folds what it has decided.
+//! - A field of a workflow: its comment in the `.proto` file ends with "Since format N." A workflow that sets it
+//!   can't be applied before (`quorus_spec::needed_format`).
 //! - A field of a shard's record: [`crate::codec::encode_record`] gets the format.
 //! - A row of a shard follows from events: a new field stays empty until an event of the new format
 //!   fills it.

@@ -388,16 +388,16 @@ fn a_program_of_the_first_release_stops_at_format_2() {
 
 #[test]
 fn a_newer_format_is_not_touched() {
-    let newer = CodecError::NewerFormat { format: Format::from_number(4) };
+    let newer = CodecError::NewerFormat { format: Format::from_number(99) };
     let mut group = Group::new();
     let mut batch = Batch::new();
-    let entry = Entry { index: 1, term: 1, record: Bytes::from_static(&[0, 4, 0x08, 0x01]) };
+    let entry = Entry { index: 1, term: 1, record: Bytes::from_static(&[0, 99, 0x08, 0x01]) };
     assert!(group.replica.apply(&[entry], &mut batch).is_err());
     assert!(batch.is_empty());
     let met = futures::FutureExt::now_or_never(group.store.meets_newer_format());
     assert_eq!(met, Some(newer.clone()), "the node hears of it, and stops");
 
-    let disk = crate::store::testing::disk_with([(cluster::key(), Bytes::from_static(&[0, 4]))]);
+    let disk = crate::store::testing::disk_with([(cluster::key(), Bytes::from_static(&[0, 99]))]);
     assert!(matches!(SystemStore::open(disk), Err(StoreError::Codec(error)) if error == newer));
 }
 

@@ -71,7 +71,7 @@ impl Credits for SomeCredits {
 impl World {
     /// Builds the world that a sequence of choices leads to.
     pub(super) fn of(ops: &[Op]) -> Self {
-        Self::of_format(ops, Format::V3)
+        Self::of_format(ops, Format::NEWEST)
     }
 
     /// Builds the same state with another active format.
@@ -219,6 +219,7 @@ impl World {
             used_by_all: 0.0,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            format: self.format.number(),
             credits: &mut SomeCredits(op.variant),
         };
         let Ok(decision) = decide(run, &command, &mut context) else { return };
