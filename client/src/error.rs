@@ -36,6 +36,9 @@ pub(crate) const NOT_GRPC: &str = "NOT_GRPC";
 /// Reason of an [`ApiError`] that this library creates if it does not trust the certificate of a node.
 pub(crate) const NOT_TRUSTED: &str = "NOT_TRUSTED";
 
+/// Reason of an [`ApiError`] if a request or a value in it is too large.
+const PAYLOAD_TOO_LARGE: &str = "PAYLOAD_TOO_LARGE";
+
 /// Key in [`ApiError::metadata`] that this library sets if no node received the request.
 pub(crate) const NOT_SENT: &str = "not_sent";
 
@@ -226,6 +229,16 @@ impl ApiError {
             why => why,
         };
         Some(Self::lasting(NOT_TRUSTED, format!("the node's certificate is not trusted: {why}")))
+    }
+
+    /// The refusal of a request that no node would accept.
+    pub(crate) fn too_large(bytes: usize) -> Self {
+        let [value, request] = [crate::PAYLOAD_BYTES_MAX, crate::MESSAGE_BYTES_MAX].map(|bytes| bytes >> 20);
+        let message = format!(
+            "the request has {bytes} bytes, and was not sent: a request may have {request} MiB, and each value in it {value} MiB; \
+             store the data elsewhere, and pass a reference to it"
+        );
+        Self { code: Code::InvalidArgument, from_transport: false, ..Self::lasting(PAYLOAD_TOO_LARGE, message) }
     }
 
     fn lasting(reason: &str, message: String) -> Self {

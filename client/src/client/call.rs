@@ -6,6 +6,7 @@
 
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
+use prost::Message;
 use quorus_proto::MAX_MESSAGE_METADATA;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -38,26 +39,26 @@ impl Client {
     /// repeat.
     pub(super) async fn call<M, T, F>(&self, message: M, op: impl Fn(Channel, Request<M>) -> F) -> Result<T, Error>
     where
-        M: Clone,
+        M: Message + Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.call_noting_repeats(message, op).await.result
     }
 
     /// Like [`Client::call`], but also reports whether an earlier try may have taken effect.
-    pub(super) async fn call_noting_repeats<M, T, F>(&self, message: M, op: impl Fn(Channel, Request<M>) -> F) -> Answer<T>
+    pub(super) fn call_noting_repeats<M, T, F>(&self, message: M, op: impl Fn(Channel, Request<M>) -> F) -> impl Future<Output = Answer<T>>
     where
-        M: Clone,
+        M: Message + Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_about(None, message, op).await
+        self.call_about(None, message, op)
     }
 
     /// Like [`Client::call`], for a request about one run. It goes to the leader of the run's shard, if
     /// that is known.
     pub(super) async fn call_run<M, T, F>(&self, message: M, op: impl Fn(Channel, Request<M>) -> F) -> Result<T, Error>
     where
-        M: AboutRun + Clone,
+        M: AboutRun + Message + Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.call_about(message.led_run(), message, op).await.result
@@ -65,11 +66,37 @@ impl Client {
 
     /// Makes a call, and repeats it until there is an answer. It begins with the node that led the
     /// shard of `run`, if that is known.
-    pub(super) async fn call_about<M, T, F>(&self, run: Option<RunKey>, message: M, op: impl Fn(Channel, Request<M>) -> F) -> Answer<T>
+    // Not `async`: each such layer has a copy of the message, and callers have these futures on their stacks.
+    pub(super) fn call_about<M, T, F>(
+        &self,
+        run: Option<RunKey>,
+        message: M,
+        op: impl Fn(Channel, Request<M>) -> F,
+    ) -> impl Future<Output = Answer<T>>
+    where
+        M: Message + Clone,
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let bytes = message.encoded_len();
+        self.call_sized(run, message, bytes, op)
+    }
+
+    /// Like [`Client::call_about`], for a message that has so many bytes when it is encoded.
+    pub(super) async fn call_sized<M, T, F>(
+        &self,
+        run: Option<RunKey>,
+        message: M,
+        bytes: usize,
+        op: impl Fn(Channel, Request<M>) -> F,
+    ) -> Answer<T>
     where
         M: Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        // The transport would break off the request, which looks like a lost connection.
+        if bytes > MESSAGE_BYTES_MAX {
+            return Answer { result: Err(Box::new(ApiError::too_large(bytes)).into()), repeated: false, leader: None };
+        }
         let begin = Instant::now();
         let deadline = begin + self.inner.options.timeout;
         // If no node answers here, the loop below reports that.

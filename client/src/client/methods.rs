@@ -6,7 +6,13 @@ use quorus_proto::v1::{
     self, cluster_service_client::ClusterServiceClient, run_service_client::RunServiceClient,
     workflow_service_client::WorkflowServiceClient,
 };
-use tonic::{Code, Request, Status, Streaming, client::Grpc, codec::Codec, codegen::http::uri::PathAndQuery, transport::Channel};
+use tonic::{
+    Code, Request, Status, Streaming,
+    client::Grpc,
+    codec::{Codec, EncodeBody},
+    codegen::{Body as _, http::uri::PathAndQuery},
+    transport::Channel,
+};
 
 use super::{Client, whole::values_of_step};
 use crate::{Error, MESSAGE_BYTES_MAX};
@@ -229,7 +235,8 @@ impl Client {
                 grpc.unary(request, path, codec).await
             }
         };
-        self.call(request, op).await
+        let bytes = encoded_len(codec.clone(), request.clone()).await?;
+        self.call_sized(None, request, bytes, op).await.result
     }
 
     /// Calls a method that returns a stream.
@@ -247,8 +254,18 @@ impl Client {
                 grpc.server_streaming(without_timeout(request), path, codec).await
             }
         };
-        self.call(request, op).await
+        let bytes = encoded_len(codec.clone(), request.clone()).await?;
+        self.call_sized(None, request, bytes, op).await.result
     }
+}
+
+/// The size of a message that only its codec can encode.
+async fn encoded_len<C: Codec>(mut codec: C, message: C::Encode) -> Result<usize, Status> {
+    /// A gRPC frame begins with a flag and a length.
+    const HEADER_BYTES: usize = 5;
+    let mut body = Box::pin(EncodeBody::new_client(codec.encoder(), tokio_stream::once(Ok(message)), None, None));
+    let frame = std::future::poll_fn(|context| body.as_mut().poll_frame(context)).await.transpose()?;
+    Ok(frame.and_then(|frame| frame.into_data().ok()).map_or(0, |data| data.len().saturating_sub(HEADER_BYTES)))
 }
 
 /// Removes the time limit from a streaming request. The limit of a try only applies to its first

@@ -46,13 +46,20 @@ pub fn is_name(text: &str) -> bool {
     !text.is_empty() && text.len() <= NAME_CHARS_MAX && text.chars().all(allowed)
 }
 
+/// Refuses a payload that is too large.
+pub fn check_size(field: &str, payload: &Payload) -> Result<(), Status> {
+    let bytes = payload.data.len();
+    if bytes <= Payload::BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("{field}: has {bytes} bytes, and may have 2 MiB; store the data elsewhere, and pass a reference to it");
+    Err(errors::status(Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE, message))
+}
+
 /// Refuses a payload that is too large, a reference, or malformed (see [`Payload::check`]).
 pub fn check_payload(field: &str, payload: Option<&Payload>) -> Result<(), Status> {
     let Some(payload) = payload else { return Ok(()) };
-    if payload.data.len() > Payload::BYTES_MAX {
-        let message = format!("{field}: is larger than 2 MiB; pass a reference to it");
-        return Err(errors::status(Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE, message));
-    }
+    check_size(field, payload)?;
     if payload.encoding == REFERENCE_ENCODING {
         return Err(errors::invalid(vec![(field.to_owned(), errors::IS_REFERENCE.to_owned())]));
     }

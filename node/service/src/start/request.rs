@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use quorus_engine::{Payload, Principal, Timestamp};
 use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
-use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, limits, to_proto};
+use quorus_node_request::wire::{RequestContext, errors, from_proto, limits, to_proto};
 use quorus_node_state::store::CHANGE_MARK;
 use quorus_proto::{REFERENCE_ENCODING, v1};
 use sha2::{Digest, Sha256};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::route::other_nodes;
 
@@ -65,13 +65,7 @@ impl StartRun {
             self.tracestate = request_context.metadata("tracestate").unwrap_or_default();
         }
         limits::check_run_key(&mut self.namespace, &self.run_id)?;
-        if self.input.as_ref().is_some_and(|input| input.data.len() > Payload::BYTES_MAX) {
-            return Err(errors::status(
-                Code::InvalidArgument,
-                reason::PAYLOAD_TOO_LARGE,
-                "input: is larger than 2 MiB; pass a reference to it",
-            ));
-        }
+        self.input.as_ref().map_or(Ok(()), |input| limits::check_size("input", input))?;
         let mut violations = Vec::new();
         let mut must = |ok: bool, field: &str, what: &str| {
             if !ok {

@@ -49,11 +49,10 @@ async fn bad_requests_get_the_documented_code() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_oversized_payload_is_refused_by_the_node() {
+async fn an_oversized_request_is_refused_with_the_limit() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     apply(&client, &chain("chain", 1)).await;
-    // This request bypasses the client library, which would refuse to send it.
     let mut raw = v1::run_service_client::RunServiceClient::connect(cluster.endpoints()[0].clone()).await.unwrap();
     let input = v1::Payload { data: vec![b'1'; 2 * 1024 * 1024 + 1].into(), encoding: "octets".into() };
     let request = v1::StartRunRequest { workflow: "chain".into(), run_id: "r".into(), input: Some(input), ..Default::default() };
@@ -62,7 +61,17 @@ async fn an_oversized_payload_is_refused_by_the_node() {
     assert!(status.message().contains("2 MiB"), "{status:?}");
     let input = v1::Payload { data: vec![b'1'; 9 * 1024 * 1024].into(), encoding: "octets".into() };
     let request = v1::StartRunRequest { workflow: "chain".into(), run_id: "r".into(), input: Some(input), ..Default::default() };
-    assert_eq!(raw.start_run(request).await.unwrap_err().code(), Code::OutOfRange, "beyond what any message may hold");
+    assert_eq!(raw.start_run(request.clone()).await.unwrap_err().code(), Code::OutOfRange, "beyond what any message may hold");
+
+    let error = client.start_run(request.clone()).await.unwrap_err();
+    assert_eq!((code(&error), error.is_unsent()), ((Code::InvalidArgument, "PAYLOAD_TOO_LARGE".to_owned()), true));
+    assert!(error.to_string().contains("2 MiB"), "{error}");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, serde_json::json!({"workflow": "x".repeat(9 << 20)}).to_string()).unwrap();
+    let mut call = quorus(&cluster);
+    call.args(["api", "call", "StartRun", "--data", &format!("@{}", file.path().display())]).stderr(std::process::Stdio::piped());
+    let said = String::from_utf8(call.output().unwrap().stderr).unwrap();
+    assert!(said.contains("a request may have 8 MiB"), "{said}");
     assert!(client.get_run(v1::GetRunRequest { run_id: "r".into(), ..Default::default() }).await.is_err());
 }
 
