@@ -45,6 +45,9 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     };
     text.push('\n');
     text.push_str(&table::table(["STEP", "KIND", "STATUS", "SINCE", "WAITS FOR", "UNTIL"], answer.waiting.iter().map(row)));
+    if answer.waiting_left_out > 0 {
+        text.push_str(&format!("and {} more; `quorus runs items` lists the items of a loop\n", answer.waiting_left_out));
+    }
     text
 }
 

@@ -40,20 +40,21 @@ pub(crate) fn explain(
     let plan = context.plans.get(&store, run.digest()).map_err(|error| errors::internal(&error))?;
     let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
     let mut run_reasons = causes(&plan, &run);
-    let mut waiting = Vec::new();
+    let (mut waiting, mut beyond) = (Vec::new(), 0);
     if !run.head.status.is_final() {
         if let Some(held) = context.system.held() {
             run_reasons
                 .push(with_reason(format!("the cluster is held since {}: `quorus restore release` ends that", held.since), &held.reason));
         }
         run_reasons.extend(of_run(context, &run)?);
-        waiting = of_steps(&ReasonContext { flow: &context.system.flow(), dispatcher: &context.dispatcher, plan: &plan, run: &run });
+        (waiting, beyond) =
+            of_steps(&ReasonContext { flow: &context.system.flow(), dispatcher: &context.dispatcher, plan: &plan, run: &run });
     }
     let asks = |reason: &&mut v1::WaitingReason| reason.kind == "approval" && reason.status() == v1::StepStatus::Awaiting;
     waiting.iter_mut().filter(asks).for_each(|asks| asks.reason = vouching::missing(context, &asks.reason));
     // The failure of the run may have details of up to 2 MiB.
     size_limit.half().run(&mut summary);
-    let waiting_left_out = size_limit.beside(&summary).cut(&mut waiting);
+    let waiting_left_out = size_limit.beside(&summary).cut(&mut waiting).saturating_add(u32::try_from(beyond).unwrap_or(u32::MAX));
     Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out })
 }
 
@@ -180,14 +181,15 @@ struct ReasonContext<'a> {
     run: &'a LoadedRun,
 }
 
-fn of_steps(context: &ReasonContext<'_>) -> Vec<v1::WaitingReason> {
+/// Returns the reasons of the first waiting steps, and the number of the others.
+fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
     let ReasonContext { plan, run, .. } = *context;
     let mut waiting = Vec::new();
     let open = run.steps.iter().filter(|(_, state)| state.status.is_open());
     let mut open: Vec<_> = open.filter_map(|(id, state)| plan.planned(id).map(|step| (step, id, state))).collect();
     open.sort_by_key(|(step, id, _)| (step.index, *id));
     // To find a reason, all workers are looked at. So limit the number of reasons first.
-    open.truncate(REASONS_MAX);
+    let beyond = open.drain(open.len().min(REASONS_MAX)..).count();
     for (step, id, state) in open {
         let (reason, since) = why(context, step, id, state);
         waiting.push(v1::WaitingReason {
@@ -215,8 +217,8 @@ fn of_steps(context: &ReasonContext<'_>) -> Vec<v1::WaitingReason> {
             });
         }
     }
-    waiting.truncate(REASONS_MAX);
-    waiting
+    let more = waiting.drain(waiting.len().min(REASONS_MAX)..).count();
+    (waiting, beyond + more)
 }
 
 fn has_ended(run: &LoadedRun, id: &StepId) -> bool {

@@ -138,6 +138,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
         (result(Tone::Bad, &words, &[]))
         @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
         (table("Failures by step", &["Step", "Workflow", "Runs", "Type", "Newest", "Its message"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>()))
+        @if sorted.len() > GROUPS { p class="quiet" { (quorus_spec::text::plural(sorted.len() - GROUPS, "more step")) "." } }
     }
 }
 

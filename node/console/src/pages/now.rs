@@ -113,7 +113,10 @@ fn body(params: &Params, answers: &Answers) -> Markup {
             }))
         }
         @for subject in subjects.iter().flatten().filter(|subject| !subject.rows.is_empty()) {
-            (block(subject.id, subject.title, &table(subject.title, subject.headers, &subject.rows)))
+            (block(subject.id, subject.title, &html! {
+                (table(subject.title, subject.headers, &subject.rows[..subject.rows.len().min(LISTED)]))
+                @if subject.rows.len() > LISTED { p class="quiet" { "Only the first " (LISTED) " are listed here." } }
+            }))
         }
         @if !refused.is_empty() {
             (block("refused", "What can't be seen", &html! { @for status in &refused { (missing(status)) } }))
@@ -152,7 +155,7 @@ fn pending_approvals(params: &Params, answer: &v1::ListApprovalsResponse) -> Sub
         id: "approvals",
         title: "Approvals",
         headers: &["Approval", "Workflow", "Who may approve", "Since", "Until"],
-        rows: answer.approvals.iter().take(LISTED).map(row).collect(),
+        rows: answer.approvals.iter().map(row).collect(),
     }
 }
 
@@ -192,7 +195,6 @@ fn open_breakers(answer: &v1::ListLimitsResponse) -> Subject {
             rows.push(vec![plain(name), plain(&part.key), failures, html! { (part.waiting) }, when(part.opens_until.as_ref())]);
         }
     }
-    rows.truncate(LISTED);
     Subject { id: "breakers", title: "Open breakers", headers: &["Limit", "Key", "Failed attempts", "Waiting tasks", "Next try"], rows }
 }
 
@@ -209,7 +211,7 @@ fn failed_firings(params: &Params, answer: &v1::ListSchedulesResponse) -> Subjec
         id: "firings",
         title: "Schedules that could not start their run",
         headers: &["Schedule", "Due", "Reason", "Message"],
-        rows: answer.schedules.iter().filter_map(row).take(LISTED).collect(),
+        rows: answer.schedules.iter().filter_map(row).collect(),
     }
 }
 

@@ -87,7 +87,7 @@ fn span(trace: &RunTrace, info: &RunInfo, of: Subject<'_>, began: Timestamp, end
     let mut attributes = vec![text("quorus.namespace", &info.namespace), text("quorus.run_id", &info.run_id)];
     attributes.extend(problem.map(|problem| text("error.type", problem.kind)));
     let status = problem
-        .map(|problem| Status { message: problem.message.chars().take(MESSAGE_CHARS_MAX).collect(), code: StatusCode::Error.into() });
+        .map(|problem| Status { message: quorus_spec::text::cut(problem.message, MESSAGE_CHARS_MAX), code: StatusCode::Error.into() });
     Span {
         trace_id: trace.id.to_be_bytes().to_vec(),
         span_id: trace.span(of).to_be_bytes().to_vec(),

@@ -35,12 +35,17 @@ impl Schema {
         options.build(schema).map(Self).map_err(|error| format!("{}{}", at(error.instance_path().as_str()), error.masked_with("it")))
     }
 
-    /// Returns the parts of `value` that violate the schema, up to a maximum number.
+    /// Returns the parts of `value` that violate the schema, up to a maximum number. A last entry then says that there are more.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
-        let errors = self.0.iter_errors(value).take(VIOLATIONS_MAX);
-        errors
-            .map(|error| Violation { path: dotted(error.instance_path().as_str()), message: error.masked_with("it").to_string() })
-            .collect()
+        let mut found = self
+            .0
+            .iter_errors(value)
+            .map(|error| Violation { path: dotted(error.instance_path().as_str()), message: error.masked_with("it").to_string() });
+        let mut violations: Vec<_> = found.by_ref().take(VIOLATIONS_MAX).collect();
+        if violations.len() == VIOLATIONS_MAX && found.next().is_some() {
+            violations.push(Violation { path: String::new(), message: format!("has more mistakes than these {VIOLATIONS_MAX}") });
+        }
+        violations
     }
 }
 
@@ -66,6 +71,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn violations_that_are_not_listed_are_announced() {
+        let schema = Schema::compile(&json!({"items": {"type": "string"}})).unwrap();
+        let last = |count| schema.violations(&json!(vec![1; count])).pop().unwrap();
+        assert_eq!(last(20).path, "[19]");
+        assert_eq!(last(21).message, "has more mistakes than these 20");
+    }
 
     #[test]
     fn every_violation_has_its_path_and_no_value() {

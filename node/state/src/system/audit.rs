@@ -169,6 +169,8 @@ impl Change {
     /// Stores the change. `origin` is the sender that the command names. It says more than the command's
     /// principal.
     pub(super) fn keep(self, overlay: &mut Overlay<'_>, at: AppliedAt, origin: Option<Origin>) -> Result<(), StoreError> {
+        // Replicas with an older program store the same bytes.
+        let cut = |text: &str| if at.format >= Format::V4 { cut(text) } else { text.chars().take(TEXT_MAX).collect() };
         let mut origin = origin.unwrap_or_default();
         if origin.subject.is_empty() {
             (origin.subject, origin.issuer) = (cut(&self.by.subject), cut(if self.by.verified { &self.by.issuer } else { "" }));
@@ -357,7 +359,7 @@ fn node_name(node: NodeId) -> String {
 }
 
 fn cut(text: &str) -> String {
-    text.chars().take(TEXT_MAX).collect()
+    quorus_spec::text::cut(text, TEXT_MAX)
 }
 
 #[cfg(test)]
