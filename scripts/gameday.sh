@@ -17,8 +17,8 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 2
 
 profile=${PROFILE:-dev}
-# Commits of which the newest format of stored data is 1 and 2.
-releases=(5439346 d0f3bbda)
+# Commits of which the newest format of stored data is 1, 2 and 3.
+releases=(5439346 d0f3bbda d8c687a2)
 if [[ ${1:-} == long ]]; then
     # Built first: cargo compiles the workspace again after the build of another checkout.
     for release in "${releases[@]}"; do scripts/released.sh "$release" >/dev/null || exit 2; done
