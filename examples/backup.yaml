@@ -16,8 +16,9 @@ spec:
     - id: pack
       task: {type: exec, queue: backup, priority: 2}
       with:
+        stop_on_error: true
         command: |
-          set -eu
+          set -u
           mkdir -p "$TARGET"
           tar -czf "$TARGET/$NAME.new" -C "$SOURCE" .
           mv "$TARGET/$NAME.new" "$TARGET/$NAME.tar.gz"

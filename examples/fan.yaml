@@ -18,8 +18,9 @@ spec:
       description: Writes every sixth number of 1 to 60,000 to each of six files, largest first.
       task: {type: exec}
       with:
+        stop_on_error: true
         command: |
-          set -eu
+          set -u
           mkdir -p "$DIR"
           cd "$DIR"
           rm -f flaky.marker
@@ -35,8 +36,9 @@ spec:
       needs: [prepare]
       task: {type: exec}
       with: &sort
+        stop_on_error: true
         command: |
-          set -eu
+          set -u
           sleep 1
           sort -n "$PART.txt" > "$PART.new"
           mv "$PART.new" "$PART.sorted"
@@ -69,6 +71,7 @@ spec:
       needs: [part_1, part_2, part_3, part_4, part_5, part_6]
       task: {type: exec}
       with:
+        stop_on_error: true
         command: |
           if [ -e flaky.marker ]; then
             echo "the second try works"
@@ -94,8 +97,9 @@ spec:
       needs: [pause, total]
       task: {type: exec}
       with:
+        stop_on_error: true
         command: |
-          set -eu
+          set -u
           sort -nm part_?.sorted > merged.new
           mv merged.new merged.txt
           sum=$(awk '{ sum += $1 } END { printf "%d", sum }' merged.txt)

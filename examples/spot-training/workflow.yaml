@@ -24,6 +24,7 @@ spec:
           - {queue: spot, max_preemptions: 3, max_wait: 2m}
           - {queue: on_demand}
       with:
+        stop_on_error: true
         command: |
           epoch=$(tail -n 1 "$QUORUS_CHECKPOINT_FILE")    # of the attempt before, if there was one
           while [ "$((epoch + 0))" -lt 5 ]; do

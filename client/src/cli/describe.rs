@@ -3,10 +3,11 @@
 use std::fmt::Write;
 
 use quorus_client::v1::{CompensationState, Decision, Run, RunBudget, StepState, StepStatus};
+use quorus_engine::UNITS_MAX;
 use quorus_spec::text::tree;
 
 use super::{
-    lifecycle_view, table,
+    escape, lifecycle_view, table,
     text::{self, age, between, cut, failure, now, painted, payload, run_status, run_style, span, step_status, step_style, time, usage},
 };
 
@@ -27,7 +28,7 @@ pub(crate) fn run(run: &Run) -> String {
         ("Workflow", format!("{}, version {}", run.workflow, run.workflow_version)),
         ("Status", painted(run_style(run.status()), &run_status(run.status()))),
         ("Paused", run.paused_by.as_ref().filter(|_| run.paused).map(decision).unwrap_or_default()),
-        ("Used", usage(&run.usage)),
+        ("Used", used(run)),
         ("Budget", run.budget.as_ref().map(of_budget).unwrap_or_default()),
         ("Failure", failure(run.failure.as_ref())),
         ("Stopped by", run.stopped_by.as_ref().map(decision).unwrap_or_default()),
@@ -48,8 +49,28 @@ pub(crate) fn run(run: &Run) -> String {
         ("Steps", format!("{} of {} ended", run.steps_ended, run.steps_total)),
     ]);
     let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], tree::ordered(&run.steps).into_iter().map(step));
-    let _ = write!(text, "\n{steps}");
+    let _ = write!(text, "\n{steps}{}", commands(run));
     text
+}
+
+/// The commands that steps have executed. Empty if there are none.
+fn commands(run: &Run) -> String {
+    let steps = || run.steps.iter().filter(|step| !step.command.is_empty());
+    let Some(width) = steps().map(|step| step.step.chars().count()).max() else { return String::new() };
+    let mut text = "\nCommands:\n".to_owned();
+    for step in steps() {
+        for (index, line) in step.command.lines().enumerate() {
+            let line = escape::continued(line, "");
+            let _ = writeln!(text, "  {:width$} | {line}", if index == 0 { step.step.as_str() } else { "" });
+        }
+    }
+    text
+}
+
+/// What the run has used. Says so if further units would not be counted.
+fn used(run: &Run) -> String {
+    let used = usage(&run.usage);
+    if run.usage.len() < UNITS_MAX { used } else { format!("{used} (a run counts {UNITS_MAX} units; further ones are left out)") }
 }
 
 fn step((depth, step): (usize, &StepState)) -> [String; 6] {

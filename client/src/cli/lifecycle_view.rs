@@ -1,6 +1,6 @@
 //! Texts about the state of runs, for people.
 
-use quorus_client::v1::{CompensationState, ExplainRunResponse, PendingApproval, Run, UnreadSignals, WaitingReason};
+use quorus_client::v1::{CompensationState, ExplainRunResponse, LastLines, PendingApproval, Run, UnreadSignals, WaitingReason};
 
 use super::{
     table,
@@ -34,6 +34,7 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     if !run.unread.is_empty() {
         text.push_str(&format!("  signals that no step has taken: {}\n", unread(&run)));
     }
+    text.extend(answer.last_lines.iter().map(last_lines));
     if answer.waiting.is_empty() {
         return text;
     }
@@ -47,6 +48,15 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     text.push_str(&table::table(["STEP", "KIND", "STATUS", "SINCE", "WAITS FOR", "UNTIL"], answer.waiting.iter().map(row)));
     if answer.waiting_left_out > 0 {
         text.push_str(&format!("and {} more; `quorus runs items` lists the items of a loop\n", answer.waiting_left_out));
+    }
+    text
+}
+
+/// What a failed command wrote last. Each line names its stream.
+fn last_lines(last: &LastLines) -> String {
+    let mut text = format!("\nlast lines of step {}, attempt {}:\n", last.step, last.attempt);
+    for (stream, lines) in [("stdout", &last.stdout), ("stderr", &last.stderr)] {
+        text.extend(lines.iter().map(|line| format!("  {stream} | {}\n", escape::continued(line, ""))));
     }
     text
 }
@@ -96,7 +106,7 @@ mod tests {
                 since: None,
                 until: None,
             }],
-            waiting_left_out: 0,
+            ..ExplainRunResponse::default()
         };
         let text = plain(&why(&answer));
         assert!(text.starts_with("run r of release: running\n  paused by ada\n"), "{text}");

@@ -37,7 +37,12 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let mut is_first_look = true;
     loop {
         let run = client.run_outline(v1::GetRunRequest { run_id: args.run.clone(), ..Default::default() }).await?;
-        let request = v1::GetRunLogsRequest { run_uid: run.run_uid.clone(), step: args.step.clone(), namespace: run.namespace.clone() };
+        let request = v1::GetRunLogsRequest {
+            run_uid: run.run_uid.clone(),
+            step: args.step.clone(),
+            namespace: run.namespace.clone(),
+            attempt: args.attempt.unwrap_or_default(),
+        };
         let mut answer = client.get_run_logs(request).await?;
         if std::mem::take(&mut is_first_look)
             && answer.lines.is_empty()
@@ -45,6 +50,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         {
             term::remark(globals, &hint);
         }
+        // Nodes of older versions send the lines of all attempts.
         answer.lines.retain(|line| args.attempt.is_none_or(|attempt| attempt == line.attempt));
         // The lines of an attempt on one node only get longer. So the position of the last shown
         // line tells which ones are new.
@@ -69,7 +75,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
                 term::remark(globals, &format!("lines of nodes {:?} are missing: they did not answer", answer.missing_nodes));
             }
             if answer.truncated {
-                term::remark(globals, "there are more lines than fit into one answer; name a step to see all of its lines");
+                term::remark(globals, "there are more lines than fit into one answer; name a step, and `--attempt`, to see more");
+            }
+            if shown.is_empty() && answer.missing_nodes.is_empty() {
+                term::remark(globals, "no log lines: none were written, or nodes have deleted them to make room for newer ones");
             }
             return Ok(());
         }
@@ -102,7 +111,11 @@ fn table(lines: &mut [v1::StepLogLine], args: &Args, run: &v1::Run) -> String {
 }
 
 fn text(line: &v1::StepLogLine, with_step: bool, with_attempt: bool) -> String {
-    let style = if line.stream == "stderr" { AnsiColor::Yellow.on_default() } else { anstyle::Style::new() };
+    let style = match line.stream.as_str() {
+        "stderr" => AnsiColor::Yellow.on_default(),
+        "gap" => anstyle::Style::new().bold(),
+        _ => anstyle::Style::new(),
+    };
     let step = if with_step { line.step.as_str() } else { "" };
     let origin = match (step, with_attempt) {
         ("", false) => String::new(),

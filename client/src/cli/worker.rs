@@ -29,9 +29,10 @@ pub(crate) enum Command {
     Exec {
         #[command(flatten)]
         common: Common,
-        /// How much of stdout and of stderr is kept, in bytes
-        #[arg(long, default_value_t = CAPTURE_BYTES_DEFAULT, value_name = "BYTES")]
-        capture_bytes: usize,
+        /// How much of stdout and of stderr is kept, in bytes; workflows may then read what was cut [default: all that
+        /// fits into the 2 MiB of an output]
+        #[arg(long, value_name = "BYTES")]
+        capture_bytes: Option<usize>,
     },
     /// Stand in for the programs of an imported workflow: executes tasks of type `replay` by waiting
     Replay {
@@ -76,7 +77,12 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     let given_name = common.name.clone();
     let builder = match command {
         Command::Exec { common, capture_bytes } => {
-            let settings = Exec { capture_bytes };
+            let settings = match capture_bytes {
+                None => Exec::default(),
+                // This keeps the same bytes as the default, but the flag also allows the cut.
+                Some(CAPTURE_BYTES_DEFAULT) => Exec { capture_bytes: usize::MAX },
+                Some(capture_bytes) => Exec { capture_bytes },
+            };
             builder(common, globals, "default")?.register(executors::exec::TASK_TYPE, move |context| executors::exec(context, settings))
         }
         Command::Replay { common, time_scale } => {

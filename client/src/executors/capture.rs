@@ -1,9 +1,6 @@
-//! Keeps a limited part of what a program writes. It reads to the end all the same, so that the
-//! program never blocks on a full pipe.
+//! Keeps a limited part of what a program writes, and splits all of it into lines.
 
 use std::collections::VecDeque;
-
-use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Longest part of a line that is shown in the log, in bytes.
 const LINE_MAX: usize = 8 * 1024;
@@ -24,18 +21,30 @@ pub(super) struct Capture {
     max: usize,
     bytes: VecDeque<u8>,
     truncated: bool,
+    /// Size of the whole stream, in bytes.
+    written: u64,
 }
 
 impl Capture {
     pub(super) fn new(keep: Keep, max: usize) -> Self {
-        Self { keep, max, bytes: VecDeque::new(), truncated: false }
+        Self { keep, max, bytes: VecDeque::new(), truncated: false, written: 0 }
     }
 
     pub(super) fn truncated(&self) -> bool {
         self.truncated
     }
 
-    fn push(&mut self, data: &[u8]) {
+    pub(super) fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// Number of bytes that are kept.
+    pub(super) fn kept(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn push(&mut self, data: &[u8]) {
+        self.written += data.len() as u64;
         match self.keep {
             Keep::Head => {
                 let room = self.max - self.bytes.len();
@@ -53,7 +62,7 @@ impl Capture {
 
     /// Reduces the limit, and cuts what was captured so far.
     pub(super) fn shrink(&mut self, max: usize) {
-        self.max = max;
+        self.max = self.max.min(max);
         let excess = self.bytes.len().saturating_sub(max);
         self.truncated |= excess > 0;
         match self.keep {
@@ -62,41 +71,59 @@ impl Capture {
         }
     }
 
-    /// The captured bytes as text. A character that was cut in the middle is left out. Other bytes
-    /// that are not UTF-8 become replacement characters.
-    pub(super) fn text(&self) -> String {
-        let bytes: Vec<u8> = self.bytes.iter().copied().collect();
-        let whole = match self.keep {
-            _ if !self.truncated => &bytes[..],
-            Keep::Head => &bytes[..bytes.len() - cut_at_end(&bytes)],
-            Keep::Tail => &bytes[bytes.iter().take(3).take_while(|byte| is_continuation(**byte)).count()..],
-        };
-        String::from_utf8_lossy(whole).into_owned()
-    }
-
-    /// Reads the stream to its end, and calls `show` with each line. The second argument is true if
-    /// the end of the line is missing.
-    pub(super) async fn read(&mut self, mut stream: impl AsyncRead + Unpin, mut show: impl FnMut(&str, bool)) {
-        let mut buffer = vec![0; 16 * 1024];
-        let mut line = Vec::new();
-        let mut is_cut = false;
-        // An error while reading counts as the end of the stream.
-        while let Ok(count @ 1..) = stream.read(&mut buffer).await {
-            self.push(&buffer[..count]);
-            for part in buffer[..count].split_inclusive(|byte| *byte == b'\n') {
-                let room = LINE_MAX.saturating_sub(line.len());
-                line.extend_from_slice(&part[..part.len().min(room)]);
-                is_cut |= part.len() > room;
-                if part.ends_with(b"\n") {
-                    show(String::from_utf8_lossy(&line).trim_end_matches(['\r', '\n']), is_cut);
-                    line.clear();
-                    is_cut = false;
-                }
+    /// The captured bytes, without a character that was cut in the middle.
+    fn whole_characters(&self) -> Vec<u8> {
+        let mut bytes = Vec::from(self.bytes.clone());
+        match self.keep {
+            _ if !self.truncated => {}
+            Keep::Head => bytes.truncate(bytes.len() - cut_at_end(&bytes)),
+            Keep::Tail => {
+                let cut = bytes.iter().take(3).take_while(|byte| is_continuation(**byte)).count();
+                bytes.drain(..cut);
             }
         }
-        if !line.is_empty() {
-            show(&String::from_utf8_lossy(&line), is_cut);
+        bytes
+    }
+
+    /// The captured bytes as text. Bytes that are not UTF-8 become replacement characters.
+    pub(super) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.whole_characters()).into_owned()
+    }
+
+    /// True if [`Capture::text`] replaces no bytes.
+    pub(super) fn is_utf8(&self) -> bool {
+        std::str::from_utf8(&self.whole_characters()).is_ok()
+    }
+}
+
+/// Splits a stream into lines for the log.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    /// The beginning of a line whose end has not come yet.
+    line: Vec<u8>,
+    is_cut: bool,
+}
+
+impl Lines {
+    /// Calls `show` with each complete line. Its second argument is true if the end of the line is missing.
+    pub(super) fn push(&mut self, data: &[u8], show: impl Fn(&str, bool)) {
+        for part in data.split_inclusive(|byte| *byte == b'\n') {
+            let room = LINE_MAX.saturating_sub(self.line.len());
+            self.line.extend_from_slice(&part[..part.len().min(room)]);
+            self.is_cut |= part.len() > room;
+            if part.ends_with(b"\n") {
+                self.flush(&show);
+            }
         }
+    }
+
+    /// Calls `show` with the line that has begun, if there is one.
+    pub(super) fn flush(&mut self, show: impl Fn(&str, bool)) {
+        if !self.line.is_empty() {
+            show(String::from_utf8_lossy(&self.line).trim_end_matches(['\r', '\n']), self.is_cut);
+        }
+        self.line.clear();
+        self.is_cut = false;
     }
 }
 

@@ -21,6 +21,8 @@ use crate::{PAYLOAD_BYTES_MAX, TaskContext};
 
 /// How often the file is read while the command runs.
 const READ_EVERY: Duration = Duration::from_secs(1);
+/// After the command has ended, how long to wait until its last checkpoint is committed.
+const LAST_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of bytes that are read from the end of the file: enough for the longest valid line and
 /// its line breaks.
 const BYTES_MAX: u64 = PAYLOAD_BYTES_MAX as u64 + 2;
@@ -62,7 +64,7 @@ impl CheckpointFile {
 
     /// Stores the last line as a checkpoint, if it is new. Returns when the checkpoint is
     /// committed.
-    pub(super) async fn keep(&mut self, context: &TaskContext) {
+    async fn keep(&mut self, context: &TaskContext) {
         let line = match self.last_line() {
             Ok(line) if line.is_empty() || line == self.done => return,
             Ok(line) => line,
@@ -79,12 +81,29 @@ impl CheckpointFile {
         self.done = line;
     }
 
-    fn last_line(&self) -> io::Result<Vec<u8>> {
+    /// Stores the last checkpoint after the command has ended.
+    pub(super) async fn finish(&mut self, context: &TaskContext) {
+        if self.end().is_ok_and(|bytes| bytes.last().is_some_and(|byte| *byte != b'\n')) {
+            context.log("the last line of $QUORUS_CHECKPOINT_FILE is not stored as a checkpoint: it does not end with a line break");
+        }
+        // Do not wait longer for a node: the outcome is kept until one can be reached, but the lease may end before.
+        if tokio::time::timeout(LAST_CHECKPOINT_TIMEOUT, self.keep(context)).await.is_err() {
+            context.log("the last checkpoint may not be stored: no node has confirmed it in time");
+        }
+    }
+
+    /// The last bytes of the file.
+    fn end(&self) -> io::Result<Vec<u8>> {
         // Open the file each time, because the command may have replaced it by another one.
         let mut file = File::open(self.path())?;
         file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(BYTES_MAX)))?;
         let mut bytes = Vec::new();
         file.take(BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn last_line(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = self.end()?;
         let whole = bytes.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
         bytes.truncate(whole);
         let begin = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |before| before + 1);

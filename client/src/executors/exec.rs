@@ -4,13 +4,18 @@
 //! |---|---|
 //! | `command` | a list is executed as it is, with numbers as their digits; a string is run by `sh -c` |
 //! | `env` | added to the worker's environment, which is inherited without its secrets; `null` removes a variable |
-//! | `stdin` | what the command reads |
+//! | `stdin` | what the command reads: a text as it is, any other value as JSON |
 //! | `workdir` | where it runs |
+//! | `stop_on_error` | true: the shell stops at the first command that fails (`sh -e`) |
+//! | `allow_truncated` | true: expressions may read streams that were cut |
 //!
 //! Output: `{exit_code, stdout, stderr, stdout_truncated, stderr_truncated, duration_ms}`, and
 //! `json` if stdout is a JSON value. Integers beyond 64 bits are strings there. An exit code other
 //! than 0 is a failure `ExitCode`, with the same output as its details. If a signal ended the
 //! command, the failure is `Signal`.
+//!
+//! If a stream does not fit into a value, the output has `stdout_bytes` or `stderr_bytes`, and `incomplete` lists the
+//! members that expressions must not read. `stdout_not_utf8` and `stderr_not_utf8` say that bytes were replaced.
 //!
 //! When the attempt is told to stop, the whole process group gets SIGTERM, and SIGKILL after the
 //! grace period. When the command has ended, processes that it left in its group are killed.
@@ -27,15 +32,20 @@ use std::{
     collections::BTreeMap, io, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, process::Stdio, time::Duration,
 };
 
-use quorus_engine::{Payload, PayloadFault};
 use quorus_secrets::{Cut, is_secret_variable};
 use serde::Deserialize;
-use serde_json::{Value, json};
-use tokio::{io::AsyncWriteExt, process::ChildStdin, process::Command, time::Instant};
+use serde_json::Value;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    process::ChildStdin,
+    process::Command,
+    time::Instant,
+};
 
 use super::{
-    capture::{Capture, Keep},
+    capture::{Capture, Lines},
     checkpoint::CheckpointFile,
+    output::Streams,
     process::Process,
     usage::UsageFile,
 };
@@ -44,17 +54,14 @@ use crate::{Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError};
 /// Type of the tasks that this executor handles.
 pub const TASK_TYPE: &str = "exec";
 
-/// Default of [`Exec::capture_bytes`].
-pub const CAPTURE_BYTES_DEFAULT: usize = 256 * 1024;
+/// Default of [`Exec::capture_bytes`]: the limit of a value.
+pub const CAPTURE_BYTES_DEFAULT: usize = PAYLOAD_BYTES_MAX;
 
 /// How long to read the pipes after the command has ended. A process that it left running may keep
 /// them open.
 const PIPE_GRACE: Duration = Duration::from_millis(500);
 
-/// After the command has ended, how long to wait until its last checkpoint is committed.
-const LAST_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Longest line of stderr in an error message, in characters. The details have all of stderr.
+/// Longest line of stderr in an error message, in characters. The details have more of stderr.
 const MESSAGE_LINE_MAX: usize = 300;
 
 /// Runs the script in `QUORUS_SCRIPT`. `ps` shows the arguments of a process to every user of the
@@ -64,7 +71,8 @@ const SCRIPT_FROM_VARIABLE: &str = "eval \"unset QUORUS_SCRIPT\n$QUORUS_SCRIPT\"
 /// Settings of the executor.
 #[derive(Clone, Copy, Debug)]
 pub struct Exec {
-    /// How many bytes are kept of stdout (its beginning) and of stderr (its end).
+    /// How many bytes are kept of stdout (its beginning) and of stderr (its end). With any other number than the
+    /// default, expressions may read a stream that was cut.
     pub capture_bytes: usize,
 }
 
@@ -80,8 +88,12 @@ struct Input {
     command: CommandLine,
     #[serde(default)]
     env: BTreeMap<String, Value>,
-    stdin: Option<String>,
+    stdin: Option<Value>,
     workdir: Option<PathBuf>,
+    #[serde(default)]
+    stop_on_error: bool,
+    #[serde(default)]
+    allow_truncated: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -101,20 +113,22 @@ pub async fn exec(context: TaskContext, settings: Exec) -> Result<Output, TaskEr
     let began = Instant::now();
     let mut process = Process::spawn(&mut command).map_err(|error| not_started(&program, &error))?;
     let (stdin, stdout, stderr) = process.pipes();
-    let mut out = Capture::new(Keep::Head, settings.capture_bytes);
-    let mut err = Capture::new(Keep::Tail, settings.capture_bytes);
-    let status = {
-        let read_out = async {
-            if let Some(stdout) = stdout {
-                out.read(stdout, |line, is_cut| context.log_from("stdout", line, is_cut)).await;
-            }
-        };
-        let read_err = async {
-            if let Some(stderr) = stderr {
-                err.read(stderr, |line, is_cut| context.log_from("stderr", line, is_cut)).await;
-            }
-        };
-        let pipes = async { tokio::join!(read_out, read_err, write_stdin(stdin, input.stdin.as_deref())) };
+    let capture_bytes = Some(settings.capture_bytes).filter(|bytes| *bytes != CAPTURE_BYTES_DEFAULT);
+    let mut streams = Streams::new(capture_bytes);
+    let (mut out_lines, mut err_lines) = (Lines::default(), Lines::default());
+    let log_out = |line: &str, is_cut: bool| context.log_from("stdout", line, is_cut);
+    let log_err = |line: &str, is_cut: bool| context.log_from("stderr", line, is_cut);
+    let (status, pipes_stay_open) = {
+        let read_out = read(stdout, |data| {
+            streams.stdout.push(data);
+            streams.stdout_end.push(data);
+            out_lines.push(data, log_out);
+        });
+        let read_err = read(stderr, |data| {
+            streams.stderr.push(data);
+            err_lines.push(data, log_err);
+        });
+        let pipes = async { tokio::join!(read_out, read_err, write_stdin(stdin, input.stdin.as_ref())) };
         // This future never ends. It only runs beside the process.
         let follow = async { tokio::join!(usage.follow(&context), checkpoints.follow(&context)) };
         tokio::pin!(pipes, follow);
@@ -126,28 +140,30 @@ pub async fn exec(context: TaskContext, settings: Exec) -> Result<Output, TaskEr
                 _ = &mut follow => {}
             }
         };
-        if piping {
-            let _ = tokio::time::timeout(PIPE_GRACE, &mut pipes).await;
-        }
-        status
+        (status, piping && tokio::time::timeout(PIPE_GRACE, &mut pipes).await.is_err())
     };
     process.kill();
+    out_lines.flush(log_out);
+    err_lines.flush(log_err);
+    if pipes_stay_open {
+        context
+            .log("the command has ended before processes that it started; what they write from now on is not kept. `wait` waits for them");
+    }
     usage.read(&context, true);
-    // If no node can be reached, the checkpoint can't be stored. Do not wait longer for it: the
-    // outcome is kept until a node can be reached, but the lease may end before.
-    let _ = tokio::time::timeout(LAST_CHECKPOINT_TIMEOUT, checkpoints.keep(&context)).await;
+    checkpoints.finish(&context).await;
     let status = status.map_err(|error| TaskError::failed("ProcessLost", error.to_string()))?;
     if !status.success() && context.cancellation().is_some() {
         return Err(TaskError::Cancelled { nothing_done: false });
     }
-    let output = output(&context, status, &mut out, &mut err, began.elapsed());
-    verdict(&context, status, &err, output)
+    let output = streams.output(&context, status, began.elapsed(), input.allow_truncated || capture_bytes.is_some());
+    verdict(&context, status, &streams.stderr, output.into())
 }
 
 fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), TaskError> {
     let (mut command, program) = match &input.command {
         CommandLine::Shell(line) => {
             let mut command = Command::new("sh");
+            command.args(input.stop_on_error.then_some("-e"));
             if context.without_secrets(line, None) == *line {
                 command.arg("-c").arg(line);
             } else {
@@ -232,8 +248,19 @@ fn not_started(program: &str, error: &io::Error) -> TaskError {
     }
 }
 
-async fn write_stdin(stdin: Option<ChildStdin>, text: Option<&str>) {
-    if let (Some(mut stdin), Some(text)) = (stdin, text) {
+/// Reads a stream to its end, so that the program never blocks on a full pipe.
+async fn read(stream: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])) {
+    let Some(mut stream) = stream else { return };
+    let mut buffer = vec![0; 16 * 1024];
+    // An error while reading counts as the end of the stream.
+    while let Ok(count @ 1..) = stream.read(&mut buffer).await {
+        take(&buffer[..count]);
+    }
+}
+
+async fn write_stdin(stdin: Option<ChildStdin>, value: Option<&Value>) {
+    if let (Some(mut stdin), Some(value)) = (stdin, value) {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // It is no error if the program does not read all of its input.
         let _ = stdin.write_all(text.as_bytes()).await;
     }
@@ -257,61 +284,6 @@ async fn end(process: &mut Process, context: &TaskContext) -> io::Result<ExitSta
     process.wait().await
 }
 
-/// Creates the output of the task. Cuts stdout and stderr further if the JSON is larger than a
-/// payload may be.
-fn output(context: &TaskContext, status: ExitStatus, out: &mut Capture, err: &mut Capture, duration: Duration) -> Output {
-    let mut max = PAYLOAD_BYTES_MAX / 4;
-    loop {
-        let stdout = text(context, out, Cut::End);
-        let mut value = json!({
-            "exit_code": status.code().unwrap_or(-1),
-            "stdout": stdout,
-            "stderr": text(context, err, Cut::Start),
-            "stdout_truncated": out.truncated(),
-            "stderr_truncated": err.truncated(),
-            "duration_ms": duration.as_millis() as u64,
-        });
-        if let Some(signal) = status.signal() {
-            value["signal"] = signal.into();
-        }
-        if !out.truncated()
-            && let Some(json) = json_value(context, &stdout)
-        {
-            value["json"] = json;
-        }
-        let output = Output::from(value);
-        if output.0.data.len() <= PAYLOAD_BYTES_MAX {
-            return output;
-        }
-        out.shrink(max);
-        err.shrink(max);
-        max /= 2;
-    }
-}
-
-/// Parses stdout as JSON. `None` if it is not a JSON value.
-fn json_value(context: &TaskContext, stdout: &str) -> Option<Value> {
-    match Payload::check(stdout.as_bytes(), "") {
-        Ok(()) => serde_json::from_str(stdout).ok(),
-        // As numbers, these integers would be rounded.
-        Err(PayloadFault::WideInteger(_)) => serde_json::from_str(&Payload::wide_integers_as_texts(stdout)).ok(),
-        // Stdout looks like JSON but is not valid. Write the reason to the log, because a step that
-        // reads `json` will not find it.
-        Err(fault @ PayloadFault::NotANumber(_)) if stdout.trim_start().starts_with(['{', '[']) => {
-            context.log(format!("the output has no `json`: what the command wrote {fault}"));
-            None
-        }
-        Err(_) => None,
-    }
-}
-
-/// The captured text. The output is masked later, so complete secrets are no problem here. But a
-/// secret of which the cut left only a part would not be found later, so it is masked now.
-fn text(context: &TaskContext, capture: &Capture, cut: Cut) -> String {
-    let text = capture.text();
-    if capture.truncated() { context.without_secrets(&text, Some(cut)) } else { text }
-}
-
 fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, output: Output) -> Result<Output, TaskError> {
     let (kind, what) = match (status.code(), status.signal()) {
         (Some(0), _) => return Ok(output),
@@ -320,7 +292,7 @@ fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, output: Out
     };
     let text = context.without_secrets(&err.text(), err.truncated().then_some(Cut::Start));
     let message = match text.lines().rev().find(|line| !line.trim().is_empty()) {
-        Some(line) => format!("{what}: {}", line.trim().chars().take(MESSAGE_LINE_MAX).collect::<String>()),
+        Some(line) => format!("{what}: {}", quorus_spec::text::cut(line.trim(), MESSAGE_LINE_MAX)),
         None => what,
     };
     Err(TaskError::failed(kind, message).details(output))

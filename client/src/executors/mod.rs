@@ -6,6 +6,7 @@
 mod capture;
 mod checkpoint;
 pub mod exec;
+mod output;
 mod process;
 pub mod replay;
 mod scratch;

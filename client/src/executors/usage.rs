@@ -47,6 +47,10 @@ impl UsageFile {
     /// Adds up the lines that are new since the last call. An incomplete last line counts only if
     /// the command has `ended`.
     pub(super) fn read(&mut self, context: &TaskContext, ended: bool) {
+        if self.file.metadata().is_ok_and(|metadata| metadata.len() < self.done) {
+            context.log("the command has overwritten $QUORUS_USAGE_FILE, so some usage may not be counted; append to it with >>");
+            self.done = 0;
+        }
         loop {
             let mut bytes = Vec::new();
             let read = self.file.seek(SeekFrom::Start(self.done)).and_then(|_| (&self.file).take(BYTES_MAX).read_to_end(&mut bytes));

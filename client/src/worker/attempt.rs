@@ -203,7 +203,7 @@ fn failed(error: TaskError) -> Ending {
     // Shorten long texts. Otherwise the outcome could be too large for a message, and sending it
     // again would never help.
     for text in [&mut failure.r#type, &mut failure.message] {
-        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        quorus_lease::cut_with_mark(text, TEXT_BYTES_MAX);
     }
     if failure.details.as_ref().is_some_and(|details| details.data.len() > PAYLOAD_BYTES_MAX) {
         failure.details = None;

@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorus_lease::{CUT_MARK, LOG_LINE_BYTES_MAX, cut_with_mark};
 use quorus_proto::v1::{Failure, LogLine, Payload, Task};
 use quorus_secrets::{Cut, Resolved};
 use serde::{Serialize, de::DeserializeOwned};
@@ -25,9 +26,6 @@ use tracing::warn;
 
 use super::attempt::masked_payload;
 use crate::{Encryption, PAYLOAD_BYTES_MAX};
-
-/// Longest log line, in bytes. Longer lines are cut.
-const LOG_LINE_MAX: usize = 4096;
 
 /// A message from an attempt to the driver.
 #[derive(Debug)]
@@ -204,9 +202,18 @@ impl TaskContext {
     }
 
     /// Parses the last checkpoint of an earlier attempt as JSON. `None` if there is none, or if it
-    /// does not fit the type.
+    /// does not fit the type. A line in the step's log then says so.
     pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Option<T> {
-        serde_json::from_slice(&self.task.checkpoint.as_ref()?.data).ok()
+        let checkpoint = serde_json::from_slice(&self.task.checkpoint.as_ref()?.data).ok();
+        if checkpoint.is_none() {
+            self.log(format!("the last checkpoint is not used: it is no `{}`", std::any::type_name::<T>()));
+        }
+        checkpoint
+    }
+
+    /// Size of the largest output that can be stored, in bytes. Encryption makes a value a third longer.
+    pub(crate) fn output_bytes_max(&self) -> usize {
+        if self.encryption.is_some() { PAYLOAD_BYTES_MAX / 10 * 7 } else { PAYLOAD_BYTES_MAX }
     }
 
     /// Stores a checkpoint for the next attempt. Returns when it is committed. This also counts as
@@ -274,9 +281,13 @@ impl TaskContext {
     /// `add_usage("usd", 0.25)`. The amounts of each unit are summed. Nodes get the totals while
     /// the attempt runs, and with its outcome.
     ///
-    /// A unit is a word without spaces. Amounts of 0 or less are ignored.
+    /// A unit is a word without spaces. Another unit, or an amount below 0, is not counted, and
+    /// a line in the step's log says so.
     pub fn add_usage(&self, unit: &str, amount: f64) {
-        if !(amount.is_finite() && amount > 0.0) {
+        if !(quorus_engine::is_unit(unit) && amount.is_finite() && amount >= 0.0) {
+            return self.log(format!("{unit}={amount} is not counted as usage, expected a word of ASCII characters and an amount from 0"));
+        }
+        if amount == 0.0 {
             return;
         }
         let mut usage = self.reported.usage.lock();
@@ -286,8 +297,8 @@ impl TaskContext {
         let _ = self.reports.send(Report::Usage { lease: self.task.lease.clone(), usage: usage.clone() });
     }
 
-    /// Writes a line to the step's log, which `quorus runs logs` shows. Nodes keep at most 256 KiB
-    /// for each attempt.
+    /// Writes a line to the step's log, which `quorus runs logs` shows. Nodes keep the first and the
+    /// last 128 KiB of each attempt, and 4 KiB of a line.
     pub fn log(&self, line: impl AsRef<str>) {
         self.log_from("worker", line.as_ref(), false);
     }
@@ -295,14 +306,14 @@ impl TaskContext {
     /// Writes a line of one of the attempt's output streams. `is_cut` says that the end of the line
     /// is missing.
     pub(crate) fn log_from(&self, stream: &str, line: &str, is_cut: bool) {
-        let masked = self.without_secrets(line, is_cut.then_some(Cut::End));
-        let mut end = masked.len().min(LOG_LINE_MAX);
-        while !masked.is_char_boundary(end) {
-            end -= 1;
+        let mut text = self.without_secrets(line, is_cut.then_some(Cut::End));
+        if is_cut {
+            text.push_str(CUT_MARK);
         }
+        cut_with_mark(&mut text, LOG_LINE_BYTES_MAX);
         let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         let time_ms = i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX);
-        let line = LogLine { time_ms, stream: stream.to_owned(), text: masked[..end].to_owned() };
+        let line = LogLine { time_ms, stream: stream.to_owned(), text, ..LogLine::default() };
         // The send fails only if the worker has ended.
         let _ = self.reports.send(Report::Log { lease: self.task.lease.clone(), line });
     }

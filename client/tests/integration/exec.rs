@@ -20,8 +20,11 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
+        Self::with(Exec { capture_bytes: 1000 }).await
+    }
+
+    async fn with(settings: Exec) -> Self {
         let node = FakeNode::start(Script::default());
-        let settings = Exec { capture_bytes: 1000 };
         let worker =
             Worker::builder([&node.endpoint]).concurrency(4).register("exec", move |context| exec(context, settings)).build().unwrap();
         let worker = tokio::spawn(async move { worker.run(std::future::pending()).await.unwrap() });
@@ -181,6 +184,83 @@ async fn streams_are_capped_and_flagged() {
     assert!(output["stderr"].as_str().unwrap().ends_with("999\n1000\n"));
     assert_eq!((&output["stdout_truncated"], &output["stderr_truncated"]), (&json!(true), &json!(true)));
     assert!(output["stdout"].as_str().unwrap().len() <= 1000);
+    assert!(output.get("incomplete").is_none(), "who sets the limit allows the cut");
+}
+
+/// Runs a command with the default settings. Returns its output or the details of its failure, and its log.
+async fn with_log(input: Value) -> (Value, Vec<String>) {
+    let mut fixture = Fixture::with(Exec::default()).await;
+    fixture.send(&input);
+    let mut log = Vec::new();
+    let payload = loop {
+        match fixture.session.next().await.unwrap() {
+            v1::work_request::Message::Heartbeat(beat) => {
+                log.extend(beat.progress.iter().flat_map(|progress| &progress.logs).map(|line| line.text.clone()));
+                fixture.session.renew(beat);
+            }
+            v1::work_request::Message::Outcome(outcome) => match outcome.result.unwrap() {
+                task_outcome::Result::Succeeded(output) => break output,
+                task_outcome::Result::Failed(v1::Failure { details: Some(details), .. }) => break details,
+                other => panic!("{other:?}"),
+            },
+            other => panic!("{other:?}"),
+        }
+    };
+    (serde_json::from_slice(&payload.data).unwrap(), log)
+}
+
+#[tokio::test]
+async fn output_is_whole_up_to_the_limit_of_a_value_and_beyond_it_says_what_is_incomplete() {
+    let letters = |count: usize| format!("head -c {count} /dev/zero | tr '\\0' x");
+    let (output, log) = with_log(json!({"command": letters(2_090_000)})).await;
+    assert_eq!((output["stdout"].as_str().unwrap().len(), &output["incomplete"]), (2_090_000, &Value::Null));
+    assert!(log[0].ends_with("x… [cut]"));
+    let (output, log) = with_log(json!({"command": letters(3_000_000)})).await;
+    assert_eq!((&output["incomplete"], &output["stdout_bytes"]), (&json!(["stdout", "json"]), &json!(3_000_000)));
+    assert_eq!(log[1], "stdout is cut: the output has the first 262144 of its 3000000 bytes");
+    let (output, _) = with_log(json!({"command": letters(3_000_000), "allow_truncated": true})).await;
+    assert_eq!((&output["stdout_truncated"], &output["incomplete"]), (&json!(true), &Value::Null));
+    // As a text in JSON, it would be in the output twice.
+    let (output, _) = with_log(json!({"command": format!("printf '\"'; {0}; printf '\"'; {0} >&2", letters(1_200_000))})).await;
+    assert_eq!((&output["stdout_truncated"], &output["incomplete"]), (&json!(false), &json!(["stderr", "json"])));
+}
+
+#[tokio::test]
+async fn the_last_words_of_a_long_command_are_in_its_log_and_in_its_failure() {
+    let (details, log) = with_log(json!({"command": "seq -f %0100g 8000; echo FATAL; exit 1"})).await;
+    assert_eq!((log[0].trim_start_matches('0'), log[log.len() - 1].as_str()), ("1", "FATAL"));
+    let stdout = details["stdout"].as_str().unwrap();
+    assert!(stdout.contains("\n[… 545862 bytes are left out …]\n") && stdout.ends_with("08000\nFATAL\n"));
+}
+
+#[tokio::test]
+async fn what_is_replaced_or_not_stored_is_told_in_the_log() {
+    for (command, told) in [
+        (r"printf 'caf\351'", "stdout has bytes that are not UTF-8"),
+        ("echo usd=-1 >>$QUORUS_USAGE_FILE", "usd=-1 is not counted"),
+        ("echo gpu hours=1 >>$QUORUS_USAGE_FILE", "gpu hours=1 is not counted"),
+        ("printf 7 >>$QUORUS_CHECKPOINT_FILE", "does not end with a line break"),
+        ("printf begun; sleep 1000 &", "begun\nthe command has ended before processes that it started"),
+    ] {
+        let (output, log) = with_log(json!({"command": command})).await;
+        assert!(log.join("\n").contains(told), "{command}: {log:?}");
+        assert_eq!(output["stdout_not_utf8"] == true, told.contains("UTF-8"), "{command}");
+    }
+}
+
+#[tokio::test]
+async fn stdin_takes_any_value() {
+    for (value, read) in [(json!({"a": [1, "b"]}), r#"{"a":[1,"b"]}"#), (json!(7), "7"), (json!("\"a\""), "\"a\""), (json!(null), "")] {
+        assert_eq!(succeeds(json!({"command": ["cat"], "stdin": value})).await["stdout"], read);
+    }
+}
+
+#[tokio::test]
+async fn a_script_can_stop_at_its_first_failing_line() {
+    for (stop_on_error, exit_code, stdout) in [(false, 0, "one\nthree\n"), (true, 1, "one\n")] {
+        let (output, _) = with_log(json!({"command": "echo one\nfalse\necho three", "stop_on_error": stop_on_error})).await;
+        assert_eq!((&output["exit_code"], &output["stdout"]), (&json!(exit_code), &json!(stdout)));
+    }
 }
 
 #[tokio::test]

@@ -35,8 +35,8 @@ pub use definition::*;
 pub use event::*;
 pub use expect::{Expect, ExpectError};
 pub use expr::{
-    DurationError, ENCRYPTED_MARKER, EvaluationError, Formula, FormulaTemplate, GateCondition, ResponseValue, SecretReferences,
-    parse_duration, with_values_in_place,
+    DurationError, ENCRYPTED_MARKER, EvaluationError, Formula, FormulaTemplate, GateCondition, INCOMPLETE_MEMBER, ResponseValue,
+    SecretReferences, parse_duration, with_values_in_place,
 };
 pub use fold::{StateMut, fold};
 pub use gate::{GateJudge, GateLook, GateRules, GateVerdict, metric_values};

@@ -12,18 +12,13 @@ use quorus_proto::v1::{
     work_request::Message,
 };
 
-use crate::{Action, StopReason, ended_leases::EndedLeases};
+use crate::{Action, StopReason, ended_leases::EndedLeases, log::UnsentLines};
 
 mod heartbeats;
 
 /// Time since the worker started, on its monotonic clock.
 pub type Moment = Duration;
 
-/// Limit for the log lines of one attempt, in bytes. Further lines are dropped, because nodes would
-/// not keep them.
-const LOG_BYTES_MAX: usize = 256 * 1024;
-/// Size of a log line without its text, in bytes, for the limits.
-const LOG_LINE_OVERHEAD: usize = 32;
 /// Limit for the checkpoints and log lines in one heartbeat, in bytes: two of the largest
 /// checkpoints. The rest follows at once in further heartbeats, because the size of a message is
 /// limited.
@@ -44,10 +39,7 @@ struct Held {
     checkpoint_sent: bool,
     progressed: bool,
     progress_sent_at: Moment,
-    /// Log lines that were not sent yet. Sent lines are not kept, because a lost line does no harm.
-    logs: Vec<LogLine>,
-    /// Size of all log lines so far, in bytes.
-    logged: usize,
+    logs: UnsentLines,
     /// Total usage, if it was not sent yet. If a report is lost, the next one or the outcome has
     /// the total again.
     usage: BTreeMap<String, f64>,
@@ -123,8 +115,8 @@ impl Leases {
         self.lease = if lease.is_zero() { self.lease } else { lease };
         self.interval = if interval.is_zero() { self.lease / 3 } else { interval.min(self.lease / 2) };
         self.connected = true;
-        let outcomes = self.held.values().filter_map(|held| held.outcome.clone());
-        let mut actions: Vec<_> = outcomes.map(|outcome| send(Message::Outcome(outcome))).collect();
+        let outcomes: Vec<_> = self.held.values().filter_map(|held| held.outcome.clone()).collect();
+        let mut actions: Vec<_> = outcomes.into_iter().flat_map(|outcome| self.report(outcome)).collect();
         if !self.held.is_empty() {
             self.regular_at = Some(now);
             actions.extend(self.heartbeat(now));
@@ -141,6 +133,7 @@ impl Leases {
         self.soon_at = None;
         for (lease, held) in &mut self.held {
             held.checkpoint_sent = false;
+            held.logs.stream_closed();
             if held.checkpoint.is_some() {
                 self.urgent.insert(lease.clone());
             }
@@ -173,8 +166,7 @@ impl Leases {
                 checkpoint_sent: false,
                 progressed: false,
                 progress_sent_at: now,
-                logs: Vec::new(),
-                logged: 0,
+                logs: UnsentLines::default(),
                 usage: BTreeMap::new(),
             },
         );
@@ -191,11 +183,13 @@ impl Leases {
         held.checkpoint = None;
         held.progressed = false;
         held.outcome = Some(outcome.clone());
-        let logs = std::mem::take(&mut held.logs);
         self.urgent.remove(&outcome.lease);
-        if !self.connected {
-            return Vec::new();
-        }
+        if self.connected { self.report(outcome) } else { Vec::new() }
+    }
+
+    /// Sends the last log lines of an attempt, and its outcome.
+    fn report(&mut self, outcome: TaskOutcome) -> Vec<Action> {
+        let logs = self.held.get_mut(&outcome.lease).map(|held| held.logs.take()).unwrap_or_default();
         let mut actions = Vec::new();
         if !logs.is_empty() {
             // Send the last log lines before the outcome, because nodes accept none after it. No
@@ -209,14 +203,9 @@ impl Leases {
         actions
     }
 
-    /// Called when an attempt wrote a log line. The line is dropped if the attempt has reached its
-    /// limit.
+    /// Called when an attempt wrote a log line.
     pub fn log(&mut self, now: Moment, lease: &Bytes, line: LogLine) -> Vec<Action> {
         let Some(held) = self.held.get_mut(lease).filter(|held| held.outcome.is_none()) else { return Vec::new() };
-        if held.logged > LOG_BYTES_MAX {
-            return Vec::new();
-        }
-        held.logged += line.text.len() + LOG_LINE_OVERHEAD;
         held.logs.push(line);
         self.heartbeat_by(lease.clone(), now + LOG_DELAY);
         self.heartbeat_if_due(now)

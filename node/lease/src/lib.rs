@@ -24,8 +24,10 @@
 mod action;
 mod ended_leases;
 mod leases;
+mod log;
 #[cfg(test)]
 mod tests;
 
 pub use action::{Action, StopReason};
 pub use leases::{Leases, Moment};
+pub use log::{CUT_MARK, LOG_LINE_BYTES_MAX, cut_with_mark};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorus_proto::v1::{
-    CancelTask, CheckpointRefused, Heartbeat, HeartbeatAck, OutcomeAck, Payload, Task, TaskCancelled, TaskOutcome, TaskReleased,
+    CancelTask, CheckpointRefused, Heartbeat, HeartbeatAck, LogLine, OutcomeAck, Payload, Task, TaskCancelled, TaskOutcome, TaskReleased,
     WorkRequest, task_outcome, work_request::Message,
 };
 
@@ -406,4 +406,24 @@ fn what_an_attempt_used_is_told_soon_and_once() {
     assert_eq!((told.len(), &told[0].usage), (1, &used(3.0)), "the newest total");
     leases.heartbeat_ack(s(2), ack(1, &["a"], &[]));
     assert!(beat(&leases.tick(s(5))).progress.is_empty());
+}
+
+#[test]
+fn the_end_of_a_log_reaches_the_next_node_before_the_outcome() {
+    let line = |text: &str| LogLine { text: text.to_owned(), ..LogLine::default() };
+    // The first line went into the stream that closed.
+    for (later, expected) in [(Some("two"), ("two", 2)), (None, ("one", 1))] {
+        let mut leases = connected();
+        leases.task(s(0), task("a"));
+        leases.log(s(0), &lease("a"), line("one"));
+        assert_eq!(beat(&leases.tick(s(1))).progress[0].logs.len(), 1);
+        if let Some(text) = later {
+            leases.log(s(1), &lease("a"), line(text));
+        }
+        leases.disconnected();
+        assert_eq!(leases.ended(outcome("a")), []);
+        let actions = leases.registered(s(2), LEASE, INTERVAL);
+        assert_eq!(beat(&actions[..1]).progress[0].logs, [LogLine { number: expected.1, ..line(expected.0) }]);
+        assert_eq!(actions[1], sent_outcome("a"));
+    }
 }

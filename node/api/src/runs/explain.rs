@@ -54,8 +54,11 @@ pub(crate) fn explain(
     waiting.iter_mut().filter(asks).for_each(|asks| asks.reason = vouching::missing(context, &asks.reason));
     // The failure of the run may have details of up to 2 MiB.
     size_limit.half().run(&mut summary);
-    let waiting_left_out = size_limit.beside(&summary).cut(&mut waiting).saturating_add(u32::try_from(beyond).unwrap_or(u32::MAX));
-    Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out })
+    let mut last_lines = super::commands::last_lines(&plan, &run);
+    size_limit.share(4).cut(&mut last_lines);
+    let room = last_lines.iter().fold(size_limit.beside(&summary), |room, lines| room.beside(lines));
+    let waiting_left_out = room.cut(&mut waiting).saturating_add(u32::try_from(beyond).unwrap_or(u32::MAX));
+    Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out, last_lines })
 }
 
 /// Why a run has failed or was stopped, also while it is still compensating. Empty for all other runs.

@@ -10,11 +10,11 @@ use quorus_node_request::{
 use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_server::LogService};
 use tonic::{Request, Response, Status, transport::Channel};
 
+use super::log_lines;
 use crate::{Api, fan_out::ask_others};
 
-/// Maximum number of bytes of text that one node returns. The texts of all nodes have to fit into
-/// one message.
-const NODE_BYTES_MAX: usize = 512 * 1024;
+/// Size of the lines in one answer, in bytes.
+const LINES_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 fn client(channel: Channel) -> LogServiceClient<Channel> {
     LogServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -31,7 +31,7 @@ impl LogService for Api {
         let uid = u128::from_str_radix(&message.run_uid, 16).map(RunUid).map_err(malformed)?;
         let unnamed = self.may_read_unnamed(&message.namespace, uid)?;
         let (logs, node, asked) = (self.context.gateway.logs().clone(), self.context.node_id, message.clone());
-        let here = tokio::task::spawn_blocking(move || logs.read(&asked.namespace, unnamed, uid, &asked.step, node, NODE_BYTES_MAX));
+        let here = tokio::task::spawn_blocking(move || logs.read(uid, &asked, unnamed, node));
         let there = |channel| {
             let request = request_context.forward(message.clone());
             async move { client(channel).get_run_logs(request).await }
@@ -43,7 +43,14 @@ impl LogService for Api {
             answer.lines.extend(other.lines);
             answer.truncated |= other.truncated;
         }
-        answer.lines.sort_by(|a, b| (a.time_ms, a.node, &a.step, a.position).cmp(&(b.time_ms, b.node, &b.step, b.position)));
+        // The other half is room for the marks of gaps.
+        answer.truncated |= log_lines::fit(&mut answer.lines, LINES_BYTES_MAX.min(size_limit.half().bytes()));
+        // Lines that this node lacks may be on another one. Only the node that asks all can tell.
+        if !request_context.forwarded {
+            let gaps = log_lines::gaps(&answer.lines);
+            answer.lines.extend(gaps);
+        }
+        answer.lines.sort_by(|a, b| (a.time_ms, &a.step, a.attempt, a.position).cmp(&(b.time_ms, &b.step, b.attempt, b.position)));
         answer.truncated |= size_limit.cut(&mut answer.lines) > 0;
         Ok(Response::new(answer))
     }

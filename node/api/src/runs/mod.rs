@@ -2,6 +2,7 @@
 
 pub(crate) mod approvals;
 pub(crate) mod change;
+mod commands;
 pub(crate) mod courier_service;
 pub(crate) mod dead_letter;
 pub(crate) mod explain;
@@ -9,6 +10,7 @@ pub(crate) mod history;
 pub(crate) mod index_service;
 pub(crate) mod items;
 pub(crate) mod lifecycle_service;
+mod log_lines;
 pub(crate) mod log_service;
 pub(crate) mod reference;
 pub(crate) mod run_service;

@@ -124,6 +124,7 @@ impl StepsView<'_> {
                     decisions: state.map(decisions).unwrap_or_default(),
                 });
             }
+            PlannedKind::Task(_) => wire.command = state.map(|state| super::commands::executed(step, state)).unwrap_or_default(),
             PlannedKind::Signal(signal) => wire.signal.clone_from(&signal.name),
             _ => {}
         }

@@ -25,6 +25,8 @@ pub(crate) trait Steps {
     fn schema(&self, step: &StepReference) -> Option<&serde_json::Value>;
     /// JSON Schema of the run's input, if it has one.
     fn input_schema(&self) -> Option<&serde_json::Value>;
+    /// Notes that an expression reads this flag of an output, and so allows the cut that the flag tells of.
+    fn allow_cut(&self, _output: Root, _flag: &'static str) {}
 }
 
 /// A mistake in an expression.

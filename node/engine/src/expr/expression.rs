@@ -15,6 +15,7 @@ use super::cost;
 use super::duration::to_chrono;
 use super::env::{ENV, MEASURED, is_without_result};
 use super::error::{EvaluationError, describe};
+use super::incomplete;
 use super::path::Root;
 use super::reading::Reading;
 use crate::{Payload, Timestamp};
@@ -33,6 +34,10 @@ pub(crate) trait Scope {
     /// Adds the estimated cost of an evaluation, in rounds (see `cost`). The error says that the
     /// limit is exceeded.
     fn spend(&self, rounds: f64) -> Result<(), String>;
+    /// True if this is the output of a command, and no expression of the workflow reads this flag of it.
+    fn refuses_cut(&self, _output: Root, _flag: &'static str) -> bool {
+        false
+    }
 }
 
 /// What the compiler found out about an expression.
@@ -102,6 +107,7 @@ impl Expression {
         if flaws.iter().any(|flaw| !flaw.warning) {
             return Err(flaws);
         }
+        incomplete::allowed_by(source, &bindings).for_each(|(output, flag)| steps.allow_cut(output, flag));
         let unguarded_output = (!output_guarded).then(|| output_reads.first().copied()).flatten();
         Ok((Self { source: source.to_owned(), node, bindings }, Noted { references, warnings: flaws, unguarded_output, output_guarded }))
     }
@@ -119,6 +125,7 @@ impl Expression {
             && !binding.presence
         {
             let document = scope.document(binding.path.root).map_err(|reason| self.error(reason))?;
+            incomplete::check(binding, &document, scope).map_err(|reason| self.error(reason))?;
             return binding.path.find(&document).cloned().ok_or_else(|| self.error(binding.path.explain(&document)));
         }
         self.run(scope, |value| {
@@ -203,6 +210,7 @@ impl Expression {
         let mut sizes = Vec::with_capacity(self.bindings.len());
         let mut context = Context::with_env(ENV.clone());
         for (binding, document) in self.bindings.iter().zip(&documents) {
+            incomplete::check(binding, document, scope).map_err(|reason| self.error(reason))?;
             if binding.path.meets_encrypted(document, binding.presence) {
                 let path = &binding.path;
                 let reason =

@@ -15,6 +15,7 @@
 //!   result.
 //! - Error messages show types and names, but never values.
 //! - An encrypted value can only be passed on unchanged (`encrypted`).
+//! - An output of a command that was cut can only be read if the workflow allows it (`incomplete`).
 //!
 //! An expression that is only a path copies the JSON value unchanged. Even there, integers beyond
 //! 64 bits are doubles, because documents are parsed that way.
@@ -30,6 +31,7 @@ mod error;
 mod expression;
 mod formula;
 mod hints;
+mod incomplete;
 mod path;
 mod reading;
 mod schema;
@@ -46,6 +48,7 @@ pub use encrypted::ENCRYPTED_MARKER;
 pub use error::EvaluationError;
 pub(crate) use expression::{Expression, Scope};
 pub use formula::{Formula, FormulaTemplate, GateCondition, ResponseValue};
+pub use incomplete::INCOMPLETE_MEMBER;
 pub(crate) use path::Root;
 pub(crate) use reading::{Reading, SELF_FIELDS};
 pub use secret::SecretReferences;

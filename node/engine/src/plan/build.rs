@@ -33,6 +33,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     let end = ExpressionPosition { path: "spec".to_owned(), reader: Reader::End, reading: Reading::RUN };
     let output = definition.output.as_ref().map(|output| compiler.template(&end, ".output", output));
     let concurrency = compiler.concurrency();
+    let allowed_cuts = compiler.allowed_cuts();
     let Compiler { mut problems, reads, .. } = compiler;
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
@@ -70,6 +71,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         on_attention: flat.on_attention.clone(),
         warnings: problems,
         output,
+        allowed_cuts,
         by_id: ids,
     })
 }

@@ -1,6 +1,7 @@
 //! Compiles the expressions of a definition, and converts their flaws to problems.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ use super::check_names::HINTED_MAX;
 use super::flatten::Flat;
 use super::outputs;
 use super::reads::{Read, Reader};
-use crate::expr::{Expression, Flaw, Found, Located, Reading, SecretReferences, StepReference, Steps, Template};
+use crate::expr::{Expression, Flaw, Found, Located, Reading, Root, SecretReferences, StepReference, Steps, Template};
 use crate::{Definition, Kind};
 
 /// Finds steps by id for the expression compiler. Offers ids for hints only a limited number of
@@ -19,6 +20,7 @@ struct Ids<'d> {
     definition: &'d Definition,
     flat: &'d Flat<'d>,
     hinted: Cell<usize>,
+    allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
 }
 
 impl Steps for Ids<'_> {
@@ -42,6 +44,10 @@ impl Steps for Ids<'_> {
 
     fn input_schema(&self) -> Option<&Value> {
         self.definition.input_schema.as_ref()
+    }
+
+    fn allow_cut(&self, output: Root, flag: &'static str) {
+        self.allowed_cuts.borrow_mut().insert((output, flag));
     }
 }
 
@@ -79,8 +85,13 @@ pub(super) struct Compiler<'d> {
 
 impl<'d> Compiler<'d> {
     pub(super) fn new(definition: &'d Definition, flat: &'d Flat<'d>, problems: Vec<Problem>) -> Self {
-        let ids = Ids { definition, flat, hinted: Cell::new(0) };
+        let ids = Ids { definition, flat, hinted: Cell::new(0), allowed_cuts: RefCell::default() };
         Self { definition, flat, problems, reads: Vec::new(), secrets: SecretReferences::default(), output_guarded: false, ids }
+    }
+
+    /// The outputs whose cut the compiled expressions allow, each with the flag that they read.
+    pub(super) fn allowed_cuts(&self) -> BTreeSet<(Root, &'static str)> {
+        self.ids.allowed_cuts.take()
     }
 
     /// Compiles a CEL expression. `below` is its path relative to `at`, such as `.if`.

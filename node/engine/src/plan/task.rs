@@ -7,6 +7,9 @@ use crate::expr::{SecretReferences, Template};
 
 use super::BuiltIn;
 
+/// The type of tasks that run a command. `quorus worker exec` executes them.
+pub(super) const COMMAND_TASK: &str = "exec";
+
 /// A planned task, with defaults filled in.
 #[derive(Debug)]
 pub struct PlannedTask {

@@ -1,8 +1,8 @@
 //! The types of a plan.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::expr::{Expression, Template};
+use crate::expr::{Expression, Root, Template};
 use crate::plan::Problem;
 use crate::{Budget, ErrorMatch, Expect, Millis, OnConflict, OnFailure, OnItemFailure, OnParentClose, RunOn, StepId};
 
@@ -52,6 +52,8 @@ pub struct Plan {
     /// Warnings about the definition.
     pub warnings: Vec<Problem>,
     pub(crate) output: Option<Template>,
+    /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.
+    pub(crate) allowed_cuts: BTreeSet<(Root, &'static str)>,
     pub(super) by_id: BTreeMap<String, usize>,
 }
 
@@ -227,6 +229,11 @@ pub enum PlannedKind {
 }
 
 impl PlannedKind {
+    /// True for a task that runs a command.
+    pub fn is_command(&self) -> bool {
+        matches!(self, Self::Task(task) if task.task_type == super::task::COMMAND_TASK)
+    }
+
     /// The name of the kind in definitions.
     pub fn name(&self) -> &'static str {
         match self {

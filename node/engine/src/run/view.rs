@@ -112,4 +112,14 @@ impl Scope for View<'_, '_> {
     fn spend(&self, rounds: f64) -> Result<(), String> {
         self.draft.spend(rounds)
     }
+
+    fn refuses_cut(&self, output: Root, flag: &'static str) -> bool {
+        let plan = self.draft.run.plan();
+        let step = match output {
+            Root::Output(index) => plan.steps.get(index),
+            _ => self.undoes.as_ref().and_then(|id| plan.planned(id)),
+        };
+        let is_allowed = |output: Root| plan.allowed_cuts.contains(&(output, flag));
+        step.is_some_and(|step| step.kind.is_command() && !is_allowed(output) && !is_allowed(Root::Output(step.index)))
+    }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use quorus_proto::v1::{CheckpointRefused, Heartbeat, HeartbeatAck, TaskProgress, work_request::Message};
 
-use super::{HEARTBEAT_BYTES_MAX, LOG_LINE_OVERHEAD, Leases, SentHeartbeat, send};
+use super::{HEARTBEAT_BYTES_MAX, Leases, SentHeartbeat, send};
 use crate::{Action, Moment, StopReason};
 
 impl Leases {
@@ -37,7 +37,7 @@ impl Leases {
                 }
                 actions.push(Action::Committed { lease: lease.clone(), number });
             }
-            if held.checkpoint.is_some() && !held.checkpoint_sent {
+            if (held.checkpoint.is_some() && !held.checkpoint_sent) || !held.logs.is_empty() {
                 self.urgent.insert(lease);
             }
         }
@@ -117,8 +117,7 @@ impl Leases {
             if checkpoint.is_none() && !held.progressed && held.logs.is_empty() && held.usage.is_empty() {
                 continue;
             }
-            let lines: usize = held.logs.iter().map(|line| line.text.len() + LOG_LINE_OVERHEAD).sum();
-            let bytes = checkpoint.as_ref().map_or(0, |(_, payload)| payload.data.len()) + lines;
+            let bytes = checkpoint.as_ref().map_or(0, |(_, payload)| payload.data.len()) + held.logs.bytes();
             if bytes > room {
                 left.push(lease.clone());
                 continue;
@@ -130,7 +129,7 @@ impl Leases {
                 held.checkpoint_sent = true;
                 beat.checkpoints.insert(lease.clone(), *number);
             }
-            let (checkpoint, logs) = (checkpoint.map(|(_, payload)| payload), std::mem::take(&mut held.logs));
+            let (checkpoint, logs) = (checkpoint.map(|(_, payload)| payload), held.logs.take());
             progress.push(TaskProgress { lease: lease.clone(), checkpoint, logs, usage: std::mem::take(&mut held.usage) });
         }
         for lease in left {

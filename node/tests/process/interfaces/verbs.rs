@@ -441,3 +441,28 @@ async fn why_names_who_is_missing_and_what_failed() {
     let texts = ["failed with Dropped", "step only failed, attempt 1 on worker clumsy: Dropped: on the floor"];
     shows(&cluster, &["runs", "why", "failed"], &texts);
 }
+
+const NOISY: &str = r#"
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: noisy}
+spec:
+  steps:
+    - id: build
+      task: {type: exec}
+      with: {command: "seq -f %0100g ${input.lines}; echo FA''TAL; echo no''space >&2; test -z ${secrets.token}"}
+      retry: {max_attempts: 1}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn people_see_a_failed_command_and_the_end_of_what_it_wrote() {
+    let cluster = Cluster::start_with(1, &[]).await;
+    apply(&cluster.client(), NOISY).await;
+    let _worker = Running(quorus(&cluster).env("QUORUS_SECRET_TOKEN", "s3cret").args(["worker", "exec"]).spawn().unwrap());
+    type_in(&cluster, NOT_GOOD, &["start", "noisy", "--id", "r", "--input", r#"{"lines": 8000}"#, "--wait"]);
+    shows(&cluster, &["runs", "describe", "r"], &["build | seq -f %0100g 8000;", "test -z ***"]);
+    let has_end = || async { Some(type_in(&cluster, OK, &["runs", "logs", "r", "build"])).filter(|log| log.contains("FATAL")) };
+    let log = eventually("the log has its end", has_end).await;
+    assert!(log.contains(&format!("{:0100}\n", 1)) && log.contains("are left out …]\n"));
+    shows(&cluster, &["runs", "why", "r"], &["08000\n  stdout | FATAL\n  stderr | nospace\n"]);
+}

@@ -172,7 +172,7 @@ impl BuiltinWorker {
             Report::Progress { lease } => self.leases.progress(now, &lease),
             Report::Line { lease, text } => {
                 let time_ms = chrono::Utc::now().timestamp_millis();
-                self.leases.log(now, &lease, v1::LogLine { time_ms, stream: "worker".to_owned(), text })
+                self.leases.log(now, &lease, v1::LogLine { time_ms, stream: "worker".to_owned(), text, ..v1::LogLine::default() })
             }
         };
         self.carry_out(actions);

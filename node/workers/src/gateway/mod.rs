@@ -8,6 +8,7 @@
 //! - [`validation`]: checks what workers report.
 //! - [`oversized`]: answers outcomes that are too long for a message.
 //! - [`step_logs`]: keeps the log lines of steps.
+//! - [`log_file`]: the file with the lines of one attempt.
 //! - [`step_printer`]: writes log lines of steps to standard error.
 //!
 //! The gRPC service for workers is in `api`. The leaders' side is [`quorus_node_leader::dispatch`].
@@ -17,6 +18,7 @@
 mod flow;
 #[expect(clippy::module_inception, reason = "the file has the main type of this folder, `Gateway`")]
 mod gateway;
+mod log_file;
 mod oversized;
 mod registry;
 mod session;

@@ -63,6 +63,9 @@ struct PrintedLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     trace_id: Option<&'a str>,
     stream: &'a str,
+    /// The number of the line in its attempt. A missing number shows that a line was dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<u32>,
 }
 
 /// Writes the log lines of steps to standard error.
@@ -119,6 +122,7 @@ impl StepPrinter {
                 attempt: source.attempt,
                 trace_id: labels.map(|labels| labels.trace_id.as_str()),
                 stream: &line.stream,
+                line: Some(line.number).filter(|number| *number > 0),
             };
             // Texts and numbers always have a form in JSON.
             text.push_str(&serde_json::to_string(&printed).unwrap_or_default());
@@ -139,7 +143,7 @@ mod tests {
     fn a_line_names_its_attempt_and_its_trace() {
         let mut printer = StepPrinter::new(disk_with([]));
         let source = LineSource { shard: 1, namespace: "shop", run_id: "r", uid: RunUid(7), step: "a[3].b", attempt: 2 };
-        let line = |text: &str| v1::LogLine { time_ms: 1_000, stream: "stdout".into(), text: text.to_owned() };
+        let line = |text: &str| v1::LogLine { time_ms: 1_000, stream: "stdout".into(), text: text.to_owned(), number: 0 };
         let unknown: Value = serde_json::from_str(&printer.format(&source, &[line("one")])).unwrap();
         assert_eq!((unknown.get("trace_id"), unknown.get("workflow")), (None, None));
 

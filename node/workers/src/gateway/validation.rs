@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorus_engine::{Payload, PayloadFault, failure_type, is_unit};
+use quorus_lease::{LOG_LINE_BYTES_MAX, cut_with_mark};
 use quorus_node_request::wire::errors::reason;
 use quorus_proto::{
     REFERENCE_ENCODING,
@@ -27,8 +28,6 @@ const OF_WORKER: &str = "Worker.";
 /// Longest text of a failure, in bytes; the rest is cut off. The engine keeps 8 KiB, which leaves
 /// room for what is added here.
 const TEXT_BYTES_MAX: usize = 7 * 1024;
-/// Longest log line of an attempt, in bytes. The rest is cut off.
-const LINE_BYTES_MAX: usize = 4 * 1024;
 /// Maximum number of units of usage in one report. The others are dropped: a run counts far fewer.
 const UNITS_MAX: usize = 256;
 
@@ -62,8 +61,8 @@ pub(super) fn heartbeat(heartbeat: &mut v1::Heartbeat) -> Vec<v1::CheckpointRefu
     for progress in &mut heartbeat.progress {
         countable(&mut progress.usage);
         for line in &mut progress.logs {
-            cut(&mut line.text, LINE_BYTES_MAX);
-            cut(&mut line.stream, LINE_BYTES_MAX);
+            cut_with_mark(&mut line.text, LOG_LINE_BYTES_MAX);
+            cut_with_mark(&mut line.stream, LOG_LINE_BYTES_MAX);
         }
         if let Some(fault) = progress.checkpoint.as_ref().and_then(|checkpoint| check(checkpoint).err()) {
             progress.checkpoint = None;
@@ -97,8 +96,8 @@ fn not_kept(fault: &PayloadFault) -> v1::Failure {
 /// Makes a worker's failure fit for storage. Its type can't be mistaken for a failure type of the
 /// node.
 fn reported(mut failure: v1::Failure) -> v1::Failure {
-    cut(&mut failure.r#type, TEXT_BYTES_MAX);
-    cut(&mut failure.message, TEXT_BYTES_MAX);
+    cut_with_mark(&mut failure.r#type, TEXT_BYTES_MAX);
+    cut_with_mark(&mut failure.message, TEXT_BYTES_MAX);
     if failure.r#type.starts_with(RESERVED) && !OF_BOTH.contains(&failure.r#type.as_str()) {
         failure.r#type.insert_str(0, OF_WORKER);
     }
@@ -126,10 +125,6 @@ fn countable(usage: &mut BTreeMap<String, f64>) {
     while usage.len() > UNITS_MAX {
         usage.pop_last();
     }
-}
-
-fn cut(text: &mut String, most: usize) {
-    text.truncate(text.floor_char_boundary(most));
 }
 
 #[cfg(test)]
@@ -203,7 +198,7 @@ mod tests {
         assert_eq!(refused, [("a".into(), 7, "PAYLOAD_TOO_LARGE".to_owned()), ("c".into(), 7, "INVALID_ARGUMENT".to_owned())]);
         assert_eq!(beat.progress.iter().map(|one| one.checkpoint.is_some()).collect::<Vec<_>>(), [false, true, false]);
         assert!(beat.leases.len() == 3 && beat.progress.iter().all(|one| one.usage == [("usd".to_owned(), 1.0)].into()));
-        assert!(beat.progress.iter().all(|one| one.logs[0].text.len() == 4096), "long log lines are cut");
+        assert!(beat.progress.iter().all(|one| one.logs[0].text.len() == 4096 && one.logs[0].text.ends_with("x… [cut]")));
     }
 
     #[test]

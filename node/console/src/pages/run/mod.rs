@@ -135,6 +135,7 @@ fn head(params: &Params, explained: &ExplainRunResponse, run: &v1::Run, runbook:
     html! {
         h1 { (run.run_id) }
         (verdict(run_tone(run.status()), &words, &reasons))
+        @if !explained.last_lines.is_empty() { (block("last-lines", "Last lines", &logs::last_lines(params, &explained.last_lines))) }
         @if !explained.waiting.is_empty() { (block("waiting", "What it waits for", &waiting(params, explained))) }
         (block("about", "About the run", &about(params, run)))
     }

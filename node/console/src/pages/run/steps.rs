@@ -134,6 +134,7 @@ fn detail(params: &Params, step: &StepState) -> Markup {
         ("Kind", plain(&step.kind)),
         ("Attempt", html! { @if step.attempt > 0 { (step.attempt) } }),
         ("Worker", plain(&step.worker)),
+        ("Command", html! { @if !step.command.is_empty() { pre tabindex="0" { (step.command) } } }),
         ("Ready", when(step.ready_at.as_ref())),
         ("Started", when(step.started_at.as_ref())),
         ("Ended", when(step.ended_at.as_ref())),

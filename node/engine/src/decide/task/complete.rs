@@ -55,5 +55,8 @@ fn within_bounds(outcome: &Outcome) -> Outcome {
 const TEXT_BYTES_MAX: usize = 8 * 1024;
 
 fn shortened(text: &str) -> String {
-    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+    if text.len() <= TEXT_BYTES_MAX {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX - '…'.len_utf8())])
 }

@@ -2,6 +2,7 @@
 //! kinds.
 
 mod child;
+mod command;
 mod containers;
 mod emit;
 mod gate;

@@ -4,12 +4,10 @@ use super::{AttemptFields, PRIORITY, SCHEDULE, TASK_ATTEMPT};
 use crate::plan::check_fields::zero;
 use crate::plan::check_names::{no_expression, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
-use crate::plan::task::{PlannedPool, PlannedTask};
+use crate::plan::task::{COMMAND_TASK, PlannedPool, PlannedTask};
 use crate::{Millis, TaskDefinition};
 
 const QUEUE: &str = "default";
-/// The type of tasks that run a command. `quorus worker exec` executes them.
-const COMMAND: &str = "exec";
 /// Maximum number of pools of a task.
 const POOLS_MAX: usize = 16;
 /// Default number of preemptions per pool. The same as for a step without pools.
@@ -21,9 +19,12 @@ impl Compiler<'_> {
     pub(super) fn task(&mut self, at: &ExpressionPosition, task: &TaskDefinition, around: &AttemptFields<'_>) -> PlannedTask {
         let path = format!("{}.task", at.path);
         self.check_task(&path, task);
+        if task.task_type == COMMAND_TASK {
+            self.problems.extend(super::command::check(&at.path, around.with));
+        }
         let schedule_timeout = around.schedule_timeout.unwrap_or(SCHEDULE);
         let with = around.with.map(|with| match task.task_type.as_str() {
-            COMMAND => self.command(&at.with_secrets(), ".with", with),
+            COMMAND_TASK => self.command(&at.with_secrets(), ".with", with),
             _ => self.template(&at.with_secrets(), ".with", with),
         });
         let pools: Vec<PlannedPool> = task

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorus_proto::v1::LogLine;
 
-/// Bytes of lines that wait in one worker's session. Further lines are dropped.
+/// Bytes of lines that wait in one worker's session. Beyond that, the oldest lines of the lease with the most are dropped.
 const BYTES_MAX: usize = 1024 * 1024;
 
 /// The unconfirmed leases of a worker's session, with the log lines that came for them.
@@ -27,12 +27,13 @@ impl Claims {
     /// Returns the log lines if a leader has confirmed the lease. Keeps them otherwise.
     pub(super) fn pass(&mut self, lease: &Bytes, lines: Vec<LogLine>) -> Vec<LogLine> {
         let Some(waiting) = self.waiting.get_mut(lease) else { return lines };
-        for line in lines {
-            let bytes = bytes_of(&line);
-            if self.bytes + bytes <= BYTES_MAX {
-                self.bytes += bytes;
-                waiting.push(line);
-            }
+        self.bytes += lines.iter().map(bytes_of).sum::<usize>();
+        waiting.extend(lines);
+        while self.bytes > BYTES_MAX
+            && let Some(most) = self.waiting.values_mut().max_by_key(|lines| lines.len())
+        {
+            let half = most.len().div_ceil(2);
+            self.bytes -= most.drain(..half).map(|line| bytes_of(&line)).sum::<usize>();
         }
         Vec::new()
     }
@@ -53,8 +54,8 @@ fn bytes_of(line: &LogLine) -> usize {
 mod tests {
     use super::*;
 
-    fn lines(number: usize) -> Vec<LogLine> {
-        vec![LogLine { text: "x".repeat(1000), ..LogLine::default() }; number]
+    fn lines(number: u32) -> Vec<LogLine> {
+        (1..=number).map(|number| LogLine { text: "x".repeat(1000), number, ..LogLine::default() }).collect()
     }
 
     #[test]
@@ -67,8 +68,9 @@ mod tests {
         for _ in 0..2 {
             claims.add(lease.clone());
             assert!(claims.pass(&lease, lines(2000)).is_empty());
-            let kept = claims.remove(&lease).len();
-            assert!((500..=1048).contains(&kept), "{kept}");
+            let kept = claims.remove(&lease);
+            assert!((400..=1048).contains(&kept.len()), "{}", kept.len());
+            assert_eq!(kept.last().map(|line| line.number), Some(2000), "the end is kept");
         }
     }
 }

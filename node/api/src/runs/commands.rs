@@ -1,0 +1,105 @@
+//! What people see of tasks that run a command: the command, and the last lines of one that failed.
+//!
+//! Both are read from the run's state, so they are there when the node with the log is not. Both are data of the run: they
+//! go through [`to_proto::payload`], which hides them from callers who may not see data.
+
+use std::cmp::Reverse;
+
+use quorus_engine::{Payload, Plan, PlannedStep, SECRET_MARKER, StepState, StepStatus, with_values_in_place};
+use quorus_node_request::wire::to_proto;
+use quorus_node_state::store::LoadedRun;
+use quorus_proto::v1;
+use quorus_spec::text::{cut, shell_word};
+use serde_json::Value;
+
+/// Longest command that is shown, in characters.
+const COMMAND_CHARS_MAX: usize = 2_000;
+/// Number of steps whose last lines are shown.
+const STEPS_MAX: usize = 3;
+/// Number of lines that are shown of each stream.
+const LINES_MAX: usize = 10;
+/// Longest line that is shown, in characters.
+const LINE_CHARS_MAX: usize = 300;
+
+/// The command that a step has executed. Empty if it has executed none.
+pub(super) fn executed(step: &PlannedStep, state: &StepState) -> String {
+    let input = state.input.as_ref().filter(|_| state.attempt > 0 && step.kind.is_command());
+    input.and_then(visible).map(command_line).unwrap_or_default()
+}
+
+/// The last lines of the commands that made the run fail or that wait for a retry, the latest failure first.
+pub(super) fn last_lines(plan: &Plan, run: &LoadedRun) -> Vec<v1::LastLines> {
+    let has_failed = run.head.failure.is_some() || run.head.attention.is_some();
+    let is_shown =
+        |state: &StepState| state.status == StepStatus::BackingOff || (has_failed && state.status == StepStatus::Failed && !state.handled);
+    let mut failed: Vec<_> =
+        run.steps.iter().filter(|(id, state)| is_shown(state) && plan.planned(id).is_some_and(|step| step.kind.is_command())).collect();
+    failed.sort_by_key(|(_, state)| Reverse(state.ended_at));
+    let lines = failed.into_iter().filter_map(|(id, state)| {
+        let [stdout, stderr] = ends_of_streams(&visible(state.failure.as_ref()?.details.as_ref()?)?);
+        (!stdout.is_empty() || !stderr.is_empty()).then(|| v1::LastLines { step: id.to_string(), attempt: state.attempt, stdout, stderr })
+    });
+    lines.take(STEPS_MAX).collect()
+}
+
+fn visible(payload: &Payload) -> Option<Value> {
+    serde_json::from_slice(&to_proto::payload(payload).data).ok()
+}
+
+fn command_line(input: Value) -> String {
+    let word = |value: &Value| shell_word(&value.as_str().map_or_else(|| value.to_string(), masked));
+    let line = match with_values_in_place(input).get("command") {
+        Some(Value::String(script)) => masked(script.trim_end()),
+        Some(Value::Array(words)) => words.iter().map(word).collect::<Vec<_>>().join(" "),
+        _ => String::new(),
+    };
+    cut(&line, COMMAND_CHARS_MAX)
+}
+
+/// Replaces the markers of secrets. Their values are never in the state of a run.
+fn masked(text: &str) -> String {
+    let mut parts = text.split(SECRET_MARKER);
+    let first = parts.next();
+    first.into_iter().chain(parts.map(|part| part.split_once("}}").map_or(part, |(_, rest)| rest))).collect::<Vec<_>>().join("***")
+}
+
+/// The last lines of stdout and of stderr in the details of a failure.
+fn ends_of_streams(details: &Value) -> [Vec<String>; 2] {
+    let end = |stream: &str| {
+        let text = details[stream].as_str().unwrap_or_default().trim_end();
+        let mut lines: Vec<_> = text.lines().rev().take(LINES_MAX).map(|line| cut(line, LINE_CHARS_MAX)).collect();
+        lines.reverse();
+        lines
+    };
+    // Workers before version 0.3.0 keep only the beginning of a long stdout, and don't tell its size.
+    let lacks_end = details["stdout_truncated"] == true && details["stdout_bytes"].is_null();
+    [if lacks_end { Vec::new() } else { end("stdout") }, end("stderr")]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_command_is_shown_with_its_values_and_without_its_secrets() {
+        let secret = format!("{SECRET_MARKER}token}}}}");
+        let env = json!({"QUORUS_VALUE_1": "1.4", "QUORUS_VALUE_2": secret});
+        let script = json!({"command": "deploy ${QUORUS_VALUE_1} --token \"${QUORUS_VALUE_2}\"\n", "env": env});
+        assert_eq!(command_line(script), "deploy 1.4 --token \"***\"");
+        assert_eq!(command_line(json!({"command": ["curl", "-m", 5, format!("Bearer {secret}")]})), "curl -m 5 'Bearer ***'");
+        assert!(command_line(json!({"command": "x".repeat(5000)})).ends_with("x…"));
+        assert_eq!(command_line(json!("[redacted]")), "");
+    }
+
+    #[test]
+    fn the_last_lines_are_those_of_both_streams() {
+        let stdout: String = (1..=100).map(|number| format!("{number}\n")).collect();
+        let [out, err] = ends_of_streams(&json!({"stdout": stdout, "stderr": "no space\n\n"}));
+        assert_eq!((out.join(" "), err.join(" ")), ("91 92 93 94 95 96 97 98 99 100".to_owned(), "no space".to_owned()));
+        for details in [json!({"stdout": stdout, "stdout_truncated": true}), json!("[redacted]")] {
+            assert!(ends_of_streams(&details).iter().all(Vec::is_empty), "{details}");
+        }
+    }
+}
