@@ -143,6 +143,7 @@ fn for_slot(context: &ServiceContext, run: &LoadedRun, slot: &SlotState) -> Resu
         ));
     }
     let standing = context.system.slot_of(run.info.uid).map_err(|error| errors::internal(&error))?;
+    let limit = standing.as_ref().filter(|standing| standing.status == SlotStatus::Waiting).map_or(slot.limit, |standing| standing.limit);
     // Group 0 will park a run that it does not know yet.
     let is_parked = run.head.generation == 0 && standing.is_none_or(|standing| standing.status == SlotStatus::Parked);
     if is_parked && let Some(reason) = held_by_slo(context, run)? {
@@ -154,7 +155,7 @@ fn for_slot(context: &ServiceContext, run: &LoadedRun, slot: &SlotState) -> Resu
             with_reason(format!("its workflow is paused by {} since {since}", by.subject), reason)
         }
         _ if slot.key == UNBOUNDED_KEY => "waits for group 0 to confirm that nothing holds it back".to_owned(),
-        _ => format!("waits for a slot of the concurrency key {:?}, which {} may hold at a time", slot.key, slot.limit),
+        _ => format!("waits for a slot of the concurrency key {:?}, which {limit} may hold at a time", slot.key),
     })
 }
 

@@ -522,6 +522,7 @@ fn an_objective_holds_changes_back_while_its_budget_is_spent() {
         SystemCommand::Flow(FlowCommand::AcquireSlot {
             key: SlotKey { namespace: "default".into(), workflow: "deploy".into(), key: String::new() },
             limit: u32::MAX,
+            version: 0,
             run: SlotRun { uid: quorus_engine::RunUid(uid), run_id: format!("r{uid}"), shard: 1, claim: 0, since: Timestamp(0) },
             on_conflict: SlotConflict::Queue,
             begins: Some(Timestamp(1)),

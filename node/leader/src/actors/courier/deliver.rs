@@ -211,13 +211,14 @@ impl DeliveryContext {
             Some(SlotStatus::Parked) if self.stays_parked(&runs)? => return Ok(self.wait_for_release(runs)),
             _ => {}
         }
-        let change = is_change(info) && self.clients.system.format() >= Format::V3;
-        let may_be_held = change && self.clients.system.objectives().may_hold_changes(&info.namespace);
-        let answer = self.flow(acquire_command(self.led.shard, info, head, slot, change, may_be_held)).await?;
+        let format = self.clients.system.format();
+        let may_be_held = is_change(info) && format >= Format::V3 && self.clients.system.objectives().may_hold_changes(&info.namespace);
+        let answer = self.flow(acquire_command(self.led.shard, info, head, slot, format, may_be_held)).await?;
         match answer.status {
             SlotStatus::Held => self.record(entry, Command::SlotGranted).await,
             SlotStatus::Refused => {
-                let reason = format!("{} other runs hold the concurrency key {:?}", slot.limit, slot.key);
+                let limit = self.clients.system.slot_of(entry.uid)?.map_or(slot.limit, |standing| standing.limit);
+                let reason = format!("{limit} other runs hold the concurrency key {:?}", slot.key);
                 self.record(entry, Command::SlotDenied { reason }).await
             }
             SlotStatus::Waiting => {
@@ -325,7 +326,10 @@ fn claim(head: &RunHead) -> u64 {
 
 /// Creates the command with which a run asks for its concurrency slot. `may_be_held` is true if the run is a change and
 /// an objective can hold it back.
-fn acquire_command(shard: u32, info: &RunInfo, head: &RunHead, slot: &SlotState, change: bool, may_be_held: bool) -> FlowCommand {
+fn acquire_command(shard: u32, info: &RunInfo, head: &RunHead, slot: &SlotState, format: Format, may_be_held: bool) -> FlowCommand {
+    let change = is_change(info) && format >= Format::V3;
+    // Not the version that the run was migrated to: a run that waits for its slot keeps the limit that it asked with.
+    let version = if format >= Format::V4 { info.version } else { 0 };
     let claim = claim(head);
     let key = SlotKey { namespace: info.namespace.clone(), workflow: info.workflow.clone(), key: slot.key.clone() };
     let run = SlotRun { uid: info.uid, run_id: info.run_id.clone(), shard, claim, since: quorus_engine::Timestamp(0) };
@@ -337,7 +341,7 @@ fn acquire_command(shard: u32, info: &RunInfo, head: &RunHead, slot: &SlotState,
     // A repaired run is not new: it had begun before it failed.
     let started_at = if may_be_held { start_behind_others(head.started_at) } else { head.started_at };
     let begins = (head.generation == 0).then_some(started_at);
-    FlowCommand::AcquireSlot { key, limit: slot.limit, run, on_conflict, begins, change }
+    FlowCommand::AcquireSlot { key, limit: slot.limit, version, run, on_conflict, begins, change }
 }
 
 /// Cancels the runs that a run replaces, the newest one first. If the slot became free before all waiting runs are cancelled,
@@ -380,7 +384,7 @@ mod tests {
     fn a_change_that_can_be_held_back_is_parked_behind_runs_that_were_started_later() {
         let begins = |started_at, may_be_held| {
             let head = RunHead { started_at: Timestamp(started_at), ..RunHead::default() };
-            match acquire_command(1, &RunInfo::default(), &head, &SlotState::default(), may_be_held, may_be_held) {
+            match acquire_command(1, &RunInfo::default(), &head, &SlotState::default(), Format::NEWEST, may_be_held) {
                 FlowCommand::AcquireSlot { begins, .. } => begins.unwrap(),
                 other => panic!("{other:?}"),
             }

@@ -14,11 +14,12 @@ use crate::{
 pub(crate) fn command_to_proto(command: &FlowCommand) -> log::FlowCommand {
     let by = |principal| Some(codec::principal_to_proto(principal));
     let command = match command {
-        FlowCommand::AcquireSlot { key, limit, run, on_conflict, begins, change } => Command::AcquireSlot(log::AcquireSlot {
+        FlowCommand::AcquireSlot { key, limit, version, run, on_conflict, begins, change } => Command::AcquireSlot(log::AcquireSlot {
             namespace: key.namespace.clone(),
             workflow: key.workflow.clone(),
             key: key.key.clone(),
             limit: *limit,
+            version: *version,
             run_uid: uid_bytes(run.uid),
             run_id: run.run_id.clone(),
             shard: run.shard,
@@ -77,6 +78,7 @@ pub(crate) fn command_from_proto(proto: log::FlowCommand) -> Result<FlowCommand,
                 }
             },
             limit: acquire.limit,
+            version: acquire.version,
             begins: acquire.begins_ms.map(Timestamp),
             change: acquire.change,
             run: SlotRun {
@@ -167,6 +169,7 @@ pub(super) fn claim_to_proto(claim: &Claim) -> log::StoredSlotClaim {
         shard: claim.run.shard,
         since_ms: claim.run.since.0,
         limit: claim.limit,
+        version: claim.version,
         on_conflict: conflict_to_proto(claim.on_conflict).into(),
         begins_ms: claim.begins.map(|started| started.0),
         change: claim.change,
@@ -177,6 +180,7 @@ pub(super) fn claim_from_proto(uid: RunUid, proto: log::StoredSlotClaim) -> Resu
     Ok(Claim {
         status: status_from_proto(proto.status)?,
         limit: proto.limit,
+        version: proto.version,
         on_conflict: match proto.on_conflict() {
             // Claims to concurrency keys that older versions stored have no policy. They are never parked, so their
             // policy is never used.

@@ -14,8 +14,11 @@ pub enum FlowCommand {
     AcquireSlot {
         /// The concurrency key that the run wants to hold.
         key: SlotKey,
-        /// How many runs may hold the concurrency key at a time, at least 1. The latest request sets the limit.
+        /// How many runs may hold the concurrency key at a time, at least 1.
         limit: u32,
+        /// The version of the workflow with which the run was started. The request sets the limit, unless one with a
+        /// higher version has set it. 0 before format 4.
+        version: u64,
         /// The run that wants the concurrency slot. Its `since` is ignored.
         run: SlotRun,
         /// What to do if no concurrency slot is free.

@@ -84,8 +84,8 @@ pub(super) fn apply(
     changes: &mut Changes,
 ) -> Result<FlowAnswer, StoreError> {
     match command {
-        FlowCommand::AcquireSlot { key, limit, run, on_conflict, begins, change } => {
-            let wanted = Claim { key, run, status: SlotStatus::Waiting, place: 0, limit, on_conflict, begins, change };
+        FlowCommand::AcquireSlot { key, limit, version, run, on_conflict, begins, change } => {
+            let wanted = Claim { key, run, status: SlotStatus::Waiting, place: 0, limit, version, on_conflict, begins, change };
             Ok(FlowAnswer::Slot(slots::acquire(overlay, time, wanted, &mut changes.granted)?))
         }
         FlowCommand::ReleaseSlot { uid, claim } => Ok(FlowAnswer::Slot(slots::release(overlay, time, uid, claim, &mut changes.granted)?)),

@@ -90,6 +90,8 @@ pub struct SlotStanding {
     pub status: SlotStatus,
     /// For a waiting run: how many runs are before it in the queue.
     pub ahead: u64,
+    /// How many runs may hold the concurrency key now. The run may have asked with another limit.
+    pub limit: u32,
 }
 
 /// A concurrency key that is in use.

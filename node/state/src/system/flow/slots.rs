@@ -1,6 +1,7 @@
 //! The rules of concurrency slots. Every replica applies them by itself, so they never change.
 //!
 //! - At most `limit` runs hold a key. Later runs wait in a queue, first come, first served.
+//! - The limit of a key is that of the newest version of the workflow that has asked for the key while it is in use.
 //! - A run has at most one slot or place in a queue, and a repeated request changes nothing. Only
 //!   the run itself releases its slot.
 //! - A claim that was released or refused is remembered for an hour. Otherwise a request that was
@@ -49,6 +50,8 @@ pub(super) struct Claim {
     pub(super) place: u64,
     /// How many runs may hold the concurrency key, according to the run's request.
     pub(super) limit: u32,
+    /// The version of the workflow that the limit is from. 0 before format 4.
+    pub(super) version: u64,
     /// What to do with the run if no concurrency slot is free.
     pub(super) on_conflict: SlotConflict,
     /// When the run was started, if it had not begun when it asked.
@@ -74,12 +77,12 @@ pub(super) fn acquire(
             // The latest request counts: a repaired run waits for a concurrency slot, even if its first request would
             // have been refused.
             (known.run.claim, known.limit, known.on_conflict) = (wanted.run.claim, wanted.limit, wanted.on_conflict);
-            known.change = wanted.change;
+            (known.version, known.change) = (wanted.version, wanted.change);
             put_claim(overlay, &known);
             if known.status == SlotStatus::Parked {
                 parked::holds_back(overlay, time, &known, granted)?;
             } else {
-                set_limit(overlay, &wanted.key, wanted.limit, time, granted)?;
+                set_limit(overlay, &wanted, time, granted)?;
             }
             // Read the claim again: the run may have got its concurrency slot by the changes above.
             let known = claim(overlay, uid)?.unwrap_or(known);
@@ -109,8 +112,12 @@ pub(super) fn enter(
     wanted: Claim,
     granted: &mut Vec<SlotGranted>,
 ) -> Result<Claim, StoreError> {
+    if wanted.version > 0 {
+        // A higher limit first serves the runs that wait, so that this run is not refused while there is room.
+        set_limit(overlay, &wanted, time, granted)?;
+    }
     let mut record = key_record(overlay, &wanted.key)?.unwrap_or_default();
-    record.limit = wanted.limit.max(1);
+    take_limit(&mut record, &wanted);
     let room = record.held < u64::from(record.limit) && record.waiting == 0;
     let status = match wanted.on_conflict {
         _ if room => SlotStatus::Held,
@@ -163,7 +170,7 @@ pub(super) fn release(
     let run = known.map(|known| known.run).unwrap_or(SlotRun { uid, run_id: String::new(), shard: 0, claim: number, since: time });
     let run = SlotRun { claim: number, since: time, ..run };
     let (status, on_conflict) = (SlotStatus::Released, SlotConflict::Queue);
-    put_claim(overlay, &Claim { key, run, status, place: 0, limit: 0, on_conflict, begins: None, change: false });
+    put_claim(overlay, &Claim { key, run, status, place: 0, limit: 0, version: 0, on_conflict, begins: None, change: false });
     overlay.put(ended_key(time, uid), Bytes::new());
     Ok(only(SlotStatus::Released))
 }
@@ -203,21 +210,25 @@ fn replaced_by(reader: &(impl Reader + ?Sized), new: &Claim, most: usize) -> Res
     Ok(replaced)
 }
 
-/// Sets how many runs may hold a concurrency key. The latest request sets the limit.
-fn set_limit(
-    overlay: &mut Overlay<'_>,
-    key: &SlotKey,
-    limit: u32,
-    time: Timestamp,
-    granted: &mut Vec<SlotGranted>,
-) -> Result<(), StoreError> {
-    let mut record = key_record(overlay, key)?.unwrap_or_default();
-    if record.limit != limit.max(1) {
-        record.limit = limit.max(1);
-        put_key_record(overlay, key, &record);
-        fill(overlay, key, time, granted)?;
+/// Sets how many runs may hold a concurrency key that is in use, and gives free slots to the next runs.
+fn set_limit(overlay: &mut Overlay<'_>, wanted: &Claim, time: Timestamp, granted: &mut Vec<SlotGranted>) -> Result<(), StoreError> {
+    let Some(mut record) = key_record(overlay, &wanted.key)? else { return Ok(()) };
+    if take_limit(&mut record, wanted) {
+        put_key_record(overlay, &wanted.key, &record);
+        fill(overlay, &wanted.key, time, granted)?;
     }
     Ok(())
+}
+
+/// Writes the limit of a request into the record of its key, unless a newer version of the workflow has set the limit.
+/// Returns true if the record has changed.
+fn take_limit(record: &mut log::StoredSlotKey, wanted: &Claim) -> bool {
+    let asked = (wanted.limit.max(1), wanted.version);
+    let changes = wanted.version >= record.version && asked != (record.limit, record.version);
+    if changes {
+        (record.limit, record.version) = asked;
+    }
+    changes
 }
 
 /// Takes the concurrency slot or the place in the queue from a run, and gives free slots to the next runs.
@@ -311,7 +322,8 @@ pub(in crate::system) fn standing(reader: &(impl Reader + ?Sized), uid: RunUid) 
             ControlFlow::Continue(())
         })?;
     }
-    Ok(Some(SlotStanding { key: claim.key, run: claim.run, status: claim.status, ahead }))
+    let limit = key_record(reader, &claim.key)?.map_or(claim.limit, |record| record.limit);
+    Ok(Some(SlotStanding { key: claim.key, run: claim.run, status: claim.status, ahead, limit }))
 }
 
 /// The runs that hold a concurrency key, or those that wait for it, in their order; at most `limit`.

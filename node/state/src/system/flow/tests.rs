@@ -18,6 +18,7 @@ use crate::{
     system::{SystemAnswer, SystemCommand, SystemReplica, SystemStore},
 };
 
+mod changed_limits;
 mod pauses;
 
 /// A replica of group 0 on a disk in memory.
@@ -93,12 +94,20 @@ fn run(uid: u128, claim: u64) -> SlotRun {
 }
 
 fn acquire(name: &str, limit: u32, uid: u128, claim: u64, on_conflict: SlotConflict) -> FlowCommand {
-    FlowCommand::AcquireSlot { key: key(name), limit, run: run(uid, claim), on_conflict, begins: None, change: false }
+    FlowCommand::AcquireSlot { key: key(name), limit, version: 0, run: run(uid, claim), on_conflict, begins: None, change: false }
 }
 
 /// The request of a run that was started at `started`, and has not begun.
 fn begin(name: &str, limit: u32, uid: u128, started: i64, on_conflict: SlotConflict) -> FlowCommand {
-    FlowCommand::AcquireSlot { key: key(name), limit, run: run(uid, 0), on_conflict, begins: Some(Timestamp(started)), change: false }
+    FlowCommand::AcquireSlot {
+        key: key(name),
+        limit,
+        version: 0,
+        run: run(uid, 0),
+        on_conflict,
+        begins: Some(Timestamp(started)),
+        change: false,
+    }
 }
 
 fn pause_workflow(workflow: &str, on: bool) -> FlowCommand {
@@ -353,7 +362,7 @@ fn command(op: &Op) -> FlowCommand {
     match *op {
         Op::Acquire { name, limit, uid, claim, on_conflict, begins } => {
             let (key, run, begins) = (key(name), run(uid, claim), begins.map(Timestamp));
-            FlowCommand::AcquireSlot { key, limit, run, on_conflict, begins, change: false }
+            FlowCommand::AcquireSlot { key, limit, version: 0, run, on_conflict, begins, change: false }
         }
         Op::Release { uid, claim } => release(uid, claim),
         Op::Pause(on) => pause_workflow("deploy", on),

@@ -69,6 +69,7 @@ fn runs_of_a_paused_workflow_are_parked_and_let_in_in_the_order_of_their_starts(
     let elsewhere = FlowCommand::AcquireSlot {
         key: other,
         limit: u32::MAX,
+        version: 0,
         run: run(7, 0),
         on_conflict: SlotConflict::Queue,
         begins: Some(Timestamp(70)),
@@ -162,7 +163,7 @@ fn changes_that_are_held_back_keep_no_other_run_back() {
         let started_at = Timestamp(i64::try_from(uid).unwrap());
         let begins = Some(if change { start_behind_others(started_at) } else { started_at });
         let key = key(quorus_engine::UNBOUNDED_KEY);
-        FlowCommand::AcquireSlot { key, limit: u32::MAX, run: run(uid, 0), on_conflict: SlotConflict::Queue, begins, change }
+        FlowCommand::AcquireSlot { key, limit: u32::MAX, version: 0, run: run(uid, 0), on_conflict: SlotConflict::Queue, begins, change }
     };
     group.changed(pause_workflow("deploy", true));
     let other = parked::AT_ONCE as u128 + 2;
