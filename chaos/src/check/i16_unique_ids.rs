@@ -2,7 +2,7 @@
 //!
 //! - No two recorded runs of a replica have the same uid. No uid is returned to clients for two run
 //!   ids, or recorded under two.
-//! - No child uid is requested by two steps or tries.
+//! - No child uid is requested by two steps or tries. A retried step may ask whether its child was repaired.
 //! - In a run no token is granted twice, and no attempt of a step has two tokens.
 //! - In the ledger a token of a run belongs to one attempt of one step.
 //!
@@ -35,7 +35,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
                     .with(known.into_iter().chain([event]).map(|event| joined.clock.event(event)))
             });
         }
-        for event in run.of_type(EventType::ChildRequested) {
+        for event in run.of_type(EventType::ChildRequested).filter(|event| !event.child_again) {
             let known = children.insert(&event.child_run_uid, (run.uid(), event));
             findings.expect(known.is_none(), || {
                 Counterexample::new(run.name(), format!("child {} was asked for twice", event.child_run_uid))

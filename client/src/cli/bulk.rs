@@ -20,7 +20,7 @@ use super::{
     args::Globals,
     client,
     failure::{Failure, INTERRUPTED},
-    list, render,
+    list, parent, render,
     select::{Pages, Select},
     term,
     text::{plural, run_status},
@@ -63,12 +63,14 @@ pub(crate) struct Verb {
     pub(crate) only: &'static str,
     /// The object of the action, for example "run".
     pub(crate) noun: &'static str,
+    /// True if the action lets a run go forward again. The parent of such a run may need a repair, too.
+    pub(crate) repairs: bool,
 }
 
 impl Verb {
     /// An action whose object is a run.
     pub(crate) fn of_runs(name: &'static str, done: &'static str, only: &'static str) -> Self {
-        Self { name, done, only, noun: "run" }
+        Self { name, done, only, noun: "run", repairs: false }
     }
 }
 
@@ -101,6 +103,9 @@ where
     if targets.dry_run {
         term::remark(globals, &format!("would {} {}", verb.name, plural(runs.len(), "run")));
         return term::print_as(globals, || json!({"runs": runs.iter().map(render::value).collect::<Vec<_>>()}), || list::rows(&runs));
+    }
+    if let Some(text) = parent::of_many(&runs).filter(|_| verb.repairs) {
+        term::remark(globals, &text);
     }
     let runs = runs.into_iter().map(|run| (run.run_id.clone(), run)).collect();
     all(globals, &client, &targets, verb, runs, act).await
@@ -150,6 +155,9 @@ where
         let after = act(client.clone(), v1::Run { run_id: id.clone(), ..Default::default() }).await?;
         let line = || if globals.quiet { String::new() } else { result_line(id, after.as_ref(), verb) };
         term::print_as(globals, || after.as_ref().map_or_else(|| json!({"run_id": id}), render::value), line)?;
+        if let Some(run) = after.as_ref().filter(|_| verb.repairs) {
+            parent::tell(client, globals, run).await;
+        }
     }
     Ok(())
 }

@@ -131,7 +131,7 @@ async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
         term::remark(globals, &format!("would redrive {}", plural(letters.len(), "item")));
         return print(globals, &letters);
     }
-    let verb = Verb { name: "redrive", done: "redriven", only: "", noun: "item" };
+    let verb = Verb { name: "redrive", done: "redriven", only: "", noun: "item", repairs: false };
     let found = letters.into_iter().map(|letter| (format!("{} {}", letter.run_id, letter.step), letter)).collect();
     bulk::all(globals, &client, &targets, verb, found, |client, letter: v1::DeadLetter| {
         let request = v1::RedriveDeadLetterRequest { run_uid: letter.run_uid, ..request(&letter.run_id, &letter.step, &reason) };

@@ -10,7 +10,7 @@ use super::{
     bulk::{self, Targets, Verb},
     client,
     failure::Failure,
-    lifecycle_view as view, many, migrate, names, render, repeat, term,
+    lifecycle_view as view, many, migrate, names, parent, render, repeat, term,
     text::namespace_option,
 };
 
@@ -201,7 +201,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             .await
         }
         Command::Retry(Repair { targets, budget: Budget { raise_budget }, why }) => {
-            let verb = Verb::of_runs("retry", "retried", "status=failed,cancelled,needs_attention");
+            let verb = Verb { repairs: true, ..Verb::of_runs("retry", "retried", "status=failed,cancelled,needs_attention") };
             bulk::each(globals, targets, verb, |client, run| {
                 let (reason, principal) = (why.reason.clone(), why.principal(globals));
                 let request = v1::RetryRunRequest { run_id: run.run_id, reason, principal, raise_budget, ..Default::default() };
@@ -210,7 +210,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             .await
         }
         Command::Restart { targets, step, why } => {
-            let verb = Verb::of_runs("restart", "restarted", "status=ended,needs_attention");
+            let verb = Verb { repairs: true, ..Verb::of_runs("restart", "restarted", "status=ended,needs_attention") };
             bulk::each(globals, targets, verb, |client, run| {
                 let (step, reason, principal) = (step.clone(), why.reason.clone(), why.principal(globals));
                 let request = v1::RestartRunRequest { run_id: run.run_id, step, reason, principal, ..Default::default() };
@@ -224,7 +224,11 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let (run, name) = (run_id.clone(), step.clone());
             let request = v1::SkipStepRequest { run_id, step, output, reason: why.reason, principal, ..Default::default() };
             match client.skip_step(request).await {
-                Ok(run) => changed(globals, &run),
+                Ok(run) => {
+                    changed(globals, &run)?;
+                    parent::tell(&client, globals, &run).await;
+                    Ok(())
+                }
                 Err(error) => Err(names::of_step(&client, &run, &name, error).await),
             }
         }

@@ -50,6 +50,7 @@ mod names;
 mod nodes;
 mod notifiers;
 mod overrides;
+mod parent;
 mod plan;
 mod private;
 mod progress;

@@ -23,6 +23,8 @@ pub enum Command {
         /// new run records them unchanged.
         ended: Vec<crate::EventKind>,
     },
+    /// Record a child run that was cancelled before its start as terminated. None of its steps begins.
+    Bury(Box<RunInfo>),
     /// Lease a queued task to a worker that has room.
     Lease {
         /// The step whose task is leased.

@@ -479,6 +479,8 @@ pub struct ChildDefinition {
     pub version: String,
     /// True if a child run that succeeded is undone together with its parent.
     pub compensate_child: bool,
+    /// How many runs may be above the child run. 0 for the default.
+    pub max_depth: u32,
     /// What happens to an active child run when its parent ends.
     pub on_parent_close: OnParentClose,
     /// Template of the step's output.

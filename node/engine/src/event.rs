@@ -200,6 +200,8 @@ pub enum EventKind {
         /// Earlier work was not undone: the step stays in doubt, and keeps what its compensation
         /// needs.
         in_doubt: bool,
+        /// The step keeps its child run, because somebody may have repaired it. Since format 4.
+        keeps_child: bool,
     },
     /// An ended container is reopened, because steps in it run again.
     ScopeReopened {
@@ -254,6 +256,8 @@ pub enum EventKind {
         workflow: String,
         /// Version of that workflow; `None` for the latest.
         version: Option<u64>,
+        /// True for the child run of the last try: the step only asks whether it was repaired. Since format 4.
+        again: bool,
         /// Input of the child run.
         input: Option<Payload>,
         /// When the step times out. Set only by the first event of a generation.
@@ -472,6 +476,8 @@ pub struct RunInfo {
     pub parent: Option<Parent>,
     /// Who started the first ancestor of a child run. `None` for a run without a parent.
     pub root_principal: Option<Principal>,
+    /// The place of a child run below the runs that started it. Since format 4.
+    pub ancestry: Option<Box<crate::Ancestry>>,
     /// Versions of the workflows that the steps start, fixed when this run was started.
     pub pinned: BTreeMap<String, u64>,
     /// The time by which the run should be done. `None` if the definition has no `expect`.

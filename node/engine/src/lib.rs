@@ -9,6 +9,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod ancestry;
 mod command;
 mod decide;
 mod definition;
@@ -29,6 +30,7 @@ mod tests;
 mod usage;
 mod zone;
 
+pub use ancestry::{Ancestry, DEPTH_MAX_DEFAULT, RootRun};
 pub use command::*;
 pub use decide::{Decisions, apply, decide, decide_with_state};
 pub use definition::*;

@@ -396,6 +396,8 @@ pub struct ChildState {
     pub ended: Option<RunStatus>,
     /// True if this is the compensation of a child run that succeeded.
     pub compensates: bool,
+    /// True if this is the child run of the last try, which somebody may have repaired.
+    pub again: bool,
 }
 
 /// One person's decision on an approval.

@@ -38,6 +38,7 @@ impl Trace {
                 }
                 self.line(event, &step, &format!("attempt {attempt} began"));
             }
+            EventKind::ChildRequested { again: true, .. } => self.line(event, &step, "asks whether its last child run was repaired"),
             EventKind::ChildRequested { attempt, workflow, .. } => {
                 self.attempts.push(step.clone());
                 self.line(event, &step, &format!("attempt {attempt} starts a run of {workflow}"));

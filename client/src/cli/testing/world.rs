@@ -199,6 +199,10 @@ impl<'t> World<'t> {
                     self.at(self.now, Command::Complete { attempt, outcome: Ended::Cancelled { nothing_done } });
                 }
             }
+            // In a test, nobody repairs a child run.
+            EventKind::ChildRequested { step, child, again: true, .. } => {
+                self.at(self.now, child_ended(step, *child, RunStatus::Failed, None, None))
+            }
             EventKind::ChildRequested { step, child, .. } => self.child(step, *child),
             EventKind::ChildCancelRequested { step, .. } => {
                 if let Some(child) = self.run.step(step).and_then(|state| state.child.as_ref()).map(|child| child.uid) {

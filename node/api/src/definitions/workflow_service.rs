@@ -14,7 +14,7 @@ use quorus_node_service::{
     LeaderCall, ServiceContext,
     change::schemas,
     system::{
-        change, in_use, vouching,
+        change, in_use, recursion, vouching,
         workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
     },
 };
@@ -64,6 +64,7 @@ impl WorkflowService for Api {
             return Err(errors::format_not_active(&format!("{} can be used", needed.feature), Format::from_number(needed.format), active));
         }
         checked.warnings.extend(vouching::warning(&self.context, &checked.plan));
+        checked.warnings.extend(recursion::warnings(&self.context, &checked.plan));
         let group = self.context.system_group()?;
         let answer = |mut answer: v1::ApplyWorkflowResponse| {
             answer.workflow.iter_mut().for_each(|version| size_limit.half().version(version));

@@ -33,6 +33,11 @@ impl CourierService for Api {
         children::child_ended(&self.context, &request_context, request.into_inner()).await.map(Response::new)
     }
 
+    async fn look_at_run(&self, request: Request<peer::LookAtRunRequest>) -> Result<Response<peer::LookAtRunResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        children::look_at_run(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
     async fn redrive_item(&self, request: Request<peer::RedriveItemRequest>) -> Result<Response<peer::RedriveItemResponse>, Status> {
         let request_context = RequestContext::of(&request);
         children::redrive_item(&self.context, &request_context, request.into_inner()).await.map(Response::new)

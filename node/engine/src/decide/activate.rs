@@ -75,14 +75,14 @@ impl<'d> Decider<'_, 'd, '_> {
             None if epoch == 0 => return,
             None => (0, false),
         };
-        self.begin_anew(instance, generation, epoch, is_bound);
+        self.begin_anew(instance, generation, epoch, is_bound, false);
     }
 
     /// Resets the entry of a step for a new generation. A step that is past a point of no return
     /// stays past it, although the reset event clears the mark.
-    pub(super) fn begin_anew(&mut self, instance: &Instance<'d>, generation: u32, epoch: u32, in_doubt: bool) {
+    pub(super) fn begin_anew(&mut self, instance: &Instance<'d>, generation: u32, epoch: u32, in_doubt: bool, keeps_child: bool) {
         let is_bound = self.draft.index.bound.contains(&instance.id);
-        self.push(EventKind::StepReopened { step: instance.id.clone(), generation, epoch, in_doubt });
+        self.push(EventKind::StepReopened { step: instance.id.clone(), generation, epoch, in_doubt, keeps_child });
         if is_bound {
             self.pass_no_return(instance);
         }

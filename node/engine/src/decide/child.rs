@@ -1,6 +1,9 @@
 //! Child runs: a step starts one, waits for it, cancels it when the step is stopped, and may ask it
 //! to undo its work. The run records each request as owed, see [`crate::Owed`]. The answers arrive
 //! as commands.
+//!
+//! When a person retries the run, a step first asks for the child run of its last try. If somebody has
+//! repaired that run, the step waits for it or takes its result. Otherwise it starts a new one.
 
 use std::sync::Arc;
 
@@ -9,12 +12,16 @@ use serde_json::{Map, Value};
 use super::{
     Decider, End,
     activate::{bounded_input, output},
-    reserved,
+    permanent, reserved,
 };
 use crate::{
-    EventKind, Failure, Payload, Phase, PlannedChild, PlannedKind, Rejection, RunStatus, RunUid, StepId, StepStatus, failure_type,
+    DEPTH_MAX_DEFAULT, EventKind, Failure, Payload, Phase, PlannedChild, PlannedKind, Rejection, RunStatus, RunUid, StepId, StepStatus,
+    failure_type,
     run::{Instance, States, View},
 };
+
+/// How the message of a step begins whose child run failed.
+const CHILD_FAILED: &str = "the child run failed: ";
 
 /// The child run was accepted, or has begun to undo its work. A repeated answer changes nothing.
 pub(super) fn started(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: RunUid) -> Result<(), Rejection> {
@@ -45,7 +52,9 @@ pub(super) fn ended(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: Run
     if known.ended.is_some() {
         return Ok(());
     }
-    decider.push(EventKind::ChildEnded { step: step.clone(), status: ended.status, failure: ended.failure.clone() });
+    let is_unrepaired = known.again && !known.started && known.cancel.is_none() && ended.status != RunStatus::Succeeded;
+    let failure = ended.failure.clone().filter(|_| !is_unrepaired);
+    decider.push(EventKind::ChildEnded { step: step.clone(), status: ended.status, failure });
     let waits = decider.draft.current(&instance).is_some_and(|state| state.status == StepStatus::Running);
     // A child run that its parent abandoned does not bind the parent.
     if ended.no_return && (waits || known.cancel.is_some()) {
@@ -53,7 +62,9 @@ pub(super) fn ended(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: Run
     }
     // If the step no longer waits, for example after a terminate, only the end of the child is
     // recorded. That clears what the run owes.
-    if waits {
+    if waits && is_unrepaired {
+        decider.replace_child(&instance);
+    } else if waits {
         decider.after_child(&instance, ended);
     }
     if !decider.draft.head().status.is_final() {
@@ -85,10 +96,33 @@ impl<'d> Decider<'_, 'd, '_> {
         !waits
     }
 
-    /// Requests the child run of a step. Each try requests a new child run.
+    /// Requests the child run of a step: that of the last try if the step has kept it, else a new one.
     pub(super) fn request_child(&mut self, instance: &Instance<'d>, child: &PlannedChild) {
+        // After a migration the step may start another workflow.
+        let kept = self.draft.current(instance).and_then(|state| state.child.clone()).filter(|kept| kept.workflow == child.name);
+        self.request(instance, child, kept.as_deref());
+    }
+
+    /// Requests a new child run, because nobody has repaired that of the last try.
+    fn replace_child(&mut self, instance: &Instance<'d>) {
+        match &instance.step.kind {
+            PlannedKind::Workflow(child) if !self.is_held_back(instance) => self.request(instance, child, None),
+            _ => self.postpone(instance),
+        }
+    }
+
+    fn request(&mut self, instance: &Instance<'d>, child: &PlannedChild, kept: Option<&crate::ChildState>) {
         if !self.may_begin_child(instance) {
             return;
+        }
+        let depth_max = child.max_depth.unwrap_or(DEPTH_MAX_DEFAULT);
+        if self.draft.run.info().depth() >= depth_max {
+            let message = format!(
+                "a run of workflow `{}` would be nested deeper than the step's `max_depth` of {depth_max}; \
+                 check the condition that ends the recursion, or raise `max_depth`",
+                child.name
+            );
+            return self.fail_step(instance, permanent(failure_type::CHILD_REFUSED, &message));
         }
         let input = match &child.input {
             None => Ok(None),
@@ -102,15 +136,16 @@ impl<'d> Decider<'_, 'd, '_> {
             Err(failure) => return self.fail_step(instance, failure),
         };
         let info = self.draft.run.info();
-        let attempt = self.draft.current(instance).map_or(0, |state| state.attempt) + 1;
-        let uid = self.child_uid(instance, attempt);
+        let attempt = self.draft.current(instance).map_or(0, |state| state.attempt) + u32::from(kept.is_none());
+        let uid = kept.map_or_else(|| self.child_uid(instance, attempt), |kept| kept.uid);
         self.push(EventKind::ChildRequested {
             step: instance.id.clone(),
             attempt,
             child: uid,
             run_id: format!("child-{uid}"),
             workflow: child.name.clone(),
-            version: child.version(&info.pinned),
+            version: kept.map_or_else(|| child.version(&info.pinned), |kept| kept.version),
+            again: kept.is_some(),
             input,
             step_deadline: self.step_deadline(instance),
         });
@@ -172,7 +207,10 @@ impl<'d> Decider<'_, 'd, '_> {
             (None, RunStatus::Terminated) => reserved(failure_type::CHILD_FAILED, "the child run was terminated"),
             (None, _) => {
                 let message = failure.as_ref().map_or("", |failure| failure.message.as_str());
-                failed(failure_type::CHILD_FAILED, format!("the child run failed: {message}"))
+                // In a recursion each run would add the same words again.
+                let own = reserved("", CHILD_FAILED).of_step(&instance.id).message;
+                let message = message.split_once(own.as_str()).map_or(message, |(_, below)| below);
+                failed(failure_type::CHILD_FAILED, format!("{CHILD_FAILED}{message}"))
             }
         };
         match self.next_try(instance, &failure).filter(|_| !is_stopping) {

@@ -101,6 +101,8 @@ impl<'d> Decider<'_, 'd, '_> {
         let is_wait = matches!(instance.step.kind, PlannedKind::Wait(_));
         match (state.status, &instance.step.kind) {
             (StepStatus::Waiting, _) if instance.item.is_some() || is_postponed(state) => self.activate(instance),
+            // The step was postponed after it had asked for the child run of its last try.
+            (StepStatus::Waiting, PlannedKind::Workflow(_)) => self.activate(instance),
             (StepStatus::Waiting, _) if is_wait => self.succeed(instance, None),
             (StepStatus::BackingOff, PlannedKind::Task(task)) => self.schedule(instance, task, GenerationStart::default()),
             (StepStatus::BackingOff, PlannedKind::Workflow(child)) => self.request_child(instance, child),

@@ -81,6 +81,7 @@ impl<'d> Decisions<'d> {
         match command {
             Command::Start(info) => start::start(&mut decider, info, &[])?,
             Command::Redrive { info, ended } => start::start(&mut decider, info, ended)?,
+            Command::Bury(info) => start::bury(&mut decider, info)?,
             _ if decider.draft.head().seq == 0 => return Err(Rejection::UnknownRun),
             _ => decider.carry_out(command)?,
         }
@@ -107,7 +108,7 @@ struct Decider<'a, 'd, 'w> {
 impl<'d> Decider<'_, 'd, '_> {
     fn carry_out(&mut self, command: &Command) -> Result<(), Rejection> {
         match command {
-            Command::Start(_) | Command::Redrive { .. } => Err(Rejection::RunExists),
+            Command::Start(_) | Command::Redrive { .. } | Command::Bury(_) => Err(Rejection::RunExists),
             Command::Lease { step, worker } => task::lease::lease(self, step, worker),
             Command::Complete { attempt, outcome } => task::complete::complete(self, attempt, outcome),
             Command::Checkpoint { attempt, checkpoint } => task::checkpoint::checkpoint(self, attempt, checkpoint),

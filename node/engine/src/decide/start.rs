@@ -5,14 +5,8 @@ use super::Decider;
 use crate::{EventKind, OnConflict, Rejection, RunInfo, UNBOUNDED_KEY};
 
 pub(super) fn start(decider: &mut Decider<'_, '_, '_>, info: &RunInfo, ended: &[EventKind]) -> Result<(), Rejection> {
-    if decider.draft.head().seq > 0 {
-        return Err(Rejection::RunExists);
-    }
+    record(decider, info)?;
     let plan = decider.draft.run.plan().clone();
-    let mut info = Box::new(info.clone());
-    info.steps_total = crate::run::steps_total(&plan);
-    info.deadline = info.deadline.or_else(|| plan.timeout.map(|timeout| decider.context.now.plus(timeout)));
-    decider.push(EventKind::RunStarted(info));
     for end in ended.iter().filter(|end| matches!(end, EventKind::StepEnded { .. })) {
         decider.push(end.clone());
     }
@@ -24,5 +18,23 @@ pub(super) fn start(decider: &mut Decider<'_, '_, '_>, info: &RunInfo, ended: &[
         decider.push(EventKind::SlotRequested { key, limit, on_conflict: OnConflict::Queue, deadline: None });
     }
     decider.settle();
+    Ok(())
+}
+
+/// No step begins. A step that began would request a child run, which would have to be buried in turn.
+pub(super) fn bury(decider: &mut Decider<'_, '_, '_>, info: &RunInfo) -> Result<(), Rejection> {
+    record(decider, info)?;
+    super::terminate::terminate(decider, &info.principal, "cancelled before it was started")
+}
+
+fn record(decider: &mut Decider<'_, '_, '_>, info: &RunInfo) -> Result<(), Rejection> {
+    if decider.draft.head().seq > 0 {
+        return Err(Rejection::RunExists);
+    }
+    let plan = decider.draft.run.plan();
+    let mut info = Box::new(info.clone());
+    info.steps_total = crate::run::steps_total(plan);
+    info.deadline = info.deadline.or_else(|| plan.timeout.map(|timeout| decider.context.now.plus(timeout)));
+    decider.push(EventKind::RunStarted(info));
     Ok(())
 }

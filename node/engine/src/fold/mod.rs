@@ -95,10 +95,10 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             scope::phase_changed(state.step(step)?, *phase, failure);
         }
         EventKind::ScopeRetried { step, failure, retry_at } => scope::retried(state.step(step)?, failure, *retry_at),
-        EventKind::StepReopened { step, generation, epoch, in_doubt } => {
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => {
             let state_of_step = state.step(step)?;
             let (was_final, bound) = (state_of_step.status.is_final(), state_of_step.no_return);
-            scope::step_reopened(state_of_step, *generation, *epoch, *in_doubt);
+            scope::step_reopened(state_of_step, *generation, *epoch, *in_doubt, *keeps_child);
             let head = state.head()?;
             head.steps_ended = head.steps_ended.saturating_sub(u32::from(was_final && step.is_plain()));
             head.no_return = head.no_return.saturating_sub(u32::from(bound));
@@ -134,11 +134,17 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             signal.consumed_by = Some(step.clone());
         }
         EventKind::ApprovalRecorded { step, approval } => state.step(step)?.approvals.push(approval.clone()),
-        EventKind::ChildRequested { step, attempt, child, run_id, workflow, version, input, step_deadline } => {
+        EventKind::ChildRequested { step, attempt, child, run_id, workflow, version, again, input, step_deadline } => {
             let state = state.step(step)?;
             step::ready(state, event.time, input, *step_deadline);
-            let child =
-                ChildState { uid: *child, run_id: run_id.clone(), workflow: workflow.clone(), version: *version, ..ChildState::default() };
+            let child = ChildState {
+                uid: *child,
+                run_id: run_id.clone(),
+                workflow: workflow.clone(),
+                version: *version,
+                again: *again,
+                ..ChildState::default()
+            };
             scope::child_requested(state, event.time, *attempt, child);
         }
         EventKind::ChildCompensationRequested { step, child, run_id } => {

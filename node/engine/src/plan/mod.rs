@@ -20,6 +20,7 @@ mod matrix;
 mod outputs;
 mod problem;
 mod reads;
+mod recursion;
 mod task;
 mod types;
 
@@ -29,5 +30,6 @@ pub use builtin::{BUILTIN_QUEUE, BuiltIn, SECRET_MARKER};
 pub use matrix::{FIELDS, KINDS};
 pub use problem::Problem;
 pub(crate) use problem::did_you_mean;
+pub use recursion::indirect_recursions;
 pub use task::{PlannedPool, PlannedTask, RetryPolicy};
 pub use types::*;

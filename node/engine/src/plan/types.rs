@@ -383,6 +383,8 @@ pub struct PlannedChild {
     pub on_parent_close: OnParentClose,
     /// True if a child run that succeeded is undone together with its parent.
     pub compensate_child: bool,
+    /// How many runs may be above the child run. `None` for [`crate::DEPTH_MAX_DEFAULT`].
+    pub max_depth: Option<u32>,
     /// Template of the step's output, which reads the child run's output as `self.output`. `None`
     /// to use the child run's output unchanged.
     pub output: Option<PlannedTemplate>,

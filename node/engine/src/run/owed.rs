@@ -15,6 +15,9 @@ pub enum Owed {
     /// Start the child run [`StepState::child`] with [`StepState::input`]. Owed until
     /// `ChildStarted`, `ChildRefused` or `ChildEnded`.
     StartChild,
+    /// Find out whether the child run of the last try was repaired. Owed until `ChildStarted` (it
+    /// is active again) or `ChildEnded`.
+    LookAtChild,
     /// Cancel the child run. A child that does not exist yet must never start. Owed until
     /// `ChildEnded`.
     CancelChild,
@@ -38,6 +41,7 @@ impl StepState {
             (true, _, false) if is_running => Some(Owed::CompensateChild),
             // A terminated run still owes this, although it does not wait for the child.
             (false, true, _) => Some(Owed::CancelChild),
+            (false, false, false) if is_running && child.again => Some(Owed::LookAtChild),
             (false, false, false) if is_running => Some(Owed::StartChild),
             _ => None,
         }

@@ -149,6 +149,7 @@ fn kind(word: &str, args: &Args) -> Kind {
             name: args.get("name").unwrap_or("child").to_owned(),
             version: text("version"),
             compensate_child: args.flag("compensate_child"),
+            max_depth: number("max_depth"),
             on_parent_close: if args.flag("abandon") { OnParentClose::Abandon } else { OnParentClose::Cancel },
             output: args.get("output").map(json),
         }),

@@ -52,6 +52,11 @@ impl Script {
                 let ended = std::mem::take(&mut self.ended);
                 return self.act(&if ended.is_empty() { Command::Start(info) } else { Command::Redrive { info, ended } });
             }
+            "bury" => {
+                self.begin(&args);
+                let info = Box::new(self.world().run.info().clone());
+                return self.act(&Command::Bury(info));
+            }
             "ended" => self.ended.push(ended(&args)),
             "wait" => self.world().now = self.world().now.plus(duration(args.at(0))),
             "seed" => self.world().seed = args.at(0).parse().unwrap(),
@@ -248,6 +253,7 @@ impl Script {
             principal: Principal { subject: "sam".to_owned(), ..Principal::default() },
             pinned: [("child".to_owned(), 7)].into(),
             expected_by: args.get("expected").map(|text| START.plus(duration(text))),
+            ancestry: args.get("depth").map(|depth| Box::new(crate::Ancestry { depth: depth.parse().unwrap(), root: None })),
             parent: args.get("parent").map(|step| Parent { step: step.to_owned(), ..Parent::default() }),
             input: Payload {
                 encoding: args.get("encoding").unwrap_or_default().to_owned(),

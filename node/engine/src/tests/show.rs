@@ -61,9 +61,9 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::ScopeRetried { step, failure, retry_at } => {
             format!("{step} tried again{}{}", self::failure(Some(failure)), at("at", Some(*retry_at)))
         }
-        EventKind::StepReopened { step, generation, epoch, in_doubt } => {
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => {
             let doubt = if *in_doubt { ", in doubt" } else { "" };
-            format!("{step} begins anew as generation {generation} of {epoch}{doubt}")
+            format!("{step} begins anew as generation {generation} of {epoch}{doubt}{}", if *keeps_child { ", with its child" } else { "" })
         }
         EventKind::ScopeReopened { step, step_deadline } => format!("{step} goes on{}", at("ended by", *step_deadline)),
         EventKind::StepAwaiting { step, step_deadline } => format!("{step} awaiting{}", at("ended by", *step_deadline)),
@@ -76,7 +76,8 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
             let unverified = flag(!approval.principal.verified, "UNVERIFIED");
             format!("{step} {word} by {} because: {}{unverified}", approval.principal.subject, approval.reason)
         }
-        EventKind::ChildRequested { step, attempt, child: _, run_id: _, workflow, version, input, step_deadline } => {
+        EventKind::ChildRequested { step, again: true, .. } => format!("{step} asks whether its child was repaired"),
+        EventKind::ChildRequested { step, attempt, child: _, run_id: _, workflow, version, again: false, input, step_deadline } => {
             let attempt = if *attempt > 1 { format!(" attempt {attempt}") } else { String::new() };
             let version = version.map_or(" latest".to_owned(), |version| format!(" version {version}"));
             format!("{step} asks for {workflow}{version}{attempt}{}{}", value("with", input.as_ref()), at("ended by", *step_deadline))

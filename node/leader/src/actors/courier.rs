@@ -18,6 +18,7 @@
 //! the more rarely it reads them again. But nobody tells it that the days of a calendar have ended, for example. It checks
 //! that regularly for each workflow whose runs are held back ([`held`]), and then reads all entries at once.
 
+mod children;
 mod deliver;
 mod held;
 mod pending;

@@ -208,18 +208,8 @@ impl RunState {
             return Ok(Err(Rejection::UnknownRun.into()));
         }
         match &request.ask {
-            Ask::Start(start) => self.start(start, turn, draw),
-            Ask::Bury(start) => {
-                let answer = self.start(start, turn, draw)?;
-                if let Ok(Answer { existing: false, .. }) = answer {
-                    let reason = "cancelled before it was started".to_owned();
-                    let terminate = Command::Terminate { principal: start.info.principal.clone(), reason };
-                    if let Err(refusal) = self.command(&terminate, turn, draw) {
-                        return Ok(Err(refusal));
-                    }
-                }
-                Ok(answer)
-            }
+            Ask::Start(start) => self.start(start, start::command, turn, draw),
+            Ask::Bury(start) => self.start(start, |start| Command::Bury(Box::new(start.info.clone())), turn, draw),
             Ask::Command(command) => {
                 let Some(uid) = current else { return Ok(Err(Rejection::UnknownRun.into())) };
                 Ok(self.command(command, turn, draw).map(|_| Answer { uid, existing: false }))

@@ -28,6 +28,12 @@ pub trait RunMessages: Send + Sync {
     /// If it is unknown whether the run has begun to undo it.
     async fn compensate_child(&self, message: peer::CompensateChildRequest) -> Result<peer::CompensateChildResponse, Status>;
 
+    /// Says what has become of a run. Not before format 4.
+    ///
+    /// # Errors
+    /// If the leader of its shard does not answer.
+    async fn look_at_run(&self, message: peer::LookAtRunRequest) -> Result<peer::LookAtRunResponse, Status>;
+
     /// Tells a parent how its child run has ended.
     ///
     /// # Errors

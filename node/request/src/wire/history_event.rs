@@ -164,8 +164,9 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
 
 fn child_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
     match kind {
-        EventKind::ChildRequested { step, attempt, child, run_id, input, step_deadline, .. } => {
+        EventKind::ChildRequested { step, attempt, child, run_id, again, input, step_deadline, .. } => {
             of_step(wire, EventType::ChildRequested, step);
+            wire.child_again = *again;
             wire.attempt = *attempt;
             wire.child_run_id = run_id.clone();
             wire.child_run_uid = child.to_string();

@@ -5,13 +5,15 @@
 //! request id of the child's start. So a second start finds the run of the first one.
 
 use futures::FutureExt;
-use quorus_engine::{Command, EventKind, Failure, Parent, Principal, Rejection, RunInfo, RunStatus, RunUid, StepId, failure_type};
+use quorus_engine::{
+    Ancestry, Command, EventKind, Failure, Parent, Principal, Rejection, RootRun, RunInfo, RunStatus, RunUid, StepId, failure_type,
+};
 use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, from_proto, to_proto},
 };
-use quorus_node_state::codec;
+use quorus_node_state::{codec, formats::Format};
 use quorus_proto::{peer, v1};
 use quorus_raft::GroupId;
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -79,6 +81,20 @@ pub async fn child_ended(
     let here = |led, key, message| note_end_here(context, led, key, message);
     by_leader(context, request_context, key, message, here, |channel, request| async move {
         other_nodes::courier(channel).child_ended(request).await
+    })
+    .await
+}
+
+/// Says what has become of a run.
+pub async fn look_at_run(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: peer::LookAtRunRequest,
+) -> Result<peer::LookAtRunResponse, Status> {
+    let key = RunKey::new(&message.namespace, &message.run_id);
+    let here = |led, _, message| look_here(context, led, message);
+    by_leader(context, request_context, key, message, here, |channel, request| async move {
+        other_nodes::courier(channel).look_at_run(request).await
     })
     .await
 }
@@ -232,6 +248,16 @@ async fn note_end_here(
     Ok(peer::ChildEndedResponse {})
 }
 
+async fn look_here(context: &ServiceContext, led: LedShard, message: peer::LookAtRunRequest) -> Result<peer::LookAtRunResponse, Status> {
+    if !led.confirmed().await {
+        return Err(errors::no_leader(led.shard));
+    }
+    let head = context.store(led.shard).run_head(uid(&message.run_uid)?).map_err(|error| errors::internal(&error))?;
+    let Some(head) = head else { return Ok(peer::LookAtRunResponse::default()) };
+    let succeeded = (head.status == RunStatus::Succeeded).then(|| to_proto::child_end(&head));
+    Ok(peer::LookAtRunResponse { status: to_proto::run_status(head.status).into(), succeeded })
+}
+
 /// Records the end of a run that redrove an item. If it succeeded, the item is no longer a dead
 /// letter.
 async fn note_redriven(
@@ -282,6 +308,8 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
     let now = context.clock.now();
     let parent = child.parent.clone().unwrap_or_default();
     let parent_uid = uid_of_text(&parent.run_uid)?;
+    let root = RunUid::from_bytes(&child.root_uid).map(|uid| RootRun { run_id: child.root_run_id.clone(), uid });
+    let ancestry = (context.system.format() >= Format::V4).then(|| Box::new(Ancestry { depth: child.depth, root }));
     let info = RunInfo {
         namespace: child.namespace.clone(),
         run_id: child.run_id.clone(),
@@ -300,6 +328,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         retention: plan.retention,
         parent: Some(Parent { namespace: parent.namespace, run_id: parent.run_id, uid: parent_uid, step: parent.step }),
         root_principal: child.root_principal.clone().map(|root| principal(context, Some(root))),
+        ancestry,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, None),
     };

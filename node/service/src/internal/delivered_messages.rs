@@ -42,6 +42,11 @@ impl RunMessages for DeliveredMessages {
         in_time(children::compensate_child(&self.context, &request_context, message)).await
     }
 
+    async fn look_at_run(&self, message: peer::LookAtRunRequest) -> Result<peer::LookAtRunResponse, Status> {
+        let request_context = RequestContext::within(ANSWER_WITHIN);
+        in_time(children::look_at_run(&self.context, &request_context, message)).await
+    }
+
     async fn child_ended(&self, message: peer::ChildEndedRequest) -> Result<peer::ChildEndedResponse, Status> {
         let request_context = RequestContext::within(ANSWER_WITHIN);
         in_time(children::child_ended(&self.context, &request_context, message)).await

@@ -112,6 +112,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         retention: plan.retention,
         parent: None,
         root_principal: None,
+        ancestry: None,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, start.expected_by),
     };

@@ -8,9 +8,10 @@ use proptest::{
     strategy::Union,
 };
 use quorus_engine::{
-    Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, Lease, Migrated, Millis, OnConflict, Outcome,
-    OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RunHead, RunInfo, RunStatus, RunUid, ScopeState, SignalKey,
-    SignalState, SkipCause, SlotState, Spent, StepId, StepState, StepStatus, StepUsage, Timestamp, Token, Usage, WorkerId,
+    Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, Lease, Migrated, Millis,
+    OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RootRun, RunHead, RunInfo, RunStatus,
+    RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepId, StepState, StepStatus, StepUsage, Timestamp, Token,
+    Usage, WorkerId,
 };
 
 fn text() -> impl Strategy<Value = String> {
@@ -156,8 +157,8 @@ fn scope() -> impl Strategy<Value = ScopeState> {
 
 fn child() -> impl Strategy<Value = ChildState> {
     let names = (any::<u128>(), text(), text(), option::of(any::<u64>()));
-    (names, any::<bool>(), option::of(text()), option::of(run_status()), any::<bool>()).prop_map(
-        |((uid, run_id, workflow, version), started, cancel, ended, compensates)| ChildState {
+    (names, any::<bool>(), option::of(text()), option::of(run_status()), any::<bool>(), any::<bool>()).prop_map(
+        |((uid, run_id, workflow, version), started, cancel, ended, compensates, again)| ChildState {
             uid: RunUid(uid),
             run_id,
             workflow,
@@ -166,6 +167,7 @@ fn child() -> impl Strategy<Value = ChildState> {
             cancel,
             ended,
             compensates,
+            again,
         },
     )
 }
@@ -175,39 +177,53 @@ pub(crate) fn signal_state() -> impl Strategy<Value = SignalState> {
         .prop_map(|(id, payload, principal, received_at, consumed_by)| SignalState { id, payload, principal, received_at, consumed_by })
 }
 
+fn ancestry() -> impl Strategy<Value = Box<Ancestry>> {
+    let root = (text(), any::<u128>()).prop_map(|(run_id, uid)| RootRun { run_id, uid: RunUid(uid) });
+    (any::<u32>(), option::of(root)).prop_map(|(depth, root)| Box::new(Ancestry { depth, root }))
+}
+
 pub(crate) fn run_info() -> impl Strategy<Value = RunInfo> {
     let names = (text(), text(), any::<u128>(), text(), any::<u64>(), any::<[u8; 32]>());
     let rest = (payload(), btree_map(text(), text(), 0..3), principal(), text(), text(), text(), any::<u32>(), option::of(time()));
-    (names, rest, option::of(parent()), option::of(principal()), btree_map(text(), any::<u64>(), 0..3), option::of(time())).prop_map(
-        |(
-            (namespace, run_id, uid, workflow, version, digest),
-            (input, labels, principal, request_id, traceparent, tracestate, steps_total, deadline),
-            parent,
-            root_principal,
-            pinned,
-            expected_by,
-        )| RunInfo {
-            namespace,
-            run_id,
-            uid: RunUid(uid),
-            workflow,
-            version,
-            digest,
-            input,
-            labels,
-            principal,
-            request_id,
-            traceparent,
-            tracestate,
-            steps_total,
-            deadline,
-            retention: deadline.map(|time| quorus_engine::Millis(time.0.unsigned_abs())),
-            parent,
-            root_principal,
-            pinned,
-            expected_by,
-        },
+    (
+        names,
+        rest,
+        (option::of(parent()), option::of(ancestry())),
+        option::of(principal()),
+        btree_map(text(), any::<u64>(), 0..3),
+        option::of(time()),
     )
+        .prop_map(
+            |(
+                (namespace, run_id, uid, workflow, version, digest),
+                (input, labels, principal, request_id, traceparent, tracestate, steps_total, deadline),
+                (parent, ancestry),
+                root_principal,
+                pinned,
+                expected_by,
+            )| RunInfo {
+                namespace,
+                run_id,
+                uid: RunUid(uid),
+                workflow,
+                version,
+                digest,
+                input,
+                labels,
+                principal,
+                request_id,
+                traceparent,
+                tracestate,
+                steps_total,
+                deadline,
+                retention: deadline.map(|time| quorus_engine::Millis(time.0.unsigned_abs())),
+                parent,
+                root_principal,
+                ancestry,
+                pinned,
+                expected_by,
+            },
+        )
 }
 
 pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
@@ -351,8 +367,14 @@ fn scope_events() -> Vec<BoxedStrategy<EventKind>> {
             .prop_map(|(scope, phase, failure, deadline)| EventKind::PhaseChanged { scope, phase, failure, deadline })
             .boxed(),
         (step_id(), failure(), time()).prop_map(|(step, failure, retry_at)| EventKind::ScopeRetried { step, failure, retry_at }).boxed(),
-        (step_id(), any::<u32>(), any::<u32>(), any::<bool>())
-            .prop_map(|(step, generation, epoch, in_doubt)| EventKind::StepReopened { step, generation, epoch, in_doubt })
+        (step_id(), any::<u32>(), any::<u32>(), any::<bool>(), any::<bool>())
+            .prop_map(|(step, generation, epoch, in_doubt, keeps_child)| EventKind::StepReopened {
+                step,
+                generation,
+                epoch,
+                in_doubt,
+                keeps_child,
+            })
             .boxed(),
         (step_id(), deadline()).prop_map(|(step, step_deadline)| EventKind::ScopeReopened { step, step_deadline }).boxed(),
         (step_id(), deadline()).prop_map(|(step, step_deadline)| EventKind::StepAwaiting { step, step_deadline }).boxed(),
@@ -363,14 +385,18 @@ fn scope_events() -> Vec<BoxedStrategy<EventKind>> {
             .prop_map(|(name, seq, step)| EventKind::SignalConsumed { signal: SignalKey { name: name.into(), seq }, step })
             .boxed(),
         (step_id(), approval()).prop_map(|(step, approval)| EventKind::ApprovalRecorded { step, approval }).boxed(),
-        ((step_id(), any::<u32>(), any::<u128>(), text(), text()), (option::of(any::<u64>()), option::of(payload()), deadline()))
-            .prop_map(|((step, attempt, child, run_id, workflow), (version, input, step_deadline))| EventKind::ChildRequested {
+        (
+            (step_id(), any::<u32>(), any::<u128>(), text(), text()),
+            (option::of(any::<u64>()), any::<bool>(), option::of(payload()), deadline()),
+        )
+            .prop_map(|((step, attempt, child, run_id, workflow), (version, again, input, step_deadline))| EventKind::ChildRequested {
                 step,
                 attempt,
                 child: RunUid(child),
                 run_id,
                 workflow,
                 version,
+                again,
                 input,
                 step_deadline,
             })

@@ -14,9 +14,9 @@ use proptest::{
     test_runner::TestRunner,
 };
 use quorus_engine::{
-    Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, Lease, Migrated, Millis, OnConflict, Outcome,
-    OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RunHead, RunInfo, RunStatus, RunUid, ScopeState, SignalKey,
-    SignalState, SkipCause, SlotState, Spent, StepState, StepStatus, StepUsage, Timestamp, Token, WorkerId,
+    Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, Lease, Migrated, Millis,
+    OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RootRun, RunHead, RunInfo, RunStatus,
+    RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepState, StepStatus, StepUsage, Timestamp, Token, WorkerId,
 };
 use quorus_node_request::wire::history_event;
 
@@ -232,8 +232,8 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         ),
         ("phase_changed_run_v1", EventKind::PhaseChanged { scope: None, phase: Phase::Finally, failure: None, deadline: None }),
         ("scope_retried_v1", EventKind::ScopeRetried { step: "canary".into(), failure: failure(), retry_at: Timestamp(5_000) }),
-        ("step_reopened_v1", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false }),
-        ("step_reopened_v2", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: true }),
+        ("step_reopened_v1", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false, keeps_child: false }),
+        ("step_reopened_v2", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: true, keeps_child: false }),
         ("scope_reopened_v1", EventKind::ScopeReopened { step: "canary".into(), step_deadline: None }),
         ("scope_reopened_v2", EventKind::ScopeReopened { step: "canary".into(), step_deadline: Some(Timestamp(1_700_000_090_000)) }),
         ("step_awaiting_v1", EventKind::StepAwaiting { step: "sign_off".into(), step_deadline: Some(Timestamp(7_000)) }),
@@ -252,9 +252,33 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
                 run_id: "run-1.child".into(),
                 workflow: "sub".into(),
                 version: Some(0),
+                again: false,
                 input: Some(payload()),
                 step_deadline: Some(Timestamp(7_000)),
             },
+        ),
+        ("step_reopened_v3", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: false, keeps_child: true }),
+        (
+            "child_requested_v2",
+            EventKind::ChildRequested {
+                step: "child".into(),
+                attempt: 1,
+                child: RunUid(77),
+                run_id: "run-1.child".into(),
+                workflow: "sub".into(),
+                version: None,
+                again: true,
+                input: None,
+                step_deadline: None,
+            },
+        ),
+        (
+            "run_started_with_ancestry_v1",
+            EventKind::RunStarted(Box::new(RunInfo {
+                parent: Some(parent()),
+                ancestry: Some(Box::new(Ancestry { depth: 2, root: Some(RootRun { run_id: "top".into(), uid: RunUid(4) }) })),
+                ..info()
+            })),
         ),
         ("child_started_v1", EventKind::ChildStarted { step: "child".into() }),
         ("child_cancel_requested_v1", EventKind::ChildCancelRequested { step: "child".into(), reason: "the run failed".into() }),
@@ -405,6 +429,7 @@ fn state_keeps_its_bytes() {
             cancel: Some("enough".into()),
             ended: Some(RunStatus::Cancelled),
             compensates: true,
+            again: false,
         })),
         approvals: vec![approval()],
         no_return: true,

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Millis, RunInfo, Timestamp};
+use quorus_engine::{Ancestry, Millis, RootRun, RunInfo, Timestamp};
 use quorus_proto::log;
 
 use super::{
@@ -49,6 +49,7 @@ pub fn info_from_proto(proto: log::RunInfo) -> Result<RunInfo, CodecError> {
         retention: proto.retention_ms.map(Millis),
         parent: proto.parent.map(parent_from_proto).transpose()?,
         root_principal: proto.root_principal.map(principal_from_proto),
+        ancestry: proto.ancestry.map(ancestry_from_proto).transpose()?.map(Box::new),
         pinned: proto.pinned,
         expected_by: proto.expected_by_ms.map(Timestamp),
     })
@@ -73,9 +74,20 @@ fn without_input(info: &RunInfo) -> log::RunInfo {
         retention_ms: info.retention.map(|retention| retention.0),
         parent: info.parent.as_ref().map(parent_to_proto),
         root_principal: info.root_principal.as_ref().map(principal_to_proto),
+        ancestry: info.ancestry.as_deref().map(ancestry_to_proto),
         pinned: info.pinned.clone(),
         expected_by_ms: info.expected_by.map(|time| time.0),
     }
+}
+
+fn ancestry_to_proto(ancestry: &Ancestry) -> log::Ancestry {
+    let (root_run_id, root_uid) = ancestry.root.as_ref().map(|root| (root.run_id.clone(), uid_to_proto(root.uid))).unwrap_or_default();
+    log::Ancestry { depth: ancestry.depth, root_run_id, root_uid }
+}
+
+fn ancestry_from_proto(proto: log::Ancestry) -> Result<Ancestry, CodecError> {
+    let uid = (!proto.root_uid.is_empty()).then(|| uid_from_proto(&proto.root_uid)).transpose()?;
+    Ok(Ancestry { depth: proto.depth, root: uid.map(|uid| RootRun { run_id: proto.root_run_id, uid }) })
 }
 
 #[cfg(test)]

@@ -189,6 +189,7 @@ pub(super) fn child_to_proto(child: &ChildState) -> log::ChildState {
         cancel: child.cancel.clone(),
         ended: child.ended.map(|status| run_status_to_proto(status).into()),
         compensates: child.compensates,
+        again: child.again,
     }
 }
 
@@ -202,6 +203,7 @@ pub(super) fn child_from_proto(proto: log::ChildState) -> Result<ChildState, Cod
         cancel: proto.cancel,
         ended: proto.ended.map(run_status_from_proto).transpose()?,
         compensates: proto.compensates,
+        again: proto.again,
     })
 }
 

@@ -291,3 +291,58 @@ async fn a_run_that_is_repaired_after_its_end_waits_for_its_concurrency_key_agai
     assert_eq!(end(&client, "first").await.status(), RunStatus::Cancelled);
     assert!(begun("first", 3)().await.is_some(), "it was undone: {:?}", record.attempts());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retry_of_a_parent_takes_the_result_of_its_repaired_child() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    apply(&client, &CHILD.replace("task: {type: work}", "task: {type: work}, retry: {max_attempts: 1}")).await;
+    let revision = apply(&client, &parent(1)).await;
+    let record = Record::default();
+    let calls = Arc::new(AtomicUsize::new(0));
+    let _worker = work(&cluster, "w", 1, &record, move |_| {
+        let call = calls.fetch_add(1, Ordering::SeqCst);
+        async move { if call < 2 { Err(TaskError::Cancelled { nothing_done: true }) } else { Ok(Output::from(serde_json::json!(call))) } }
+    });
+    let retry = async |run_id: &str| {
+        client.retry_run(v1::RetryRunRequest { run_id: run_id.into(), ..Default::default() }).await.unwrap();
+        end(&client, run_id).await
+    };
+    let child_of = |run: &v1::Run| run.steps[0].child.clone().unwrap().run_id;
+    start(&client, "parent", "p", revision).await;
+    let first = child_of(&end(&client, "p").await);
+    let second = child_of(&retry("p").await);
+    assert_ne!(first, second, "nobody has repaired the first child");
+    assert_eq!(retry(&second).await.status(), RunStatus::Succeeded);
+    let parent = retry("p").await;
+    assert_eq!((parent.status(), child_of(&parent), record.attempts().len()), (RunStatus::Succeeded, second, 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recursion_ends_at_its_depth_and_does_not_outrun_a_terminate() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let itself = |depth: u32| {
+        let step = format!("{{id: next, workflow: {{name: itself, max_depth: {depth}}}}}");
+        format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: itself}}\nspec: {{steps: [{step}]}}\n")
+    };
+    let count = async |filter: &str| {
+        let request = v1::ListRunsRequest { filter: filter.into(), page_size: 1_000, ..Default::default() };
+        client.list_runs(request).await.unwrap().runs.len()
+    };
+    let revision = apply(&client, &itself(5)).await;
+    start(&client, "itself", "bounded", revision).await;
+    let failure = end(&client, "bounded").await.failure.unwrap();
+    assert!(failure.message.contains("`max_depth` of 5"), "{failure:?}");
+    assert_eq!(count("").await, 6);
+
+    let revision = apply(&client, &itself(1_000_000)).await;
+    start(&client, "itself", "endless", revision).await;
+    eventually("the recursion is deep", || async { (count("status=open").await > 20).then_some(()) }).await;
+    client.terminate_run(v1::TerminateRunRequest { run_id: "endless".into(), ..Default::default() }).await.unwrap();
+    eventually("all its runs have ended", || async { (count("status=open").await == 0).then_some(()) }).await;
+    // A child that was cancelled before its start is recorded as terminated. It must not request a child of its own.
+    let request = v1::ListRunsRequest { filter: "status=terminated".into(), ..Default::default() };
+    let terminated = client.list_runs(request).await.unwrap().runs;
+    assert!(terminated.iter().all(|run| run.run_id == "endless" || run.steps_ended == 0), "{terminated:?}");
+}

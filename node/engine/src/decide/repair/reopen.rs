@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use super::super::Decider;
 use super::super::end::has_acted;
 use crate::run::{Instance, ScopeId, States, Verdict, downstream, in_scope};
-use crate::{EventKind, Phase, PlannedKind, SkipCause, StepId, StepState, StepStatus, Timestamp};
+use crate::{EventKind, Phase, PlannedKind, RunStatus, SkipCause, StepId, StepState, StepStatus, Timestamp};
 
 /// What happens to an entry when its scope goes forward again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,7 +100,8 @@ impl<'d> Decider<'_, 'd, '_> {
                     self.push(EventKind::ScopeReopened { step: instance.id.clone(), step_deadline });
                     self.run_again(&Some(instance.id), from);
                 }
-                Continuation::Retried | Continuation::Anew => self.reopen(&instance),
+                Continuation::Retried => self.reset(&instance, self.may_have_repaired_child(&instance)),
+                Continuation::Anew => self.reopen(&instance),
             }
         }
     }
@@ -232,10 +233,20 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Resets a step for a new generation. Earlier work that was not undone leaves the new
     /// generation in doubt: a later attempt never clears that.
     pub(in super::super) fn reopen(&mut self, instance: &Instance<'d>) {
+        self.reset(instance, false);
+    }
+
+    /// True if the child run of a step has ended without success. Somebody may have repaired it since.
+    fn may_have_repaired_child(&self, instance: &Instance<'d>) -> bool {
+        let ended = self.draft.current(instance).and_then(|state| state.child.as_ref()?.ended);
+        self.context.format >= 4 && ended.is_some_and(|status| status != RunStatus::Succeeded)
+    }
+
+    fn reset(&mut self, instance: &Instance<'d>, keeps_child: bool) {
         let Some(state) = self.draft.current(instance) else { return };
         let is_work = !instance.undoes && instance.item.is_none() && !instance.step.kind.is_container();
         let in_doubt = is_work && (state.in_doubt || state.no_return) && !self.draft.is_undone(&instance.id, state);
-        self.begin_anew(instance, state.generation + 1, state.epoch, in_doubt);
+        self.begin_anew(instance, state.generation + 1, state.epoch, in_doubt, keeps_child);
     }
 
     /// Fails the run if one of its steps failed while the run needed attention. At that time the

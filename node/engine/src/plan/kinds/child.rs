@@ -6,6 +6,7 @@ use crate::ChildDefinition;
 use crate::expr::Reading;
 use crate::plan::check_names::name;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
+use crate::plan::recursion::starts_itself;
 use crate::plan::types::{ChildVersion, PlannedChild, PlannedTemplate};
 
 impl Compiler<'_> {
@@ -24,6 +25,9 @@ impl Compiler<'_> {
                 }
             },
         };
+        if child.name == self.definition.name && child.max_depth == 0 {
+            self.problems.push(starts_itself(&path, &[&child.name]));
+        }
         let input = with.map(|with| PlannedTemplate(self.template(at, ".with", with)));
         // The output is evaluated only after the child run succeeded, so it always exists.
         let after = ExpressionPosition { reading: Reading { this: &["output"], ..at.reading }, ..at.clone() };
@@ -36,6 +40,7 @@ impl Compiler<'_> {
             input,
             on_parent_close: child.on_parent_close,
             compensate_child: child.compensate_child,
+            max_depth: (child.max_depth > 0).then_some(child.max_depth),
             output,
         }
     }

@@ -42,6 +42,13 @@ impl Engine {
     /// delay.
     fn go_on(&mut self) {
         loop {
+            // For the model, a repaired child run that is active is the same as a new one.
+            let asks = self.world.run.open_steps().find(|(_, state)| state.owes() == Some(crate::Owed::LookAtChild));
+            let repaired = asks.map(|(step, state)| Command::ChildStarted { step: step.clone(), child: state.child.as_ref().unwrap().uid });
+            if let Some(command) = repaired {
+                self.world.act(&command).unwrap();
+                continue;
+            }
             let next = self.world.timers().into_iter().find(|(due, step, kind)| {
                 let is_wait = step
                     .as_ref()

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorus_engine::{ChildState, Command, OnConflict, Owed, Principal, RunHead, RunInfo, RunStatus, RunUid, SlotState, StepId, StepState};
+use quorus_engine::{Command, OnConflict, Owed, RunHead, RunInfo, RunStatus, RunUid, SlotState};
 use quorus_node_base::{clock::Clock, crash_point, crash_point::CrashPoint};
-use quorus_node_request::wire::{from_proto, to_proto};
+use quorus_node_request::wire::to_proto;
 use quorus_node_state::{
     formats::Format,
     slo::is_change,
@@ -22,7 +22,7 @@ use tonic::Status;
 
 use super::held::{HeldBack, HeldRuns};
 use crate::{
-    actors::{LeaderContext, OutboxEntry, RunMessages},
+    actors::{LeaderContext, OutboxEntry, PlanCache, PlanError, RunMessages},
     mailboxes::{Ask, LedShard, Refusal, Reply, Request},
     traces::Traces,
 };
@@ -39,6 +39,8 @@ pub(crate) struct ShardClients {
     pub(crate) clock: Arc<dyn Clock>,
     /// Provides the trace context of child runs.
     pub(crate) traces: Traces,
+    /// The compiled plans.
+    pub(crate) plans: PlanCache,
 }
 
 impl ShardClients {
@@ -49,6 +51,7 @@ impl ShardClients {
             port: context.port.clone(),
             system: context.system.clone(),
             traces: context.traces.clone(),
+            plans: context.plans.clone(),
             clock: context.clock.clone(),
         }
     }
@@ -60,7 +63,7 @@ pub(crate) enum DeliveryStatus {
     /// The outbox entry is done: the run recorded the answer, or there was nothing to deliver.
     Done,
     /// The entry was delivered and stays in the outbox until an event elsewhere ends it: a concurrency slot becomes
-    /// free, or a cancelled child ends. Or the run is [held back](HeldBack).
+    /// free, or a cancelled child ends. Or the run is [held back](HeldBack), or the start of a child is delayed.
     Waits,
     /// The delivery failed and has to be repeated.
     Failed,
@@ -68,7 +71,7 @@ pub(crate) enum DeliveryStatus {
 
 /// Why a delivery failed.
 #[derive(Debug, thiserror::Error)]
-enum DeliveryError {
+pub(super) enum DeliveryError {
     #[error("the state can't be read: {0}")]
     Store(#[from] StoreError),
     #[error("{}", .0.message())]
@@ -77,6 +80,8 @@ enum DeliveryError {
     Answer,
     #[error("this node's replica of group 0 has not caught up with the answer")]
     Outdated,
+    #[error(transparent)]
+    Plan(#[from] PlanError),
     #[error(transparent)]
     Refusal(Refusal),
 }
@@ -103,59 +108,6 @@ impl DeliveryContext {
         })
     }
 
-    async fn deliver_step(&self, entry: &OutboxEntry, step: &StepId) -> Result<DeliveryStatus, DeliveryError> {
-        let Some((info, state)) = self.store.run_info(entry.uid)?.zip(self.store.step(entry.uid, step)?) else {
-            return Ok(DeliveryStatus::Done);
-        };
-        let Some((owed, child)) = state.owes().zip(state.child.as_deref()) else { return Ok(DeliveryStatus::Done) };
-        match owed {
-            Owed::StartChild => {
-                let request = peer::StartChildRequest { child: Some(self.child_run(&info, step, &state, child)) };
-                let answer = self.clients.messages.start_child(request).await?;
-                crash_point::reached(CrashPoint::ChildAccepted);
-                let command = match answer.refused {
-                    None => Command::ChildStarted { step: step.clone(), child: child.uid },
-                    Some(failure) => Command::ChildRefused { step: step.clone(), child: child.uid, failure: from_proto::failure(failure) },
-                };
-                self.record(entry, command).await
-            }
-            Owed::CancelChild => {
-                let reason = child.cancel.clone().unwrap_or_default();
-                // If this run was cancelled without compensation, its children must not compensate
-                // either.
-                let head = self.store.run_head(entry.uid)?;
-                let no_compensate = head.is_some_and(|head| head.status == RunStatus::Cancelling && !head.cancel_compensates);
-                let request = peer::CancelChildRequest { child: Some(self.child_run(&info, step, &state, child)), reason, no_compensate };
-                match self.clients.messages.cancel_child(request).await?.ended {
-                    Some(end) => self.record(entry, ended(step, child.uid, end)?).await,
-                    // The child run is still being cancelled. It tells its parent when it has
-                    // ended.
-                    None => Ok(DeliveryStatus::Waits),
-                }
-            }
-            Owed::CompensateChild => {
-                let request = peer::CompensateChildRequest {
-                    namespace: info.namespace.clone(),
-                    run_id: child.run_id.clone(),
-                    run_uid: uid_bytes(child.uid),
-                    notify: step.to_string(),
-                    reason: format!("run {} undoes its step {step}", info.run_id),
-                    principal: Some(to_proto::principal(&info.principal)),
-                };
-                let answer = self.clients.messages.compensate_child(request).await?;
-                let command = match (answer.refused, answer.ended) {
-                    (Some(failure), _) => {
-                        Command::ChildRefused { step: step.clone(), child: child.uid, failure: from_proto::failure(failure) }
-                    }
-                    (None, Some(end)) => ended(step, child.uid, end)?,
-                    (None, None) => Command::ChildStarted { step: step.clone(), child: child.uid },
-                };
-                self.record(entry, command).await
-            }
-            Owed::NotifyParent | Owed::AcquireSlot | Owed::ReleaseSlot => Ok(DeliveryStatus::Done),
-        }
-    }
-
     async fn deliver_run(&self, entry: &OutboxEntry) -> Result<DeliveryStatus, DeliveryError> {
         let Some((info, head)) = self.store.run_info(entry.uid)?.zip(self.store.run_head(entry.uid)?) else {
             return Ok(DeliveryStatus::Done);
@@ -170,7 +122,7 @@ impl DeliveryContext {
                     self.flow(command).await?;
                     self.record(entry, Command::SlotReleased).await?
                 }
-                Owed::StartChild | Owed::CancelChild | Owed::CompensateChild => DeliveryStatus::Done,
+                Owed::StartChild | Owed::LookAtChild | Owed::CancelChild | Owed::CompensateChild => DeliveryStatus::Done,
             };
             if one != DeliveryStatus::Done {
                 delivered = one;
@@ -281,32 +233,9 @@ impl DeliveryContext {
         }
     }
 
-    /// Describes a child run to the leader that starts it.
-    fn child_run(&self, info: &RunInfo, step: &StepId, state: &StepState, child: &ChildState) -> peer::ChildRun {
-        let principal = |principal: &Principal| Some(to_proto::principal(principal));
-        peer::ChildRun {
-            namespace: info.namespace.clone(),
-            run_id: child.run_id.clone(),
-            run_uid: uid_bytes(child.uid),
-            workflow: child.workflow.clone(),
-            version: child.version.unwrap_or(0),
-            input: state.input.as_ref().map(to_proto::payload),
-            parent: Some(v1::RunParent {
-                namespace: info.namespace.clone(),
-                run_id: info.run_id.clone(),
-                run_uid: info.uid.to_string(),
-                step: step.to_string(),
-            }),
-            traceparent: self.clients.traces.traceparent(info, step, state.attempt),
-            tracestate: info.tracestate.clone(),
-            principal: principal(&info.principal),
-            root_principal: principal(info.starter()),
-        }
-    }
-
     /// Records the answer in the run. If the run refuses the command, the entry is no longer in its
     /// outbox.
-    async fn record(&self, entry: &OutboxEntry, command: Command) -> Result<DeliveryStatus, DeliveryError> {
+    pub(super) async fn record(&self, entry: &OutboxEntry, command: Command) -> Result<DeliveryStatus, DeliveryError> {
         let (sender, receiver) = oneshot::channel();
         let reply = Reply::within(move |answer| drop(sender.send(answer)));
         let request = Request { uid: Some(entry.uid), ask: Ask::Command(command), credit: None, reply, permit: None };
@@ -363,12 +292,7 @@ async fn cancel_replaced<F: Future<Output = Result<(), DeliveryError>>>(
     Ok(())
 }
 
-fn ended(step: &StepId, child: RunUid, end: peer::ChildEnd) -> Result<Command, DeliveryError> {
-    let (status, output, failure, no_return) = from_proto::child_end(end).ok_or(DeliveryError::Answer)?;
-    Ok(Command::ChildEnded { step: step.clone(), child, status, output, failure, no_return })
-}
-
-fn uid_bytes(uid: RunUid) -> Bytes {
+pub(super) fn uid_bytes(uid: RunUid) -> Bytes {
     Bytes::copy_from_slice(&uid.to_bytes())
 }
 

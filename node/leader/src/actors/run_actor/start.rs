@@ -27,10 +27,11 @@ enum RunIdState {
 }
 
 impl RunState {
-    /// Starts a run, or answers with the existing run if the request accepts one.
+    /// Starts a run, or answers with the existing run if the request accepts one. `command` makes its first command.
     pub(super) fn start(
         &mut self,
         start: &StartAsk,
+        command: fn(&StartAsk) -> Command,
         turn: &mut Turn,
         draw: &mut CreditDraw<'_>,
     ) -> Result<Result<Answer, Refusal>, ActorProcessingErr> {
@@ -55,11 +56,7 @@ impl RunState {
         }
         self.run = Some(Run::new(RunInfo::clone(info), plan));
         turn.batches.push(Batch::new(info.uid, 0, replaces));
-        let command = match start.ended.as_slice() {
-            [] => Command::Start(Box::new(info.clone())),
-            ended => Command::Redrive { info: Box::new(info.clone()), ended: ended.to_vec() },
-        };
-        let started = self.command(&command, turn, draw);
+        let started = self.command(&command(start), turn, draw);
         if let (Some(slot), Some(run)) = (&start.started, &self.run) {
             *slot.lock() = (run.steps().len() <= COPIED_STEPS_MAX).then(|| Box::new(copy(run)));
         }
@@ -108,6 +105,15 @@ impl RunState {
             }
         }
         Ok(RunIdState::Free { replaces: Some(uid) })
+    }
+}
+
+/// The command that starts a run.
+pub(super) fn command(start: &StartAsk) -> Command {
+    let info = Box::new(start.info.clone());
+    match start.ended.as_slice() {
+        [] => Command::Start(info),
+        ended => Command::Redrive { info, ended: ended.to_vec() },
     }
 }
 

@@ -57,6 +57,7 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
             let mark = if unverified { " (UNVERIFIED)" } else { "" };
             format!("{}{by}{mark}{}", event.outcome, reason())
         }
+        EventType::ChildRequested if event.child_again => format!("asks whether run {} was repaired", event.child_run_id),
         EventType::ChildRequested => format!("starts run {}", event.child_run_id),
         EventType::ChildStarted => "its run has started".to_owned(),
         EventType::ChildCancelRequested => format!("cancels its run{}", reason()),

@@ -150,6 +150,7 @@ impl Compiler {
             name: child.name.clone(),
             version: child.version.clone(),
             compensate_child: child.compensate_child,
+            max_depth: child.max_depth,
             on_parent_close: match self.choice(&format!("{path}.on_parent_close"), child.on_parent_close) {
                 v1::OnParentClose::Unspecified | v1::OnParentClose::Cancel => OnParentClose::Cancel,
                 v1::OnParentClose::Abandon => OnParentClose::Abandon,

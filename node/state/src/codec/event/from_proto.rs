@@ -100,9 +100,13 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             failure: event.failure.map(failure_from_proto).unwrap_or_default(),
             retry_at: Timestamp(event.retry_at_ms),
         },
-        Kind::StepReopened(event) => {
-            EventKind::StepReopened { step: step(event.step), generation: event.generation, epoch: event.epoch, in_doubt: event.in_doubt }
-        }
+        Kind::StepReopened(event) => EventKind::StepReopened {
+            step: step(event.step),
+            generation: event.generation,
+            epoch: event.epoch,
+            in_doubt: event.in_doubt,
+            keeps_child: event.keeps_child,
+        },
         Kind::ScopeReopened(event) => {
             EventKind::ScopeReopened { step: step(event.step), step_deadline: event.step_deadline_ms.map(Timestamp) }
         }
@@ -131,6 +135,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             run_id: event.run_id,
             workflow: event.workflow,
             version: event.version,
+            again: event.again,
             input: event.input.map(payload_from_proto),
             step_deadline: event.step_deadline_ms.map(Timestamp),
         },

@@ -94,9 +94,13 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::ScopeRetried { step, failure, retry_at } => {
             Kind::ScopeRetried(log::ScopeRetried { step: text(step), failure: Some(failure_to_proto(failure)), retry_at_ms: retry_at.0 })
         }
-        EventKind::StepReopened { step, generation, epoch, in_doubt } => {
-            Kind::StepReopened(log::StepReopened { step: text(step), generation: *generation, epoch: *epoch, in_doubt: *in_doubt })
-        }
+        EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => Kind::StepReopened(log::StepReopened {
+            step: text(step),
+            generation: *generation,
+            epoch: *epoch,
+            in_doubt: *in_doubt,
+            keeps_child: *keeps_child,
+        }),
         EventKind::ScopeReopened { step, step_deadline } => {
             Kind::ScopeReopened(log::ScopeReopened { step: text(step), step_deadline_ms: millis(step_deadline) })
         }
@@ -115,7 +119,7 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::ApprovalRecorded { step, approval } => {
             Kind::ApprovalRecorded(log::ApprovalRecorded { step: text(step), approval: Some(approval_to_proto(approval)) })
         }
-        EventKind::ChildRequested { step, attempt, child, run_id, workflow, version, input, step_deadline } => {
+        EventKind::ChildRequested { step, attempt, child, run_id, workflow, version, again, input, step_deadline } => {
             Kind::ChildRequested(log::ChildRequested {
                 step: text(step),
                 attempt: *attempt,
@@ -123,6 +127,7 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
                 run_id: run_id.clone(),
                 workflow: workflow.clone(),
                 version: *version,
+                again: *again,
                 input: input.as_ref().map(payload_to_proto),
                 step_deadline_ms: millis(step_deadline),
             })

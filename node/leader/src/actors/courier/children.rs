@@ -1,0 +1,162 @@
+//! Delivers what a step owes to its child run.
+//!
+//! A cancellation goes from each run to its children, one level after the other. A recursion starts new levels just as
+//! fast, so the cancellation would never reach the last one. Therefore the start of a deep child run waits while the
+//! highest run above it is stopped (ADR 0059).
+
+use std::time::Duration;
+
+use quorus_engine::{Ancestry, ChildState, Command, Millis, Owed, Principal, RunInfo, RunStatus, RunUid, StepId, StepState};
+use quorus_node_base::{crash_point, crash_point::CrashPoint};
+use quorus_node_request::wire::{from_proto, to_proto};
+use quorus_node_state::store::digest;
+use quorus_proto::{peer, v1};
+use tonic::Status;
+
+use super::deliver::{DeliveryContext, DeliveryError, DeliveryStatus, uid_bytes};
+use crate::actors::OutboxEntry;
+
+/// From this depth on, the start of a child run asks whether the highest run above it is stopped. Most workflows are not
+/// that deep, and so need no further request.
+const DEEP: u32 = 4;
+/// How long such a start waits for the answer. The shard of the highest run may have no leader.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// How long such a start waits for its cancellation. None may come, for example if a run in between is past a point of
+/// no return. The next scan of the outbox then delivers the start.
+const STOP_WITHIN: Millis = Millis(60_000);
+
+impl DeliveryContext {
+    /// Delivers what a step owes to its child run.
+    pub(super) async fn deliver_step(&self, entry: &OutboxEntry, step: &StepId) -> Result<DeliveryStatus, DeliveryError> {
+        let Some((info, state)) = self.store.run_info(entry.uid)?.zip(self.store.step(entry.uid, step)?) else {
+            return Ok(DeliveryStatus::Done);
+        };
+        let Some((owed, child)) = state.owes().zip(state.child.as_deref()) else { return Ok(DeliveryStatus::Done) };
+        match owed {
+            Owed::StartChild => {
+                let Some(head) = self.store.run_head(entry.uid)? else { return Ok(DeliveryStatus::Done) };
+                let plan = self.clients.plans.get(&self.store, digest(&info, &head))?;
+                let ancestry = Ancestry::of_child(&info, &head, &plan, step);
+                if self.waits_for_stop(&info, &state, &ancestry).await {
+                    return Ok(DeliveryStatus::Waits);
+                }
+                let mut run = self.child_run(&info, step, &state, child);
+                if let Some(root) = ancestry.root {
+                    (run.root_run_id, run.root_uid) = (root.run_id, uid_bytes(root.uid));
+                }
+                let request = peer::StartChildRequest { child: Some(run) };
+                let answer = self.clients.messages.start_child(request).await?;
+                crash_point::reached(CrashPoint::ChildAccepted);
+                let command = match answer.refused {
+                    None => Command::ChildStarted { step: step.clone(), child: child.uid },
+                    Some(failure) => Command::ChildRefused { step: step.clone(), child: child.uid, failure: from_proto::failure(failure) },
+                };
+                self.record(entry, command).await
+            }
+            Owed::LookAtChild => {
+                let answer = self.look_at(&info.namespace, &child.run_id, child.uid).await?;
+                let over = |status| Command::ChildEnded {
+                    step: step.clone(),
+                    child: child.uid,
+                    status,
+                    output: None,
+                    failure: None,
+                    no_return: false,
+                };
+                let command = match (answer.status(), answer.succeeded) {
+                    (_, Some(end)) => ended(step, child.uid, end)?,
+                    // Without a status, the run was removed or never started.
+                    (v1::RunStatus::Failed | v1::RunStatus::Unspecified, None) => over(RunStatus::Failed),
+                    (v1::RunStatus::Cancelled, None) => over(RunStatus::Cancelled),
+                    (v1::RunStatus::Terminated, None) => over(RunStatus::Terminated),
+                    // The run is active again. It tells its parent when it has ended.
+                    (_, None) => Command::ChildStarted { step: step.clone(), child: child.uid },
+                };
+                self.record(entry, command).await
+            }
+            Owed::CancelChild => {
+                let reason = child.cancel.clone().unwrap_or_default();
+                // If this run was cancelled without compensation, its children must not compensate
+                // either.
+                let head = self.store.run_head(entry.uid)?;
+                let no_compensate = head.is_some_and(|head| head.status == RunStatus::Cancelling && !head.cancel_compensates);
+                let request = peer::CancelChildRequest { child: Some(self.child_run(&info, step, &state, child)), reason, no_compensate };
+                match self.clients.messages.cancel_child(request).await?.ended {
+                    Some(end) => self.record(entry, ended(step, child.uid, end)?).await,
+                    // The child run is still being cancelled. It tells its parent when it has
+                    // ended.
+                    None => Ok(DeliveryStatus::Waits),
+                }
+            }
+            Owed::CompensateChild => {
+                let request = peer::CompensateChildRequest {
+                    namespace: info.namespace.clone(),
+                    run_id: child.run_id.clone(),
+                    run_uid: uid_bytes(child.uid),
+                    notify: step.to_string(),
+                    reason: format!("run {} undoes its step {step}", info.run_id),
+                    principal: Some(to_proto::principal(&info.principal)),
+                };
+                let answer = self.clients.messages.compensate_child(request).await?;
+                let command = match (answer.refused, answer.ended) {
+                    (Some(failure), _) => {
+                        Command::ChildRefused { step: step.clone(), child: child.uid, failure: from_proto::failure(failure) }
+                    }
+                    (None, Some(end)) => ended(step, child.uid, end)?,
+                    (None, None) => Command::ChildStarted { step: step.clone(), child: child.uid },
+                };
+                self.record(entry, command).await
+            }
+            Owed::NotifyParent | Owed::AcquireSlot | Owed::ReleaseSlot => Ok(DeliveryStatus::Done),
+        }
+    }
+
+    /// True if the start of a child run is delayed, because a cancellation is probably on its way to this run.
+    async fn waits_for_stop(&self, info: &RunInfo, state: &StepState, ancestry: &Ancestry) -> bool {
+        use v1::RunStatus::{Cancelled, Cancelling, Compensating, Failed, Failing, Terminated};
+
+        let is_recent = state.started_at.is_some_and(|since| self.clients.clock.now() < since.plus(STOP_WITHIN));
+        let Some(root) = ancestry.root.as_ref().filter(|root| ancestry.depth >= DEEP && root.uid != info.uid && is_recent) else {
+            return false;
+        };
+        let Ok(Ok(root)) = tokio::time::timeout(ANSWER_WITHIN, self.look_at(&info.namespace, &root.run_id, root.uid)).await else {
+            return false;
+        };
+        matches!(root.status(), Failing | Cancelling | Compensating | Failed | Cancelled | Terminated)
+    }
+
+    async fn look_at(&self, namespace: &str, run_id: &str, uid: RunUid) -> Result<peer::LookAtRunResponse, Status> {
+        let request = peer::LookAtRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), run_uid: uid_bytes(uid) };
+        self.clients.messages.look_at_run(request).await
+    }
+
+    /// Describes a child run to the leader that starts it.
+    fn child_run(&self, info: &RunInfo, step: &StepId, state: &StepState, child: &ChildState) -> peer::ChildRun {
+        let principal = |principal: &Principal| Some(to_proto::principal(principal));
+        peer::ChildRun {
+            namespace: info.namespace.clone(),
+            run_id: child.run_id.clone(),
+            run_uid: uid_bytes(child.uid),
+            workflow: child.workflow.clone(),
+            version: child.version.unwrap_or(0),
+            input: state.input.as_ref().map(to_proto::payload),
+            parent: Some(v1::RunParent {
+                namespace: info.namespace.clone(),
+                run_id: info.run_id.clone(),
+                run_uid: info.uid.to_string(),
+                step: step.to_string(),
+            }),
+            traceparent: self.clients.traces.traceparent(info, step, state.attempt),
+            tracestate: info.tracestate.clone(),
+            principal: principal(&info.principal),
+            root_principal: principal(info.starter()),
+            depth: info.depth().saturating_add(1),
+            ..peer::ChildRun::default()
+        }
+    }
+}
+
+fn ended(step: &StepId, child: RunUid, end: peer::ChildEnd) -> Result<Command, DeliveryError> {
+    let (status, output, failure, no_return) = from_proto::child_end(end).ok_or(DeliveryError::Answer)?;
+    Ok(Command::ChildEnded { step: step.clone(), child, status, output, failure, no_return })
+}
