@@ -46,7 +46,7 @@ pub(crate) fn run(run: &Run) -> String {
         ("Trace", run.traceparent.clone()),
         ("Input", run.input.as_ref().map(|input| payload(input, VALUE_MAX)).unwrap_or_default()),
         ("Output", run.output.as_ref().map(|output| payload(output, VALUE_MAX)).unwrap_or_default()),
-        ("Steps", format!("{} of {} ended", run.steps_ended, run.steps_total)),
+        ("Steps", quorus_spec::text::steps_ended(run)),
     ]);
     let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], tree::ordered(&run.steps).into_iter().map(step));
     let _ = write!(text, "\n{steps}{}", commands(run));

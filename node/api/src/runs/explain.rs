@@ -1,5 +1,5 @@
 //! Explains why a run does not continue: what each waiting step waits for, and since when. For a
-//! run that failed or was stopped: why.
+//! run that failed or was stopped: why, and what its rollback has undone.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -40,6 +40,7 @@ pub(crate) fn explain(
     let plan = context.plans.get(&store, run.digest()).map_err(|error| errors::internal(&error))?;
     let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
     let mut run_reasons = causes(&plan, &run);
+    run_reasons.extend(super::rollback::lines(&plan, &run));
     let (mut waiting, mut beyond) = (Vec::new(), 0);
     if !run.head.status.is_final() {
         if let Some(held) = context.system.held() {

@@ -13,6 +13,7 @@ pub(crate) mod lifecycle_service;
 mod log_lines;
 pub(crate) mod log_service;
 pub(crate) mod reference;
+mod rollback;
 pub(crate) mod run_service;
 pub(crate) mod run_view;
 pub(crate) mod steps;

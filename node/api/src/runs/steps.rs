@@ -240,7 +240,7 @@ fn count_items(run: &LoadedRun) -> BTreeMap<StepId, Items> {
 }
 
 /// False for an item of an earlier generation of its container, and for the steps in such an item.
-fn belongs(run: &LoadedRun, id: &StepId) -> bool {
+pub(super) fn belongs(run: &LoadedRun, id: &StepId) -> bool {
     let item = if id.as_item().is_some() { Some(id.clone()) } else { id.within() };
     let Some((item, (container, _))) = item.and_then(|item| Some((item.clone(), item.as_item()?))) else { return true };
     let generations = run.steps.get(&item).map(|item| item.epoch).zip(run.steps.get(&container).map(|container| container.generation));
@@ -258,7 +258,7 @@ fn decisions(state: &StepState) -> Vec<v1::Decision> {
 }
 
 /// The compensation of a step, if it has begun for the step's current generation.
-fn compensation_of<'r>(run: &'r LoadedRun, id: &StepId, state: &StepState) -> Option<&'r StepState> {
+pub(super) fn compensation_of<'r>(run: &'r LoadedRun, id: &StepId, state: &StepState) -> Option<&'r StepState> {
     run.steps.get(&id.compensation()).filter(|undo| undo.epoch == state.generation).map(|undo| &**undo)
 }
 

@@ -170,7 +170,7 @@ fn about(params: &Params, run: &v1::Run) -> Markup {
     let workflow = params.elsewhere().with("filter", &format!("workflow={}", run.workflow)).link("runs");
     let rows = vec![
         ("Workflow", html! { a href=(workflow) { (run.workflow) } ", version " (run.workflow_version) }),
-        ("Steps", html! { (run.steps_ended) " of " (run.steps_total) " ended" }),
+        ("Steps", html! { (text::steps_ended(run)) }),
         ("Started", html! { (when(run.started_at.as_ref())) @if let Some(by) = &by { " by " (by) } }),
         ("Expected by", when(run.expected_by.as_ref())),
         ("Ended", when(run.ended_at.as_ref())),

@@ -17,7 +17,7 @@ use std::{
 use prost_types::Timestamp;
 use quorus_proto::{
     REFERENCE_ENCODING,
-    v1::{Failure, Payload, RunBudget, RunStatus, ShardState, StepStatus},
+    v1::{Failure, Payload, Run, RunBudget, RunStatus, ShardState, StepStatus},
 };
 
 pub use command::{namespace_option, shell_word};
@@ -132,6 +132,14 @@ pub fn cut(text: &str, max: usize) -> String {
     if text.chars().count() <= max { text.to_owned() } else { text.chars().take(max.saturating_sub(1)).chain(['…']).collect() }
 }
 
+/// How many steps of a run have ended. In a run that has ended, the others will never begin.
+pub fn steps_ended(run: &Run) -> String {
+    match run.steps_total.saturating_sub(run.steps_ended) {
+        left if left > 0 && run.ended_at.is_some() => format!("{} ended, {left} not executed", run.steps_ended),
+        _ => format!("{} of {} ended", run.steps_ended, run.steps_total),
+    }
+}
+
 /// A number with a noun, for example `1 step` or `2 steps`.
 pub fn plural(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
@@ -151,6 +159,13 @@ mod tests {
     fn statuses_lose_their_prefix() {
         assert_eq!(run_status(RunStatus::Running), "running");
         assert_eq!(step_status(StepStatus::BackingOff), "backing_off");
+    }
+
+    #[test]
+    fn a_run_that_has_ended_has_no_steps_that_are_still_to_end() {
+        let run = Run { steps_ended: 2, steps_total: 7, ..Run::default() };
+        assert_eq!(steps_ended(&run), "2 of 7 ended");
+        assert_eq!(steps_ended(&Run { ended_at: Some(Timestamp::default()), ..run }), "2 ended, 5 not executed");
     }
 
     #[test]
