@@ -322,8 +322,16 @@ pub struct HttpDefinition {
     pub url: String,
     /// HTTP headers of the request.
     pub headers: BTreeMap<String, String>,
+    /// Template of a mapping that is added to the query of the URL.
+    pub query: Option<Value>,
     /// Template of the request body.
     pub body: Option<Value>,
+    /// Template of a mapping that is sent as a form.
+    pub form: Option<Value>,
+    /// A charset or `base64`, as which the response body is read. Empty: as the response says.
+    pub answer_encoding: String,
+    /// True if the output also has the response headers that carry credentials.
+    pub keep_credentials: bool,
     /// Response statuses that mean success, such as `200` or `2xx`.
     pub expect: Vec<String>,
     /// Maximum size of the response body. 0 means the default.

@@ -35,6 +35,15 @@ pub(crate) fn texts(receiver: &mut Receiver) -> Vec<&mut String> {
     }
 }
 
+/// The address of a receiver. Empty if it has the default one.
+pub(crate) fn url(receiver: &mut Receiver) -> &mut String {
+    match receiver {
+        Receiver::Pagerduty(PagerDutyReceiver { url, .. })
+        | Receiver::Slack(SlackReceiver { url, .. })
+        | Receiver::Http(HttpReceiver { url, .. }) => url,
+    }
+}
+
 /// Describes a receiver for people, without anything that may be secret.
 pub fn shown(receiver: Option<&Receiver>) -> String {
     match receiver {

@@ -1,6 +1,7 @@
 //! Puts the values of secrets into a receiver, and posts a message to it.
 
 use bytes::Bytes;
+use quorus_engine::{UrlPart, UrlValue, build_url};
 use quorus_node_base::net::http_url;
 use quorus_node_leader::actors::secret_places;
 use quorus_node_service::ServiceContext;
@@ -60,9 +61,11 @@ impl Sender {
             return Err(NotSent::for_all("this version does not know the kind of the receiver"));
         };
         let rules = self.system.secrets();
+        let address = format::url(&mut receiver).clone();
         let names = marked(&mut receiver).map_err(NotSent::for_all)?;
         let resolved = self.resolve(&rules, names.clone()).await?;
         format::texts(&mut receiver).into_iter().for_each(|text| *text = resolved.put_into_text(text));
+        *format::url(&mut receiver) = with_secrets(&address, |name| resolved.put_into_text(&marker(name))).map_err(NotSent::for_all)?;
         let Post { url, headers, body } = format::post(&receiver, message);
         let url = http_url::parse(&url).map_err(|why| NotSent::for_all(format!("its address {why}")))?;
         if let Some(name) = names.iter().find(|name| !is_allowed(&rules, name, &url)) {
@@ -95,6 +98,21 @@ fn marked(receiver: &mut Receiver) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
+/// Puts secrets into an address, by the rules for values in the URLs of steps. Secrets are often copied from a URL, so
+/// their escapes are not encoded again.
+fn with_secrets(address: &str, value_of: impl Fn(&str) -> String) -> Result<String, String> {
+    let found = secrets_in(address)?;
+    let values: Vec<String> = found.iter().map(|(_, name)| value_of(name)).collect();
+    let (mut parts, mut done) = (Vec::new(), 0);
+    for ((place, _), text) in found.iter().zip(&values) {
+        parts.extend((done < place.start).then(|| UrlPart::Written(&address[done..place.start])));
+        parts.push(UrlPart::Value(UrlValue { text, is_encoded: true, adds_parameters: false }));
+        done = place.end;
+    }
+    parts.push(UrlPart::Written(&address[done..]));
+    build_url(&parts).map_err(|fault| format!("a secret can't stand in its address: {}", fault.why))
+}
+
 /// True if the rule of a secret allows sending it to the host of this URL.
 fn is_allowed(rules: &SecretBook, name: &str, url: &Url) -> bool {
     let hosts = rules.get(name).and_then(|rules| rules.secret.spec.as_ref()).map_or(&[][..], |spec| spec.hosts.as_slice());
@@ -113,7 +131,11 @@ fn refused(error: &NotTaken, resolved: &Resolved) -> NotSent {
         NotTaken::Unanswered(_) => (&[][..], true),
         NotTaken::Refused { status, body, .. } => (&**body, !OF_MESSAGE.contains(status)),
     };
-    let said: String = String::from_utf8_lossy(body).chars().take(ANSWER_MAX).collect();
+    // A secret that is cut would not be recognised, so it is masked first.
+    let mut said = resolved.mask_text(&String::from_utf8_lossy(body)).into_owned();
+    if let Some((end, _)) = said.char_indices().nth(ANSWER_MAX) {
+        said = format!("{} [{} more bytes]", &said[..end], said.len() - end);
+    }
     let why = if said.trim().is_empty() { error.to_string() } else { format!("{error}: {}", said.trim()) };
     NotSent { why: resolved.mask_text(&why).into_owned(), for_all }
 }
@@ -134,6 +156,19 @@ mod tests {
         let Receiver::Http(HttpReceiver { url, headers }) = receiver else { panic!("it stays an HTTP receiver") };
         assert_eq!(url, format!("https://hooks.example/{}?a={}", marker("path"), marker("a")));
         assert_eq!(headers["authorization"], format!("Bearer {}", marker("token")));
+    }
+
+    #[test]
+    fn a_secret_does_not_change_the_address_around_it() {
+        let table = [
+            ("https://h/?key=${secrets.a}&n=1", "a+b&c%2F", "https://h/?key=a%2Bb%26c%2F&n=1"),
+            ("https://h/${secrets.a}/x", "T0/B#0", "https://h/T0/B%230/x"),
+            ("${secrets.a}", "https://h/a?b=c&d", "https://h/a?b=c&d"),
+            ("", "", ""),
+        ];
+        for (address, value, expected) in table {
+            assert_eq!(with_secrets(address, |_| value.to_owned()).unwrap(), expected);
+        }
     }
 
     #[test]

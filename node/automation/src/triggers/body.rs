@@ -8,6 +8,7 @@ use axum::{
 };
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
+use quorus_node_base::net::compression::{self, NotUnpacked};
 use quorus_node_request::wire::errors::reason;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
@@ -59,10 +60,28 @@ pub(crate) async fn read<'r>(
     }
 }
 
+/// Unpacks a body that is compressed. `held` gets the permits for the additional bytes.
+pub(crate) fn unpack<'r>(
+    headers: &HeaderMap,
+    body: Bytes,
+    room: &'r Semaphore,
+    held: &mut SemaphorePermit<'r>,
+) -> Result<Bytes, HookError> {
+    let unpacked = compression::unpack(headers, body, BODY_BYTES_MAX).map_err(|why| match why {
+        NotUnpacked::TooLarge(_) => HookError::new(StatusCode::PAYLOAD_TOO_LARGE, reason::PAYLOAD_TOO_LARGE, format!("the body {why}")),
+        _ => HookError::invalid(format!("the body {why}")),
+    })?;
+    while unpacked.len() > held.num_permits() * PART_BYTES {
+        held.merge(room.try_acquire().map_err(|_| HookError::busy())?);
+    }
+    Ok(unpacked)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
+    use std::{convert::Infallible, io::Read};
 
+    use flate2::{Compression, read::GzEncoder};
     use futures::stream;
 
     use super::*;
@@ -85,6 +104,20 @@ mod tests {
         assert_eq!(read_parts(2, &room).await, Ok((2 * PART_BYTES, 2)));
         assert_eq!(read_parts(3, &room).await, Err((503, "OVERLOADED".to_owned())));
         assert_eq!(room.available_permits(), 2);
+    }
+
+    #[test]
+    fn a_compressed_body_counts_with_its_unpacked_size() {
+        let mut part = Vec::new();
+        GzEncoder::new(&vec![b'x'; PART_BYTES][..], Compression::fast()).read_to_end(&mut part).unwrap();
+        let room = Semaphore::new(8);
+        let unpacked = |coding: &str, parts: usize| {
+            let headers = HeaderMap::from_iter([(header::CONTENT_ENCODING, coding.parse().unwrap())]);
+            let mut held = room.try_acquire().unwrap();
+            let unpacked = unpack(&headers, part.repeat(parts).into(), &room, &mut held);
+            unpacked.map(|bytes| (bytes.len(), held.num_permits())).map_err(|error| error.status.as_u16())
+        };
+        assert_eq!([unpacked("gzip", 2), unpacked("gzip", 9), unpacked("br", 1)], [Ok((2 * PART_BYTES, 2)), Err(413), Err(422)]);
     }
 
     #[tokio::test]

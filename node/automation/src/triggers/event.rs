@@ -4,11 +4,12 @@ use std::{option, sync::Arc, vec};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use percent_encoding::percent_decode_str;
+use quorus_node_base::net::charset::{self, media_type};
 use quorus_node_request::definitions::resource::short_hash;
 use quorus_proto::v1::{AlertUnit, EventFormat};
 use serde_json::{Map, Value};
 
-use super::{charset, post::Post};
+use super::post::Post;
 
 /// Maximum number of events in one request.
 const EVENTS_MAX: usize = 10_000;
@@ -106,11 +107,6 @@ fn bounded(events: Vec<Value>) -> Result<vec::IntoIter<Value>, String> {
     if events.len() > EVENTS_MAX { Err(format!("there are more than {EVENTS_MAX} events in one post")) } else { Ok(events.into_iter()) }
 }
 
-/// The media type of a content type, in lower case and without parameters.
-fn media_type(content_type: &str) -> String {
-    content_type.split(';').next().unwrap_or_default().trim().to_lowercase()
-}
-
 fn cloud_events(post: &Post) -> Result<Events, String> {
     match media_type(post.content_type()).as_str() {
         "application/cloudevents+json" => structured(post.json()?, &post.visible_headers()).map(Events::one),
@@ -192,7 +188,8 @@ fn read_data(content_type: &str, bytes: &[u8]) -> Result<Value, String> {
     if kind.is_empty() || kind == "application/json" || kind == "text/json" || kind.ends_with("+json") {
         return charset::json(content_type, bytes).map_err(|problem| format!("the data {problem}"));
     }
-    Ok(charset::text(content_type, bytes).unwrap_or_else(|| BASE64.encode(bytes)).into())
+    let text = charset::text(content_type, bytes).map_err(|why| format!("the data {why}: name its charset in the content type"))?;
+    Ok(text.unwrap_or_else(|| BASE64.encode(bytes)).into())
 }
 
 fn alerts(post: &Post, per: AlertUnit) -> Result<Events, String> {

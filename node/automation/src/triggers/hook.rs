@@ -34,11 +34,10 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use encoding_rs::mem::decode_latin1;
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use quorus_node_access::{Permission, Where, decide};
-use quorus_node_base::observe::names;
+use quorus_node_base::{net::charset, observe::names};
 use quorus_node_request::{
     definitions::{trigger, trigger::Definition},
     wire::{RequestContext, errors::reason, from_proto, to_proto},
@@ -220,7 +219,7 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
     let sender = if definition.auth.unsigned { check_sender(context, namespace, head).await } else { Ok(()) };
     let body = body::read(&head.headers, body, &hooks.room, &mut room).await?;
     sender?;
-    let headers = head.headers.iter().map(|(name, value)| (name.as_str().to_owned(), text_of(value)));
+    let headers = head.headers.iter().map(|(name, value)| (name.as_str().to_owned(), charset::header(value)));
     let mut post = Post::new(headers, body).with_query(head.uri.query().unwrap_or_default());
     let checked = auth::check(&definition.auth, definition.format, hooks.secrets.as_deref(), &post, context.clock.now()).await;
     checked.map_err(|error| match error {
@@ -240,6 +239,8 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
         return Err(HookError::new(StatusCode::SERVICE_UNAVAILABLE, reason::TRIGGER_PAUSED, format!("the trigger is paused{why}")));
     }
     hooks.check_owner(context, &owned((namespace, name), state.applied_by.as_ref(), &definition))?;
+    // A signature covers the bytes that were sent. And only a known sender may make the node unpack a body.
+    post.body = body::unpack(&head.headers, post.body, &hooks.room, &mut room)?;
     let principal = state.applied_by.map(to_proto::stored_principal);
     let owner = Owner { namespace, name, principal: principal.as_ref() };
     let outcomes = match events(definition.format, definition.per, &post) {
@@ -263,12 +264,6 @@ async fn check_sender(context: &ServiceContext, namespace: &str, head: &Parts) -
         ),
         _ => refusal.into(),
     })
-}
-
-/// A header as text. HTTP allows only ASCII, but some senders write UTF-8 or ISO 8859-1.
-fn text_of(value: &HeaderValue) -> String {
-    let bytes = value.as_bytes();
-    std::str::from_utf8(bytes).map_or_else(|_| decode_latin1(bytes).into_owned(), str::to_owned)
 }
 
 /// Logs which events failed and why, because many senders don't show the answer.
@@ -413,7 +408,7 @@ mod tests {
 
     #[test]
     fn a_sender_that_asks_may_post() {
-        let header = |response: &Response, name: &str| response.headers().get(name).map(text_of);
+        let header = |response: &Response, name: &str| response.headers().get(name).map(charset::header);
         let asked = permission(Some(&HeaderValue::from_static("eventgrid.example.org")));
         assert_eq!(asked.status(), StatusCode::OK);
         assert_eq!(header(&asked, "webhook-allowed-origin").as_deref(), Some("eventgrid.example.org"));
@@ -439,7 +434,7 @@ mod tests {
     #[test]
     fn headers_are_read_as_older_senders_write_them() {
         for bytes in ["ü".as_bytes(), b"\xfc"] {
-            assert_eq!(text_of(&HeaderValue::from_bytes(bytes).unwrap()), "ü");
+            assert_eq!(charset::header(&HeaderValue::from_bytes(bytes).unwrap()), "ü");
         }
     }
 }

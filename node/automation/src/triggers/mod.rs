@@ -3,7 +3,7 @@
 //! An event comes as `POST /hooks/{namespace}/{name}` to the HTTP port of any node. It passes these
 //! modules:
 //! - [`hook`]: finds the trigger, and [`refresh`] lets it wait for news of one that is unknown here.
-//! - [`body`]: reads the body, up to a limit.
+//! - [`body`]: reads and unpacks the body, up to a limit.
 //! - [`auth`]: checks who sends the event.
 //! - [`event`]: splits the request into events.
 //! - [`map`]: makes the request to start a run or to send a signal. The node's API carries it out.
@@ -17,7 +17,6 @@
 mod answer;
 pub mod auth;
 mod body;
-mod charset;
 pub mod event;
 pub mod hook;
 pub mod map;

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
+use quorus_node_base::net::charset;
 use serde_json::Value;
-
-use super::charset;
 
 /// Headers that expressions can never read, because they prove the identity of a sender.
 const HIDDEN_HEADERS: &[&str] = &["authorization", "cookie", "proxy-authorization", "webhook-signature"];
@@ -14,8 +13,8 @@ const HIDDEN_HEADERS: &[&str] = &["authorization", "cookie", "proxy-authorizatio
 /// A POST request with events.
 #[derive(Clone, Debug, Default)]
 pub struct Post {
-    /// Headers by name, in lower case.
-    headers: BTreeMap<String, String>,
+    /// The lines of each header, by its name in lower case.
+    headers: BTreeMap<String, Vec<String>>,
     /// The query in the URL, without the `?`.
     query: String,
     pub body: Bytes,
@@ -24,8 +23,11 @@ pub struct Post {
 impl Post {
     /// A request without a query.
     pub fn new(headers: impl IntoIterator<Item = (String, String)>, body: impl Into<Bytes>) -> Self {
-        let headers = headers.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-        Self { headers, query: String::new(), body: body.into() }
+        let mut lines = BTreeMap::<_, Vec<_>>::new();
+        for (name, value) in headers {
+            lines.entry(name.to_lowercase()).or_default().push(value);
+        }
+        Self { headers: lines, query: String::new(), body: body.into() }
     }
 
     /// Sets the query of the URL.
@@ -33,13 +35,14 @@ impl Post {
         Self { query: query.to_owned(), ..self }
     }
 
+    /// The last line of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).map(String::as_str)
+        self.headers.get(name)?.last().map(String::as_str)
     }
 
-    /// All headers of the request, ordered by name.
+    /// The last line of each header, ordered by name.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.headers.iter().filter_map(|(name, lines)| Some((name.as_str(), lines.last()?.as_str())))
     }
 
     /// Removes headers that only the check of the sender may read.
@@ -52,10 +55,10 @@ impl Post {
         form_field(&self.query, name)
     }
 
-    /// The headers that expressions can read.
+    /// The headers that expressions can read. The lines of a repeated header are joined.
     pub(crate) fn visible_headers(&self) -> Value {
-        let visible = self.headers().filter(|(name, _)| !HIDDEN_HEADERS.contains(name));
-        Value::Object(visible.map(|(name, value)| (name.to_owned(), value.into())).collect())
+        let visible = self.headers.iter().filter(|(name, _)| !HIDDEN_HEADERS.contains(&name.as_str()));
+        Value::Object(visible.map(|(name, lines)| (name.clone(), lines.join(", ").into())).collect())
     }
 
     pub(crate) fn content_type(&self) -> &str {
@@ -95,6 +98,12 @@ mod tests {
         // `curl -d` sends this content type unless it gets another one.
         assert_eq!(read(r#"{"ref": "a&payload={}"}"#), Ok(json!({"ref": "a&payload={}"})));
         assert!(read("ref=main").unwrap_err().starts_with("the body is not JSON"));
+    }
+
+    #[test]
+    fn expressions_read_all_lines_of_a_header() {
+        let post = Post::new(["a", "b"].map(|value| ("Via".to_owned(), value.to_owned())), "");
+        assert_eq!(post.visible_headers(), json!({"via": "a, b"}));
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! The TCP addresses of the nodes.
 //!
-//! [`http_client`], [`http_url`] and [`addresses`] are for calls to other services.
+//! [`http_client`], [`http_url`] and [`addresses`] are for calls to other services. [`compression`] and
+//! [`charset`] read the bodies that other services send.
 
 pub mod addresses;
+pub mod charset;
+pub mod compression;
 pub mod http_client;
 pub mod http_url;
 

@@ -123,8 +123,9 @@ impl<'d> Decider<'_, 'd, '_> {
             let is_given = self.draft.current(instance).is_some_and(|state| state.input.is_some());
             return Ok(is_given.then(|| Payload::json(&Value::Null)));
         };
-        let input = with.render(&self.draft.view(instance)).map_err(|error| error.into_failure("with"))?;
-        bounded_input(Payload::json(&input), "with").map(Some)
+        let field = task.builtin.map_or("with", crate::BuiltIn::kind);
+        let input = with.render(&self.draft.view(instance)).map_err(|error| error.into_failure(field))?;
+        bounded_input(Payload::json(&input), field).map(Some)
     }
 
     fn wake_time(&self, instance: &Instance<'d>, wait: &PlannedWait) -> Result<Timestamp, Failure> {

@@ -17,7 +17,7 @@ const ROOTS: &[(&str, &str)] = &[
     ("now", "not where only other documents are at hand"),
     ("response", "only in the `value` of a gate's `http` query"),
     ("run", "not where only other documents are at hand"),
-    ("secrets", "only in `with` of a task and in headers"),
+    ("secrets", "only in `with` of a task, in headers, and in `body` and `form` of `http`"),
     ("self", "only in `compensate`"),
     ("signal", "only in the `match` of a `signal` step"),
     ("steps", "not before the run has begun"),

@@ -10,6 +10,7 @@ use super::check::{Flaw, StepReference, Steps};
 use super::command::{self, Command};
 use super::error::EvaluationError;
 use super::expression::{Expression, Scope};
+use super::placed::{self, Syntax};
 use super::reading::Reading;
 use super::secret::{Secret, SecretReferences, is_secret_name, secret, secret_marker};
 use crate::{Payload, SECRET_MARKER};
@@ -30,6 +31,8 @@ pub(crate) enum Template {
     Value(Expression),
     /// A string that contains expressions.
     Text(Vec<Piece>),
+    /// A URL or a query that contains expressions.
+    Placed(Syntax, Vec<Piece>),
     /// An array that contains expressions.
     Array(Vec<Template>),
     /// An object that contains expressions.
@@ -115,13 +118,18 @@ impl Template {
         match (self, other) {
             (Self::Literal(one), Self::Literal(two)) => one == two,
             (Self::Value(one), Self::Value(two)) => one.source() == two.source(),
-            (Self::Text(one), Self::Text(two)) => one.len() == two.len() && one.iter().zip(two).all(|(one, two)| one.is_same_as(two)),
+            (Self::Text(one), Self::Text(two)) | (Self::Placed(_, one), Self::Placed(_, two)) => {
+                one.len() == two.len() && one.iter().zip(two).all(|(one, two)| one.is_same_as(two))
+            }
             (Self::Array(one), Self::Array(two)) => one.len() == two.len() && one.iter().zip(two).all(|(one, two)| one.is_same_as(two)),
             (Self::Object(one), Self::Object(two)) => {
                 one.len() == two.len() && one.iter().zip(two).all(|(one, two)| one.0 == two.0 && one.1.is_same_as(&two.1))
             }
             (Self::Command(one), Self::Command(two)) => one.is_same_as(two),
-            (Self::Literal(_) | Self::Value(_) | Self::Text(_) | Self::Array(_) | Self::Object(_) | Self::Command(_), _) => false,
+            (
+                Self::Literal(_) | Self::Value(_) | Self::Text(_) | Self::Placed(..) | Self::Array(_) | Self::Object(_) | Self::Command(_),
+                _,
+            ) => false,
         }
     }
 
@@ -142,6 +150,7 @@ impl Template {
                 let text = render_text(pieces, scope, *budget)?;
                 spend(budget, text.len() + 2).map(|()| Value::String(text))
             }
+            Self::Placed(syntax, pieces) => placed::render(*syntax, pieces, scope, budget),
             Self::Array(elements) => {
                 elements.iter().map(|element| element.render_within(scope, budget)).collect::<Result<_, _>>().map(Value::Array)
             }
@@ -193,7 +202,7 @@ pub(super) fn as_text(value: Value) -> String {
     }
 }
 
-const SMUGGLED: &str = "the value holds a reference to a secret; write `${secrets.<name>}` instead";
+pub(super) const SMUGGLED: &str = "the value holds a reference to a secret; write `${secrets.<name>}` instead";
 
 pub(super) fn secret_name(expression: &Expression, scope: &dyn Scope) -> Result<String, EvaluationError> {
     match expression.evaluate(scope)? {
@@ -458,6 +467,8 @@ fn literal_object(members: Vec<(String, Template)>) -> Template {
 fn into_literal(template: Template) -> Option<Value> {
     match template {
         Template::Literal(value) => Some(value),
-        Template::Value(_) | Template::Text(_) | Template::Array(_) | Template::Object(_) | Template::Command(_) => None,
+        Template::Value(_) | Template::Text(_) | Template::Placed(..) | Template::Array(_) | Template::Object(_) | Template::Command(_) => {
+            None
+        }
     }
 }

@@ -14,7 +14,11 @@
 //!   method: "POST",                  upper case
 //!   url: "https://...",
 //!   headers: {name: text},           secrets
-//!   body?: any JSON,                 a text is sent as it is, everything else as JSON
+//!   query?: {name: value},           added to the query of the URL
+//!   body?: any JSON,                 secrets; a text is sent as it is, everything else as JSON or as the form that the headers announce
+//!   form?: {name: value},            secrets
+//!   answer_encoding?: "base64",      or a charset
+//!   keep_credentials?: true,
 //!   expect: ["2xx", "404"],          statuses that mean success
 //!   max_body_bytes: 1048576,
 //!   allow_private: false,
@@ -22,8 +26,8 @@
 //! }
 //! ```
 //!
-//! Output: `{status, headers: {name: text}, body}`. The body is JSON if the response says so, else
-//! text. The `Idempotency-Key` is derived from the run's uid, the step instance and its generation,
+//! Output: `{status, headers: {name: text}, body, body_encoding?, hidden_headers?}`. The body is JSON
+//! if the response says so, else text or base64. The `Idempotency-Key` is derived from the run's uid, the step instance and its generation,
 //! so it is the same in every attempt.
 //!
 //! # `quorus.gate`

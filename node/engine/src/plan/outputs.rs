@@ -9,7 +9,13 @@ use crate::Kind;
 static HTTP: LazyLock<Value> = LazyLock::new(|| {
     json!({
         "type": "object",
-        "properties": {"status": {"type": "integer"}, "headers": {"type": "object", "additionalProperties": {"type": "string"}}, "body": true},
+        "properties": {
+            "status": {"type": "integer"},
+            "headers": {"type": "object", "additionalProperties": {"type": "string"}},
+            "body": true,
+            "body_encoding": {"type": "string"},
+            "hidden_headers": {"type": "array"},
+        },
         "additionalProperties": false,
     })
 });

@@ -53,6 +53,26 @@ fn request(plan: &Plan, id: &str, input: Value) -> Value {
     task.with.as_ref().unwrap().render(&Documents(input)).unwrap()
 }
 
+/// Renders the request of a step, and returns the text at this JSON pointer.
+fn text_in_request(kind: Kind, input: Value, pointer: &str) -> Result<String, String> {
+    let plan = one(kind);
+    let with = plan.steps[0].kind.task().unwrap().with.as_ref().unwrap();
+    let request = with.render(&Documents(input)).map_err(|error| error.to_string())?;
+    Ok(request.pointer(pointer).unwrap().as_str().unwrap().to_owned())
+}
+
+/// The URL that an `http` step calls.
+pub(crate) fn http_url(url: &str, input: Value) -> Result<String, String> {
+    text_in_request(Kind::Http(HttpDefinition { url: url.to_owned(), ..HttpDefinition::default() }), input, "/url")
+}
+
+/// The PromQL that a gate sends.
+pub(crate) fn gate_query(query: &str, input: Value) -> Result<String, String> {
+    let query = MetricQuery::Prometheus { url: "http://p".into(), query: query.into(), headers: BTreeMap::new(), allow_private: true };
+    let gate = GateDefinition { query: Some(query), condition: "value < 1".to_owned(), ..GateDefinition::default() };
+    text_in_request(Kind::Gate(gate), input, "/queries/value/prometheus/query")
+}
+
 fn headers(name: &str, value: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(name.to_owned(), value.to_owned())])
 }
@@ -81,6 +101,31 @@ fn http_becomes_a_request() {
         (Some(BuiltIn::Http), "quorus.http", vec!["token".to_owned()])
     );
     assert_eq!((step.timeout, task.attempt_timeout), (Some(Millis(3_600_000)), Millis(30_000)), "calls are bounded by default");
+}
+
+#[test]
+fn a_form_is_posted_and_may_have_secrets_like_a_body() {
+    let http = || HttpDefinition { url: "https://x.org".to_owned(), query: Some(json!("${input}")), ..HttpDefinition::default() };
+    let fields = Some(json!({"key": "${secrets.token}"}));
+    for (field, http) in [("form", HttpDefinition { form: fields.clone(), ..http() }), ("body", HttpDefinition { body: fields, ..http() })]
+    {
+        let plan = one(Kind::Http(http));
+        let request = request(&plan, "a", json!({"n": 1}));
+        assert_eq!((&request["method"], &request["query"]), (&json!("POST"), &json!({"n": 1})));
+        assert_eq!(request[field]["key"], "{{quorus.secret:token}}");
+        assert_eq!(plan.steps[0].kind.task().unwrap().secrets.names(None), ["token"]);
+    }
+}
+
+#[test]
+fn gates_and_sinks_encode_values_in_their_urls() {
+    let url = "https://x.org/?who=${input}";
+    let gate = GateDefinition { query: Some(prometheus(url)), condition: "value < 1".to_owned(), ..GateDefinition::default() };
+    let sinks = vec![SinkDefinition { http: url.to_owned(), ..SinkDefinition::default() }];
+    let emit = EmitDefinition { event_type: "t".to_owned(), sinks, ..EmitDefinition::default() };
+    for (kind, pointer) in [(Kind::Gate(gate), "/queries/value/prometheus/url"), (Kind::Emit(emit), "/sinks/0/http")] {
+        assert_eq!(text_in_request(kind, json!("R&D"), pointer).unwrap(), "https://x.org/?who=R%26D");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests of the engine as a whole: recorded scripts, random runs and large plans.
 
-mod builtin;
+pub(crate) mod builtin;
 mod children;
 mod commands;
 mod definition;

@@ -133,6 +133,7 @@ fn secrets_stand_only_where_they_are_resolved() {
     only("secret-not-allowed", "{steps: [{id: a, set: '${«secrets».x}'}]}");
     only("secret-not-allowed", "{steps: [{id: a, if: '«secrets».x == \"\"', set: 1}]}");
     only("secret-not-allowed", "{steps: [{id: a, http: {url: 'https://x.org/${«secrets».x}'}}]}");
+    only("secret-not-allowed", "{steps: [{id: a, http: {url: 'https://x.org', query: {key: '${«secrets».x}'}}}]}");
     only("secret-not-allowed", "{steps: [{id: a, workflow: {name: w}, with: '${«secrets».x}'}]}");
     only("secret-not-allowed", "{steps: [{id: a, task: {type: t}, with: '${size(«secrets».x)}'}]}");
     only("reserved-text", "{steps: [{id: a, task: {type: t}, with: '«{»{quorus.secret:x}}'}]}");
@@ -239,4 +240,21 @@ fn nesting_and_size_are_bounded() {
     let text = workflow(&format!("{{steps: [{inner}]}}"));
     let found = load(&text, "x").map(|_| ()).unwrap_err();
     assert_eq!(found.iter().map(|found| found.code.as_str()).collect::<Vec<_>>(), ["too-deep"], "{}", render_all(&found, &text, false));
+}
+
+#[test]
+fn queries_forms_and_bodies_are_checked() {
+    only("wrong-type", "{steps: [{id: a, http: {url: 'http://x', query: «a=1»}}]}");
+    only("wrong-type", "{steps: [{id: a, http: {url: 'http://x', form: {«a»: {b: 1}}}}]}");
+    only("more-than-one", "{steps: [{id: a, http: {url: 'http://x', body: 1, «form»: {a: 1}}}]}");
+    only("value-not-encoded", r#"{steps: [{id: a, http: {url: 'http://x', body: «'{"a": "${input.a}"}'»}}]}"#);
+}
+
+#[test]
+fn what_older_nodes_refuse_in_a_request_waits_for_format_4() {
+    let needs = |steps: &str| quorus_spec::needed_format(&plan(&format!("{{steps: [{steps}]}}")).workflow).map(|needed| needed.feature);
+    assert_eq!(needs("{id: a, http: {url: 'http://x', body: {a: '${ secrets.a }'}}}").unwrap(), "a secret in `body`");
+    assert_eq!(needs("{id: a, http: {url: 'http://x', headers: {a: '${secrets.a}'}, body: ['$${secrets.a}', '${input.secrets}']}}"), None);
+    let reader = "{id: a, http: {url: 'http://x'}}, {id: b, needs: [a], set: '${has(steps.a.output.body_encoding)}'}";
+    assert_eq!(needs(reader).unwrap(), "`output.body_encoding`");
 }

@@ -140,7 +140,7 @@ fn collect(value: &Value, host: fn(&str) -> Option<String>, hosts: &mut BTreeSet
                     ("queries", Value::Object(queries)) => queries.values().for_each(|query| collect(query, host, hosts)),
                     // Skip the fields with data of the workflow's author, which may look like a
                     // request.
-                    ("body" | "data" | "signal", _) => {}
+                    ("body" | "data" | "form" | "query" | "signal", _) => {}
                     _ => collect(member, host, hosts),
                 }
             }
@@ -175,6 +175,8 @@ mod tests {
             "queries": {"body": {"http": {"url": "https://one.example:8080/x"}}, "b": {"prometheus": {"url": "http://user@[::1]:9090/"}}},
             "sinks": [{"http": "https://two.example?q"}],
             "body": {"url": "https://not.example"},
+            "form": {"url": "https://not.example"},
+            "query": {"url": "https://not.example"},
         });
         let found = hosts(Some(&Payload::json(&request)));
         assert_eq!(found.into_iter().collect::<Vec<_>>(), ["::1", "one.example", "two.example"]);

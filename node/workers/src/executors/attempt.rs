@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorus_engine::Payload;
 use quorus_proto::v1::{self, task_outcome};
 use quorus_secrets::Resolved;
 use serde::{Serialize, de::DeserializeOwned};
@@ -89,7 +90,11 @@ impl Attempt {
     /// Parses the step's request.
     pub(super) fn request<T: DeserializeOwned>(&self) -> Result<T, Fault> {
         let data = self.task.input.as_ref().map_or(&b"null"[..], |input| &input.data);
-        serde_json::from_slice(data).map_err(|error| Fault::invalid(format!("the request can't be read: {error}")))
+        serde_json::from_slice(data).map_err(|error| {
+            // The position is in a document that the author has never seen.
+            let why = error.to_string().replace(&format!(" at line {} column {}", error.line(), error.column()), "");
+            Fault::invalid(format!("the request can't be read: {why}"))
+        })
     }
 
     /// Parses the checkpoint of an earlier attempt. `None` if there is none, or if it has another
@@ -210,21 +215,22 @@ async fn execute(services: Arc<Services>, mut attempt: Attempt) -> Ending {
     {
         return fault.ending();
     }
-    let ending = services.execute(&attempt).await;
-    let size = match &ending {
-        Ending::Succeeded(output) => output.data.len(),
-        _ => 0,
-    };
-    if size > quorus_engine::Payload::BYTES_MAX {
-        return too_large(size).ending();
+    match attempt.masked_ending(services.execute(&attempt).await) {
+        Ending::Succeeded(output) if output.data.len() > Payload::BYTES_MAX => too_large(output.data.len()).ending(),
+        Ending::Failed(mut failure) => {
+            if let Some(details) = failure.details.take_if(|details| details.data.len() > Payload::BYTES_MAX) {
+                let (bytes, max) = (details.data.len(), Payload::BYTES_MAX);
+                failure.message.push_str(&format!(" (without its details: they have {bytes} bytes as JSON, more than {max})"));
+            }
+            Ending::Failed(failure)
+        }
+        ending => ending,
     }
-    attempt.masked_ending(ending)
 }
 
 /// The failure for an output that is too large to be stored.
 pub(super) fn too_large(bytes: usize) -> Fault {
-    Fault::new("QuorusOutputTooLarge", format!("the output has {bytes} bytes, the bound is {}", quorus_engine::Payload::BYTES_MAX))
-        .non_retryable()
+    Fault::new("QuorusOutputTooLarge", format!("the output has {bytes} bytes as JSON, the bound is {}", Payload::BYTES_MAX)).non_retryable()
 }
 
 async fn put_secrets_in(services: &Services, attempt: &mut Attempt) -> Result<(), Fault> {

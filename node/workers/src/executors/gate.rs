@@ -62,6 +62,8 @@ enum NoData {
 const KEEP_EVERY: Duration = Duration::from_secs(10);
 /// How many warnings are stored, and returned in the output.
 const WARNINGS_MAX: usize = 10;
+/// Stands for the other warnings. It is sorted after them, because they begin with "query".
+const MORE_WARNINGS: &str = "there were more warnings, which are left out";
 
 /// The checkpoint for the next attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,15 +157,14 @@ impl Gate {
             };
             look.values.insert(name, value);
         }
+        shorten(&mut warnings);
         remarks.extend(warnings.iter().map(|warning| format!("partial data: {warning}")));
         self.say(attempt, remarks);
         if !self.judge.is_counting() {
             self.warnings.clear();
         }
         self.warnings.extend(warnings);
-        while self.warnings.len() > WARNINGS_MAX {
-            self.warnings.pop_last();
-        }
+        shorten(&mut self.warnings);
         let values = look.values.iter().filter_map(|(name, value)| Some((name.clone(), (*value)?))).collect();
         match self.judge.look(self.began.elapsed(), look) {
             GateVerdict::GoOn => {
@@ -214,6 +215,13 @@ impl Gate {
             // Queries change nothing in the outside world.
             Stop::Cancelled { .. } | Stop::LeaseLost => cancelled(true),
         }
+    }
+}
+
+fn shorten(warnings: &mut BTreeSet<String>) {
+    if let Some(first_left_out) = warnings.iter().nth(WARNINGS_MAX).cloned() {
+        warnings.retain(|warning| *warning < first_left_out);
+        warnings.insert(MORE_WARNINGS.to_owned());
     }
 }
 

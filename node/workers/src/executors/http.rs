@@ -3,6 +3,7 @@
 //! | answer | outcome | retried | in doubt |
 //! |---|---|---|---|
 //! | an expected status (2xx unless the step says otherwise) | succeeded | | |
+//! | the same, with a body that can't be read | failed | no | yes |
 //! | 408, 425, 429 | failed | yes, not before `Retry-After` | no |
 //! | 409 after an attempt in doubt | failed | yes, not before `Retry-After` | yes |
 //! | another 4xx | failed | no | no |
@@ -24,17 +25,19 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use quorus_engine::{Payload, PayloadFault};
+use quorus_node_base::net::charset;
 use reqwest::{
     Method,
     header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER},
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::{
     Services,
+    answer::Reading,
     attempt::{Attempt, Ending, Fault, Stop, cancelled, released, succeeded},
+    form,
     outgoing::{self, Answer, Call},
 };
 
@@ -46,9 +49,6 @@ pub(super) const TASK_TYPE: &str = "quorus.http";
 
 /// Default of [`HttpRequest::max_body_bytes`].
 const BODY_BYTES_DEFAULT: usize = 1024 * 1024;
-/// Response headers that are part of the step's output.
-const HEADERS_KEPT: &[&str] =
-    &["content-type", "content-length", "date", "etag", "last-modified", "link", "location", "retry-after", "x-request-id"];
 /// Upper limit for the wait that a `Retry-After` header asks for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -62,7 +62,15 @@ struct HttpRequest {
     #[serde(default)]
     headers: BTreeMap<String, Value>,
     #[serde(default)]
+    query: Option<Value>,
+    #[serde(default)]
     body: Option<Value>,
+    #[serde(default)]
+    form: Option<Value>,
+    #[serde(default)]
+    answer_encoding: Reading,
+    #[serde(default)]
+    keep_credentials: bool,
     #[serde(default)]
     expect: Vec<Value>,
     #[serde(default)]
@@ -146,21 +154,16 @@ fn not_begun(stop: &Stop) -> Ending {
 
 fn prepare(attempt: &Attempt) -> Result<(HttpRequest, Call), Fault> {
     let request: HttpRequest = attempt.request()?;
-    let url = outgoing::url(&request.url)?;
+    let mut url = outgoing::url(&request.url)?;
+    if let Some(query) = &request.query {
+        let parts = [url.query().unwrap_or_default().to_owned(), form::encode("query", query)?];
+        let query = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("&");
+        url.set_query((!query.is_empty()).then_some(&query));
+    }
     let method = Method::from_bytes(request.method.to_ascii_uppercase().as_bytes())
-        .map_err(|_| Fault::invalid(format!("`method` {:?} is not a valid HTTP header", request.method)))?;
+        .map_err(|_| Fault::invalid(format!("`method` {:?} is not a valid HTTP method", request.method)))?;
     let mut headers = headers(&request.headers, attempt)?;
-    let body = match &request.body {
-        None | Some(Value::Null) => None,
-        Some(Value::String(text)) => {
-            default_header(&mut headers, CONTENT_TYPE.as_str(), "text/plain; charset=utf-8");
-            Some(Bytes::from(text.clone()))
-        }
-        Some(value) => {
-            default_header(&mut headers, CONTENT_TYPE.as_str(), "application/json");
-            Some(Bytes::from(value.to_string()))
-        }
-    };
+    let body = body(&request, &mut headers)?;
     default_header(&mut headers, "idempotency-key", &attempt.task().idempotency_key);
     let body_max = request.max_body_bytes.unwrap_or(BODY_BYTES_DEFAULT).min(quorus_engine::Payload::BYTES_MAX);
     let call = Call {
@@ -175,6 +178,20 @@ fn prepare(attempt: &Attempt) -> Result<(HttpRequest, Call), Fault> {
         is_event: false,
     };
     Ok((request, call))
+}
+
+/// Encodes the body of the request, and sets its content type unless the step has one.
+fn body(request: &HttpRequest, headers: &mut HeaderMap) -> Result<Option<Bytes>, Fault> {
+    let says_form = headers.get(CONTENT_TYPE).is_some_and(|given| charset::media_type(&charset::header(given)) == form::MEDIA_TYPE);
+    let (content_type, text) = match (&request.form, &request.body) {
+        (Some(fields), _) => (form::MEDIA_TYPE, form::encode("form", fields)?),
+        (None, None | Some(Value::Null)) => return Ok(None),
+        (None, Some(Value::String(text))) => ("text/plain; charset=utf-8", text.clone()),
+        (None, Some(fields @ Value::Object(_))) if says_form => (form::MEDIA_TYPE, form::encode("body", fields)?),
+        (None, Some(value)) => ("application/json", value.to_string()),
+    };
+    default_header(headers, CONTENT_TYPE.as_str(), content_type);
+    Ok(Some(text.into()))
 }
 
 /// The headers that the step gives, and those that continue its trace.
@@ -213,16 +230,25 @@ fn verdict(request: &HttpRequest, asked: &reqwest::Url, answer: &Answer, attempt
         Ok(expected) => expected,
         Err(fault) => return fault.ending(),
     };
-    let output = output(answer);
-    if expected {
+    let body = answer.read_body(request.answer_encoding);
+    let unread = body.as_ref().err().map(|why| {
+        let remedy = if answer.body.is_ok() { " (set `answer_encoding` to its charset, or to `base64`)" } else { "" };
+        format!("; the body {why}{remedy}")
+    });
+    let output = answer.output(body.ok(), request.keep_credentials);
+    if expected && unread.is_none() {
         return succeeded(&output);
     }
     let (method, status) = (&request.method, answer.status);
-    let hint = match answer.leads_elsewhere() {
+    let hint = match answer.leads_elsewhere() && !expected {
         true => format!("; the {method} is not repeated where that leads: `expect: [{status}]` takes it as success"),
         false => String::new(),
     };
-    let message = format!("{method} {}{} answered {status}{hint}", asked.host_str().unwrap_or_default(), asked.path());
+    let (host, unread) = (asked.host_str().unwrap_or_default(), unread.unwrap_or_default());
+    let message = format!("{method} {host}{} answered {status}{hint}{unread}", asked.path());
+    if expected {
+        return Fault::new("QuorusHttpBody", message).details(&output).non_retryable().ending();
+    }
     refused(Fault::new("QuorusHttpStatus", message).details(&output), answer, attempt).ending()
 }
 
@@ -259,39 +285,6 @@ fn is_expected(expect: &[Value], status: u16) -> Result<bool, Fault> {
     Ok(false)
 }
 
-fn output(answer: &Answer) -> Value {
-    let mut headers = Map::new();
-    for name in HEADERS_KEPT {
-        if let Some(value) = answer.headers.get(*name) {
-            headers.insert((*name).to_owned(), String::from_utf8_lossy(value.as_bytes()).into());
-        }
-    }
-    json!({"status": answer.status, "headers": headers, "body": read(answer, exact)})
-}
-
-/// Parses JSON. Integers beyond 64 bits become strings, because numbers would be rounded.
-fn exact(json: &[u8]) -> Option<Value> {
-    match Payload::check(json, "") {
-        Err(PayloadFault::WideInteger(_)) => serde_json::from_str(&Payload::wide_integers_as_texts(std::str::from_utf8(json).ok()?)).ok(),
-        _ => serde_json::from_slice(json).ok(),
-    }
-}
-
-/// The body as JSON if it can be parsed, otherwise as text. Null if the body is empty.
-pub(super) fn body(answer: &Answer) -> Value {
-    read(answer, |json| serde_json::from_slice(json).ok())
-}
-
-fn read(answer: &Answer, parse: impl FnOnce(&[u8]) -> Option<Value>) -> Value {
-    if answer.body.is_empty() {
-        return Value::Null;
-    }
-    let text = || Value::from(String::from_utf8_lossy(&answer.body).into_owned());
-    let media = answer.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default().to_ascii_lowercase();
-    let json = media.is_empty() || media.split(';').next().is_some_and(|media| media.trim_end().ends_with("json"));
-    if json { parse(&answer.body).unwrap_or_else(text) } else { text() }
-}
-
 /// Reads the `Retry-After` header, which has seconds or a date.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
@@ -307,6 +300,8 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::executors::testing::{Bench, Stub};
 
@@ -318,7 +313,7 @@ mod tests {
         let output = Bench::new(TASK_TYPE, &request).output().await;
         assert_eq!(
             output,
-            json!({"status": 201, "headers": {"content-type": "application/json; charset=utf-8", "content-length": "24", "date": output["headers"]["date"], "etag": "\"7\""}, "body": {"id": 9_007_199_254_740_993_u64}})
+            json!({"status": 201, "headers": {"content-type": "application/json; charset=utf-8", "content-length": "24", "date": output["headers"]["date"], "etag": "\"7\"", "x-internal": "1"}, "body": {"id": 9_007_199_254_740_993_u64}})
         );
         let seen = &stub.requests()[0];
         assert_eq!((seen.method.as_str(), seen.path.as_str(), seen.query["a"].as_str()), ("POST", "/deploys", "b"));

@@ -12,6 +12,7 @@
 //!   the crate `quorus_lease`.
 //! - [`attempt`]: what an executor gets and returns. Inserts secrets, and masks them in results.
 //! - [`outgoing`]: HTTP calls, to allowed addresses ([`quorus_node_base::net::addresses`]), also after a [`redirect`].
+//! - [`answer`]: headers and bodies of answers as values. [`form`]: mappings as queries and forms.
 //! - One file for each kind of step.
 //!
 //! The request of a step is defined where plans make it: in the built-in steps of `quorus_engine`.
@@ -21,9 +22,11 @@
 //! - An attempt is stopped when its lease expires.
 //! - The value of a secret leaves an attempt only to where the workflow sends it.
 
+mod answer;
 mod attempt;
 mod cloud_event;
 mod emit;
+mod form;
 mod gate;
 mod http;
 mod operator;

@@ -64,9 +64,10 @@ impl OperatorClient {
         let answer = self.0.send(call).await.map_err(|error| NotTaken::Unanswered(error.to_string()))?;
         let hint =
             if answer.leads_elsewhere() { ", a redirect, which events don't follow: configure the address that it leads to" } else { "" };
+        let body = answer.body.unwrap_or_else(|why| format!("(the body of the answer {why})").into());
         match answer.status {
-            200..=299 => Ok(answer.body),
-            status => Err(NotTaken::Refused { status, hint, body: answer.body }),
+            200..=299 => Ok(body),
+            status => Err(NotTaken::Refused { status, hint, body }),
         }
     }
 

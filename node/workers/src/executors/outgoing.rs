@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A connection is only made to an allowed address, whatever the URL, the name service or a
 //!   redirect says.
-//! - An answer is read only up to a limit.
+//! - An answer is read and unpacked only up to a limit.
 //! - An error says whether the server may have received the request.
 
 use std::{error::Error as StdError, sync::Arc, time::Duration};
@@ -13,13 +13,14 @@ use quorus_node_base::{
     causes::with_causes,
     net::{
         addresses::{AllowedAddresses, Refusal},
+        compression::{self, NotUnpacked},
         http_client, http_url,
     },
 };
 use reqwest::{
     Client, ClientBuilder, Method, Response, Url,
     dns::{Addrs, Name, Resolve, Resolving},
-    header::{HeaderMap, HeaderName, HeaderValue, LOCATION},
+    header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue, LOCATION},
     redirect::Policy,
 };
 use tokio::time::Instant;
@@ -32,6 +33,8 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: usize = 5;
 /// How many idle connections are kept open for each host.
 const IDLE_MAX: usize = 16;
+/// By how many bytes a compressed body may be longer than its content.
+const PACKING_MAX: usize = 1024;
 
 /// HTTP client for built-in steps. Cheap to clone.
 #[derive(Clone)]
@@ -72,7 +75,8 @@ pub(super) struct Call {
 pub(super) struct Answer {
     pub(super) status: u16,
     pub(super) headers: HeaderMap,
-    pub(super) body: Bytes,
+    /// The unpacked body.
+    pub(super) body: Result<Bytes, NotUnpacked>,
     /// True after a 303 redirect: the request was carried out, and this is the answer to the GET
     /// that asked for its result.
     pub(super) of_result: bool,
@@ -106,7 +110,7 @@ pub(super) enum CallError {
     #[error("the connection to {host} broke: {why}")]
     Broken { host: String, why: String },
     /// The answer is longer than [`Call::body_max`].
-    #[error("the answer has more than {max} bytes")]
+    #[error("the body of the answer has more than {max} bytes")]
     TooLarge { max: usize },
     /// The HTTP client of this node could not be created, or the request could not be built.
     #[error("the node can't make calls: {0}")]
@@ -167,6 +171,9 @@ impl GuardedClient {
             // The library must not follow redirects. [`GuardedClient::send`] checks each one, and
             // sends it as a new request.
             .redirect(Policy::none())
+            // The library would unpack only one spelling of gzip, and report a damaged body as a broken connection.
+            .no_gzip()
+            .default_headers(HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("gzip"))]))
             .connect_timeout(CONNECT_WITHIN)
             .pool_max_idle_per_host(IDLE_MAX)
             .build()
@@ -198,7 +205,7 @@ impl GuardedClient {
                 let headers = response.headers().clone();
                 let body = match read(response, call.body_max).await {
                     Ok(body) => body,
-                    Err(_) if call.is_event => Bytes::new(),
+                    Err(_) if call.is_event => Ok(Bytes::new()),
                     Err(Unread::TooLarge) => return Err(CallError::TooLarge { max: call.body_max }),
                     Err(Unread::Broken(error)) => return Err(history.explain(error, &host)),
                 };
@@ -219,15 +226,20 @@ enum Unread {
     Broken(reqwest::Error),
 }
 
-async fn read(mut response: Response, max: usize) -> Result<Bytes, Unread> {
+/// Reads a body of at most `max` bytes. One that can't be unpacked is still an answer, with a status that counts.
+async fn read(mut response: Response, max: usize) -> Result<Result<Bytes, NotUnpacked>, Unread> {
+    let packed_max = if response.headers().contains_key(CONTENT_ENCODING) { max + PACKING_MAX } else { max };
     let mut body = BytesMut::new();
     while let Some(chunk) = response.chunk().await.map_err(Unread::Broken)? {
-        if body.len() + chunk.len() > max {
+        if body.len() + chunk.len() > packed_max {
             return Err(Unread::TooLarge);
         }
         body.extend_from_slice(&chunk);
     }
-    Ok(body.freeze())
+    match compression::unpack(response.headers(), body.freeze(), max) {
+        Err(NotUnpacked::TooLarge(_)) => Err(Unread::TooLarge),
+        unpacked => Ok(unpacked),
+    }
 }
 
 /// The state of a call after earlier requests, such as redirects.
@@ -274,8 +286,9 @@ pub(super) fn url(text: &str) -> Result<Url, Fault> {
 
 /// Parses a header from a workflow.
 pub(super) fn header(name: &str, value: &str, confidential: bool) -> Result<(HeaderName, HeaderValue), Fault> {
-    let parsed = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
-    let (name, mut value) = parsed.ok_or_else(|| Fault::invalid(format!("header {name:?} is not a valid HTTP header")))?;
+    let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| Fault::invalid(format!("{name:?} is not a valid name of a header")))?;
+    let why = "has a line break or another control character; `trim()` removes the line break after the output of a command";
+    let mut value = HeaderValue::from_str(value).map_err(|_| Fault::invalid(format!("the value of the header `{name}` {why}")))?;
     value.set_sensitive(confidential);
     Ok((name, value))
 }

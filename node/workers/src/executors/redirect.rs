@@ -59,7 +59,9 @@ pub(super) fn next(mut sent: Request, status: u16, answer: &HeaderMap, confident
 }
 
 fn location(from: &Url, answer: &HeaderMap) -> Option<Url> {
-    let text = String::from_utf8_lossy(answer.get(header::LOCATION)?.as_bytes());
+    // Bytes beyond ASCII go back to the server as they came, whatever their charset is.
+    let escaped = |byte: &u8| if byte.is_ascii() { char::from(*byte).to_string() } else { format!("%{byte:02X}") };
+    let text: String = answer.get(header::LOCATION)?.as_bytes().iter().map(escaped).collect();
     let mut to = http_url::parse(from.join(&text).ok()?.as_str()).ok()?;
     // The credentials must not come from the server that sends the redirect.
     to.set_username("").and_then(|()| to.set_password(None)).ok()?;

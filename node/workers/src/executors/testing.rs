@@ -43,7 +43,7 @@ impl Seen {
     }
 }
 
-type Script = Arc<Mutex<Vec<(u16, String, String)>>>;
+type Script = Arc<Mutex<Vec<(u16, String, Bytes)>>>;
 
 /// An HTTP server for tests. Its paths:
 /// - `/ok` answers `"fine"`.
@@ -88,7 +88,13 @@ impl Stub {
 
     /// Sets the next answers: status, headers as `name: value` lines, and body.
     pub(super) fn script(&self, answers: &[(u16, &str, &str)]) {
-        *self.script.lock() = answers.iter().map(|(status, headers, body)| (*status, (*headers).to_owned(), (*body).to_owned())).collect();
+        *self.script.lock() =
+            answers.iter().map(|(status, headers, body)| (*status, (*headers).to_owned(), (*body).to_owned().into())).collect();
+    }
+
+    /// Sets one answer, whose body need not be text.
+    pub(super) fn answer_with(&self, status: u16, headers: &str, body: &[u8]) {
+        *self.script.lock() = vec![(status, headers.to_owned(), Bytes::copy_from_slice(body))];
     }
 
     /// Returns the address of a server that reads a request and closes the connection.
@@ -143,7 +149,7 @@ async fn answer(State((requests, script)): State<(Arc<Mutex<Vec<Seen>>>, Script)
     let (status, headers, body) = {
         let mut script = script.lock();
         match script.len() {
-            0 => (StatusCode::NOT_FOUND.as_u16(), String::new(), String::new()),
+            0 => (StatusCode::NOT_FOUND.as_u16(), String::new(), Bytes::new()),
             1 => script[0].clone(),
             _ => script.remove(0),
         }
@@ -205,7 +211,7 @@ impl Bench {
     pub(super) fn new(task_type: &str, request: &Value) -> Self {
         let signalled = Arc::<Signalled>::default();
         let allowed_addresses = AllowedAddresses::new(vec!["127.0.0.0/8".parse().unwrap()]);
-        let secrets = Secrets::from_environment().with_value("token", "s3cr3t-value");
+        let secrets = Secrets::from_environment().with_value("token", "s3cr3t-value").with_value("odd", "a&b +~*\"");
         let services = Arc::new(Services::new(allowed_addresses, secrets, signalled.clone()));
         let task = v1::Task {
             lease: "lease".into(),

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::http::literal;
-use crate::expr::{GateCondition, ResponseValue, Template};
+use crate::expr::{GateCondition, ResponseValue, Syntax, Template};
 use crate::plan::Problem;
 use crate::plan::check_fields::zero;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
@@ -125,7 +125,7 @@ impl Compiler<'_> {
                 }
                 let members = vec![
                     ("url".to_owned(), self.url(at, &format!("{below}.url"), url)),
-                    ("query".to_owned(), self.text(at, &format!("{below}.query"), query)),
+                    ("query".to_owned(), self.text(at, &format!("{below}.query"), query).placed(Syntax::PromQl)),
                     ("headers".to_owned(), self.headers(at, &format!("{below}.headers"), headers)),
                     literal("allow_private", json!(allow_private)),
                 ];

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::HttpDefinition;
-use crate::expr::Template;
+use crate::expr::{Syntax, Template};
+use crate::plan::Problem;
+use crate::plan::check_names::no_expression;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
 
 /// Maximum size of a response body. A larger one might not fit into an output, together with the
@@ -20,7 +22,7 @@ impl Compiler<'_> {
             let message = format!("`{}` is not an HTTP method", http.method.escape_debug());
             self.error(format!("{path}.method"), "invalid-method", message, "for example GET, POST, PUT or DELETE");
         }
-        let method = match (http.method.as_str(), &http.body) {
+        let method = match (http.method.as_str(), http.body.as_ref().or(http.form.as_ref())) {
             ("", None) => "GET".to_owned(),
             ("", Some(_)) => "POST".to_owned(),
             (method, _) => method.to_ascii_uppercase(),
@@ -50,13 +52,58 @@ impl Compiler<'_> {
             literal("allow_private", json!(http.allow_private)),
             literal("on_crash", json!(if http.fail_on_crash { "fail" } else { "retry" })),
         ];
-        if let Some(body) = &http.body {
-            members.push(("body".to_owned(), self.template(at, ".http.body", body)));
+        if let Some(query) = &http.query {
+            members.push(("query".to_owned(), self.parameters(at, ".http.query", query)));
         }
+        if let Some(form) = &http.form {
+            members.push(("form".to_owned(), self.parameters(&at.with_secrets(), ".http.form", form)));
+        }
+        if let Some(body) = &http.body {
+            self.check_body(&path, http);
+            members.push(("body".to_owned(), self.template(&at.with_secrets(), ".http.body", body)));
+        }
+        if http.answer_encoding.contains("${") {
+            self.problems.push(no_expression(&format!("{path}.answer_encoding"), "the encoding of the answer"));
+        }
+        members.extend((!http.answer_encoding.is_empty()).then(|| literal("answer_encoding", json!(http.answer_encoding))));
+        members.extend(http.keep_credentials.then(|| literal("keep_credentials", json!(true))));
         Template::object(members)
     }
 
-    /// Compiles a URL. One without expressions is also checked.
+    /// Compiles the mapping of a query or a form. The executor checks what expressions return.
+    fn parameters(&mut self, at: &ExpressionPosition, below: &str, mapping: &Value) -> Template {
+        let path = format!("{}{below}", at.path);
+        let template = self.template(at, below, mapping);
+        if !mapping.is_object() && !matches!(template, Template::Value(_)) {
+            self.error(path.clone(), "wrong-type", "this must be a mapping from names to values", "for example {page: \"${input.page}\"}");
+        }
+        let is_nested = |value: &Value| value.is_object() || value.is_array();
+        for (name, member) in mapping.as_object().into_iter().flatten() {
+            if member.as_array().map_or(member.is_object(), |list| list.iter().any(is_nested)) {
+                let hint = "give each part a name of its own, as the service expects it";
+                self.error(format!("{path}.{name}"), "wrong-type", "a query or form can't express a nested value", hint);
+            }
+        }
+        template
+    }
+
+    fn check_body(&mut self, path: &str, http: &HttpDefinition) {
+        if http.form.is_some() {
+            self.error(format!("{path}.form"), "more-than-one", "a request has either a `body` or a `form`", "remove one of them");
+        }
+        let Some(text) = http.body.as_ref().and_then(Value::as_str) else { return };
+        let hint = if text.trim_start().starts_with(['{', '[']) && text.contains("\"${") {
+            "write `body` as a mapping or a list, which is sent as JSON"
+        } else if text.contains("=${") && http.headers.values().any(|value| value.contains("urlencoded")) {
+            "write the fields as a mapping in `form`"
+        } else {
+            return;
+        };
+        let message = "a text is sent as it is, so a value with a quote or `&` would change the fields around it";
+        self.problems.push(Problem::error(format!("{path}.body"), "value-not-encoded", message).with_hint(hint).as_warning());
+    }
+
+    /// Compiles a URL, whose values are encoded for their places. One without expressions is also checked.
     pub(super) fn url(&mut self, at: &ExpressionPosition, below: &str, url: &str) -> Template {
         let path = || format!("{}{below}", at.path);
         if url.is_empty() {
@@ -70,7 +117,7 @@ impl Compiler<'_> {
             let message = format!("`{}` is not an http or https URL", text.escape_debug());
             self.error(path(), "invalid-url", message, "for example https://hooks.example.org/release");
         }
-        template
+        template.placed(Syntax::Url)
     }
 
     /// Compiles HTTP headers. Their values may contain secrets.

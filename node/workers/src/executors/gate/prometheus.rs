@@ -9,16 +9,15 @@
 //! | 503 | the query timed out or was aborted |
 //! | another | it comes from a proxy in front of Prometheus |
 
+use quorus_node_base::net::charset;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::query::{QueryAnswer, QueryError};
-use crate::executors::outgoing::Answer;
+use crate::executors::{answer::Reading, outgoing::Answer};
 
 /// How many characters of an error or a warning are kept.
 const MESSAGE_MAX: usize = 300;
-/// How many warnings of one answer are kept.
-const WARNINGS_MAX: usize = 5;
 
 #[derive(Debug, Default, Deserialize)]
 struct Document {
@@ -37,12 +36,13 @@ struct Data {
 
 /// Reads a number from an answer: a scalar, or a vector with one element.
 pub(super) fn read(answer: &Answer) -> Result<QueryAnswer, QueryError> {
-    let document: Option<Document> = serde_json::from_slice(&answer.body).ok();
+    let json = answer.bytes().and_then(|bytes| charset::json(&answer.content_type(), bytes));
+    let document: Option<Document> = json.ok().and_then(|json| serde_json::from_value(json).ok());
     let document = match document {
         Some(document) if (200..300).contains(&answer.status) && document.status.as_deref() == Some("success") => document,
         document => {
             let error = document.and_then(|document| document.error).filter(|error| !error.is_empty());
-            let why = error.unwrap_or_else(|| String::from_utf8_lossy(&answer.body).into_owned());
+            let why = error.unwrap_or_else(|| said(answer));
             let why = format!("Prometheus answered {}: {}", answer.status, shortened(&why));
             return Err(if answer.status == 400 { QueryError::wrong(why) } else { QueryError::Retryable(why) });
         }
@@ -70,7 +70,7 @@ pub(super) fn read(answer: &Answer) -> Result<QueryAnswer, QueryError> {
             return Err(QueryError::wrong(why));
         }
     };
-    let warnings = document.warnings.iter().flatten().take(WARNINGS_MAX).map(|warning| shortened(warning)).collect();
+    let warnings = document.warnings.iter().flatten().map(|warning| shortened(warning)).collect();
     Ok(QueryAnswer { value, warnings })
 }
 
@@ -80,12 +80,26 @@ fn sample(pair: &Value) -> Result<f64, QueryError> {
     text.parse().map_err(|_| QueryError::Retryable(format!("Prometheus' value {text:?} is not a number")))
 }
 
+/// The body of an answer that has no error of Prometheus, for people.
+fn said(answer: &Answer) -> String {
+    match answer.read_body(Reading::Announced).map(|body| body.value) {
+        Ok(Value::Null) => String::new(),
+        Ok(Value::String(text)) => text,
+        Ok(value) => value.to_string(),
+        Err(why) => format!("the body {why}"),
+    }
+}
+
 fn unreadable() -> QueryError {
     QueryError::Retryable("Prometheus' answer can't be read".to_owned())
 }
 
 fn shortened(text: &str) -> String {
-    text.trim().chars().take(MESSAGE_MAX).collect()
+    let text = text.trim();
+    match text.char_indices().nth(MESSAGE_MAX) {
+        Some((end, _)) => format!("{} [{} more bytes]", &text[..end], text.len() - end),
+        None => text.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -96,7 +110,7 @@ mod tests {
     use super::*;
 
     fn answered(status: u16, body: &str) -> Result<QueryAnswer, QueryError> {
-        read(&Answer { status, headers: HeaderMap::new(), body: body.to_owned().into(), of_result: false })
+        read(&Answer { status, headers: HeaderMap::new(), body: Ok(body.to_owned().into()), of_result: false })
     }
 
     fn value(body: &str) -> Option<f64> {
@@ -122,6 +136,7 @@ mod tests {
         assert_eq!(value(&vector(&series("+Inf"))), Some(f64::INFINITY));
         assert!(value(&vector(&series("NaN"))).unwrap().is_nan());
         assert_eq!(value(&vector("")), None);
+        assert_eq!(value(&format!("\u{feff}{}", vector(&series("2")))), Some(2.0));
         assert_eq!(value(r#"{"status":"success","data":{"resultType":"scalar","result":[1732490000.781,"42"]}}"#), Some(42.0));
         let (why, for_good) = refusal(200, &vector(&format!("{0},{0}", series("1"))));
         assert!(why.contains("2 series") && !for_good, "the next deployment may end that: {why}");
@@ -149,7 +164,7 @@ mod tests {
         assert_eq!(refusal(503, &error("timeout", "query timed out")), ("Prometheus answered 503: query timed out".to_owned(), false));
         assert_eq!(refusal(502, "bad gateway\n"), ("Prometheus answered 502: bad gateway".to_owned(), false));
         let long = refusal(500, &"x".repeat(1000)).0;
-        assert_eq!(long.len(), "Prometheus answered 500: ".len() + MESSAGE_MAX);
+        assert_eq!(long, format!("Prometheus answered 500: {} [700 more bytes]", "x".repeat(MESSAGE_MAX)));
     }
 
     #[test]

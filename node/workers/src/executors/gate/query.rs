@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use super::prometheus;
 use crate::executors::{
     Services,
+    answer::Reading,
     attempt::{Attempt, Fault},
-    http::{self, headers},
+    http::headers,
     outgoing::{self, Answer, Call, CallError},
 };
 
@@ -59,7 +60,7 @@ pub(super) struct Query {
 
 enum Read {
     Prometheus,
-    Http(ResponseValue),
+    Http { number: ResponseValue, reads_body: bool },
 }
 
 /// The result of a query.
@@ -117,7 +118,7 @@ impl Query {
                 })?;
                 Ok(Self {
                     call: call(outgoing::url(&spec.url)?, headers(&spec.headers, attempt)?, spec.allow_private),
-                    read: Read::Http(number),
+                    read: Read::Http { number, reads_body: spec.value.contains("body") },
                 })
             }
         }
@@ -131,7 +132,7 @@ impl Query {
         })?;
         match &self.read {
             Read::Prometheus => prometheus::read(&answer),
-            Read::Http(number) => match number.of(&Arc::new(response(&answer))) {
+            Read::Http { number, reads_body } => match number.of(&Arc::new(response(&answer, *reads_body)?)) {
                 Ok(value) => Ok(QueryAnswer { value, warnings: Vec::new() }),
                 Err(why) => Err(QueryError::Retryable(format!("`value`: {why}"))),
             },
@@ -139,8 +140,12 @@ impl Query {
     }
 }
 
-/// The variable `response` for the expression of an HTTP query.
-fn response(answer: &Answer) -> Value {
-    let headers = answer.headers.iter().map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into()));
-    json!({"status": answer.status, "headers": Value::Object(headers.collect()), "body": http::body(answer)})
+/// The variable `response` for the expression of an HTTP query. It is not stored, so it has all headers.
+fn response(answer: &Answer, reads_body: bool) -> Result<Value, QueryError> {
+    let body = match answer.read_body(Reading::Announced) {
+        Ok(body) => body.value,
+        Err(why) if reads_body => return Err(QueryError::Retryable(format!("the body of the answer {why}"))),
+        Err(_) => Value::Null,
+    };
+    Ok(json!({"status": answer.status, "headers": answer.header_values(), "body": body}))
 }

@@ -244,3 +244,28 @@ async fn a_condition_that_is_none_fails_and_never_means_false() {
         );
     }
 }
+
+#[tokio::test]
+async fn warnings_that_are_left_out_are_announced() {
+    let stub = Stub::start().await;
+    let mut answer: Value = serde_json::from_str(&vector(&["0.01"])).unwrap();
+    answer["warnings"] = (0..12).map(|store| format!("store {store} is down")).collect();
+    script(&stub, &[(200, answer.to_string())]);
+    let output = gate(&stub, &json!({})).output().await;
+    assert_eq!(output["warnings"].as_array().unwrap()[WARNINGS_MAX..], [MORE_WARNINGS]);
+}
+
+#[tokio::test]
+async fn a_query_reads_the_answer_as_an_http_step_does() {
+    let stub = Stub::start().await;
+    let reading = |value: &str| {
+        let query = json!({"http": {"url": stub.base(), "value": value, "allow_private": true}});
+        gate(&stub, &json!({"queries": {"value": query}}))
+    };
+    stub.answer_with(200, "content-type: application/json; charset=iso-8859-1\nx-a: 1\nx-a: 2", b"{\"\xfc\": 0.01}");
+    assert_eq!(reading("response.headers['x-a'] == '1, 2' ? response.body['ü'] : -1.0").output().await["values"]["value"], 0.01);
+    stub.answer_with(200, "content-encoding: br", b"{}");
+    let failure = reading("has(response.body.errors) ? 1.0 : 0.0").failure().await;
+    assert!(failure.message.contains("compressed with \"br\""), "{failure:?}");
+    assert_eq!(reading("response.status == 200 ? 0.01 : 1.0").output().await["values"]["value"], 0.01);
+}
