@@ -20,6 +20,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     alertmanager) has prometheus-alertmanager amtool || echo "apt-get install prometheus-alertmanager" ;;
     axe) [[ -d $npm/axe/node_modules/axe-core ]] || echo "scripts/axe.sh" ;;
     browser) has chromium chromedriver || echo "apt-get install chromium chromium-driver" ;;
+    celspec) [[ -n ${QUORUS_CEL_SPEC:-} ]] || echo "set QUORUS_CEL_SPEC to a folder with string_ext.textproto and encoders_ext.textproto of cel-spec" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;

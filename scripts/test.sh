@@ -50,8 +50,8 @@ for need in $names; do
         count=$((count + 1))
     done < <(grep "^$need " <<<"$needs")
     notes+=("test: $count skipped without $need; to run them: $remedy")
-    # The recorded instances are no part of the project, and no script can install them.
-    if [[ -n ${QUORUS_SKIP_NOTHING:-} && $need != wfinstances ]]; then
+    # These data sets are no part of the project, and no script can install them.
+    if [[ -n ${QUORUS_SKIP_NOTHING:-} && $need != wfinstances && $need != celspec ]]; then
         echo "test: $need is missing, and no test may be skipped: $remedy" >&2
         refused=1
     fi

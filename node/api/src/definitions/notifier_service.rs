@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_engine::Formula;
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
-use quorus_node_service::system::change::change_resource;
+use quorus_node_service::system::change::{change_resource, check_extension};
 use quorus_node_state::system::notifier_entry;
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
@@ -22,6 +23,8 @@ impl NotifierService for Api {
         if !problems.is_empty() {
             return Err(errors::invalid(problems));
         }
+        let condition = notifier.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_spec::NOTIFIER_ROOTS).ok());
+        check_extension(&self.context, condition.and_then(|condition| condition.extension()))?;
         let name = notifier.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default();
         let (changed, revision) =
             change_resource(&self.context, &request_context, notifier_entry(&name), notifier.encode_to_vec().into(), principal).await?;

@@ -1,7 +1,7 @@
 //! The service for schedules: apply, read, list, delete, pause, resume, fire, backfill. Changes go
 //! to the leader of group 0, which also starts the runs when they are due.
 
-use quorus_engine::Timestamp;
+use quorus_engine::{FormulaTemplate, Timestamp};
 use quorus_node_automation::schedules::{
     decide,
     firing::owned,
@@ -14,7 +14,7 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     LeaderCall,
-    system::change::{named, propose, propose_at, refused},
+    system::change::{check_extension, named, propose, propose_at, refused},
     version_of,
 };
 use quorus_node_state::{
@@ -48,6 +48,7 @@ impl ScheduleService for Api {
         let _permit = self.context.admission.change()?;
         let mut schedule = message.schedule.clone().unwrap_or_default();
         let mut definition = schedule::compile(&schedule).map_err(|problems| refused(&problems))?;
+        check_extension(&self.context, definition.input.as_ref().and_then(FormulaTemplate::extension))?;
         self.context.system.leave_out(&mut definition);
         if let Some(problem) = schedule::never_fires(&schedule, &definition, self.context.clock.now()) {
             return Err(refused(&[problem]));

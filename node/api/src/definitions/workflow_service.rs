@@ -19,7 +19,6 @@ use quorus_node_service::{
     },
 };
 use quorus_node_state::{
-    formats::Format,
     limits::hosts_by_step,
     system::{SystemAnswer, SystemCommand, WorkflowVersion},
 };
@@ -59,10 +58,7 @@ impl WorkflowService for Api {
         // message.
         let (namespace, name) = names(Some(&checked.workflow));
         origin::is_about(&namespace, &name);
-        let active = self.context.system.format();
-        if let Some(needed) = quorus_spec::needed_format(&checked.workflow).filter(|needed| needed.format > active.number()) {
-            return Err(errors::format_not_active(&format!("{} can be used", needed.feature), Format::from_number(needed.format), active));
-        }
+        change::check_format(&self.context, quorus_spec::needed_format(&checked.workflow))?;
         checked.warnings.extend(vouching::warning(&self.context, &checked.plan));
         checked.warnings.extend(recursion::warnings(&self.context, &checked.plan));
         let group = self.context.system_group()?;

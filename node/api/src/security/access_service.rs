@@ -1,7 +1,7 @@
 //! The service for access rules: grants, issuers, keys, and questions about them.
 
 use prost::Message;
-use quorus_engine::Timestamp;
+use quorus_engine::{Formula, Timestamp};
 use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide};
 use quorus_node_base::api_key;
 use quorus_node_request::{
@@ -9,6 +9,7 @@ use quorus_node_request::{
     caller::Caller,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
+use quorus_node_service::system::change::check_extension;
 use quorus_node_state::{
     codec,
     formats::Format,
@@ -41,6 +42,8 @@ impl AccessService for Api {
         if !problems.is_empty() {
             return Err(errors::invalid(problems));
         }
+        let mut rules = access.spec.iter().flat_map(|spec| &spec.issuer).flat_map(|issuer| &issuer.rules);
+        check_extension(&self.context, rules.find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension()))?;
         let name = rules_entry(&access.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default());
         let entry = Some(Entry::Access(access.encode_to_vec().into()));
         let (changed, revision) = self.change_access(&request_context, name, entry, principal).await?;

@@ -82,6 +82,8 @@ pub(super) struct Checker<'a> {
     pub(super) output_guarded: bool,
     /// Variables of the comprehensions around the current node.
     pub(super) variables: Vec<String>,
+    /// The first extension of CEL that the expression calls.
+    pub(super) extension: Option<&'static str>,
 }
 
 impl Checker<'_> {
@@ -368,30 +370,7 @@ impl Checker<'_> {
     }
 
     fn call(&mut self, id: u64, call: CallExpr, depth: usize) -> Expr {
-        let CallExpr { func_name, target, args } = call;
-        let is_operator = !func_name.starts_with(|c: char| c.is_ascii_alphabetic());
-        if let Some(target) = &target
-            && let Expr::Ident(name) = &target.expr
-            && name == "optional"
-            && ["none", "of", "ofNonZeroValue"].contains(&func_name.as_str())
-        {
-            let target = Some(target.clone());
-            let args = args.into_iter().map(|arg| self.rewrite(arg, depth + 1)).collect();
-            return Expr::Call(CallExpr { func_name, target, args });
-        }
-        if !is_operator && !env::FUNCTIONS.contains(&func_name.as_str()) {
-            let usage = env::MACROS.iter().find(|(name, _)| *name == func_name).map(|(_, usage)| format!("write `{usage}`"));
-            let names = env::FUNCTIONS.iter().copied().chain(env::MACROS.iter().map(|(name, _)| *name));
-            let message = if usage.is_some() {
-                format!("`{func_name}` is not called like this")
-            } else {
-                format!("there is no function `{func_name}`")
-            };
-            let hint = usage.or_else(|| did_you_mean(&func_name, names));
-            // The parser reports the position of the opening bracket, not that of the name.
-            let offset = (self.offset_of)(id).map(|offset| offset.saturating_sub(func_name.len()));
-            self.flaws.push(Flaw { offset, code: "unknown-function", message, hint, warning: false });
-        }
+        let CallExpr { func_name, target, args } = self.callee(id, call);
         if func_name == operators::DIVIDE && args.len() == 2 && self.is_int(&args[0]) && self.is_int(&args[1]) {
             let hint = "write double(a) / b, or int(double(a) / b)".to_owned();
             self.flaw(id, "int-division", "int / int would drop the remainder", Some(hint));
@@ -404,6 +383,9 @@ impl Checker<'_> {
         let mut args: Vec<IdedExpr> = args.into_iter().map(|arg| self.rewrite(arg, depth + 1)).collect();
         if let Some(time) = target.take_if(|_| func_name.starts_with("get") && args.len() <= 1) {
             return part(id, *time, args.pop(), func_name);
+        }
+        if func_name == "math.sqrt" {
+            return square_root(id, args);
         }
         // Only a computed value can be NaN, so all other comparisons keep CEL's own operators.
         let computed = args.iter().any(|arg| match &arg.expr {
@@ -457,7 +439,7 @@ impl Checker<'_> {
         match &node.expr {
             Expr::Literal(LiteralValue::Int(_)) => true,
             Expr::Call(call) => match call.func_name.as_str() {
-                "size" | "int" => true,
+                "size" | "int" | "indexOf" | "lastIndexOf" => true,
                 operators::NEGATE | operators::ADD | operators::SUBSTRACT | operators::MULTIPLY | operators::MODULO => {
                     call.target.is_none() && call.args.iter().all(|arg| self.is_int(arg))
                 }
@@ -497,4 +479,11 @@ fn part(id: u64, time: IdedExpr, zone: Option<IdedExpr>, function: String) -> Ex
     let zone = zone.unwrap_or_else(|| literal(LiteralValue::Null));
     let args = vec![time, zone, literal(LiteralValue::String(function.into()))];
     Expr::Call(CallExpr { func_name: env::PART.to_owned(), target: None, args })
+}
+
+/// Rewrites `math.sqrt`, the only function whose result can be NaN although its argument is not.
+#[inline(never)]
+fn square_root(id: u64, args: Vec<IdedExpr>) -> Expr {
+    let call = |name: &str, args| Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args });
+    call(env::NUMBER, vec![IdedExpr { id, expr: call("math.sqrt", args) }])
 }

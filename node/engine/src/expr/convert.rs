@@ -13,8 +13,17 @@ use super::duration::{format_delta, format_timestamp};
 use crate::Timestamp;
 
 /// Converts a JSON value to a CEL value.
-#[expect(clippy::disallowed_types, reason = "CEL's maps are made from HashMaps; nothing here depends on their order")]
 pub(super) fn to_cel<'v>(json: &'v Value) -> Box<dyn Val + 'v> {
+    convert(json, CelString::from)
+}
+
+/// Converts a JSON value to a CEL value that has its own copies of the texts.
+pub(super) fn to_owned_cel<'v>(json: &Value) -> Box<dyn Val + 'v> {
+    convert(json, |text| CelString::from(text.to_owned()))
+}
+
+#[expect(clippy::disallowed_types, reason = "CEL's maps are made from HashMaps; nothing here depends on their order")]
+fn convert<'j, 'v>(json: &'j Value, string: fn(&'j str) -> CelString<'v>) -> Box<dyn Val + 'v> {
     match json {
         Value::Null => Box::new(CelNull),
         Value::Bool(value) => Box::new(CelBool::from(*value)),
@@ -22,11 +31,11 @@ pub(super) fn to_cel<'v>(json: &'v Value) -> Box<dyn Val + 'v> {
             Some(int) => Box::new(CelInt::from(int)),
             None => Box::new(CelDouble::from(number.as_f64().unwrap_or(f64::NAN))),
         },
-        Value::String(text) => Box::new(CelString::from(text.as_str())),
-        Value::Array(elements) => Box::new(CelList::from(elements.iter().map(to_cel).collect::<Vec<_>>())),
+        Value::String(text) => Box::new(string(text)),
+        Value::Array(elements) => Box::new(CelList::from(elements.iter().map(|element| convert(element, string)).collect::<Vec<_>>())),
         Value::Object(members) => {
             let map: std::collections::HashMap<CelMapKey<'v>, Box<dyn Val + 'v>> =
-                members.iter().map(|(k, v)| (CelMapKey::from(k.as_str()), to_cel(v))).collect();
+                members.iter().map(|(k, v)| (CelMapKey::String(string(k)), convert(v, string))).collect();
             Box::new(CelMap::from(map))
         }
     }

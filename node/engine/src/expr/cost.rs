@@ -24,10 +24,10 @@ const BYTES_MAX: f64 = 128.0 * 1024.0 * 1024.0;
 pub(crate) const BYTES_PER_ROUND: f64 = 100.0;
 
 /// Cost of `matches` in rounds. The pattern is compiled each time.
-const PATTERN_ROUNDS: f64 = 100.0;
+pub(super) const PATTERN_ROUNDS: f64 = 100.0;
 
 /// Memory of a value in bytes, without its text.
-const VALUE_BYTES: f64 = 48.0;
+pub(super) const VALUE_BYTES: f64 = 48.0;
 
 /// An upper bound for the size of a value.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -115,6 +115,11 @@ pub(super) fn check(expression: &IdedExpr, bindings: Vec<(String, Size)>) -> Res
     Ok(bound.rounds + bound.bytes / BYTES_PER_ROUND)
 }
 
+/// Like [`check`], but only for reading the values. The rest of a metered expression is counted while it runs.
+pub(super) fn check_reading(bindings: Vec<(String, Size)>) -> Result<f64, String> {
+    check(&IdedExpr::default(), bindings)
+}
+
 struct Bound {
     names: Vec<(String, Size)>,
     rounds: f64,
@@ -183,7 +188,7 @@ impl Bound {
         match call.func_name.as_str() {
             operators::INDEX | operators::OPT_INDEX | operators::OPT_SELECT => size.member(),
             // These functions return their argument or a part of it.
-            operators::CONDITIONAL | env::ELEMENTS | "dyn" | "of" | "ofNonZeroValue" | "or" | "orValue" | "value" => size,
+            operators::CONDITIONAL | env::ELEMENTS | "dyn" | "optional.of" | "optional.ofNonZeroValue" | "or" | "orValue" | "value" => size,
             operators::ADD if appends => size,
             operators::ADD | env::ADD | "string" | "bytes" => self.built(size, times),
             // All other functions return a number, a time or a bool.

@@ -25,6 +25,16 @@ pub(super) fn holds_encrypted(value: &Value) -> bool {
     }
 }
 
+/// True if a text or a key anywhere in the value contains the marker.
+pub(super) fn mentions(value: &Value, marker: &str) -> bool {
+    match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+        Value::String(text) => text.contains(marker),
+        Value::Array(elements) => elements.iter().any(|element| mentions(element, marker)),
+        Value::Object(members) => members.iter().any(|(key, member)| key.contains(marker) || mentions(member, marker)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The functions that expressions may call, and the functions that replace CEL's operators in
-//! compiled expressions (the module `expr` lists the differences).
+//! The environment of evaluations, and the functions that replace CEL's operators in compiled
+//! expressions (the module `expr` lists the differences).
 
 use std::cmp::Ordering;
 use std::sync::{Arc, LazyLock};
@@ -8,7 +8,7 @@ use cel::common::types::{CelBool, CelDouble, CelInt, CelList, CelMap, CelMapKey,
 use cel::common::value::{CowVal, Val};
 use cel::{Env, ExecutionError};
 
-use super::time;
+use super::{functions, time};
 
 pub(super) const ADD: &str = "@add";
 pub(super) const SUBTRACT: &str = "@subtract";
@@ -28,50 +28,8 @@ pub(super) const HAS: &str = "@has";
 pub(super) const PART: &str = "@part";
 /// Replaces `duration`, so that it takes the same texts as durations in definitions.
 pub(super) const DURATION: &str = "@duration";
-
-/// The functions of CEL's standard library. Operators are not listed, because the parser recognises
-/// them.
-pub(super) const FUNCTIONS: &[&str] = &[
-    "bool",
-    "bytes",
-    "contains",
-    "double",
-    "duration",
-    "dyn",
-    "endsWith",
-    "getDate",
-    "getDayOfMonth",
-    "getDayOfWeek",
-    "getDayOfYear",
-    "getFullYear",
-    "getHours",
-    "getMilliseconds",
-    "getMinutes",
-    "getMonth",
-    "getSeconds",
-    "hasValue",
-    "int",
-    "matches",
-    "or",
-    "orValue",
-    "size",
-    "startsWith",
-    "string",
-    "timestamp",
-    "type",
-    "uint",
-    "value",
-];
-
-/// The macros of CEL, each with an example of its use.
-pub(super) const MACROS: &[(&str, &str)] = &[
-    ("all", "list.all(x, condition)"),
-    ("exists", "list.exists(x, condition)"),
-    ("exists_one", "list.exists_one(x, condition)"),
-    ("filter", "list.filter(x, condition)"),
-    ("has", "has(value.field)"),
-    ("map", "list.map(x, expression)"),
-];
+/// Returns its argument. In a gate's condition it fails if that is not a number, as arithmetic does.
+pub(super) const NUMBER: &str = "@number";
 
 /// The names of types that expressions may use, as in `type(x) == int`.
 pub(super) const TYPES: &[&str] = &["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint"];
@@ -113,12 +71,17 @@ fn environment<const STRICT: bool>() -> Arc<Env> {
         env.add_overload(HAS, HAS, two(), has),
         env.add_overload(PART, PART, vec![DYN_TYPE, DYN_TYPE, DYN_TYPE], time::part),
         env.add_overload(DURATION, DURATION, vec![DYN_TYPE], time::duration),
+        env.add_overload(NUMBER, NUMBER, vec![DYN_TYPE], number::<STRICT>),
+        functions::declare(&mut env),
     ];
     debug_assert!(declared.iter().all(Result::is_ok), "the names are ours alone");
     Arc::new(env)
 }
 
-fn arithmetic<'b, 'v, const STRICT: bool>(operator: &'static str, mut args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {
+pub(super) fn arithmetic<'b, 'v, const STRICT: bool>(
+    operator: &'static str,
+    mut args: Vec<CowVal<'b, 'v>>,
+) -> Result<CowVal<'b, 'v>, ExecutionError> {
     let (Some(right), Some(left)) = (args.pop(), args.pop()) else {
         return Err(ExecutionError::MissingArgumentOrTarget);
     };
@@ -144,11 +107,19 @@ fn arithmetic<'b, 'v, const STRICT: bool>(operator: &'static str, mut args: Vec<
     let unfit = || ExecutionError::no_such_overload(symbol, vec![left.get_type().name().to_owned(), right.get_type().name().to_owned()]);
     match result {
         None | Some(Err(ExecutionError::UnsupportedBinaryOperator(..) | ExecutionError::UnexpectedType { .. })) => Err(unfit()),
-        Some(Ok(result)) if STRICT && result.downcast_ref::<CelDouble>().is_some_and(|double| double.inner().is_nan()) => {
-            Err(ExecutionError::function_error(NOT_A_NUMBER, "the result is not a number"))
-        }
-        Some(result) => result.map(CowVal::Owned),
+        Some(result) => checked::<STRICT>(CowVal::Owned(result?)),
     }
+}
+
+fn number<'b, 'v, const STRICT: bool>(mut args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {
+    checked::<STRICT>(args.pop().ok_or(ExecutionError::MissingArgumentOrTarget)?)
+}
+
+fn checked<'b, 'v, const STRICT: bool>(result: CowVal<'b, 'v>) -> Result<CowVal<'b, 'v>, ExecutionError> {
+    if STRICT && result.downcast_ref::<CelDouble>().is_some_and(|double| double.inner().is_nan()) {
+        return Err(ExecutionError::function_error(NOT_A_NUMBER, "the result is not a number"));
+    }
+    Ok(result)
 }
 
 fn promote<'b, 'v>(left: CowVal<'b, 'v>, right: CowVal<'b, 'v>) -> (CowVal<'b, 'v>, CowVal<'b, 'v>) {

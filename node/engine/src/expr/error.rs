@@ -1,5 +1,6 @@
 //! Errors of evaluations.
 
+use super::functions::with_written_names;
 use crate::{Failure, failure_type};
 
 /// Why an expression has no value. The step that needs the value fails.
@@ -44,7 +45,7 @@ pub(super) fn describe(error: &cel::ExecutionError) -> String {
     use cel::ExecutionError as E;
     match error {
         E::NoSuchKey(key) => format!("no such key `{}`", short(key)),
-        E::NoSuchOverload(error) => error.to_string(),
+        E::NoSuchOverload(error) => with_written_names(error.to_string()),
         E::UndeclaredReference(name) => format!("`{name}` does not exist"),
         E::UnexpectedType { want, .. } => format!("expected {want}"),
         E::UnsupportedBinaryOperator(operator, left, right) => {
@@ -53,7 +54,9 @@ pub(super) fn describe(error: &cel::ExecutionError) -> String {
         E::IndexOutOfBounds(_) => "the index is out of bounds".to_owned(),
         E::DivisionByZero(_) | E::RemainderByZero(_) => "division by zero".to_owned(),
         E::Overflow(operator, ..) => format!("integer overflow in `{operator}`"),
-        E::FunctionError { function, message } => format!("{function}: {}", short(message)),
+        // The library's message shows a character of the text.
+        E::FunctionError { function, .. } if function == "base64.decode" => format!("{function}: the text is not in base64"),
+        E::FunctionError { function, message } => format!("{}: {}", with_written_names(function.clone()), short(message)),
         E::InvalidArgumentCount { expected, actual } => format!("expected {expected} arguments, got {actual}"),
         E::ValuesNotComparable(left, right) => format!("{} can't be compared with {}", left.type_of(), right.type_of()),
         E::DuplicateKey(_) => "a map has the same key twice".to_owned(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use cel::common::ast::{Expr, IdedExpr, SourceInfo};
 use cel::common::types::{CelBool, CelDouble, CelInt, CelNull, CelTimestamp, CelUInt};
 use cel::common::value::Val;
-use cel::parser::Parser;
 use cel::{Context, ExecutionError};
 use serde_json::Value;
 
@@ -13,12 +12,14 @@ use super::check::{Binding, Checker, Flaw, StepReference, Steps};
 use super::convert::{Unrepresentable, measured_to_cel, to_cel, to_json};
 use super::cost;
 use super::duration::to_chrono;
+use super::encrypted::{ENCRYPTED_MARKER, mentions};
 use super::env::{ENV, MEASURED, is_without_result};
 use super::error::{EvaluationError, describe};
 use super::incomplete;
+use super::meter::{self, Meter};
 use super::path::Root;
 use super::reading::Reading;
-use crate::{Payload, Timestamp};
+use crate::{Payload, SECRET_MARKER, Timestamp};
 
 /// Maximum length of an expression's source.
 const SOURCE_BYTES_MAX: usize = 4096;
@@ -60,6 +61,8 @@ pub(crate) struct Expression {
     source: String,
     node: IdedExpr,
     bindings: Vec<Binding>,
+    /// The first extension of CEL that the expression calls. If there is one, the expression is metered.
+    extension: Option<&'static str>,
 }
 
 impl Expression {
@@ -78,8 +81,8 @@ impl Expression {
                 warning: false,
             }]);
         }
-        let (node, info) = Parser::default()
-            .enable_optional_syntax(true)
+        let (node, info) = ENV
+            .parser()
             .parse_with_source_info(source)
             // Only the first syntax error is reported, because most later ones follow from it.
             .map_err(|errors| errors.errors.iter().take(1).map(|error| parse_flaw(source, error)).collect::<Vec<_>>())?;
@@ -94,14 +97,17 @@ impl Expression {
             output_reads: vec![],
             output_guarded: false,
             variables: vec![],
+            extension: None,
         };
-        let node = checker.rewrite(node, 0);
-        let Checker { bindings, mut flaws, references, output_reads, output_guarded, .. } = checker;
+        let mut node = checker.rewrite(node, 0);
+        let Checker { bindings, mut flaws, references, output_reads, output_guarded, extension, .. } = checker;
         super::hints::explain_dashes(source, &mut flaws);
         flaws.extend(super::hints::dashed_run(source));
-        // The documents are not known yet and count as empty, so this finds only expressions that
-        // are always too expensive.
-        if let Err(reason) = cost::check(&node, Vec::new()) {
+        if extension.is_some() {
+            meter::instrument(&mut node);
+        } else if let Err(reason) = cost::check(&node, Vec::new()) {
+            // The documents are not known yet and count as empty, so this finds only expressions
+            // that are always too expensive.
             flaws.push(Flaw { offset: None, code: "too-costly", message: reason, hint: None, warning: false });
         }
         if flaws.iter().any(|flaw| !flaw.warning) {
@@ -109,12 +115,20 @@ impl Expression {
         }
         incomplete::allowed_by(source, &bindings).for_each(|(output, flag)| steps.allow_cut(output, flag));
         let unguarded_output = (!output_guarded).then(|| output_reads.first().copied()).flatten();
-        Ok((Self { source: source.to_owned(), node, bindings }, Noted { references, warnings: flaws, unguarded_output, output_guarded }))
+        Ok((
+            Self { source: source.to_owned(), node, bindings, extension },
+            Noted { references, warnings: flaws, unguarded_output, output_guarded },
+        ))
     }
 
     /// The source of the expression.
     pub(crate) fn source(&self) -> &str {
         &self.source
+    }
+
+    /// The first function that the expression calls and that is not one of CEL's standard functions.
+    pub(crate) fn extension(&self) -> Option<&'static str> {
+        self.extension
     }
 
     /// Evaluates to JSON. For an expression that is only a path, the JSON value is copied
@@ -132,6 +146,9 @@ impl Expression {
             let mut budget = Payload::BYTES_MAX;
             to_json(value, &mut budget).map_err(|problem| match problem {
                 Unrepresentable::TooLarge => EvaluationError::TooLarge,
+                Unrepresentable::Kind(kind) if kind == "bytes" => {
+                    self.error("the value is not JSON (bytes); `string(...)` makes a text of it")
+                }
                 Unrepresentable::Kind(kind) => self.error(format!("the value is not JSON ({kind})")),
             })
         })
@@ -158,8 +175,11 @@ impl Expression {
                 None => {}
             }
         }
-        cost::check(&self.node, sizes).map_err(|reason| self.error(reason))?;
-        match cel::Value::resolve_val(&self.node, &context) {
+        self.estimate(sizes).map_err(|reason| self.error(reason))?;
+        let meter = self.extension.map(|_| Meter::install(&mut context));
+        let result = cel::Value::resolve_val(&self.node, &context);
+        meter.map_or(Ok(()), |meter| meter.check()).map_err(|reason| self.error(reason))?;
+        match result {
             Ok(value) => self.condition(value.as_ref()).map(Some),
             Err(ExecutionError::UndeclaredReference(name)) if self.bindings.iter().any(|binding| binding.name == **name) => Ok(None),
             Err(error) if is_without_result(&error) => Ok(None),
@@ -183,6 +203,21 @@ impl Expression {
             ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => Some(Some(f64::NAN)),
             _ => None,
         })
+    }
+
+    /// The cost that is known before the evaluation, in rounds.
+    fn estimate(&self, sizes: Vec<(String, cost::Size)>) -> Result<f64, String> {
+        if self.extension.is_some() { cost::check_reading(sizes) } else { cost::check(&self.node, sizes) }
+    }
+
+    /// Refuses a value with the marker of a secret or an encrypted value anywhere in a text. An extension could cut or encode the
+    /// marker, and the result would be wrong without an error.
+    fn check_markers(&self, binding: &Binding, value: &Value) -> Result<(), EvaluationError> {
+        let markers = [(SECRET_MARKER, "a reference to a secret"), (ENCRYPTED_MARKER, "an encrypted value")];
+        match markers.iter().find(|(marker, _)| mentions(value, marker)) {
+            Some((_, what)) => Err(self.error(format!("`{}` contains {what}, which functions can't compute with", binding.path))),
+            None => Ok(()),
+        }
     }
 
     fn condition(&self, value: &dyn Val) -> Result<bool, EvaluationError> {
@@ -218,15 +253,24 @@ impl Expression {
                 return Err(self.error(reason));
             }
             let value = binding.path.find(document);
+            if let Some(value) = value.filter(|_| self.extension.is_some() && !binding.presence) {
+                self.check_markers(binding, value)?;
+            }
             sizes.push((binding.name.clone(), value.map(cost::measure).unwrap_or_default()));
         }
-        cost::check(&self.node, sizes).and_then(|rounds| scope.spend(rounds)).map_err(|reason| self.error(reason))?;
+        self.estimate(sizes).and_then(|rounds| scope.spend(rounds)).map_err(|reason| self.error(reason))?;
         for (binding, document) in self.bindings.iter().zip(&documents) {
             if let Some(value) = bind(binding, document, scope) {
                 context.add_variable_as_val(binding.name.clone(), value);
             }
         }
-        match cel::Value::resolve_val(&self.node, &context) {
+        let meter = self.extension.map(|_| Meter::install(&mut context));
+        let result = cel::Value::resolve_val(&self.node, &context);
+        if let Some(meter) = meter {
+            let spent = scope.spend(meter.rounds());
+            meter.check().and(spent).map_err(|reason| self.error(reason))?;
+        }
+        match result {
             Ok(value) => read(value.as_ref()),
             Err(error) => instead(&error).ok_or_else(|| self.error(self.explain(&error, &documents))),
         }

@@ -40,6 +40,11 @@ impl Formula {
         compile(source, &Reading { named: &named, ..Reading::default() }).map(Self)
     }
 
+    /// The first function that it calls and that is not one of CEL's standard functions.
+    pub fn extension(&self) -> Option<&'static str> {
+        self.0.extension()
+    }
+
     /// Evaluates to JSON. `documents` are in the order of the names.
     ///
     /// # Errors
@@ -59,7 +64,10 @@ impl Formula {
 
 /// A JSON template with `${...}` expressions over named documents.
 #[derive(Debug)]
-pub struct FormulaTemplate(Template);
+pub struct FormulaTemplate {
+    template: Template,
+    extension: Option<&'static str>,
+}
 
 impl FormulaTemplate {
     /// Compiles a template. `names` are the documents that it may read.
@@ -72,9 +80,14 @@ impl FormulaTemplate {
         let reading = Reading { named: &named, ..Reading::default() };
         let (template, found) = Template::compile(template, &NoSteps, &reading);
         if found.flaws.is_empty() {
-            return Ok(Self(template));
+            return Ok(Self { template, extension: found.extension });
         }
         Err(found.flaws.into_iter().map(|Located { path, what }| what.into_problem(path)).collect())
+    }
+
+    /// The first function that it calls and that is not one of CEL's standard functions.
+    pub fn extension(&self) -> Option<&'static str> {
+        self.extension
     }
 
     /// Renders to JSON. `documents` are in the order of the names.
@@ -82,7 +95,7 @@ impl FormulaTemplate {
     /// # Errors
     /// Fails if one of the expressions has no value.
     pub fn render(&self, documents: &[Arc<Value>]) -> Result<Value, EvaluationError> {
-        self.0.render(&Documents(documents))
+        self.template.render(&Documents(documents))
     }
 }
 
@@ -109,6 +122,11 @@ impl GateCondition {
         }];
         let reading = Reading { named: &named, ..Reading::default() };
         compile(source, &reading).map(|expression| Self { expression, single: queries.is_none() })
+    }
+
+    /// The first function that it calls and that is not one of CEL's standard functions.
+    pub(crate) fn extension(&self) -> Option<&'static str> {
+        self.expression.extension()
     }
 
     /// The source of the condition.
@@ -145,6 +163,11 @@ impl ResponseValue {
         let named: [(&str, Option<&[&str]>); 1] = [("response", Some(&["body", "headers", "status"]))];
         let reading = Reading { named: &named, ..Reading::default() };
         compile(source, &reading).map(Self)
+    }
+
+    /// The first function that it calls and that is not one of CEL's standard functions.
+    pub(crate) fn extension(&self) -> Option<&'static str> {
+        self.0.extension()
     }
 
     /// Extracts the number, which may be infinite or NaN (0/0). `None` if the value is null.

@@ -11,8 +11,8 @@
 //! - A comprehension over a map visits its keys in sorted order. Maps become JSON with sorted keys.
 //! - `has(a.b.c)` is false if the value or anything on the way to it is missing or null. Reading a
 //!   missing path is an error.
-//! - The cost of an evaluation is limited before it starts (`cost`), and so is the size of the
-//!   result.
+//! - The cost of an evaluation is limited before it starts (`cost`), or while it runs if it calls
+//!   an extension of CEL (`meter`). So is the size of the result.
 //! - Error messages show types and names, but never values.
 //! - An encrypted value can only be passed on unchanged (`encrypted`).
 //! - An output of a command that was cut can only be read if the workflow allows it (`incomplete`).
@@ -30,8 +30,10 @@ mod env;
 mod error;
 mod expression;
 mod formula;
+mod functions;
 mod hints;
 mod incomplete;
+mod meter;
 mod path;
 mod placed;
 mod reading;
@@ -49,6 +51,8 @@ pub use encrypted::ENCRYPTED_MARKER;
 pub use error::EvaluationError;
 pub(crate) use expression::{Expression, Scope};
 pub use formula::{Formula, FormulaTemplate, GateCondition, ResponseValue};
+#[cfg(test)]
+pub(crate) use functions::table;
 pub use incomplete::INCOMPLETE_MEMBER;
 pub(crate) use path::Root;
 pub(crate) use placed::Syntax;

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::check::{Flaw, StepReference, Steps};
 use super::command::{self, Command};
+use super::encrypted::mentions;
 use super::error::EvaluationError;
 use super::expression::{Expression, Scope};
 use super::placed::{self, Syntax};
@@ -70,6 +71,8 @@ pub(crate) struct Found {
     /// Positions that read `self.output` without checking whether it exists.
     pub(crate) unguarded_outputs: Vec<Located<Option<usize>>>,
     pub(crate) secrets: SecretReferences,
+    /// The first extension of CEL that an expression calls.
+    pub(crate) extension: Option<&'static str>,
 }
 
 impl Template {
@@ -215,19 +218,10 @@ pub(super) fn secret_name(expression: &Expression, scope: &dyn Scope) -> Result<
 /// definition may decide where secrets are inserted.
 pub(super) fn evaluate(expression: &Expression, scope: &dyn Scope) -> Result<Value, EvaluationError> {
     let value = expression.evaluate(scope)?;
-    if holds_marker(&value) {
+    if mentions(&value, SECRET_MARKER) {
         return Err(EvaluationError::new(expression.source(), SMUGGLED));
     }
     Ok(value)
-}
-
-fn holds_marker(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(_) | Value::Number(_) => false,
-        Value::String(text) => text.contains(SECRET_MARKER),
-        Value::Array(elements) => elements.iter().any(holds_marker),
-        Value::Object(members) => members.iter().any(|(key, member)| key.contains(SECRET_MARKER) || holds_marker(member)),
-    }
 }
 
 pub(super) fn spend(budget: &mut usize, bytes: usize) -> Result<(), EvaluationError> {
@@ -402,6 +396,7 @@ impl Compiler<'_> {
     fn expression(&mut self, source: &str, start: usize) -> Option<Expression> {
         match Expression::compile(source, self.steps, self.reading) {
             Ok((expression, noted)) => {
+                self.found.extension = self.found.extension.or(expression.extension());
                 for reference in noted.references {
                     let what = StepReference { offset: reference.offset.map(|offset| start + offset), ..reference };
                     self.found.references.push(Located { path: self.path.clone(), what });

@@ -62,7 +62,7 @@ fn part_of_duration(what: &str, duration: TimeDelta) -> Option<i64> {
 }
 
 /// The offset of a time zone at this time. The zone is an IANA name, or an offset such as `+05:30`.
-fn offset(zone: &str, time: Timestamp) -> Result<FixedOffset, ExecutionError> {
+pub(super) fn offset(zone: &str, time: Timestamp) -> Result<FixedOffset, ExecutionError> {
     let seconds = match zone.split_once(':') {
         Some((hours, minutes)) => fixed_offset(hours, minutes),
         None if zone.is_empty() => Some(0),

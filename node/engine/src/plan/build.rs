@@ -34,7 +34,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     let output = definition.output.as_ref().map(|output| compiler.template(&end, ".output", output));
     let concurrency = compiler.concurrency();
     let allowed_cuts = compiler.allowed_cuts();
-    let Compiler { mut problems, reads, .. } = compiler;
+    let Compiler { mut problems, reads, extension, .. } = compiler;
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
         reads::check(&flat, reads, &mut Ancestors::new(&edges, &graph.order), &mut problems);
@@ -70,6 +70,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         finally: flat.finally.clone(),
         on_attention: flat.on_attention.clone(),
         warnings: problems,
+        extension,
         output,
         allowed_cuts,
         by_id: ids,

@@ -80,13 +80,24 @@ pub(super) struct Compiler<'d> {
     pub(super) secrets: SecretReferences,
     /// True if the condition of the current compensation checks whether `self.output` exists.
     pub(super) output_guarded: bool,
+    /// The first extension of CEL that an expression calls.
+    pub(super) extension: Option<&'static str>,
     ids: Ids<'d>,
 }
 
 impl<'d> Compiler<'d> {
     pub(super) fn new(definition: &'d Definition, flat: &'d Flat<'d>, problems: Vec<Problem>) -> Self {
         let ids = Ids { definition, flat, hinted: Cell::new(0), allowed_cuts: RefCell::default() };
-        Self { definition, flat, problems, reads: Vec::new(), secrets: SecretReferences::default(), output_guarded: false, ids }
+        Self {
+            definition,
+            flat,
+            problems,
+            reads: Vec::new(),
+            secrets: SecretReferences::default(),
+            output_guarded: false,
+            extension: None,
+            ids,
+        }
     }
 
     /// The outputs whose cut the compiled expressions allow, each with the flag that they read.
@@ -105,6 +116,7 @@ impl<'d> Compiler<'d> {
                     self.unguarded(path, offset);
                 }
                 self.output_guarded |= noted.output_guarded;
+                self.extension = self.extension.or(expression.extension());
                 Some(expression)
             }
             Err(flaws) => {
@@ -137,6 +149,7 @@ impl<'d> Compiler<'d> {
             self.unguarded(format!("{path}{inner}"), what);
         }
         self.secrets.extend(found.secrets);
+        self.extension = self.extension.or(found.extension);
         template
     }
 

@@ -51,6 +51,8 @@ pub struct Plan {
     pub on_attention: Vec<usize>,
     /// Warnings about the definition.
     pub warnings: Vec<Problem>,
+    /// The first function that an expression calls and that is not one of CEL's standard functions.
+    pub extension: Option<&'static str>,
     pub(crate) output: Option<Template>,
     /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.
     pub(crate) allowed_cuts: BTreeSet<(Root, &'static str)>,

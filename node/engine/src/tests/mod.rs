@@ -4,6 +4,7 @@ pub(crate) mod builtin;
 mod children;
 mod commands;
 mod definition;
+mod functions;
 mod hints;
 mod language;
 mod laws;

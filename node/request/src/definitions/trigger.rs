@@ -27,6 +27,8 @@ pub struct Definition {
     /// The run that an event starts. With a signal: the run to start if there is none to signal.
     pub start: Option<Start>,
     pub signal: Option<Signal>,
+    /// The first function that an expression calls and that is not one of CEL's standard functions.
+    pub extension: Option<&'static str>,
 }
 
 /// How to start a run.
@@ -91,7 +93,7 @@ pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
         problems.push(missing("spec", "add `spec: {auth: ..., start: {workflow: ...}}`"));
         return Err(problems);
     };
-    let mut compiler = Compiler { problems };
+    let mut compiler = Compiler { problems, extension: None };
     let (format, per) = compiler.format(spec);
     let auth = compiler.auth(spec.auth.as_ref());
     let filter = compiler.condition("spec.filter", &spec.filter);
@@ -118,7 +120,7 @@ pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
         }
     };
     if compiler.problems.is_empty() {
-        Ok(Definition { format, per, auth, filter, event_id, start, signal })
+        Ok(Definition { format, per, auth, filter, event_id, start, signal, extension: compiler.extension })
     } else {
         Err(compiler.problems)
     }
@@ -126,6 +128,7 @@ pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
 
 struct Compiler {
     problems: Vec<Problem>,
+    extension: Option<&'static str>,
 }
 
 impl Compiler {
@@ -261,7 +264,9 @@ impl Compiler {
         if source.is_empty() {
             return None;
         }
-        Formula::compile(source, ROOTS).map_err(|problems| self.at(path, problems)).ok()
+        let formula = Formula::compile(source, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
+        self.extension = self.extension.or(formula.extension());
+        Some(formula)
     }
 
     fn text(&mut self, path: &str, text: &str) -> Option<FormulaTemplate> {
@@ -269,7 +274,9 @@ impl Compiler {
     }
 
     fn template(&mut self, path: &str, value: &Value) -> Option<FormulaTemplate> {
-        FormulaTemplate::compile(value, ROOTS).map_err(|problems| self.at(path, problems)).ok()
+        let template = FormulaTemplate::compile(value, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
+        self.extension = self.extension.or(template.extension());
+        Some(template)
     }
 
     fn at(&mut self, path: &str, problems: Vec<Problem>) {

@@ -11,6 +11,7 @@ use quorus_node_state::{
 };
 use quorus_proto::{log::ChangeResource, v1};
 use quorus_raft::Group;
+use quorus_spec::NeededFormat;
 use tonic::Status;
 
 use crate::ServiceContext;
@@ -70,6 +71,22 @@ pub async fn change_resource(
         SystemAnswer::Resource(changed) => Ok((changed.changed, changed.revision)),
         _ => Err(errors::outcome_unknown()),
     }
+}
+
+/// Refuses a definition that needs a newer format than the active one.
+pub fn check_format(context: &ServiceContext, needed: Option<NeededFormat>) -> Result<(), Status> {
+    let active = context.system.format();
+    match needed.filter(|needed| needed.format > active.number()) {
+        Some(needed) => {
+            Err(errors::format_not_active(&format!("{} can be used", needed.feature), Format::from_number(needed.format), active))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Refuses a definition that calls this extension of CEL while a node may not know it.
+pub fn check_extension(context: &ServiceContext, extension: Option<&str>) -> Result<(), Status> {
+    check_format(context, extension.map(NeededFormat::of_extension))
 }
 
 /// Builds the error for a definition with mistakes. Warnings are left out.

@@ -1,11 +1,15 @@
 //! Finds the format of stored data that a workflow needs.
 //!
 //! An older program would drop a field that it does not know, and execute another workflow than the one that was applied.
+//! It could not plan a workflow that calls a function which it does not know.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value as Wire};
 use quorus_proto::v1::Workflow;
 
-use crate::language::{comments, schema};
+use crate::{
+    language::{comments, schema},
+    workflow::check::check,
+};
 
 /// The format that a workflow needs, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,11 +20,19 @@ pub struct NeededFormat {
     pub feature: String,
 }
 
+impl NeededFormat {
+    /// The format that a definition needs if it calls this extension of CEL.
+    pub fn of_extension(function: &str) -> Self {
+        Self { format: 4, feature: format!("the function `{function}`") }
+    }
+}
+
 /// The newest format that brought something which the workflow uses. `None` if the first format has everything.
 pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
     let mut message = DynamicMessage::new(schema::workflow());
     message.transcode_from(workflow).ok()?;
-    in_message(&message)
+    let extension = check(workflow).0.and_then(|plan| plan.extension);
+    in_message(&message).max(extension.map(NeededFormat::of_extension))
 }
 
 fn in_message(message: &DynamicMessage) -> Option<NeededFormat> {

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on says so by panicking")]
 
+mod cel_spec;
 mod diagnostics;
 mod examples;
+mod formats;
 mod language;
 mod limits;
 mod mistakes;

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use quorus_client::Output;
+use quorus_client::{Client, Error, Output};
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
@@ -21,6 +21,32 @@ const FINALIZE: v1::FinalizeFormatRequest = v1::FinalizeFormatRequest { dry_run:
 /// While this file exists, the node reports no formats, like the first release.
 fn quiet(dir: &tempfile::TempDir, node: u64) -> std::path::PathBuf {
     dir.path().join(format!("quiet-{node}"))
+}
+
+/// Applies a definition of each kind that has expressions. Each calls `trim`. `base` is the address of the receiver and the issuer.
+async fn apply_with_new_function(client: &Client, base: &str) -> [Option<Error>; 5] {
+    let text = |kind: &str, spec: &str| {
+        format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: trims}}\nspec: {spec}\n").replace("BASE", base)
+    };
+    macro_rules! read {
+        ($kind:literal, $spec:literal) => {
+            Some(quorus_spec::read_resource(&text($kind, $spec), "test.yaml", $kind).unwrap())
+        };
+    }
+    let source = v1::Source { text: text("Workflow", r#"{steps: [{id: a, set: "${input.trim()}"}]}"#), name: "test.yaml".into() };
+    let definition = Some(v1::apply_workflow_request::Definition::Source(source));
+    let trigger = read!("Trigger", r#"{auth: {unsigned: true}, start: {workflow: trims, run_id: "${event.id.trim()}"}}"#);
+    let schedule = read!("Schedule", r#"{every: 30d, run: {workflow: trims, input: "${schedule.name.trim()}"}}"#);
+    let notifier = read!("Notifier", r#"{on: [failed], match: "run.id.trim() == 'none'", to: [{http: {url: "BASE"}}]}"#);
+    let access =
+        read!("Access", r#"{issuer: {url: "BASE", audience: quorus, rules: [{when: "claims.team.trim() == 'a'", roles: [viewer]}]}}"#);
+    [
+        client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err(),
+        client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.err(),
+        client.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.err(),
+        client.apply_notifier(v1::ApplyNotifierRequest { notifier, principal: None }).await.err(),
+        client.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.err(),
+    ]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,6 +69,11 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let error = client.set_unverified_approvals(allow()).await.unwrap_err();
     assert_eq!(error.reason(), "FORMAT_NOT_ACTIVE");
     assert!(error.to_string().contains("`quorus cluster finalize`"), "{error}");
+    let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let base = format!("https://{}", unused.local_addr().unwrap());
+    for error in apply_with_new_function(&client, &base).await.map(Option::unwrap) {
+        assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the function `trim`"), "{error}");
+    }
 
     // Node 3 restarts with the new program but does not answer. Finalizing the format must not
     // count that as consent.
@@ -69,6 +100,8 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
         assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded);
     }
     assert!(client.set_unverified_approvals(allow()).await.unwrap().changed);
+    let errors = apply_with_new_function(&client, &base).await;
+    assert!(errors.iter().all(Option::is_none), "{errors:?}");
     // Every node reads the data from before and after the change of format, also from its log.
     for node in 1..=3 {
         cluster.kill(node);

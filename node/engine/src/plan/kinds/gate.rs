@@ -137,8 +137,8 @@ impl Compiler<'_> {
                 if value.is_empty() {
                     let message = "nothing says which number of the answer is meant";
                     self.error(path, "missing-value", message, "for example response.body.error_rate");
-                } else if let Err(problems) = ResponseValue::compile(value) {
-                    self.placed(&path, problems);
+                } else {
+                    self.placed(&path, ResponseValue::compile(value).map(|value| value.extension()));
                 }
                 let members = vec![
                     ("url".to_owned(), self.url(at, &format!("{below}.url"), url)),
@@ -153,12 +153,14 @@ impl Compiler<'_> {
 
     /// Checks that a condition compiles. The executor compiles it again.
     fn condition(&mut self, path: String, source: &str, queries: Option<&[&str]>) {
-        if let Err(problems) = GateCondition::compile(source, queries) {
-            self.placed(&path, problems);
-        }
+        self.placed(&path, GateCondition::compile(source, queries).map(|condition| condition.extension()));
     }
 
-    fn placed(&mut self, path: &str, problems: Vec<Problem>) {
-        self.problems.extend(problems.into_iter().map(|problem| Problem { path: path.to_owned(), ..problem }));
+    /// Notes the extension that the expression at `path` calls, or its problems.
+    fn placed(&mut self, path: &str, compiled: Result<Option<&'static str>, Vec<Problem>>) {
+        match compiled {
+            Ok(extension) => self.extension = self.extension.or(extension),
+            Err(problems) => self.problems.extend(problems.into_iter().map(|problem| Problem { path: path.to_owned(), ..problem })),
+        }
     }
 }
