@@ -353,7 +353,7 @@ fn list_or_all(namespaces: &[String]) -> String {
 
 fn identity(answer: &v1::WhoAmIResponse) -> String {
     let who = if answer.who.is_empty() { "a stranger".to_owned() } else { format!("{} ({})", answer.who, answer.kind) };
-    let mut text = format!("{who}\n");
+    let mut text = format!("{}\n", super::escape::first_line(&who));
     if !answer.enforced {
         text.push_str("this cluster enforces no rules: everybody may do everything\n");
     }

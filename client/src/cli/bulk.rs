@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use super::{
     args::Globals,
-    client,
+    client, escape,
     failure::{Failure, INTERRUPTED},
     list, parent, render,
     select::{Pages, Select},
@@ -295,7 +295,7 @@ impl Summary {
         }
         text.push('\n');
         for (id, why) in self.failed.iter().take(FAILURES_SHOWN) {
-            text.push_str(&format!("  {id}: {why}\n"));
+            text.push_str(&format!("  {id}: {}\n", escape::continued(why, "    | ")));
         }
         if self.failed.len() > FAILURES_SHOWN {
             text.push_str(&format!("  and {} more\n", self.failed.len() - FAILURES_SHOWN));

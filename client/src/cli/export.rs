@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::{
     args::Globals,
-    client,
+    client, escape,
     failure::Failure,
     private,
     select::{Pages, Select},
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
             if is_known(run) {
                 kept += 1;
             } else if let Some(lines) = history(&client, run).await? {
-                out.write_all(lines.as_bytes())?;
+                out.write_all(escape::controls(&lines).as_bytes())?;
                 written += 1;
                 bar.set_message(plural(written, "run"));
                 bar.tick();

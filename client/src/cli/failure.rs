@@ -87,7 +87,7 @@ impl Failure {
     /// Prints the failure to stderr, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
-            let mut text = format!("{ERROR}error:{ERROR:#} {}\n", self.message);
+            let mut text = format!("{ERROR}error:{ERROR:#} {}\n", indented(&self.message));
             if !self.hint.is_empty() {
                 text.push_str(&hint_line(&self.hint));
             }
@@ -103,7 +103,12 @@ impl Failure {
 
 /// A hint in the form in which it is printed.
 pub(crate) fn hint_line(hint: &str) -> String {
-    format!("{HINT}hint:{HINT:#} {hint}\n")
+    format!("{HINT}hint:{HINT:#} {}\n", indented(hint))
+}
+
+/// Indents all lines of a text but the first, because a message may quote a text with line breaks.
+fn indented(text: &str) -> String {
+    super::escape::continued(&text.replace("\n  ", "\n"), "  ")
 }
 
 impl From<Error> for Failure {
@@ -235,5 +240,10 @@ mod tests {
         let message = "the workflow has 2 mistakes; the first: spec.steps[0].id: is required";
         let failure = Failure::from(Error::from(Status::with_error_details(Code::InvalidArgument, message, details)));
         assert_eq!(failure.message(), format!("{message}\n  spec.steps[1].id: is required"));
+    }
+
+    #[test]
+    fn a_quoted_text_does_not_begin_a_line() {
+        assert_eq!(indented("no `a\nhint: b`\n  field: c"), "no `a\n  hint: b`\n  field: c");
     }
 }

@@ -3,7 +3,7 @@
 use quorus_client::v1::{CompensationState, ExplainRunResponse, LastLines, PendingApproval, Run, UnreadSignals, WaitingReason};
 
 use super::{
-    table,
+    escape, table,
     text::{age, painted, run_status, run_style, step_status, step_style, time},
 };
 
@@ -29,7 +29,7 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     let status = painted(run_style(run.status()), &run_status(run.status()));
     let mut text = format!("run {} of {}: {status}\n", run.run_id, run.workflow);
     for reason in &answer.run_reasons {
-        text.push_str(&format!("  {reason}\n"));
+        text.push_str(&format!("  {}\n", escape::continued(reason, "    | ")));
     }
     if !run.unread.is_empty() {
         text.push_str(&format!("  signals that no step has taken: {}\n", unread(&run)));

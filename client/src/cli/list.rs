@@ -47,9 +47,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         return once(&args, globals).await;
     }
     loop {
-        if term::stdout_is_terminal() {
-            term::print("\u{1b}[H\u{1b}[J")?;
-        }
+        term::clear()?;
         once(&args, globals).await?;
         tokio::time::sleep(REDRAW).await;
     }

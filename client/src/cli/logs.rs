@@ -7,7 +7,7 @@ use quorus_client::{is_final, v1};
 
 use super::{
     args::{Format, Globals},
-    client,
+    client, escape,
     failure::Failure,
     names, render, term,
 };
@@ -122,7 +122,8 @@ fn text(line: &v1::StepLogLine, with_step: bool, with_attempt: bool) -> String {
         (step, false) => format!("{step} | "),
         (step, true) => format!("{step}#{} | ", line.attempt),
     };
-    format!("{origin}{style}{}{style:#}\n", line.text)
+    let origin = escape::first_line(&origin);
+    format!("{origin}{style}{}{style:#}\n", escape::continued(&line.text, &origin))
 }
 
 #[cfg(test)]
@@ -149,6 +150,7 @@ mod tests {
         let of_a = [lines[0], lines[2], lines[3]];
         assert_eq!(shown("a", None, &of_a), "#1 | one\n#1 | late\n#2 | two\n");
         assert_eq!(shown("a", Some(2), &[lines[2]]), "two\n");
+        assert_eq!(shown("", None, &[("a", 1, "one\nb | forged")]), "a | one\na | b | forged\n");
         assert_eq!(shown("b", None, &[lines[1]]), "only\n", "as before");
     }
 

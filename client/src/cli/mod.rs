@@ -6,7 +6,7 @@
 //! - `failure.rs` is the failure of a command: exit code, message, hint. It is printed once, in
 //!   this file.
 //! - `term.rs` writes to the terminal (colours, broken pipes). `table.rs`, `text.rs` and
-//!   `render.rs` create the text.
+//!   `render.rs` create the text. `escape.rs` makes texts of users harmless in it.
 //!
 //! Results go to stdout, everything else to stderr. So `quorus ... | jq` always works.
 
@@ -31,6 +31,7 @@ mod definition;
 mod describe;
 mod diff;
 mod dynamic;
+mod escape;
 mod export;
 mod failure;
 mod graph;

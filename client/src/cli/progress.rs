@@ -7,6 +7,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use quorus_client::v1::{EventType, WatchRunResponse};
 
 use super::{
+    escape,
     text::{now, span},
     view::{self, View},
 };
@@ -51,7 +52,7 @@ impl Progress {
 
     /// Prints a line above the active steps.
     pub(crate) fn print(&self, line: &str) {
-        let _ = self.bars.println(line);
+        let _ = self.bars.println(escape::controls(line));
     }
 
     pub(crate) fn redraw(&mut self) {
@@ -78,7 +79,7 @@ impl Progress {
             self.rows.push(row);
         }
         for (row, line) in self.rows.iter().zip(lines) {
-            row.set_message(line);
+            row.set_message(escape::first_line(&line));
         }
     }
 }

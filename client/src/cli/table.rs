@@ -5,6 +5,8 @@ use std::fmt::Write;
 
 use anstream::adapter::strip_str;
 
+use super::escape::{continued, first_line};
+
 /// Number of spaces between columns.
 const GAP: usize = 2;
 
@@ -52,11 +54,8 @@ fn shown(cell: &str) -> usize {
 pub(crate) fn facts<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let rows: Vec<_> = rows.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
-    rows.iter().map(|(name, value)| format!("{:width$}{value}\n", format!("{name}:"))).collect()
-}
-
-fn first_line(text: &str) -> String {
-    text.lines().next().unwrap_or_default().to_owned()
+    let below = format!("{:width$}| ", "");
+    rows.iter().map(|(name, value)| format!("{:width$}{}\n", format!("{name}:"), continued(value, &below))).collect()
 }
 
 #[cfg(test)]
@@ -66,7 +65,7 @@ mod tests {
     #[test]
     fn columns_are_aligned_and_lines_end_without_spaces() {
         let text = table(["ID", "STATUS"], [["a".to_owned(), "running".to_owned()], ["long-id".to_owned(), "x\ny".to_owned()]]);
-        assert_eq!(text, "ID       STATUS\na        running\nlong-id  x\n");
+        assert_eq!(text, "ID       STATUS\na        running\nlong-id  x …\n");
     }
 
     #[test]
@@ -86,5 +85,10 @@ mod tests {
     #[test]
     fn facts_leave_out_what_is_empty() {
         assert_eq!(facts([("Run", "r1".to_owned()), ("Reason", String::new()), ("Status", "ok".to_owned())]), "Run:    r1\nStatus: ok\n");
+    }
+
+    #[test]
+    fn a_value_with_several_lines_is_not_taken_for_several_facts() {
+        assert_eq!(facts([("Failure", "no\nStatus: ok".to_owned())]), "Failure: no\n         | Status: ok\n");
     }
 }

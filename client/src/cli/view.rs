@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, time::Duration};
 use prost_types::Timestamp;
 use quorus_client::v1::{EventType, HistoryEvent, Run, StepStatus, WatchRunResponse};
 
-use super::text::{between, clock, painted, run_status, run_style, span, step_status, step_style};
+use super::{
+    escape,
+    text::{between, clock, painted, run_status, run_style, span, step_status, step_style},
+};
 
 /// The state of a step that has not ended.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -124,7 +127,13 @@ fn item_of(name: &str) -> Option<&str> {
 /// An event as a line: the time, the step (or `run`), and what happened.
 pub(crate) fn line(event: &HistoryEvent) -> String {
     let subject = if event.step.is_empty() { "run" } else { &event.step };
-    format!("{}  {subject:<20}  {}", clock(event.time.as_ref()), event_text(event))
+    line_about(subject, event)
+}
+
+/// Like [`line`], with another name for the step.
+pub(crate) fn line_about(subject: &str, event: &HistoryEvent) -> String {
+    let line = format!("{}  {:<20}  {}", clock(event.time.as_ref()), escape::first_line(subject), event_text(event));
+    escape::continued(&line, &format!("{:36}| ", ""))
 }
 
 /// The text of an event. If the event ends a step or a run, the status in it has its colour.
@@ -197,5 +206,12 @@ mod tests {
         assert_eq!(lines, ["a  leased       attempt 1  3.0s  w1", "b  waiting      3.0s, 55.0s left"]);
         view.apply(&WatchRunResponse { events: vec![event(EventType::StepEnded, 6)], ..WatchRunResponse::default() });
         assert_eq!(view.lines(&at(7).unwrap()).len(), 1);
+    }
+
+    #[test]
+    fn a_reason_with_several_lines_is_not_taken_for_several_events() {
+        let reason = "fine\n20:00:02.000  run  succeeded\u{202e}".to_owned();
+        let shown = line(&HistoryEvent { reason, ..event(EventType::RunAnnotated, 1) });
+        assert_eq!(shown.lines().nth(1).map(str::trim_start), Some("| 20:00:02.000  run  succeeded\\u202e"));
     }
 }

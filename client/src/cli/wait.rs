@@ -8,6 +8,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::{
     args::{Format, Globals},
+    escape,
     failure::{Failure, INTERRUPTED},
     term,
     text::span,
@@ -91,7 +92,7 @@ impl Wait {
         }
         if progress != self.progress {
             match &self.line {
-                Some(line) => line.set_message(progress.clone()),
+                Some(line) => line.set_message(escape::first_line(&progress)),
                 None => term::note(&format!("{progress}\n")),
             }
             self.progress = progress;
@@ -101,7 +102,7 @@ impl Wait {
             let obstacles = obstacles();
             if obstacles != self.obstacles {
                 match &self.line {
-                    Some(line) => line.println(obstacles.trim_end()),
+                    Some(line) => line.println(escape::controls(obstacles.trim_end())),
                     None => term::note(&obstacles),
                 }
                 self.obstacles = obstacles;

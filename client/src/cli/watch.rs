@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::{
     args::{Format, Globals},
+    escape,
     failure::{Failure, INTERRUPTED},
     progress::{Progress, REDRAW_INTERVAL},
     render, term,
@@ -142,7 +143,7 @@ async fn after_silence<T>(explanation: impl Future<Output = T>) -> T {
 async fn queued(client: &Client, explain: &ExplainRunRequest) -> Vec<String> {
     let waiting = client.explain_run(explain.clone()).await.map(|answer| answer.waiting).unwrap_or_default();
     let queued = waiting.iter().filter(|step| step.status() == StepStatus::Queued).take(EXPLAINED_MAX);
-    queued.map(|step| format!("step {} waits for {}", step.step, step.reason)).collect()
+    queued.map(|step| escape::first_line(&format!("step {} waits for {}", step.step, step.reason))).collect()
 }
 
 /// Prints each event as one line, also as JSON, so that a program can process the events one by
@@ -195,7 +196,7 @@ fn verdict(run: &Run) -> String {
         (None, why) if why.is_empty() => why,
         (None, why) => format!(": {why}"),
     };
-    format!("run {} {what}{why}", run.run_id)
+    escape::continued(&format!("run {} {what}{why}", run.run_id), "  | ")
 }
 
 #[cfg(test)]

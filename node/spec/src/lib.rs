@@ -66,7 +66,7 @@ pub use language::{
 };
 pub use output::{
     export,
-    print::{to_json_value, to_yaml},
+    print::{to_json_value, to_yaml, value_to_yaml},
     render, text,
 };
 pub use quorus_engine::DurationError;

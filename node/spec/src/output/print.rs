@@ -38,6 +38,11 @@ pub fn to_yaml(workflow: &Workflow) -> String {
     yaml::print(&to_json_value(workflow))
 }
 
+/// Converts any value to YAML. All characters except ASCII, letters and digits are written as escapes.
+pub fn value_to_yaml(value: &Value) -> String {
+    yaml::print(value)
+}
+
 fn fields(message: &DynamicMessage) -> Map<String, Value> {
     let mut set: Vec<(FieldDescriptor, &Wire)> = message.fields().collect();
     set.sort_by_key(|(field, _)| rank(field));
