@@ -29,6 +29,9 @@ const EVENTS: u32 = 1000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
+    /// Ids of the runs [default: all that the flags select]
+    #[arg(value_name = "RUN")]
+    ids: Vec<String>,
     #[command(flatten)]
     select: Select,
     /// File to write; - is stdout
@@ -38,18 +41,27 @@ pub(crate) struct Args {
     #[arg(long)]
     resume: bool,
     /// At most this many runs [default: all]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "ids")]
     limit: Option<usize>,
 }
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
+    if !args.ids.is_empty() && !args.select.is_empty() {
+        return Err(Failure::usage("name runs, or say which with flags, but not both"));
+    }
     let client = client::connect(globals)?;
+    // A wrong id is reported before a file is made.
+    let mut named = Vec::new();
+    for id in &args.ids {
+        named.push(client.run_outline(v1::GetRunRequest { run_id: id.clone(), ..Default::default() }).await?);
+    }
     let ExportOutput { mut out, file, known } = open(&args)?;
     let is_known = |run: &v1::Run| known.get(&run.run_uid).is_some_and(|sequence| *sequence >= run.sequence);
     let bar = if globals.quiet || args.to == "-" { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
     let mut pages = Pages::new(args.select.text(), args.limit.unwrap_or(usize::MAX));
     let (mut written, mut kept, mut missed) = (0, 0, 0);
-    while let Some(page) = pages.next(&client).await? {
+    let mut named = Some(named);
+    while let Some(page) = if args.ids.is_empty() { pages.next(&client).await? } else { named.take() } {
         for run in &page {
             if is_known(run) {
                 kept += 1;

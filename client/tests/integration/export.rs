@@ -96,3 +96,13 @@ fn an_archive_gets_what_is_new_and_what_went_on_since() {
     let (code, stdout, _) = export(&node, &[]);
     assert_eq!((code, archived(&stdout)), (0, vec![of("a", 2), of("b", 5), of("c", 1)]));
 }
+
+#[test]
+fn runs_can_be_named() {
+    let node = cluster(&Runs::new(Mutex::new(vec![("a", 2), ("b", 3)])));
+    let (code, stdout, _) = export(&node, &["b"]);
+    assert_eq!((code, archived(&stdout)), (0, vec![("uid-b".to_owned(), 3)]));
+    let (code, stdout, stderr) = export(&node, &["b", "c"]);
+    assert!(code != 0 && stdout.is_empty() && stderr.contains("no such run"), "{stderr}");
+    assert_eq!(export(&node, &["b", "--status", "failed"]).0, 2);
+}

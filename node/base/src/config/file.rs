@@ -31,6 +31,13 @@ pub fn read(path: &Path, problems: &mut Vec<Problem>) -> Layer {
 /// Reads the settings from the text of a file.
 pub fn parse(path: &Path, text: &str, problems: &mut Vec<Problem>) -> Layer {
     let (document, errors) = DeTable::parse_recoverable(text);
+    if !errors.is_empty()
+        && let Some(fence) = text.lines().position(|line| line.trim_start_matches([' ', '\u{feff}']).starts_with("```"))
+    {
+        let remedy = "remove the lines that begin with ```: they are Markdown around the settings";
+        problems.push(Problem::new(Origin::File(path.to_owned(), fence + 1), remedy.to_owned()));
+        return Layer::new();
+    }
     let mut reader = Reader { path: path.to_owned(), text, layer: Layer::new(), problems };
     for error in errors {
         let origin = reader.origin(error.span().map_or(0, |span| span.start));

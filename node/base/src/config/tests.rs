@@ -98,6 +98,14 @@ fn a_broken_file_is_told_with_its_line() {
 }
 
 #[test]
+fn markdown_around_a_file_is_named() {
+    let (layer, problems) = from_file("```toml\nshards = 3\n```\n");
+    assert_eq!(problems.len(), 1, "{problems:?}");
+    let told = resolve([layer], problems).unwrap_err().to_string();
+    assert!(told.contains("quorus.toml:1") && told.contains("they are Markdown"), "{told}");
+}
+
+#[test]
 fn a_node_must_be_among_its_peers_and_say_which_it_is() {
     let peers = ("peers", "1=a:7401,2=b:7401,3=c:7401");
     assert!(problems_of([from_flags(&[peers])]).contains("node.id is needed"));

@@ -130,6 +130,7 @@ fn single(field: &FieldDescriptor, definitions: &mut BTreeMap<String, Value>) ->
         }
         Kind::Bool => json!({"type": "boolean"}),
         Kind::String if schema::is_numeric_text(field) => json!({"type": ["string", "integer"]}),
+        Kind::String if schema::may_be_empty(field) => json!({"type": ["string", "null"]}),
         Kind::String => json!({"type": "string"}),
         Kind::Double | Kind::Float => json!({"type": "number"}),
         Kind::Uint32 | Kind::Uint64 | Kind::Fixed32 | Kind::Fixed64 if schema::is_size(field) => {

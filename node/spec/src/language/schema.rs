@@ -82,6 +82,11 @@ pub(crate) fn message(name: &str) -> Option<MessageDescriptor> {
     POOL.get_message_by_name(&format!("{PACKAGE}.{name}"))
 }
 
+/// True for a field that may stand without a value. It only informs people, so a forgotten value changes no run.
+pub(crate) fn may_be_empty(field: &FieldDescriptor) -> bool {
+    field.name() == "description"
+}
+
 /// The field that gets the expression if the duration `field` is written as `${...}`.
 pub(crate) fn expression_twin(field: &FieldDescriptor) -> Option<FieldDescriptor> {
     let kind = field.kind();

@@ -17,7 +17,7 @@ use crate::{
         source_map::SourceMap,
     },
     language::schema,
-    reader::{typed, walk::Walk},
+    reader::{resource, typed, walk::Walk},
     workflow::{check::covers, engine::Problem, header},
 };
 
@@ -114,7 +114,12 @@ fn single(text: &str) -> Option<Document> {
 
 fn empty(source: Arc<Source>) -> Read {
     let empty = Finding::error("empty", "", Span::default(), "there is no definition in here").hint("start with `api_version: quorus/v1`");
-    let diagnostics = vec![empty.place(&source)];
+    unread(empty, source)
+}
+
+/// The result for a text of which nothing was read, because of this mistake.
+fn unread(mistake: Finding, source: Arc<Source>) -> Read {
+    let diagnostics = vec![mistake.place(&source)];
     Read { workflow: None, source_map: SourceMap::default(), diagnostics, source, incomplete: BTreeSet::new(), left_out: 0 }
 }
 
@@ -125,6 +130,10 @@ pub fn read_all(text: &str, name: &str) -> Vec<Read> {
 }
 
 fn document(document: Document, source: Arc<Source>) -> Read {
+    // Its fields are not those of a workflow, so errors about them would mislead.
+    if let Some(finding) = resource::other_kind(&document.root) {
+        return unread(finding, source);
+    }
     let (message, mut read) = examine(document, source, &schema::workflow(), "workflow");
     read.workflow = message.and_then(|message| message.transcode_to().ok());
     let header = read.workflow.as_ref().map(header::check).unwrap_or_default();

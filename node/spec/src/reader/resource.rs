@@ -15,7 +15,7 @@ use crate::{
     },
     language::schema,
     reader::walk::Walk,
-    workflow::header::API_VERSION,
+    workflow::header::{API_VERSION, KIND},
 };
 
 /// A document that contains a resource.
@@ -89,11 +89,35 @@ fn unknown_kind(root: &Node, kind: &str, resources: &[MessageDescriptor]) -> Fin
         None => Finding::error("missing-field", "kind", root.span, "`kind` is missing").hint(one_of),
         Some(node) => {
             let finding = Finding::error("wrong-value", "kind", node.span, format!("there is no kind `{kind}`")).hint(one_of);
-            match schema::suggestion(kind, names) {
-                Some(name) => finding.label(format!("did you mean `{name}`?")),
-                None => finding,
+            match (kind, meant_kind(kind, resources)) {
+                ("WorkflowTest", _) => finding.hint("this is a test, not a definition; `quorus test` reads it"),
+                ("Stub", _) => finding.hint("this is a stub, not a definition; `quorus stub serve` reads it"),
+                (_, Some(name)) => finding.label(format!("did you mean `{name}`?")),
+                (_, None) => finding,
             }
         }
+    }
+}
+
+/// The kind that a text names, or that was probably meant.
+fn meant_kind<'r>(kind: &str, resources: &'r [MessageDescriptor]) -> Option<&'r str> {
+    let lower: Vec<String> = resources.iter().map(|resource| resource.name().to_lowercase()).collect();
+    let meant = schema::suggestion(kind, lower.iter().map(String::as_str))?;
+    resources.iter().map(MessageDescriptor::name).find(|name| name.eq_ignore_ascii_case(meant))
+}
+
+/// The mistake of a document that is read as a workflow, but whose `kind` says that it is none.
+pub(super) fn other_kind(root: &Node) -> Option<Finding> {
+    let node = value_at(root, "kind").filter(|node| !node.is_null())?;
+    let kind = text_at(root, "kind").filter(|kind| !kind.is_empty() && *kind != KIND)?;
+    let resources = schema::resources();
+    match meant_kind(kind, &resources) {
+        Some(KIND) => None,
+        Some(meant) if meant == kind => {
+            let finding = Finding::error("wrong-value", "kind", node.span, format!("`kind` is `{kind}`, expected `{KIND}`"));
+            Some(finding.hint("`quorus apply` takes definitions of all kinds"))
+        }
+        _ => Some(unknown_kind(root, kind, &resources)),
     }
 }
 

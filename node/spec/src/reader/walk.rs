@@ -110,6 +110,9 @@ impl Walk {
     fn field_value(&mut self, field: &FieldDescriptor, entry: &Entry, path: &str) -> Option<(FieldDescriptor, Wire)> {
         let node = &entry.value;
         self.map.insert(path, Some(entry.key.span), node);
+        if node.is_null() && schema::may_be_empty(field) {
+            return None;
+        }
         if let Some((twin, value)) = self.expression_for_duration(field, node, path) {
             return value.map(|value| (twin, value));
         }

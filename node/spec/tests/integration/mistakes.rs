@@ -46,6 +46,29 @@ fn headers() {
 }
 
 #[test]
+fn another_kind_is_one_mistake() {
+    for (kind, advice) in [
+        ("SLO", "did you mean `Slo`?"),
+        ("schedules", "did you mean `Schedule`?"),
+        ("Slo", "expected `Workflow`"),
+        ("CronJob", "one of: Workflow, "),
+        ("WorkflowTest", "`quorus test`"),
+    ] {
+        let marked = format!("api_version: quorus/v1\nkind: «{kind}»\nmetadata: {{name: x}}\nspec: {{objective: 0.99, window: 30d}}\n");
+        only("wrong-value", &marked);
+        let (text, ..) = unmark(&marked);
+        let rendered = render_all(&load(&text, "x.yaml").unwrap_err(), &text, false);
+        assert!(rendered.contains(advice), "{rendered}");
+    }
+}
+
+#[test]
+fn a_description_may_be_empty() {
+    let empty = workflow("{id: a, set: 1, description: }").replace("{name: x}", "\n  name: x\n  description:");
+    assert_eq!(load(&empty, "x.yaml").unwrap().workflow, load(&workflow("{id: a, set: 1}"), "x.yaml").unwrap().workflow);
+}
+
+#[test]
 fn unknown_fields() {
     step("unknown-field", "set: 1, «colour»: red");
     step("unknown-field", "«taks»: {type: exec}");
