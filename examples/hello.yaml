@@ -1,7 +1,6 @@
 # The smallest workflow: one command.
 #
-#   quorus worker exec &
-#   quorus start -f examples/hello.yaml --input '{"name": "world"}' --wait
+#   quorus try examples/hello.yaml --input '{"name": "world"}'
 api_version: quorus/v1
 kind: Workflow
 metadata:

@@ -95,10 +95,10 @@ struct DevArgs {
     /// folder that is deleted at the end.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// gRPC port of the first node; the other nodes use the next ports.
+    /// gRPC port of the first node; the other nodes use the next ports. 0 chooses free ports.
     #[arg(long, default_value_t = 7401)]
     port: u16,
-    /// HTTP port of the first node; the other nodes use the next ports.
+    /// HTTP port of the first node; the other nodes use the next ports. 0 chooses free ports.
     #[arg(long, default_value_t = 8401)]
     http_port: u16,
     /// Encrypt all connections, with certificates that are made for this cluster.
@@ -110,6 +110,13 @@ struct DevArgs {
     /// Write the logs of the nodes only to files, not to the terminal.
     #[arg(long)]
     quiet: bool,
+    /// Also run a worker that executes the commands of these queues, separated by commas. Default:
+    /// the queue `default`.
+    #[arg(long, num_args = 0..=1, default_missing_value = "default", value_delimiter = ',', value_name = "QUEUES")]
+    worker: Vec<String>,
+    /// For `quorus try`: write the nodes as a line of JSON, and end with standard input.
+    #[arg(long, hide = true, conflicts_with = "data")]
+    attached: bool,
     /// Flags for each node, as for `quorusd serve`.
     #[arg(last = true, value_name = "SERVE FLAGS")]
     flags: Vec<String>,
@@ -169,6 +176,8 @@ fn answer(command: Command) -> anyhow::Result<()> {
             secure: args.secure,
             restart: args.restart,
             quiet: args.quiet,
+            worker_queues: args.worker,
+            attached: args.attached,
             flags: args.flags,
         }),
         Command::AcceptCopy { data_dir } => accept_copy(&data_dir),

@@ -67,8 +67,12 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let checked = source::check(&source::read_all(&args.file)?, Severity::Error, globals);
     // Apply nothing if any definition has a mistake.
     checked.report()?;
-    let mut resources = checked.resources;
-    prepare(&mut resources, &args, globals)?;
+    let mut resources = in_order(checked.resources, globals)?;
+    if let Some(set) = &args.set {
+        for resource in &mut resources {
+            resource.adopt_set(&if resource.name().is_shared() { shared_set(globals, set) } else { set.clone() });
+        }
+    }
     if args.dry_run == Some(DryRun::Client) {
         let rows = resources.iter().map(|resource| (resource.name(), "valid".to_owned(), resource.source().to_owned()));
         return show(rows.collect(), globals);
@@ -124,22 +128,17 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     report_all(failures)
 }
 
-/// Sets the namespace and the set of each definition, and sorts the definitions in the order in
-/// which they must be applied.
-fn prepare(resources: &mut [Resource], args: &Args, globals: &Globals) -> Result<(), Failure> {
-    for resource in &mut *resources {
+/// Sets the namespace of each definition, and sorts the definitions in the order in which they must
+/// be applied.
+pub(crate) fn in_order(mut resources: Vec<Resource>, globals: &Globals) -> Result<Vec<Resource>, Failure> {
+    for resource in &mut resources {
         resource.adopt_namespace(globals)?;
-        match &args.set {
-            Some(set) if resource.name().is_shared() => resource.adopt_set(&shared_set(globals, set)),
-            Some(set) => resource.adopt_set(set),
-            None => {}
-        }
     }
     let children: BTreeMap<String, Vec<String>> =
         resources.iter().map(|resource| (resource.name().name, resource.children().into_iter().map(str::to_owned).collect())).collect();
     // Child workflows come before their parents. Otherwise the order of the files is kept.
     resources.sort_by_cached_key(|resource| (resource.rank(), depth(&resource.name().name, &children, 0)));
-    Ok(())
+    Ok(resources)
 }
 
 /// Number of levels of child workflows below a workflow, among the given definitions. The search

@@ -6,25 +6,25 @@
 //! and error messages work as for other commands. It passes the options on, together with the
 //! endpoints of the context.
 
-use std::{io, path::PathBuf, process::Command};
+use std::{io, process::Command};
 
 use quorus_bench_options::{CONFIGURATION, Configuration, Format as Output, Options, PROGRAM};
 
 use super::{
     args::{Format, Globals},
     failure::Failure,
+    programs,
 };
 
 pub(crate) fn run(options: Options, globals: &Globals) -> Result<(), Failure> {
     let configuration = serde_json::to_string(&configuration(options, globals))
         .map_err(|error| Failure::error(format!("can't hand over the options: {error}")))?;
-    let program = program();
+    let program = programs::beside(PROGRAM);
     let mut command = Command::new(&program);
     command.arg(CONFIGURATION).arg(configuration);
     let error = replace_process(command);
     if error.kind() == io::ErrorKind::NotFound {
-        return Err(Failure::error(format!("the load tool `{PROGRAM}` is neither beside this program nor in PATH"))
-            .hint(format!("build it: cargo build --workspace --locked --bins; or put `{PROGRAM}` beside `quorus`")));
+        return Err(programs::missing("the load tool", PROGRAM));
     }
     Err(Failure::error(format!("can't start {}: {error}", program.display())))
 }
@@ -37,13 +37,6 @@ fn configuration(options: Options, globals: &Globals) -> Configuration {
     };
     let namespace = globals.namespace.clone().unwrap_or_else(|| "default".to_owned());
     Configuration { endpoints: globals.endpoints.clone(), namespace, output, quiet: globals.quiet, options }
-}
-
-/// Path of `quorus-bench` in the folder of this program. If it is not there, its name, to be found
-/// in PATH.
-fn program() -> PathBuf {
-    let beside = std::env::current_exe().ok().map(|this| this.with_file_name(PROGRAM));
-    beside.filter(|path| path.is_file()).unwrap_or_else(|| PROGRAM.into())
 }
 
 /// Replaces this process by the program, so that its output, exit code and signals need no

@@ -36,6 +36,7 @@ mod export;
 mod failure;
 mod graph;
 mod import;
+mod init;
 mod items;
 mod lifecycle;
 mod lifecycle_view;
@@ -54,6 +55,7 @@ mod overrides;
 mod parent;
 mod plan;
 mod private;
+mod programs;
 mod progress;
 mod queues;
 mod read;
@@ -76,6 +78,7 @@ mod table;
 mod term;
 mod testing;
 mod text;
+mod trial;
 mod triggers;
 mod trust;
 mod validate;
@@ -109,6 +112,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Write a first workflow, with its test
+    Init(init::Args),
+    /// Execute a workflow on this machine; needs no cluster; exit code 3 unless the run succeeds
+    Try(trial::Args),
     /// Check workflow definitions without a cluster
     Validate(validate::Args),
     /// Show what a run of a workflow would do; needs no cluster
@@ -234,7 +241,9 @@ impl Command {
         }
         !matches!(
             self,
-            Self::Validate(_)
+            Self::Init(_)
+                | Self::Try(_)
+                | Self::Validate(_)
                 | Self::Explain(_)
                 | Self::Schema(_)
                 | Self::Stub(_)
@@ -299,6 +308,8 @@ fn unreadable(error: &clap::Error) -> ExitCode {
 
 async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
+        Command::Init(args) => init::run(&args, globals),
+        Command::Try(args) => trial::run(args, globals).await,
         Command::Validate(args) => validate::run(&args, globals),
         Command::Plan(args) => plan::run(&args, globals).await,
         Command::Explain(args) => schema::explain(&args, globals),

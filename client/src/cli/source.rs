@@ -89,13 +89,14 @@ fn extension(path: &Path) -> String {
 }
 
 /// True for files that belong to definitions but have none: tests (`x.test.yaml`), stubs
-/// (`stub.yaml`, `x.stub.yaml`), inputs (`input.json`, `x.input.json`) and dashboards
-/// (`x.dashboard.json`).
+/// (`stub.yaml`, `x.stub.yaml`), inputs (`input.json`, `x.input.json`), dashboards
+/// (`x.dashboard.json`) and schemas (`x.schema.json`).
 fn is_companion(path: &Path) -> bool {
     let stem = path.file_stem().map(|stem| stem.to_string_lossy().to_lowercase()).unwrap_or_default();
     let json = extension(path) == "json";
     let last = stem.rsplit('.').next().unwrap_or_default();
-    (last == "test" && stem != "test") || last == "stub" || (matches!(last, "input" | "dashboard") && json)
+    let is_schema = json && stem.ends_with(".schema");
+    is_schema || (last == "test" && stem != "test") || last == "stub" || (matches!(last, "input" | "dashboard") && json)
 }
 
 /// Splits a text into its YAML documents at lines with `---`. Empty lines in front of each document

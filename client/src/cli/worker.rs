@@ -68,12 +68,23 @@ pub(crate) struct Common {
     /// How long running tasks may take to end when the worker is stopped
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = duration)]
     shutdown_grace: Duration,
+    /// Stop at once when stdin ends; for `quorus try` and `quorusd dev`
+    #[arg(long, hide = true)]
+    attached: bool,
 }
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     start_log();
     let (stop, forced) = stop_signals()?;
     let (Command::Exec { common, .. } | Command::Replay { common, .. }) = &command;
+    if common.attached {
+        let forced = forced.clone();
+        std::thread::spawn(move || {
+            // An error ends the input, too.
+            let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+            forced.cancel();
+        });
+    }
     let given_name = common.name.clone();
     let builder = match command {
         Command::Exec { common, capture_bytes } => {

@@ -9,6 +9,7 @@ mod definitions;
 mod exec;
 mod export;
 mod fake;
+mod init;
 mod near;
 mod nodes;
 mod objectives;

@@ -35,8 +35,8 @@ struct Node<'a> {
     log: &'a Path,
 }
 
-/// Writes the file. `alive` has the process ids of the running nodes.
-pub(super) fn write(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) -> anyhow::Result<()> {
+/// Describes the cluster. `alive` has the process ids of the running nodes.
+pub(super) fn of(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) -> anyhow::Result<serde_json::Value> {
     let nodes = layout.nodes.iter().map(|node| Node {
         id: node.id,
         pid: alive.get(&node.id).copied(),
@@ -45,7 +45,12 @@ pub(super) fn write(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) 
         data: &node.data,
         log: &node.log,
     });
-    let card = Card { pid: std::process::id(), restart, nodes: nodes.collect() };
+    Ok(serde_json::to_value(Card { pid: std::process::id(), restart, nodes: nodes.collect() })?)
+}
+
+/// Writes the file.
+pub(super) fn write(layout: &Layout, alive: &BTreeMap<u16, u32>, restart: bool) -> anyhow::Result<()> {
+    let card = of(layout, alive, restart)?;
     let (path, next) = (layout.root.join(NAME), layout.root.join("dev.json.next"));
     fs::write(&next, serde_json::to_vec_pretty(&card)?)
         .and_then(|()| fs::rename(&next, &path))
@@ -74,6 +79,8 @@ mod tests {
             secure: false,
             restart: true,
             quiet: true,
+            worker_queues: Vec::new(),
+            attached: false,
             flags: Vec::new(),
         };
         let layout = Layout::new(&options).unwrap();

@@ -119,7 +119,7 @@ async fn watch(mut child: Child, id: u16, stop: Stop, exits: mpsc::UnboundedSend
 }
 
 #[expect(unsafe_code, reason = "the standard library can only kill, not ask")]
-fn terminate(child: &Child) {
+pub(super) fn terminate(child: &Child) {
     if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
         // SAFETY: the child was not waited for yet, so the process id is still its own.
         unsafe { libc::kill(pid, libc::SIGTERM) };

@@ -4,7 +4,7 @@
 //! If a node dies, this is reported, and the other nodes keep running, because this is what people
 //! want to see. The node is restarted only with `--restart`.
 
-use std::{collections::BTreeMap, os::unix::process::ExitStatusExt as _, time::Duration};
+use std::{collections::BTreeMap, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, time::Duration};
 
 use anyhow::{Context as _, bail};
 use tokio::{
@@ -12,6 +12,7 @@ use tokio::{
     sync::mpsc,
     time::{self, Instant, sleep, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     Options, card,
@@ -19,6 +20,7 @@ use super::{
     console,
     layout::Layout,
     probe,
+    worker::Worker,
 };
 
 /// How long all nodes together may take to become ready. A new cluster needs a second or two.
@@ -36,12 +38,25 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let layout = Layout::new(&options)?;
     let signals = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let (exits, exited) = mpsc::unbounded_channel();
+    let stop = Stop::default();
+    if options.attached {
+        cancel_at_end_of_input(stop.at_once.clone());
+    }
     let mut cluster =
-        Cluster { layout, options, stop: Stop::default(), exits, exited, signals, alive: BTreeMap::new(), restarts: BTreeMap::new() };
+        Cluster { layout, options, stop, exits, exited, signals, alive: BTreeMap::new(), restarts: BTreeMap::new(), worker: None };
     let result = cluster.live().await;
     cluster.stop().await;
     card::remove(&cluster.layout);
     result
+}
+
+fn cancel_at_end_of_input(token: CancellationToken) {
+    // The runtime would wait for a task that reads the input, so this is a thread.
+    std::thread::spawn(move || {
+        // An error ends the input, too.
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        token.cancel();
+    });
 }
 
 struct Cluster {
@@ -55,11 +70,13 @@ struct Cluster {
     alive: BTreeMap<u16, u32>,
     /// When dead nodes are restarted, by node id.
     restarts: BTreeMap<u16, Instant>,
+    worker: Option<Worker>,
 }
 
 enum Next {
     Exited(Exited),
     Restart(u16),
+    WorkerExited(io::Result<ExitStatus>),
     Stop,
 }
 
@@ -72,7 +89,14 @@ impl Cluster {
             return Ok(());
         }
         let pids: Vec<u32> = self.alive.values().copied().collect();
-        console::banner(&self.layout, &pids);
+        if !self.options.worker_queues.is_empty() {
+            self.worker = Some(Worker::start(&self.layout, &self.options)?);
+        }
+        if self.options.attached {
+            console::card(&card::of(&self.layout, &self.alive, self.options.restart)?);
+        } else {
+            console::banner(&self.layout, &pids, &self.options.worker_queues);
+        }
         loop {
             match self.next().await {
                 Next::Stop => return Ok(()),
@@ -80,6 +104,10 @@ impl Cluster {
                     self.restarts.remove(&id);
                     self.start(id)?;
                     console::say(&format!("node {id} starts again (pid {})", self.alive.get(&id).copied().unwrap_or_default()));
+                }
+                Next::WorkerExited(status) => {
+                    self.worker = None;
+                    console::say(&format!("the worker ended ({}); `quorus worker exec` starts another one", describe(&status)));
                 }
                 Next::Exited(exit) => {
                     self.node_exited(&exit);
@@ -122,12 +150,12 @@ impl Cluster {
             };
             match next {
                 Next::Stop => return Ok(false),
-                Next::Restart(_) => {}
+                Next::Restart(_) | Next::WorkerExited(_) => {}
                 Next::Exited(exit) => {
                     let log =
                         self.layout.nodes.get(usize::from(exit.id) - 1).map(|node| node.log.display().to_string()).unwrap_or_default();
                     self.alive.remove(&exit.id);
-                    bail!("node {} ended while it started ({}); its log is {log}", exit.id, describe(&exit));
+                    bail!("node {} ended while it started ({}); its log is {log}", exit.id, describe(&exit.status));
                 }
             }
         }
@@ -139,6 +167,8 @@ impl Cluster {
             Some(exit) = self.exited.recv() => Next::Exited(exit),
             _ = self.signals.0.recv() => Next::Stop,
             _ = self.signals.1.recv() => Next::Stop,
+            () = self.stop.at_once.cancelled() => Next::Stop,
+            status = wait_for_worker(self.worker.as_mut()) => Next::WorkerExited(status),
             id = wait_for_restart(restart) => Next::Restart(id),
         }
     }
@@ -154,12 +184,21 @@ impl Cluster {
         } else {
             format!("{} of {} nodes continue", self.alive.len(), self.options.nodes)
         };
-        console::say(&format!("node {} ended ({}); {more}", exit.id, describe(exit)));
+        console::say(&format!("node {} ended ({}); {more}", exit.id, describe(&exit.status)));
     }
 
-    /// Stops all nodes in order. Kills them if that takes too long, or if the user asks a second
-    /// time.
+    /// Stops the worker and then all nodes in order. Kills them if that takes too long, or if the
+    /// user asks a second time.
     async fn stop(&mut self) {
+        if let Some(mut worker) = self.worker.take() {
+            console::say("stops the worker");
+            worker.terminate();
+            tokio::select! {
+                _ = time::timeout(STOP_PATIENCE, worker.wait()) => {}
+                _ = self.signals.0.recv() => self.stop.at_once.cancel(),
+                _ = self.signals.1.recv() => self.stop.at_once.cancel(),
+            }
+        }
         if !self.alive.is_empty() {
             console::say("stops all nodes");
         }
@@ -170,8 +209,8 @@ impl Cluster {
             tokio::select! {
                 Some(exit) = self.exited.recv() => {
                     self.alive.remove(&exit.id);
-                    if !exit.status.as_ref().is_ok_and(std::process::ExitStatus::success) {
-                        console::say(&format!("node {} did not stop in order ({})", exit.id, describe(&exit)));
+                    if !exit.status.as_ref().is_ok_and(ExitStatus::success) {
+                        console::say(&format!("node {} did not stop in order ({})", exit.id, describe(&exit.status)));
                     }
                 }
                 _ = self.signals.0.recv() => self.stop.at_once.cancel(),
@@ -195,8 +234,15 @@ async fn wait_for_restart(restart: Option<(u16, Instant)>) -> u16 {
     }
 }
 
-fn describe(exit: &Exited) -> String {
-    match &exit.status {
+async fn wait_for_worker(worker: Option<&mut Worker>) -> io::Result<ExitStatus> {
+    match worker {
+        Some(worker) => worker.wait().await,
+        None => std::future::pending().await,
+    }
+}
+
+fn describe(status: &io::Result<ExitStatus>) -> String {
+    match status {
         Ok(status) => match (status.code(), status.signal()) {
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("signal {signal}"),

@@ -25,11 +25,16 @@ pub(super) fn say(line: &str) {
 }
 
 /// Writes the addresses of the nodes, and commands to try next.
-pub(super) fn banner(layout: &Layout, pids: &[u32]) {
-    let _ = write!(anstream::stdout().lock(), "{}", banner_text(layout, pids));
+pub(super) fn banner(layout: &Layout, pids: &[u32], worker_queues: &[String]) {
+    let _ = write!(anstream::stdout().lock(), "{}", banner_text(layout, pids, worker_queues));
 }
 
-fn banner_text(layout: &Layout, pids: &[u32]) -> String {
+/// Writes the description of the cluster as one line, for the program that started this one.
+pub(super) fn card(card: &serde_json::Value) {
+    let _ = writeln!(std::io::stdout().lock(), "{card}");
+}
+
+fn banner_text(layout: &Layout, pids: &[u32], worker_queues: &[String]) -> String {
     let mut out = String::new();
     let nodes = layout.nodes.len();
     let _ = writeln!(out, "\n{BOLD}Quorus is ready: {nodes} node{}.{BOLD:#}\n", if nodes == 1 { "" } else { "s" });
@@ -48,10 +53,15 @@ fn banner_text(layout: &Layout, pids: &[u32]) -> String {
     if let (false, Some(node)) = (layout.secure, layout.nodes.first()) {
         let _ = writeln!(out, "In a browser: http://{}/\n", node.http);
     }
+    if !worker_queues.is_empty() {
+        let _ = writeln!(out, "A worker executes the commands of these queues: {}\n", worker_queues.join(", "));
+    }
     let _ = writeln!(out, "Next, in another terminal:");
     let _ = writeln!(out, "  quorus cluster status");
     let (key, name) = if layout.secure { ("QUORUS_KEY=$WORKER_KEY ", " --name worker-1") } else { ("", "") };
-    let _ = writeln!(out, "  {key}quorus worker exec{name} --queue default --concurrency 4");
+    if worker_queues.is_empty() {
+        let _ = writeln!(out, "  {key}quorus worker exec{name} --queue default --concurrency 4");
+    }
     let _ = writeln!(out, "  quorus start -f examples/hello.yaml --input '{{\"name\": \"world\"}}' --watch");
     if let (true, Some(pid)) = (nodes > 2, pids.first()) {
         let _ = writeln!(out, "  kill -9 {pid}   # node 1: the others continue");

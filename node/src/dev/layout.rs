@@ -12,6 +12,7 @@ use quorus_node_base::{
     trust::Security,
 };
 use quorus_raft::disk::create_private_folder;
+use tokio::net::TcpSocket;
 
 use super::{Options, ports};
 
@@ -34,13 +35,21 @@ pub(super) struct Layout {
     pub secure: bool,
     /// Deletes the folder when it is dropped; `None` if the folder is kept.
     pub temporary: Option<tempfile::TempDir>,
+    /// Keeps other programs from getting the ports that were chosen as free ones.
+    _reserved: Vec<TcpSocket>,
 }
 
 impl Layout {
     /// Chooses addresses and paths, checks that the ports are free, and creates the folder.
     pub(super) fn new(options: &Options) -> anyhow::Result<Self> {
         let numbers = 1..=options.nodes;
-        let at = |first: u16, id: u16| {
+        let mut reserved = Vec::new();
+        let mut at = |first: u16, id: u16| {
+            if first == 0 {
+                let (address, socket) = ports::reserve().context("finding a free port")?;
+                reserved.extend(socket);
+                return Ok(address);
+            }
             let port = first.checked_add(id - 1).context("the last node's port would be beyond 65535");
             port.map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
         };
@@ -65,6 +74,9 @@ impl Layout {
         // Existing data keep their security mode.
         let begins = options.secure && !root.join("node-1").exists();
         let secure = begins || root.join("trust").is_dir();
+        if secure && !options.worker_queues.is_empty() {
+            bail!("a worker of a secure cluster needs a key: leave out --worker, and start the worker as the banner says");
+        }
         let node = |(id, grpc, http)| NodeLayout {
             id,
             grpc,
@@ -72,7 +84,7 @@ impl Layout {
             data: root.join(format!("node-{id}")),
             log: root.join(format!("node-{id}.log")),
         };
-        let layout = Self { nodes: addresses.into_iter().map(node).collect(), root, secure, temporary };
+        let layout = Self { nodes: addresses.into_iter().map(node).collect(), root, secure, temporary, _reserved: reserved };
         if begins {
             layout.make_certificates()?;
         }

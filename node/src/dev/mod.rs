@@ -11,6 +11,7 @@ mod console;
 mod layout;
 mod ports;
 pub mod probe;
+mod worker;
 
 use std::path::PathBuf;
 
@@ -23,9 +24,9 @@ pub struct Options {
     pub nodes: u16,
     /// The folder for data and logs; `None` for a temporary folder that is deleted at the end.
     pub data: Option<PathBuf>,
-    /// gRPC port of the first node.
+    /// gRPC port of the first node; 0 for free ports.
     pub port: u16,
-    /// HTTP port of the first node.
+    /// HTTP port of the first node; 0 for free ports.
     pub http_port: u16,
     /// Encrypt all connections.
     pub secure: bool,
@@ -33,6 +34,11 @@ pub struct Options {
     pub restart: bool,
     /// Write the logs of the nodes to files only.
     pub quiet: bool,
+    /// The queues of a worker for commands. Empty for no worker.
+    pub worker_queues: Vec<String>,
+    /// Serve the program that started this one: write the cluster's description as a line of JSON in place of the
+    /// banner, and kill the nodes when standard input ends.
+    pub attached: bool,
     /// Additional flags for each node.
     pub flags: Vec<String>,
 }

@@ -1,13 +1,23 @@
-//! Checks that ports are free, and finds out which process uses one.
+//! Finds free ports, checks that ports are free, and finds out which process uses one.
 
 use std::{
     fs,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     net::{SocketAddr, TcpListener},
     path::Path,
 };
 
 use anyhow::bail;
+use tokio::net::TcpSocket;
+
+/// Finds a free port of loopback. While the returned socket lives, Linux gives the port to nobody who asks for a free one,
+/// but a node can listen on it. Other systems would keep the node from listening, so they get no socket.
+pub(super) fn reserve() -> io::Result<(SocketAddr, Option<TcpSocket>)> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+    Ok((socket.local_addr()?, cfg!(target_os = "linux").then_some(socket)))
+}
 
 /// Fails if a port is in use. The error names all such ports, and the processes that use them.
 pub(super) fn check_free(addresses: impl IntoIterator<Item = SocketAddr>) -> anyhow::Result<()> {

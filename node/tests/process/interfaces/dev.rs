@@ -47,8 +47,15 @@ fn interrupt(child: &Child) {
 #[test]
 fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
     let (port, http_port) = (reserved_port(), reserved_port());
-    let mut child = dev(port, http_port).spawn().unwrap();
+    let mut child = dev(port, http_port).arg("--worker").spawn().unwrap();
     let banner = banner(&mut child);
+    let hello = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/hello.yaml");
+    let run = Command::new(PathBuf::from(env!("CARGO_BIN_EXE_quorusd")).with_file_name("quorus"))
+        .args(["start", "-f", hello, "--input", r#"{"name": "dev"}"#, "--wait", "--timeout", "60s"])
+        .env("QUORUS_ENDPOINTS", format!("127.0.0.1:{port}"))
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&run.stdout).contains("hello dev"), "{run:?}");
     assert!(banner.contains(&format!("export QUORUS_ENDPOINTS=http://127.0.0.1:{port}")), "{banner}");
     assert!(get(http_port, "/readyz").starts_with("HTTP/1.1 200"));
     let metrics = get(http_port, "/metrics");

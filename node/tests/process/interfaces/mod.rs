@@ -4,4 +4,5 @@ mod command_line;
 mod dev;
 mod foreign_client;
 mod refusals;
+mod trial;
 mod verbs;

@@ -1,0 +1,176 @@
+//! `quorus try`: executes a workflow on this machine, with a node and workers that exist only for this run.
+//!
+//! - `setup.rs` decides what is applied and started, and which workers that needs.
+//! - `local.rs` starts and stops the node and the workers.
+//! - `follow.rs` collects the events and log lines of the run and its children.
+//! - `answers.rs` answers steps that wait for an approval or a signal.
+
+mod answers;
+mod follow;
+mod local;
+mod setup;
+
+use std::{path::PathBuf, time::Duration};
+
+use quorus_client::{Client, exit_code, v1};
+use quorus_spec::Severity;
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::{
+    answers::Answers,
+    follow::{Follower, Seen},
+    local::Local,
+    setup::Setup,
+};
+use super::{
+    apply,
+    args::{Globals, key_value, labels},
+    client,
+    failure::{Failure, INTERRUPTED},
+    lifecycle, source, term,
+    text::span,
+    watch::{self, Show},
+};
+
+/// Pause between two looks at the run.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+const EXAMPLES: &str = "\
+The commands of the workflow are really executed, in the current folder. Your clusters and contexts are not used.
+Ctrl-C cancels the run, which undoes its steps; a second Ctrl-C stops at once.
+
+Examples:
+  quorus try hello.yaml --input '{\"name\": \"Ada\"}'
+  QUORUS_SECRET_TOKEN=... quorus try release.yaml deploy.yaml --approve";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Args {
+    /// Files or folders with the workflow and those that it starts, or - for stdin
+    #[arg(required_unless_present = "file", value_name = "PATH")]
+    paths: Vec<String>,
+    /// The same as PATH, in the form of the other commands
+    #[arg(long, short, hide = true, value_name = "PATH")]
+    file: Vec<String>,
+    /// The workflow to start [default: the one that no other one starts]
+    #[arg(long, short, value_name = "NAME")]
+    workflow: Option<String>,
+    /// What expressions read as `input`: JSON, @FILE, or - for stdin
+    #[arg(long, short, value_name = "JSON")]
+    input: Option<String>,
+    /// Label of the run, as key=value; may be repeated
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
+    label: Vec<(String, String)>,
+    /// Give every approval that the run asks for
+    #[arg(long)]
+    approve: bool,
+    /// Send this signal when a step waits for it; may be repeated
+    #[arg(long, value_name = "NAME[=JSON]")]
+    signal: Vec<String>,
+    /// How many commands a worker executes at a time
+    #[arg(long, short, default_value_t = 8, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
+    concurrency: u16,
+    /// Folder with a file for each secret; `QUORUS_SECRET_<NAME>` in the environment comes first
+    #[arg(long, env = "QUORUS_SECRETS_DIR", value_name = "DIR", hide_env_values = true)]
+    secrets_dir: Option<PathBuf>,
+    /// Flags for the node, as for `quorusd serve`
+    #[arg(last = true, value_name = "SERVE FLAGS")]
+    node_flags: Vec<String>,
+}
+
+pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
+    let paths = [args.paths.as_slice(), &args.file].concat();
+    if args.input.as_deref() == Some("-") && paths.iter().any(|path| path == "-") {
+        return Err(Failure::usage("the workflow and --input can't both be stdin"));
+    }
+    let input = lifecycle::payload("--input", args.input.as_deref())?;
+    let mut answers = Answers::new(args.approve, &args.signal)?;
+    let checked = source::check(&source::read_all(&paths)?, Severity::Error, globals);
+    checked.report()?;
+    let setup = Setup::new(apply::in_order(checked.resources, globals)?, args.workflow.as_deref(), globals)?;
+    for remark in &setup.remarks {
+        term::remark(globals, remark);
+    }
+    let request = v1::StartRunRequest {
+        workflow: setup.workflow.name.clone(),
+        run_id: "try".to_owned(),
+        input,
+        labels: labels(args.label.clone()),
+        ..Default::default()
+    };
+    let mut local = Local::start(&args, &setup).await?;
+    let globals = &Globals {
+        endpoints: vec![local.endpoint.clone()],
+        namespace: Some(setup.workflow.namespace.clone()),
+        region: None,
+        ..globals.clone()
+    };
+    term::remark(
+        globals,
+        &format!("trying {} on a temporary node at {}; in a browser: {}", request.workflow, local.endpoint, local.console),
+    );
+    let ended = tokio::select! {
+        ended = execute(&setup, request, &mut answers, globals) => ended,
+        failure = local.lost() => Err(failure),
+    };
+    local.stop().await;
+    for name in answers.unsent() {
+        term::remark(globals, &format!("warning: the signal `{name}` was not sent, because no step waited for it"));
+    }
+    // The usual hint names a command for the cluster, which is gone.
+    watch::conclude(globals, &ended?, Show::Nothing).map_err(|failure| failure.hint(""))
+}
+
+/// Applies the definitions, starts the run, and shows it until it ends or the person gives up.
+async fn execute(setup: &Setup, request: v1::StartRunRequest, answers: &mut Answers, globals: &Globals) -> Result<v1::Run, Failure> {
+    let client = client::connect_to_wait(globals, None)?;
+    for resource in &setup.resources {
+        resource.apply(&client, false).await.map_err(|failure| failure.within(resource.source()))?;
+    }
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let run = client.start_run(request).await?.run.unwrap_or_default();
+    let timeout = globals.timeout.unwrap_or(Duration::MAX);
+    let shown = async {
+        let ended = tokio::time::timeout(timeout, show(&client, &run, answers, globals)).await;
+        ended.unwrap_or_else(|_| {
+            Err(Failure::new(
+                exit_code::TIMED_OUT,
+                format!("the run has not ended after {}; it was stopped, and steps may not have been undone", span(timeout)),
+            ))
+        })
+    };
+    tokio::pin!(shown);
+    tokio::select! {
+        ended = &mut shown => return ended,
+        _ = interrupt.recv() => {}
+    }
+    term::remark(globals, "\ncancelling the run; another Ctrl-C stops at once");
+    let cancelled = async {
+        let request = v1::CancelRunRequest { run_id: run.run_id.clone(), reason: "Ctrl-C".to_owned(), ..Default::default() };
+        match client.cancel_run(request).await {
+            Err(error) if error.reason() != "RUN_ENDED" => Err(error.into()),
+            _ => shown.await,
+        }
+    };
+    tokio::select! {
+        ended = cancelled => ended.and(Err(Failure::silent(INTERRUPTED))),
+        _ = interrupt.recv() => Err(Failure::new(INTERRUPTED, "stopped before the run has ended; steps may not have been undone")),
+    }
+}
+
+async fn show(client: &Client, run: &v1::Run, answers: &mut Answers, globals: &Globals) -> Result<v1::Run, Failure> {
+    let mut follower = Follower::new(run);
+    loop {
+        for seen in follower.look(client).await? {
+            match seen {
+                Seen::Line(line) => term::remark(globals, &line),
+                Seen::Waits { run_id, step } => answers.answer(client, globals, &run_id, &step).await?,
+                Seen::NeedsAttention { run_id } => answers::explain(client, globals, &run_id).await?,
+            }
+        }
+        if follower.has_ended() {
+            return Ok(client.get_run(v1::GetRunRequest { run_id: run.run_id.clone(), ..Default::default() }).await?);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
