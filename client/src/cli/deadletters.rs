@@ -12,7 +12,7 @@ use super::{
     render,
     select::{Select, word},
     table, term,
-    text::{age, cut, failure, plural},
+    text::{age, cut, failure, named, plural},
 };
 
 /// Longest failure in the table, in characters.
@@ -111,11 +111,11 @@ async fn redrive_named(globals: &Globals, settle: Settle, items: Vec<String>) ->
 /// Redrives all failed items of the runs that were named or found.
 async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
     let Settle { targets, reason } = settle;
-    let named = targets.ids.iter().map(|id| word(id)).collect::<Vec<_>>().join(",");
+    let ids = targets.ids.iter().map(|id| word(id)).collect::<Vec<_>>().join(",");
     let filter = match (targets.select.is_empty(), targets.ids.is_empty()) {
         (true, true) => return Err(Failure::usage("of which runs? Name them, or say which with flags such as --workflow")),
         (false, false) => return Err(Failure::usage("name runs, or say which with flags, but not both")),
-        (true, false) => format!("id={named}"),
+        (true, false) => format!("id={ids}"),
         (false, true) => targets.select.text(),
     };
     let client = client::connect(globals)?;
@@ -132,7 +132,8 @@ async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
         return print(globals, &letters);
     }
     let verb = Verb { name: "redrive", done: "redriven", only: "", noun: "item", repairs: false };
-    let found = letters.into_iter().map(|letter| (format!("{} {}", letter.run_id, letter.step), letter)).collect();
+    let found =
+        letters.into_iter().map(|letter| (format!("{} {}", letter.run_id, named(&letter.step, &letter.item_name)), letter)).collect();
     bulk::all(globals, &client, &targets, verb, found, |client, letter: v1::DeadLetter| {
         let request = v1::RedriveDeadLetterRequest { run_uid: letter.run_uid, ..request(&letter.run_id, &letter.step, &reason) };
         async move { client.redrive_dead_letter(request).await.map(Some) }
@@ -163,7 +164,7 @@ fn print(globals: &Globals, letters: &[v1::DeadLetter]) -> Result<(), Failure> {
         [
             letter.run_id.clone(),
             letter.workflow.clone(),
-            letter.step.clone(),
+            named(&letter.step, &letter.item_name),
             letter.cause.clone(),
             age(letter.since.as_ref()),
             cut(&failure(letter.failure.as_ref()), FAILURE_WIDTH),

@@ -30,10 +30,10 @@ pub(crate) fn run(run: &Run) -> String {
         ("Paused", run.paused_by.as_ref().filter(|_| run.paused).map(decision).unwrap_or_default()),
         ("Used", used(run)),
         ("Budget", run.budget.as_ref().map(of_budget).unwrap_or_default()),
-        ("Failure", failure(run.failure.as_ref())),
+        ("Failure", quorus_spec::text::named_failure(run.failure.as_ref(), &run.steps)),
         ("Stopped by", run.stopped_by.as_ref().map(decision).unwrap_or_default()),
         ("Compensation", lifecycle_view::compensation(run.compensation()).to_owned()),
-        ("Not undone", run.undone.join(", ")),
+        ("Not undone", quorus_spec::text::not_undone(run)),
         ("Started", format!("{} ({} ago)", time(run.started_at.as_ref()), age(run.started_at.as_ref()))),
         ("Expected by", expected(run)),
         ("Ended", time(run.ended_at.as_ref())),
@@ -56,12 +56,13 @@ pub(crate) fn run(run: &Run) -> String {
 /// The commands that steps have executed. Empty if there are none.
 fn commands(run: &Run) -> String {
     let steps = || run.steps.iter().filter(|step| !step.command.is_empty());
-    let Some(width) = steps().map(|step| step.step.chars().count()).max() else { return String::new() };
+    let name = |step: &StepState| escape::first_line(&text::named(&step.step, &step.item_name));
+    let Some(width) = steps().map(|step| name(step).chars().count()).max() else { return String::new() };
     let mut text = "\nCommands:\n".to_owned();
     for step in steps() {
         for (index, line) in step.command.lines().enumerate() {
             let line = escape::continued(line, "");
-            let _ = writeln!(text, "  {:width$} | {line}", if index == 0 { step.step.as_str() } else { "" });
+            let _ = writeln!(text, "  {:width$} | {line}", if index == 0 { name(step) } else { String::new() });
         }
     }
     text
@@ -139,7 +140,9 @@ fn detail(step: &StepState) -> String {
 fn waits_for(step: &StepState, due: String) -> String {
     if let Some(approval) = &step.approval {
         let given = approval.decisions.iter().filter(|decision| decision.approved).count();
-        return format!("{given} of {} approvals by {}", approval.required, approval.approvers.join(", "));
+        let question =
+            if approval.description.is_empty() { String::new() } else { format!(": {}", text::brief(&approval.description, VALUE_MAX)) };
+        return format!("{given} of {} approvals by {}{question}", approval.required, approval.approvers.join(", "));
     }
     match (&step.child, step.signal.as_str()) {
         (Some(child), _) => format!("child {} is {}", child.run_id, run_status(child.status())),

@@ -8,7 +8,7 @@ use super::{
     client,
     failure::Failure,
     render, table, term,
-    text::{between, failure, painted, payload, plural, span, step_status, step_style},
+    text::{between, failure, named, painted, payload, plural, span, step_status, step_style},
 };
 
 /// Size of a page. Nodes return no larger ones.
@@ -59,5 +59,5 @@ fn row(item: &v1::StepState) -> [String; 4] {
         Some(output) => payload(output, VALUE_MAX),
         None => failure(item.failure.as_ref()),
     };
-    [item.step.clone(), painted(step_style(item.status()), &step_status(item.status())), duration, result]
+    [named(&item.step, &item.item_name), painted(step_style(item.status()), &step_status(item.status())), duration, result]
 }

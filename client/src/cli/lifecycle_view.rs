@@ -4,8 +4,11 @@ use quorus_client::v1::{CompensationState, ExplainRunResponse, LastLines, Pendin
 
 use super::{
     escape, table,
-    text::{age, painted, run_status, run_style, step_status, step_style, time},
+    text::{age, brief, named, painted, run_status, run_style, step_status, step_style, time},
 };
+
+/// Longest description of an approval in a table, in characters.
+const DESCRIPTION_MAX: usize = 200;
 
 /// Progress of a run's compensation. Empty if the run has none.
 pub(crate) fn compensation(state: CompensationState) -> &'static str {
@@ -42,7 +45,11 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
         let until = waiting.until.as_ref().map(|until| time(Some(until))).unwrap_or_default();
         let status = painted(step_style(waiting.status()), &step_status(waiting.status()));
         let since = waiting.since.as_ref().map(|since| age(Some(since))).unwrap_or_default();
-        [waiting.step.clone(), waiting.kind.clone(), status, since, waiting.reason.clone(), until]
+        let reason = match waiting.description.as_str() {
+            "" => waiting.reason.clone(),
+            description => format!("{}: {}", waiting.reason, brief(description, DESCRIPTION_MAX)),
+        };
+        [named(&waiting.step, &waiting.item_name), waiting.kind.clone(), status, since, reason, until]
     };
     text.push('\n');
     text.push_str(&table::table(["STEP", "KIND", "STATUS", "SINCE", "WAITS FOR", "UNTIL"], answer.waiting.iter().map(row)));
@@ -54,7 +61,7 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
 
 /// What a failed command wrote last. Each line names its stream.
 fn last_lines(last: &LastLines) -> String {
-    let mut text = format!("\nlast lines of step {}, attempt {}:\n", last.step, last.attempt);
+    let mut text = format!("\nlast lines of step {}, attempt {}:\n", named(&last.step, &last.item_name), last.attempt);
     for (stream, lines) in [("stdout", &last.stdout), ("stderr", &last.stderr)] {
         text.extend(lines.iter().map(|line| format!("  {stream} | {}\n", escape::continued(line, ""))));
     }
@@ -72,15 +79,16 @@ pub(crate) fn approvals(approvals: &[PendingApproval]) -> String {
         [
             pending.run_id.clone(),
             pending.workflow.clone(),
-            step.step,
+            named(&step.step, &step.item_name),
             approval.approvers.join(", "),
             format!("{given}/{}", approval.required),
             by.join(", "),
             age(step.ready_at.as_ref()),
             time(step.due_at.as_ref()),
+            brief(&approval.description, DESCRIPTION_MAX),
         ]
     };
-    table::table(["RUN", "WORKFLOW", "STEP", "APPROVERS", "GIVEN", "BY", "AGE", "UNTIL"], approvals.iter().map(row))
+    table::table(["RUN", "WORKFLOW", "STEP", "APPROVERS", "GIVEN", "BY", "AGE", "UNTIL", "DESCRIPTION"], approvals.iter().map(row))
 }
 
 #[cfg(test)]
@@ -103,14 +111,14 @@ mod tests {
                 kind: "approval".into(),
                 status: StepStatus::Waiting as i32,
                 reason: "1 more approval by release_managers".into(),
-                since: None,
-                until: None,
+                description: "Release\n1.2?".into(),
+                ..WaitingReason::default()
             }],
             ..ExplainRunResponse::default()
         };
         let text = plain(&why(&answer));
         assert!(text.starts_with("run r of release: running\n  paused by ada\n"), "{text}");
-        assert!(text.contains("sign_off") && text.contains("1 more approval by release_managers"), "{text}");
+        assert!(text.contains("sign_off") && text.contains("1 more approval by release_managers: Release 1.2?"), "{text}");
     }
 
     #[test]

@@ -116,8 +116,8 @@ fn text(line: &v1::StepLogLine, with_step: bool, with_attempt: bool) -> String {
         "gap" => anstyle::Style::new().bold(),
         _ => anstyle::Style::new(),
     };
-    let step = if with_step { line.step.as_str() } else { "" };
-    let origin = match (step, with_attempt) {
+    let step = if with_step { quorus_spec::text::named(&line.step, &line.item_name) } else { String::new() };
+    let origin = match (step.as_str(), with_attempt) {
         ("", false) => String::new(),
         (step, false) => format!("{step} | "),
         (step, true) => format!("{step}#{} | ", line.attempt),

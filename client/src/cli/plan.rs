@@ -59,6 +59,7 @@ fn check_input(args: &Args, loaded: &Loaded) -> Result<(), Failure> {
     let text = json_text("--input", input)?;
     let value = serde_json::from_str(&text).map_err(|error| Failure::usage(error.to_string()))?;
     let Some(schema) = &loaded.plan.input_schema else { return Ok(()) };
+    let value = quorus_spec::with_defaults(schema, &value).unwrap_or(value);
     let schema = quorus_spec::Schema::compile(schema).map_err(Failure::error)?;
     let violations = schema.violations(&value);
     if violations.is_empty() {

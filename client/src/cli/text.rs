@@ -8,7 +8,7 @@ use prost_types::Timestamp;
 use quorus_client::v1::{RunStatus, StepStatus};
 
 pub(crate) use quorus_spec::text::{
-    amount, between, budget, budget_use, clock, cut, failure, firing_reason, limit_target, lower, move_progress, move_reason,
+    amount, between, brief, budget, budget_use, clock, cut, failure, firing_reason, limit_target, lower, move_progress, move_reason, named,
     namespace_option, overlap, owner, payload, plural, rate, run_status, schedule_timing, shard_problem, shared_budget, shell_word,
     slo_demand, slo_left, slo_state, span, step_status, time, trigger_auth, trigger_format, trigger_start, usage,
 };

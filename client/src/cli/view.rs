@@ -8,7 +8,7 @@ use quorus_client::v1::{EventType, HistoryEvent, Run, StepStatus, WatchRunRespon
 
 use super::{
     escape,
-    text::{between, clock, painted, run_status, run_style, span, step_status, step_style},
+    text::{between, clock, named, painted, run_status, run_style, span, step_status, step_style},
 };
 
 /// The state of a step that has not ended.
@@ -17,6 +17,7 @@ struct Step {
     status: StepStatus,
     attempt: u32,
     worker: String,
+    item_name: String,
     since: Option<Timestamp>,
     due: Option<Timestamp>,
 }
@@ -64,6 +65,7 @@ impl View {
         step.since = event.time;
         step.due = event.due_at.filter(|_| status != StepStatus::Leased);
         step.worker.clone_from(&event.worker);
+        step.item_name.clone_from(&event.item_name);
     }
 
     /// Number of ended steps, and of all steps.
@@ -90,10 +92,10 @@ impl View {
         }
         let mut steps: Vec<_> = self.active.iter().filter(|(name, _)| item_of(name).is_none()).collect();
         steps.sort_by_key(|(_, step)| step.status != StepStatus::Leased);
-        let width = steps.iter().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
+        let width = steps.iter().map(|(name, step)| named(name, &step.item_name).chars().count()).max().unwrap_or_default();
         let line = |(name, step): (&String, &Step)| {
             let items = items.get(name.as_str()).map(|count| format!("  {count} items under way")).unwrap_or_default();
-            format!("{}{items}", step.line(name, width, now))
+            format!("{}{items}", step.line(&named(name, &step.item_name), width, now))
         };
         steps.into_iter().map(line).collect()
     }
@@ -126,11 +128,11 @@ fn item_of(name: &str) -> Option<&str> {
 
 /// An event as a line: the time, the step (or `run`), and what happened.
 pub(crate) fn line(event: &HistoryEvent) -> String {
-    let subject = if event.step.is_empty() { "run" } else { &event.step };
-    line_about(subject, event)
+    let subject = if event.step.is_empty() { "run".to_owned() } else { named(&event.step, &event.item_name) };
+    line_about(&subject, event)
 }
 
-/// Like [`line`], with another name for the step.
+/// Like [`line()`], with another name for the step.
 pub(crate) fn line_about(subject: &str, event: &HistoryEvent) -> String {
     let line = format!("{}  {:<20}  {}", clock(event.time.as_ref()), escape::first_line(subject), event_text(event));
     escape::continued(&line, &format!("{:36}| ", ""))

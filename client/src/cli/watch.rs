@@ -14,7 +14,7 @@ use super::{
     failure::{Failure, INTERRUPTED},
     progress::{Progress, REDRAW_INTERVAL},
     render, term,
-    text::{between, failure, namespace_option, run_status, span},
+    text::{between, failure, named, namespace_option, run_status, span},
     view,
 };
 
@@ -143,7 +143,7 @@ async fn after_silence<T>(explanation: impl Future<Output = T>) -> T {
 async fn queued(client: &Client, explain: &ExplainRunRequest) -> Vec<String> {
     let waiting = client.explain_run(explain.clone()).await.map(|answer| answer.waiting).unwrap_or_default();
     let queued = waiting.iter().filter(|step| step.status() == StepStatus::Queued).take(EXPLAINED_MAX);
-    queued.map(|step| escape::first_line(&format!("step {} waits for {}", step.step, step.reason))).collect()
+    queued.map(|step| escape::first_line(&format!("step {} waits for {}", named(&step.step, &step.item_name), step.reason))).collect()
 }
 
 /// Prints each event as one line, also as JSON, so that a program can process the events one by
@@ -192,7 +192,7 @@ fn verdict(run: &Run) -> String {
     };
     let failed = run.steps.iter().find(|step| step.status() == StepStatus::Failed);
     let why = match (failed, failure(run.failure.as_ref())) {
-        (Some(step), _) => format!(": step `{}`: {}", step.step, failure(step.failure.as_ref())),
+        (Some(step), _) => format!(": step `{}`: {}", step.step, quorus_spec::text::named_failure(step.failure.as_ref(), &run.steps)),
         (None, why) if why.is_empty() => why,
         (None, why) => format!(": {why}"),
     };

@@ -35,6 +35,8 @@ pub struct Definition {
     pub input_schema: Option<Value>,
     /// JSON Schemas of the signals that a run takes, by signal name.
     pub signals: BTreeMap<String, Value>,
+    /// Values that expressions read as `constants.<name>`.
+    pub constants: BTreeMap<String, Value>,
     /// Steps of the run, in plan order.
     pub steps: Vec<StepDefinition>,
     /// Steps that are executed at the end of the run, however it ends.
@@ -122,6 +124,8 @@ pub enum BudgetPer {
 pub struct StepDefinition {
     /// Id of the step, unique in the workflow.
     pub id: String,
+    /// Text for people. That of an approval is a template.
+    pub description: String,
     /// Steps of the same scope that must end before this one starts.
     pub needs: Vec<NeedDefinition>,
     /// CEL source of `if`.
@@ -435,6 +439,8 @@ pub struct GuardDefinition {
 pub struct ForEachDefinition {
     /// Template of the list. `None` if the message had none.
     pub items: Option<Value>,
+    /// Template of the name that people see for an item.
+    pub item_name: Option<String>,
     /// Steps for each item, in plan order.
     pub steps: Vec<StepDefinition>,
     /// Number of items that may be executed at a time. 0 means the default.

@@ -92,10 +92,11 @@ impl GateJudge {
         queries: Option<&[&str]>,
         condition: &str,
         fail_if: Option<&str>,
+        constants: &BTreeMap<String, Value>,
         progress: Duration,
     ) -> Result<Self, String> {
         let compile = |field: &str, source: &str| {
-            GateCondition::compile(source, queries).map_err(|problems| {
+            GateCondition::compile(source, queries, constants).map_err(|problems| {
                 let what: Vec<_> = problems.iter().map(|problem| problem.message.as_str()).collect();
                 format!("`{field}`: {}", what.join("; "))
             })
@@ -228,7 +229,7 @@ mod tests {
 
     fn judge(hold_s: u32, guard: bool, progress: Duration) -> GateJudge {
         let rules = GateRules { interval: SECOND, hold_for: SECOND * hold_s, guard, no_data_fails: false };
-        GateJudge::new(rules, None, "value < 1.0", Some("value > 10.0"), progress).unwrap()
+        GateJudge::new(rules, None, "value < 1.0", Some("value > 10.0"), &BTreeMap::new(), progress).unwrap()
     }
 
     fn seen(value: Option<f64>) -> GateLook {
@@ -307,7 +308,9 @@ mod tests {
         let names = ["errors", "latency"];
         let looked = |look: GateLook| {
             let fail_if = Some("values.latency > 10.0 || values.errors > 5.0");
-            GateJudge::new(rules, Some(&names), "values.errors < 1.0", fail_if, Duration::ZERO).unwrap().look(SECOND, look)
+            GateJudge::new(rules, Some(&names), "values.errors < 1.0", fail_if, &BTreeMap::new(), Duration::ZERO)
+                .unwrap()
+                .look(SECOND, look)
         };
         let look = |latency: Option<f64>| {
             let values = BTreeMap::from([("errors".to_owned(), Some(9.0)), ("latency".to_owned(), latency)]);

@@ -46,7 +46,7 @@ pub use id::*;
 pub use outcome::*;
 pub use payload::*;
 pub use plan::*;
-pub use run::{NextState, Owed, Progress, Run, goes_forward};
+pub use run::{Audience, Captions, NextState, Owed, Progress, Run, goes_forward};
 pub use state::*;
 pub use usage::*;
 pub use zone::{Period, Zone};

@@ -37,6 +37,7 @@ pub use context::ServiceContext;
 pub use internal::builtin_worker::start_builtin_worker;
 pub use read::{
     approvals::waiting_approvals,
+    captions,
     fresh::{apply_known, has_ended, oldest, read_barrier, read_fresh, read_fresh_shards, uid_of},
     list_runs::list_runs,
 };

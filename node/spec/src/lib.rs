@@ -85,6 +85,7 @@ pub use resources::{
 pub use values::{
     duration::{format_duration, parse_duration},
     redact::{has_write_only, redact},
+    schema_defaults::with_defaults,
     validate::{Schema, Violation},
 };
 pub use workflow::{

@@ -22,6 +22,8 @@ struct Request {
     condition: String,
     #[serde(default)]
     fail_if: Option<String>,
+    #[serde(default)]
+    constants: BTreeMap<String, serde_json::Value>,
     interval_ms: u64,
     #[serde(default)]
     hold_for_ms: u64,
@@ -56,7 +58,7 @@ fn decide(request: &Request, samples: &[Sample]) -> Result<Option<(Millis, Outco
         guard: request.guard,
         no_data_fails: request.no_data == "fail",
     };
-    let mut judge = GateJudge::new(rules, named, &request.condition, request.fail_if.as_deref(), Duration::ZERO)?;
+    let mut judge = GateJudge::new(rules, named, &request.condition, request.fail_if.as_deref(), &request.constants, Duration::ZERO)?;
     for look in 0..EVALUATIONS_MAX {
         let at = Millis(look * request.interval_ms);
         let sample = usize::try_from(look).ok().and_then(|look| samples.get(look));

@@ -187,6 +187,7 @@ fn load_workflow(text: &Text<'_>, file: &TestFile, path: &Path, folder: &Path) -
 fn play(text: &Text<'_>, case: &Case, plan: &Arc<Plan>, folder: &Path) -> Result<TestResult, String> {
     let began = Instant::now();
     let input = input(text, case, folder)?;
+    let input = plan.input_schema.as_ref().and_then(|schema| quorus_spec::with_defaults(schema, &input)).unwrap_or(input);
     let start = case.start.as_ref().map(|start| parse_start(text, start)).transpose()?;
     let unknown: Vec<_> = case.steps.iter().filter(|(id, _)| !is_step(plan, id)).collect();
     if !unknown.is_empty() {

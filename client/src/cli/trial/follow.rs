@@ -10,6 +10,7 @@ use quorus_client::{
     Client,
     v1::{self, EventType},
 };
+use quorus_spec::text::named;
 
 use crate::cli::{escape, failure::Failure, text::painted, view};
 
@@ -96,7 +97,7 @@ impl Followed {
             self.lines(client, ended, found).await?;
             self.time = self.time.max(event.time.map(|time| (time.seconds, time.nanos)).unwrap_or_default());
             if is_shown(&event) {
-                let subject = format!("{}{}", self.prefix, if step.is_empty() { "run" } else { &step });
+                let subject = format!("{}{}", self.prefix, named(if step.is_empty() { "run" } else { &step }, &event.item_name));
                 found.push((self.time, Seen::Line(view::line_about(&subject, &event))));
             }
             match event.r#type() {

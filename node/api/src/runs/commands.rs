@@ -37,7 +37,13 @@ pub(super) fn last_lines(plan: &Plan, run: &LoadedRun) -> Vec<v1::LastLines> {
     failed.sort_by_key(|(_, state)| Reverse(state.ended_at));
     let lines = failed.into_iter().filter_map(|(id, state)| {
         let [stdout, stderr] = ends_of_streams(&visible(state.failure.as_ref()?.details.as_ref()?)?);
-        (!stdout.is_empty() || !stderr.is_empty()).then(|| v1::LastLines { step: id.to_string(), attempt: state.attempt, stdout, stderr })
+        (!stdout.is_empty() || !stderr.is_empty()).then(|| v1::LastLines {
+            step: id.to_string(),
+            attempt: state.attempt,
+            stdout,
+            stderr,
+            ..Default::default()
+        })
     });
     lines.take(STEPS_MAX).collect()
 }

@@ -22,7 +22,7 @@ use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use tonic::Status;
 
-use super::index_service;
+use super::{captions, index_service};
 
 /// Maximum number of index entries that are read from the store at a time.
 const PART: usize = 500;
@@ -74,7 +74,9 @@ async fn gather(
         let part = match node {
             None => {
                 apply_known(context, &[shard]).await;
-                of_shard(context, shard, &filter, place, (left, size_limit))?
+                let mut part = of_shard(context, shard, &filter, place, (left, size_limit))?;
+                captions::add_to_dead_letters(&context.plans, &context.store(shard), &mut part.dead_letters);
+                part
             }
             Some(node) => {
                 let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;

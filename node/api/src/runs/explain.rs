@@ -9,7 +9,7 @@ use quorus_engine::{
 };
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
 use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
-use quorus_node_service::{ServiceContext, system::vouching};
+use quorus_node_service::{ServiceContext, captions, system::vouching};
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
     store::LoadedRun,
@@ -17,7 +17,7 @@ use quorus_node_state::{
 };
 use quorus_proto::v1;
 use quorus_raft::GroupId;
-use quorus_spec::text::{namespace_option, plural, shell_word};
+use quorus_spec::text::{named, namespace_option, plural, shell_word};
 use tonic::Status;
 
 /// Maximum number of waiting steps in one response. People don't read more.
@@ -39,31 +39,41 @@ pub(crate) fn explain(
     let run = store.load_run(uid).map_err(|error| errors::internal(&error))?.ok_or_else(unknown)?;
     let plan = context.plans.get(&store, run.digest()).map_err(|error| errors::internal(&error))?;
     let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
-    let mut run_reasons = causes(&plan, &run);
-    run_reasons.extend(super::rollback::lines(&plan, &run));
-    let (mut waiting, mut beyond) = (Vec::new(), 0);
-    if !run.head.status.is_final() {
-        if let Some(held) = context.system.held() {
-            run_reasons
-                .push(with_reason(format!("the cluster is held since {}: `quorus restore release` ends that", held.since), &held.reason));
+    let is_active = !run.head.status.is_final();
+    let (mut waiting, beyond) = match is_active {
+        true => of_steps(&ReasonContext { flow: &context.system.flow(), dispatcher: &context.dispatcher, plan: &plan, run: &run }),
+        false => (Vec::new(), 0),
+    };
+    let mut last_lines = super::commands::last_lines(&plan, &run);
+    let run_reasons = captions::of_loaded(&plan, &run, |captions| {
+        for reason in waiting.iter_mut().filter(|reason| reason.status() != v1::StepStatus::Pending) {
+            (reason.item_name, reason.description) = (captions.item_name(&reason.step), captions.description(&reason.step));
         }
-        run_reasons.extend(of_run(context, &run)?);
-        (waiting, beyond) =
-            of_steps(&ReasonContext { flow: &context.system.flow(), dispatcher: &context.dispatcher, plan: &plan, run: &run });
-    }
+        last_lines.iter_mut().for_each(|lines| lines.item_name = captions.item_name(&lines.step));
+        let name = |id: &StepId| named(id.as_str(), &captions.item_name(id.as_str()));
+        let mut reasons = [causes(&plan, &run, &name), super::rollback::lines(&plan, &run, &name)].concat();
+        if is_active {
+            if let Some(held) = context.system.held() {
+                let what = format!("the cluster is held since {}: `quorus restore release` ends that", held.since);
+                reasons.push(with_reason(what, &held.reason));
+            }
+            reasons.extend(of_run(context, &run, &name)?);
+        }
+        Ok::<_, Status>(reasons)
+    })?;
     let asks = |reason: &&mut v1::WaitingReason| reason.kind == "approval" && reason.status() == v1::StepStatus::Awaiting;
     waiting.iter_mut().filter(asks).for_each(|asks| asks.reason = vouching::missing(context, &asks.reason));
     // The failure of the run may have details of up to 2 MiB.
     size_limit.half().run(&mut summary);
-    let mut last_lines = super::commands::last_lines(&plan, &run);
     size_limit.share(4).cut(&mut last_lines);
     let room = last_lines.iter().fold(size_limit.beside(&summary), |room, lines| room.beside(lines));
     let waiting_left_out = room.cut(&mut waiting).saturating_add(u32::try_from(beyond).unwrap_or(u32::MAX));
     Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out, last_lines })
 }
 
-/// Why a run has failed or was stopped, also while it is still compensating. Empty for all other runs.
-fn causes(plan: &Plan, run: &LoadedRun) -> Vec<String> {
+/// Why a run has failed or was stopped, also while it is still compensating. Empty for all other runs. `name` gives a
+/// step the name of its item.
+fn causes(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Vec<String> {
     let head = &run.head;
     let mut causes = Vec::new();
     if let Some((principal, reason)) = &head.cancelled_by {
@@ -94,7 +104,7 @@ fn causes(plan: &Plan, run: &LoadedRun) -> Vec<String> {
             _ => String::new(),
         };
         let child = state.child.as_ref().map(|child| format!("; `quorus runs why {}{place}` says why its run did", child.run_id));
-        causes.push(with_reason(format!("step {id} failed{attempt}"), &format!("{failure}{}", child.unwrap_or_default())));
+        causes.push(with_reason(format!("step {} failed{attempt}", name(id)), &format!("{failure}{}", child.unwrap_or_default())));
     }
     if more > 0 {
         causes.push(format!("{more} more steps failed"));
@@ -102,7 +112,7 @@ fn causes(plan: &Plan, run: &LoadedRun) -> Vec<String> {
     causes
 }
 
-fn of_run(context: &ServiceContext, run: &LoadedRun) -> Result<Vec<String>, Status> {
+fn of_run(context: &ServiceContext, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Result<Vec<String>, Status> {
     let head = &run.head;
     let mut reasons = Vec::new();
     if let Some((principal, reason)) = &head.paused_by {
@@ -113,7 +123,7 @@ fn of_run(context: &ServiceContext, run: &LoadedRun) -> Result<Vec<String>, Stat
         reasons.push(format!("its budget is used up since {since}: {spent}; `quorus runs resume --raise-budget` continues the run"));
     }
     if let Some(attention) = &head.attention {
-        let step = attention.step.as_ref().map(|step| format!(", step {step}")).unwrap_or_default();
+        let step = attention.step.as_ref().map(|step| format!(", step {}", name(step))).unwrap_or_default();
         // The causes name the failure of the run already.
         let other = attention.failure.as_ref().filter(|&failure| head.failure.as_ref() != Some(failure));
         let why = other.map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();
@@ -126,6 +136,7 @@ fn of_run(context: &ServiceContext, run: &LoadedRun) -> Result<Vec<String>, Stat
         reasons.push(for_slot(context, run, slot)?);
     }
     if let Some(step) = &head.rewinds_to {
+        let step = name(step);
         reasons.push(format!("the steps that need step {step} are being compensated; then step {step} begins again"));
     }
     Ok(reasons)
@@ -204,6 +215,7 @@ fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
             reason,
             since: since.map(to_proto::time),
             until: until(state).map(to_proto::time),
+            ..v1::WaitingReason::default()
         });
     }
     // Steps of the run itself that have not begun wait for the steps that they need.

@@ -6,7 +6,7 @@ use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
-use super::write_only;
+use super::{captions, write_only};
 
 /// Returns a page of a run's history.
 pub(crate) fn page(
@@ -25,6 +25,7 @@ pub(crate) fn page(
     let events = store.history_within(uid, from, limit, size_limit.bytes()).map_err(|error| errors::internal(&error))?;
     let mut wire: Vec<_> = events.iter().map(|(sequence, event)| history_event::event(*sequence, event)).collect();
     write_only::hide(&context.plans, &store, &events, &mut wire);
+    captions::add_to_events(&context.plans, &store, uid, &events, &mut wire);
     size_limit.page(&mut wire, |_| run_name(&message.namespace, &message.run_id, &uid.to_string()));
     let recorded = store.run_summary(uid).map_err(|error| errors::internal(&error))?.map_or(0, |run| run.head.seq);
     let next = wire.last().map(|last| last.sequence + 1).filter(|next| *next <= recorded);

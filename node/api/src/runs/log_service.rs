@@ -10,7 +10,7 @@ use quorus_node_request::{
 use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_server::LogService};
 use tonic::{Request, Response, Status, transport::Channel};
 
-use super::log_lines;
+use super::{captions, log_lines};
 use crate::{Api, fan_out::ask_others};
 
 /// Size of the lines in one answer, in bytes.
@@ -43,6 +43,7 @@ impl LogService for Api {
             answer.lines.extend(other.lines);
             answer.truncated |= other.truncated;
         }
+        captions::add_to_log_lines(&self.context, uid, &mut answer.lines)?;
         // The other half is room for the marks of gaps.
         answer.truncated |= log_lines::fit(&mut answer.lines, LINES_BYTES_MAX.min(size_limit.half().bytes()));
         // Lines that this node lacks may be on another one. Only the node that asks all can tell.

@@ -26,7 +26,7 @@ enum Effect {
 }
 
 /// The lines about the rollback of a run that has failed or was stopped. Empty if it has nothing that can be undone.
-pub(super) fn lines(plan: &Plan, run: &LoadedRun) -> Vec<String> {
+pub(super) fn lines(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Vec<String> {
     let head = &run.head;
     let has_stopped = head.status.is_final() || head.status == RunStatus::NeedsAttention;
     if head.status == RunStatus::Succeeded || head.phase == Phase::Rewinding || !has_stopped && head.compensation == Compensation::None {
@@ -51,8 +51,8 @@ pub(super) fn lines(plan: &Plan, run: &LoadedRun) -> Vec<String> {
         (Effect::InDoubt, "may have had an effect, has no compensation"),
     ];
     let line = |(wanted, words): (Effect, &str)| {
-        let mut ids = steps.iter().filter(|(_, _, effect)| *effect == wanted).map(|(id, _, _)| id.as_str());
-        let named = ids.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+        let mut ids = steps.iter().filter(|(_, _, effect)| *effect == wanted).map(|(id, _, _)| *id);
+        let named = ids.by_ref().take(NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
         let more = match ids.count() {
             0 => String::new(),
             more => format!(" and {more} more"),
@@ -115,7 +115,7 @@ mod tests {
         for (id, status) in undoing {
             run.steps.insert(StepId::from(*id).compensation(), Box::new(StepState { status: *status, ..StepState::default() }));
         }
-        lines(&plan, &run)
+        lines(&plan, &run, &StepId::to_string)
     }
 
     #[test]

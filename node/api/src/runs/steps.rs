@@ -11,6 +11,8 @@ use quorus_node_request::wire::to_proto::{failure, payload, phase_name, principa
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 
+use super::captions;
+
 /// Maximum number of entries for items and for steps in them in one response.
 const INSTANCES_MAX: usize = 1_000;
 
@@ -27,6 +29,7 @@ pub(crate) fn steps(plan: &Plan, run: &LoadedRun) -> Vec<v1::StepState> {
     instances.sort_by_cached_key(|id| natural(id));
     instances.truncate(INSTANCES_MAX);
     steps.extend(instances.into_iter().filter_map(|id| view.instance(id)));
+    captions::add_to_steps(plan, run, &mut steps);
     steps
 }
 
@@ -71,7 +74,9 @@ pub(crate) fn undone(plan: &Plan, run: &LoadedRun) -> Vec<String> {
 /// Converts one step of a run. `None` if the plan has no such step.
 pub(crate) fn step(plan: &Plan, run: &LoadedRun, id: &StepId) -> Option<v1::StepState> {
     let view = StepsView { plan, run, items: BTreeMap::new() };
-    Some(view.step(id, plan.planned(id)?))
+    let mut step = view.step(id, plan.planned(id)?);
+    captions::add_to_steps(plan, run, std::slice::from_mut(&mut step));
+    Some(step)
 }
 
 /// How many items of a container have started, succeeded and failed.
@@ -122,6 +127,7 @@ impl StepsView<'_> {
                     required: approval.required,
                     exclude_starter: approval.exclude_starter,
                     decisions: state.map(decisions).unwrap_or_default(),
+                    ..v1::ApprovalState::default()
                 });
             }
             PlannedKind::Task(_) => wire.command = state.map(|state| super::commands::executed(step, state)).unwrap_or_default(),

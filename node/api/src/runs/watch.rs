@@ -14,7 +14,7 @@ use quorus_proto::v1;
 use quorus_raft::{AwaitedCommits, GroupId};
 use tonic::{Code, Status};
 
-use super::{run_view, write_only};
+use super::{captions, run_view, write_only};
 
 /// Maximum number of events in one message.
 const EVENTS_MAX: usize = 500;
@@ -80,6 +80,7 @@ pub(crate) fn watch(
                 size_limit.half().run(&mut run);
                 let mut wire: Vec<_> = events.iter().map(|(sequence, event)| history_event::event(*sequence, event)).collect();
                 write_only::hide(&watching.context.plans, &store, &events, &mut wire);
+                captions::add_to_events(&watching.context.plans, &store, uid, &events, &mut wire);
                 size_limit.beside(&run).page(&mut wire, |_| run_name(&run.namespace, &run.run_id, &run.run_uid));
                 let last = wire.last().map(|event| event.sequence);
                 // The summary may be newer than the page. The stream ends only after the last event

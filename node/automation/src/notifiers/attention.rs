@@ -11,7 +11,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_node_leader::actors::{DeadLetter, PlanError};
-use quorus_node_service::ServiceContext;
+use quorus_node_service::{ServiceContext, captions};
 use quorus_node_workers::executors::{CloudEvent, NotTaken, OperatorClient};
 use reqwest::Url;
 use serde_json::json;
@@ -76,7 +76,10 @@ fn waiting(api: &ServiceContext, shard: u32) -> Result<Vec<CloudEvent>, PlanErro
     loop {
         let places = store.dead_letters_after(after.as_ref(), PART)?;
         for place in places.iter().filter(|place| place.step.is_none()) {
-            events.extend(DeadLetter::at(&store, &api.plans, place)?.map(|letter| event(&letter)));
+            let Some(letter) = DeadLetter::at(&store, &api.plans, place)? else { continue };
+            let in_item = letter.step.as_ref().map(|step| step.as_str()).filter(|step| captions::is_in_item(step));
+            let item = in_item.and_then(|step| captions::of_stored(&store, &api.plans, place.uid, |captions| captions.item_name(step)));
+            events.push(event(&letter, item.filter(|name| !name.is_empty())));
         }
         match places.into_iter().next_back() {
             Some(last) => after = Some(last),
@@ -85,7 +88,7 @@ fn waiting(api: &ServiceContext, shard: u32) -> Result<Vec<CloudEvent>, PlanErro
     }
 }
 
-fn event(letter: &DeadLetter) -> CloudEvent {
+fn event(letter: &DeadLetter, item: Option<String>) -> CloudEvent {
     let info = &letter.run.info;
     CloudEvent {
         id: format!("{}-{}", info.uid, letter.since.0),
@@ -102,6 +105,7 @@ fn event(letter: &DeadLetter) -> CloudEvent {
             "labels": info.labels,
             "cause": letter.cause,
             "step": letter.step.as_ref().map(ToString::to_string),
+            "item": item,
             "failure": letter.failure.as_ref().map(|failure| json!({"type": failure.kind, "message": failure.message})),
         })),
     }

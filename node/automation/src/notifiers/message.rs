@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message as _;
-use quorus_engine::{AttentionCause, Failure, RunInfo, Timestamp};
+use quorus_engine::{AttentionCause, Captions, Failure, RunInfo, Timestamp};
+use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::definitions::{notifier::event_of, resource::short_hash};
+use quorus_node_service::captions::of_stored;
 use quorus_node_state::store::{RunSummary, ShardStore, StoreError, digest};
 use quorus_proto::{
     log::{Notice, NoticeCause, NoticeSubject},
     v1::{Metadata, NotifierEvent, Workflow},
 };
-use quorus_spec::text::shell_word;
+use quorus_spec::text::{cut, named, shell_word};
 
 /// All characters that must be encoded in a path segment of a URL.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -54,14 +56,16 @@ impl Message {
     }
 
     /// Creates the message about a run. `link` is the template in the notifier's definition.
-    pub fn of_run(notice: &Notice, store: &ShardStore, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
+    pub fn of_run(notice: &Notice, store: &ShardStore, plans: &PlanCache, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
         let info = &run.info;
         let definition = store.definition(digest(info, &run.head))?;
         let metadata = definition.and_then(|definition| Workflow::decode(definition).ok()?.metadata).unwrap_or_default();
         let event = event_of(notice.cause());
         // The key contains the approval step, because a run can wait for several approvals at the same time.
         let about = if event == NotifierEvent::ApprovalWaits { format!("/{}", notice.step) } else { String::new() };
-        let (title, reason) = words(notice, run);
+        let captions = |captions: &Captions<'_>| (captions.item_name(&notice.step), captions.description(&notice.step));
+        let (item, description) = of_stored(store, plans, info.uid, captions).unwrap_or_default();
+        let (title, reason) = words(notice, run, &item, &description);
         Ok(Self {
             event,
             key: key(&format!("quorus/run/{}/{}{about}", info.uid, name_of(event))),
@@ -69,7 +73,7 @@ impl Message {
             time: Timestamp(notice.time_ms),
             title,
             reason: reason.chars().take(REASON_MAX).collect(),
-            facts: facts(notice, info, &metadata),
+            facts: facts(notice, info, &metadata, item),
             link: link.replace("{namespace}", &encoded(&info.namespace)).replace("{run}", &encoded(&info.run_id)),
         })
     }
@@ -101,13 +105,14 @@ impl Message {
     }
 }
 
-/// The title and the reason of a message about a run.
-fn words(notice: &Notice, run: &RunSummary) -> (String, String) {
+/// The title and the reason of a message about a run. `item` and `description` belong to the step of the notice.
+fn words(notice: &Notice, run: &RunSummary, item: &str, description: &str) -> (String, String) {
     let (info, head) = (&run.info, &run.head);
     let name = format!("{}/{}", info.namespace, info.run_id);
+    let at_item = if item.is_empty() { String::new() } else { format!(" at {item}") };
     let told = |failure: Option<&Failure>| failure.map(|failure| format!("{}: {}", failure.kind, failure.message));
     match notice.cause() {
-        NoticeCause::Failed => (format!("Run {name} failed"), told(head.failure.as_ref()).unwrap_or_default()),
+        NoticeCause::Failed => (format!("Run {name} failed{at_item}"), told(head.failure.as_ref()).unwrap_or_default()),
         NoticeCause::Late => {
             let expected = head.expected_by.map(|by| format!("it should have been done by {by}"));
             (format!("Run {name} is late"), expected.unwrap_or_default())
@@ -123,13 +128,18 @@ fn words(notice: &Notice, run: &RunSummary) -> (String, String) {
             });
             let failure = told(attention.and_then(|attention| attention.failure.as_ref()).or(head.failure.as_ref()));
             let reason = [cause.to_owned(), failure.unwrap_or_default()].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>();
-            (format!("Run {name} needs attention"), reason.join(": "))
+            (format!("Run {name} needs attention{at_item}"), reason.join(": "))
         }
         NoticeCause::ApprovalWaits => {
             let [run, step, namespace] = [&info.run_id, &notice.step, &info.namespace].map(|text| shell_word(text));
             let how = format!("`quorus runs approve {run} {step} -n {namespace}` approves it");
-            let reason = if notice.over { String::new() } else { how };
-            (format!("Step {} of run {name} waits for an approval", notice.step), reason)
+            let reason = match description {
+                _ if notice.over => String::new(),
+                "" => how,
+                // Leave room for the command.
+                description => format!("{}\n{how}", cut(description, REASON_MAX / 2)),
+            };
+            (format!("Step {} of run {name} waits for an approval", named(&notice.step, item)), reason)
         }
         // Notices with these causes are not about runs.
         NoticeCause::Unspecified | NoticeCause::Missing | NoticeCause::SloBurns => (format!("Run {name}"), String::new()),
@@ -137,7 +147,7 @@ fn words(notice: &Notice, run: &RunSummary) -> (String, String) {
 }
 
 /// Facts about a run. Those without a value are left out.
-fn facts(notice: &Notice, info: &RunInfo, metadata: &Metadata) -> BTreeMap<String, String> {
+fn facts(notice: &Notice, info: &RunInfo, metadata: &Metadata, item: String) -> BTreeMap<String, String> {
     let label = |names: &[&str]| names.iter().find_map(|name| info.labels.get(*name)).cloned().unwrap_or_default();
     let or = |text: &str, otherwise: &[&str]| if text.is_empty() { label(otherwise) } else { text.to_owned() };
     let all = [
@@ -146,6 +156,7 @@ fn facts(notice: &Notice, info: &RunInfo, metadata: &Metadata) -> BTreeMap<Strin
         ("run", info.run_id.clone()),
         ("run_uid", info.uid.to_string()),
         ("step", notice.step.clone()),
+        ("item", item),
         ("owner", or(&metadata.owner, &["owner", "team"])),
         ("runbook", or(&metadata.runbook, &["runbook"])),
         ("command", format!("quorus runs why {} -n {}", shell_word(&info.run_id), shell_word(&info.namespace))),
@@ -204,7 +215,7 @@ mod tests {
 
     fn message(notice: &Notice) -> Message {
         let store = ShardStore::new(disk_with([]), 1);
-        Message::of_run(notice, &store, &run(), "https://console.example/{namespace}/{run}").unwrap()
+        Message::of_run(notice, &store, &PlanCache::default(), &run(), "https://console.example/{namespace}/{run}").unwrap()
     }
 
     #[test]
@@ -232,6 +243,15 @@ mod tests {
         ];
         assert_eq!(different.iter().collect::<std::collections::BTreeSet<_>>().len(), different.len());
         assert!(different.iter().all(|key| key.len() <= KEY_MAX), "{different:?}");
+    }
+
+    #[test]
+    fn a_message_names_the_item_and_asks_the_question() {
+        let (title, _) = words(&notice(NoticeCause::Failed, "hosts[76].scan"), &run(), "host-077", "");
+        assert_eq!(title, "Run shop/order #7 failed at host-077");
+        let (title, reason) = words(&notice(NoticeCause::ApprovalWaits, "hosts[76].ask"), &run(), "host-077", "Restart it?");
+        assert_eq!(title, "Step hosts[76].ask (host-077) of run shop/order #7 waits for an approval");
+        assert!(reason.starts_with("Restart it?\n`quorus runs approve"), "{reason}");
     }
 
     #[test]

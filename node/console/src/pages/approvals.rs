@@ -64,13 +64,20 @@ fn body(params: &Params, answer: &v1::ListApprovalsResponse, approver: &Approver
     }
 }
 
+/// Longest description of an approval in a list, in characters.
+const DESCRIPTION_MAX: usize = 200;
 const HEADERS: [&str; 7] = ["Approval", "Workflow", "Started by", "Who may approve", "So far", "Since", "Until"];
 
 /// A link to the page about an approval.
 pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Markup {
     let step = pending.step.as_ref().map(|step| step.step.as_str()).unwrap_or_default();
     let link = params.to_run(&pending.run_id, &pending.run_uid).with("step", step).link("approval");
-    html! { a href=(link) { (pending.run_id) ", " (step) } }
+    let item_name = pending.step.as_ref().map(|step| step.item_name.as_str()).unwrap_or_default();
+    let description = pending.step.as_ref().and_then(|step| step.approval.as_ref()).map_or("", |approval| &approval.description);
+    html! {
+        a href=(link) { (pending.run_id) ", " (text::named(step, item_name)) }
+        @if !description.is_empty() { br; (text::brief(description, DESCRIPTION_MAX)) }
+    }
 }
 
 fn row(params: &Params, pending: &v1::PendingApproval, approver: &Approver) -> Vec<Markup> {

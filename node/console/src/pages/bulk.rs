@@ -290,7 +290,13 @@ async fn find(api: &Calls, verb: Verb, namespace: &str, fields: &Params, token: 
             let (found, next) = found_items(api, namespace, filter, token, FOUND).await?;
             let pending = |letter: v1::DeadLetter| {
                 let (api, reason) = (api.clone(), reason.to_owned());
-                async move { (format!("{} {}", letter.run_id, letter.step), settle.carry_out(api, letter, reason).await.map(drop)) }.boxed()
+                async move {
+                    (
+                        format!("{} {}", letter.run_id, quorus_spec::text::named(&letter.step, &letter.item_name)),
+                        settle.carry_out(api, letter, reason).await.map(drop),
+                    )
+                }
+                .boxed()
             };
             Ok((found.into_iter().map(pending).collect(), next))
         }

@@ -121,7 +121,7 @@ async fn item(visitor: &Visitor, params: &Params) -> Result<Option<DeadLetter>, 
 fn body(params: &Params, found: &Result<v1::ListDeadLettersResponse, Status>, item: Option<&DeadLetter>, why_not: Option<&str>) -> Markup {
     html! {
         h1 { "Dead letters" }
-        @if let Some(letter) = item { (block("item", &format!("Item {} of {}", letter.step, letter.run_id), &detail(params, letter, why_not))) }
+        @if let Some(letter) = item { (block("item", &format!("Item {} of {}", text::named(&letter.step, &letter.item_name), letter.run_id), &detail(params, letter, why_not))) }
         @if item.is_none() && !params.get("item").is_empty() { p { "The item " (params.get("item")) " is settled." } }
         (filter(params, "deadletters"))
         @match found {
@@ -163,7 +163,7 @@ pub(crate) fn letters(params: &Params, letters: &[DeadLetter]) -> Markup {
         let of_item = || params.with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters");
         let link = if is_item(letter) { of_item() } else { params.to_run(&letter.run_id, &letter.run_uid).link("run") };
         vec![
-            html! { a href=(link) { (letter.run_id) @if !letter.step.is_empty() { ", " (letter.step) } } },
+            html! { a href=(link) { (letter.run_id) @if !letter.step.is_empty() { ", " (text::named(&letter.step, &letter.item_name)) } } },
             plain(&letter.workflow),
             run_badge(letter.run_status()),
             plain(&letter.cause.replace('_', " ")),

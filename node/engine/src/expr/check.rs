@@ -6,6 +6,7 @@ use cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, LiteralValue, MapEntryExpr, SelectExpr, operators,
 };
 
+use super::constants::{self, Constants};
 use super::env;
 use super::path::{Path, Root, Segment};
 use super::reading::Reading;
@@ -27,6 +28,10 @@ pub(crate) trait Steps {
     fn input_schema(&self) -> Option<&serde_json::Value>;
     /// Notes that an expression reads this flag of an output, and so allows the cut that the flag tells of.
     fn allow_cut(&self, _output: Root, _flag: &'static str) {}
+    /// The constants of the workflow. `None` where expressions can't read any.
+    fn constants(&self) -> Option<&Constants> {
+        None
+    }
 }
 
 /// A mistake in an expression.
@@ -56,6 +61,8 @@ pub(super) struct Binding {
     pub(super) path: Path,
     /// True to bind whether the path leads to a value, and not the value itself.
     pub(super) presence: bool,
+    /// The constant in which the path starts, if it starts in one.
+    pub(super) constant: Option<std::sync::Arc<serde_json::Value>>,
 }
 
 /// A path as it is written in the source.
@@ -143,7 +150,8 @@ impl Checker<'_> {
         loop {
             match &node.expr {
                 Expr::Ident(name) => {
-                    let is_root = (self.reading.offers(name) || name == "secrets") && !self.variables.contains(name);
+                    let is_constant = name == constants::ROOT && self.steps.constants().is_some();
+                    let is_root = (self.reading.offers(name) || name == "secrets" || is_constant) && !self.variables.contains(name);
                     segments.reverse();
                     return is_root.then(|| Spelled { id: node.id, root: name.clone(), segments });
                 }
@@ -168,7 +176,14 @@ impl Checker<'_> {
     /// and leaves it unbound if there is no value.
     fn binding(&mut self, spelled: Spelled, presence: bool) -> Expr {
         let id = spelled.id;
-        let Some(path) = self.path(spelled) else { return Expr::Literal(LiteralValue::Null) };
+        let found = match self.steps.constants().filter(|_| spelled.root == constants::ROOT) {
+            Some(known) => constants::find(known, spelled.segments, presence)
+                .map(|(path, constant)| (path, Some(constant)))
+                .map_err(|(message, hint)| self.flaw(id, "unknown-constant", message, hint))
+                .ok(),
+            None => self.path(spelled).map(|path| (path, None)),
+        };
+        let Some((path, constant)) = found else { return Expr::Literal(LiteralValue::Null) };
         self.check_schema(id, &path, presence);
         if path.root == Root::This {
             match path.segments.first() {
@@ -178,7 +193,7 @@ impl Checker<'_> {
                 _ => {}
             }
         }
-        let binding = Binding { name: if presence { format!("has({path})") } else { path.to_string() }, path, presence };
+        let binding = Binding { name: if presence { format!("has({path})") } else { path.to_string() }, path, presence, constant };
         let name = binding.name.clone();
         if !self.bindings.contains(&binding) {
             self.bindings.push(binding);
@@ -333,7 +348,8 @@ impl Checker<'_> {
             if let Some(place) = Reading::elsewhere(&name) {
                 self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(place.to_owned()));
             } else {
-                let roots = self.reading.roots();
+                let mut roots = self.reading.roots();
+                roots.extend(self.steps.constants().filter(|known| !known.is_empty()).map(|_| constants::ROOT));
                 let hint = did_you_mean(&name, roots.iter().copied().chain(self.variables.iter().map(String::as_str)))
                     .unwrap_or_else(|| format!("expressions begin with {}", roots.join(", ")));
                 self.flaw(id, "unknown-root", format!("nothing is called `{name}`"), Some(hint));

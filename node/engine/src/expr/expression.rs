@@ -131,6 +131,15 @@ impl Expression {
         self.extension
     }
 
+    /// True if both expressions have the same source, and the constants that they read have the same values.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.source == other.source && self.constants().eq(other.constants())
+    }
+
+    fn constants(&self) -> impl Iterator<Item = Option<&Value>> {
+        self.bindings.iter().filter_map(|binding| Some(binding.path.find(binding.constant.as_deref()?)))
+    }
+
     /// Evaluates to JSON. For an expression that is only a path, the JSON value is copied
     /// unchanged.
     pub(crate) fn evaluate(&self, scope: &dyn Scope) -> Result<Value, EvaluationError> {
@@ -138,7 +147,7 @@ impl Expression {
             && *name == binding.name
             && !binding.presence
         {
-            let document = scope.document(binding.path.root).map_err(|reason| self.error(reason))?;
+            let document = document(binding, scope).map_err(|reason| self.error(reason))?;
             incomplete::check(binding, &document, scope).map_err(|reason| self.error(reason))?;
             return binding.path.find(&document).cloned().ok_or_else(|| self.error(binding.path.explain(&document)));
         }
@@ -166,6 +175,14 @@ impl Expression {
         let mut sizes = Vec::with_capacity(self.bindings.len());
         let mut context = Context::with_env(MEASURED.clone());
         for binding in &self.bindings {
+            if let Some(constant) = &binding.constant {
+                let value = binding.path.find(constant);
+                sizes.push((binding.name.clone(), value.map(cost::measure).unwrap_or_default()));
+                if let Some(value) = if binding.presence { Some(is_present(value)) } else { value.map(to_cel) } {
+                    context.add_variable_as_val(binding.name.clone(), value);
+                }
+                continue;
+            }
             let value = binding.path.find(measured).ok_or_else(|| self.error(binding.path.explain(measured)))?;
             sizes.push((binding.name.clone(), cost::measure(value)));
             match measured_to_cel(value) {
@@ -240,7 +257,7 @@ impl Expression {
     ) -> Result<T, EvaluationError> {
         let mut documents = Vec::with_capacity(self.bindings.len());
         for binding in &self.bindings {
-            documents.push(scope.document(binding.path.root).map_err(|reason| self.error(reason))?);
+            documents.push(document(binding, scope).map_err(|reason| self.error(reason))?);
         }
         let mut sizes = Vec::with_capacity(self.bindings.len());
         let mut context = Context::with_env(ENV.clone());
@@ -291,10 +308,20 @@ impl Expression {
     }
 }
 
+/// The document in which the path of a variable starts.
+fn document(binding: &Binding, scope: &dyn Scope) -> Result<Arc<Value>, String> {
+    binding.constant.clone().map_or_else(|| scope.document(binding.path.root), Ok)
+}
+
+/// The result of `has`.
+fn is_present<'v>(value: Option<&Value>) -> Box<dyn Val + 'v> {
+    Box::new(CelBool::from(value.is_some_and(|value| !value.is_null())))
+}
+
 fn bind<'v>(binding: &Binding, document: &'v Value, scope: &dyn Scope) -> Option<Box<dyn Val + 'v>> {
     let value = binding.path.find(document);
     if binding.presence {
-        return Some(Box::new(CelBool::from(value.is_some_and(|value| !value.is_null()))));
+        return Some(is_present(value));
     }
     // Documents contain times as text. Expressions need them as timestamps.
     let is_started_at = binding.path.root == Root::Run && binding.name == "run.started_at";

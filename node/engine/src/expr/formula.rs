@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::check::{Flaw, StepReference, Steps};
+use super::constants::{Constants, shared};
 use super::expression::{Expression, Scope};
 use super::path::Root;
 use super::reading::Reading;
@@ -28,7 +29,7 @@ impl Formula {
     pub fn compile(source: &str, names: &[&str]) -> Result<Self, Vec<Problem>> {
         let named: Vec<_> = names.iter().map(|name| (*name, None)).collect();
         let reading = Reading { named: &named, ..Reading::default() };
-        compile(source, &reading).map(Self)
+        compile(source, &NoSteps(None), &reading).map(Self)
     }
 
     /// Compiles an expression over one document that has only these members. So a misspelt member is a mistake.
@@ -37,7 +38,7 @@ impl Formula {
     /// Returns all mistakes in the source. The path of these problems is empty.
     pub fn compile_for(source: &str, name: &str, members: &[&str]) -> Result<Self, Vec<Problem>> {
         let named = [(name, Some(members))];
-        compile(source, &Reading { named: &named, ..Reading::default() }).map(Self)
+        compile(source, &NoSteps(None), &Reading { named: &named, ..Reading::default() }).map(Self)
     }
 
     /// The first function that it calls and that is not one of CEL's standard functions.
@@ -78,7 +79,7 @@ impl FormulaTemplate {
     pub fn compile(template: &Value, names: &[&str]) -> Result<Self, Vec<Problem>> {
         let named: Vec<_> = names.iter().map(|name| (*name, None)).collect();
         let reading = Reading { named: &named, ..Reading::default() };
-        let (template, found) = Template::compile(template, &NoSteps, &reading);
+        let (template, found) = Template::compile(template, &NoSteps(None), &reading);
         if found.flaws.is_empty() {
             return Ok(Self { template, extension: found.extension });
         }
@@ -111,17 +112,17 @@ impl GateCondition {
     pub const SINGLE: &str = "value";
 
     /// Compiles the condition of a gate. Without `queries` it reads `value`, the result of the only
-    /// query; otherwise it reads `values.<name>`.
+    /// query; otherwise it reads `values.<name>`. It may also read these constants.
     ///
     /// # Errors
     /// Returns all mistakes in the source. The path of these problems is empty.
-    pub fn compile(source: &str, queries: Option<&[&str]>) -> Result<Self, Vec<Problem>> {
+    pub fn compile(source: &str, queries: Option<&[&str]>, constants: &BTreeMap<String, Value>) -> Result<Self, Vec<Problem>> {
         let named = [match queries {
             None => (Self::SINGLE, None),
             Some(names) => ("values", Some(names)),
         }];
         let reading = Reading { named: &named, ..Reading::default() };
-        compile(source, &reading).map(|expression| Self { expression, single: queries.is_none() })
+        compile(source, &NoSteps(Some(shared(constants))), &reading).map(|expression| Self { expression, single: queries.is_none() })
     }
 
     /// The first function that it calls and that is not one of CEL's standard functions.
@@ -162,7 +163,7 @@ impl ResponseValue {
     pub fn compile(source: &str) -> Result<Self, Vec<Problem>> {
         let named: [(&str, Option<&[&str]>); 1] = [("response", Some(&["body", "headers", "status"]))];
         let reading = Reading { named: &named, ..Reading::default() };
-        compile(source, &reading).map(Self)
+        compile(source, &NoSteps(None), &reading).map(Self)
     }
 
     /// The first function that it calls and that is not one of CEL's standard functions.
@@ -179,8 +180,8 @@ impl ResponseValue {
     }
 }
 
-fn compile(source: &str, reading: &Reading<'_>) -> Result<Expression, Vec<Problem>> {
-    match Expression::compile(source, &NoSteps, reading) {
+fn compile(source: &str, steps: &NoSteps, reading: &Reading<'_>) -> Result<Expression, Vec<Problem>> {
+    match Expression::compile(source, steps, reading) {
         Ok((expression, _)) => Ok(expression),
         Err(flaws) => Err(flaws.into_iter().map(|flaw| flaw.into_problem(String::new())).collect()),
     }
@@ -193,8 +194,8 @@ impl Flaw {
     }
 }
 
-/// Stands for the steps where there is no run.
-struct NoSteps;
+/// Stands for the steps where there is no run. It has the constants that may be read, if any may.
+struct NoSteps(Option<Constants>);
 
 impl Steps for NoSteps {
     fn index(&self, _id: &str) -> Option<usize> {
@@ -211,6 +212,10 @@ impl Steps for NoSteps {
 
     fn input_schema(&self) -> Option<&Value> {
         None
+    }
+
+    fn constants(&self) -> Option<&Constants> {
+        self.0.as_ref()
     }
 }
 

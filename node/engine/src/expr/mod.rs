@@ -22,6 +22,7 @@
 
 mod check;
 mod command;
+mod constants;
 mod convert;
 mod cost;
 mod duration;
@@ -44,6 +45,7 @@ mod time;
 
 pub(crate) use check::{Flaw, StepReference, Steps};
 pub use command::with_values_in_place;
+pub(crate) use constants::{Constants, shared};
 pub(crate) use cost::{BYTES_PER_ROUND, ROUNDS_MAX};
 pub use duration::{DurationError, parse_duration};
 pub(crate) use duration::{format_timestamp, parse_millis, parse_timestamp};

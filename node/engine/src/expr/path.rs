@@ -11,6 +11,8 @@ use super::encrypted::{holds_encrypted, is_encrypted};
 pub(crate) enum Root {
     /// The input of the run.
     Input,
+    /// A constant of the workflow. The expression has its value, so no scope is asked for it.
+    Constant,
     /// The output of a step. Null unless the step succeeded.
     Output(usize),
     /// The status of a step, as a text.

@@ -11,6 +11,7 @@ pub(crate) const SELF_FIELDS: &[&str] = &["checkpoint", "item", "output", "state
 /// All roots of the language. The text says where a root that is not available everywhere can be
 /// used.
 const ROOTS: &[(&str, &str)] = &[
+    ("constants", "only in a workflow, and not in the `value` of a gate's `http` query"),
     ("index", "only inside of `for_each` and `repeat`"),
     ("input", "not where only other documents are at hand"),
     ("item", "only inside of `for_each`"),

@@ -57,7 +57,7 @@ impl Piece {
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Literal(one), Self::Literal(two)) => one == two,
-            (Self::Value(one), Self::Value(two)) | (Self::Secret(one), Self::Secret(two)) => one.source() == two.source(),
+            (Self::Value(one), Self::Value(two)) | (Self::Secret(one), Self::Secret(two)) => one.is_same_as(two),
             (Self::Literal(_) | Self::Value(_) | Self::Secret(_), _) => false,
         }
     }
@@ -120,7 +120,7 @@ impl Template {
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Literal(one), Self::Literal(two)) => one == two,
-            (Self::Value(one), Self::Value(two)) => one.source() == two.source(),
+            (Self::Value(one), Self::Value(two)) => one.is_same_as(two),
             (Self::Text(one), Self::Text(two)) | (Self::Placed(_, one), Self::Placed(_, two)) => {
                 one.len() == two.len() && one.iter().zip(two).all(|(one, two)| one.is_same_as(two))
             }

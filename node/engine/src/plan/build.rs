@@ -9,7 +9,7 @@ use super::kinds::{AttemptFields, default_timeout};
 use super::reads::{self, Reader};
 use super::task::RetryPolicy;
 use super::types::{PlannedConcurrency, PlannedNeed, PlannedTemplate, Role};
-use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_fields, check_names};
+use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_constants, check_fields, check_names};
 use crate::expr::{Expression, Reading, SELF_FIELDS, SecretReferences};
 use crate::{Definition, ErrorMatch, Expect, Kind, Millis, RunOn, StepId};
 
@@ -25,10 +25,12 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     let needs = check_names::needs(&flat, &mut problems);
     let edges: Vec<Vec<usize>> = needs.iter().map(|needs| needs.iter().map(|need| need.index).collect()).collect();
     check_fields::check(definition, &flat, &mut problems);
+    check_constants::check(&definition.constants, &mut problems);
     check_graph::cycles(&flat, &edges, &mut problems);
     let graph = check_graph::order(&edges);
 
     let mut compiler = Compiler::new(definition, &flat, problems);
+    let mut descriptions = compiler.descriptions();
     let compiled: Vec<_> = (0..flat.vertices.len()).map(|index| compiler.vertex(index)).collect();
     let end = ExpressionPosition { path: "spec".to_owned(), reader: Reader::End, reading: Reading::RUN };
     let output = definition.output.as_ref().map(|output| compiler.template(&end, ".output", output));
@@ -39,6 +41,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     if graph.order.len() == edges.len() {
         reads::check(&flat, reads, &mut Ancestors::new(&edges, &graph.order), &mut problems);
     }
+    descriptions.tolerate_mistakes(&mut problems);
     problems.sort_by_cached_key(|problem| place(&problem.path));
     if problems.iter().any(|problem| !problem.warning) {
         return Err(problems);
@@ -50,7 +53,8 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     for (index, ((vertex, compiled), ((needs, dependents), level))) in flat.vertices.iter().zip(compiled).zip(rest).enumerate() {
         // Without errors, every step has a kind.
         let Some(kind) = compiled.kind else { continue };
-        steps.push(assemble(index, vertex, compiled.condition, kind, Edges { needs, dependents, level }));
+        let step = assemble(index, vertex, compiled.condition, kind, Edges { needs, dependents, level });
+        steps.push(PlannedStep { description: descriptions.take(vertex), ..step });
     }
     Ok(Plan {
         namespace: definition.namespace.clone(),
@@ -144,7 +148,7 @@ impl Compiler<'_> {
 }
 
 /// The names that the expressions of a step may read.
-fn reading(flat: &Flat<'_>, index: usize) -> Reading<'static> {
+pub(super) fn reading(flat: &Flat<'_>, index: usize) -> Reading<'static> {
     let is = |container: usize, each: bool| match flat.vertices[container].kind() {
         Some(Kind::ForEach(_)) => true,
         Some(Kind::Repeat(_)) => !each,
@@ -204,6 +208,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, ki
         limits: step.map(|step| &step.limits).or(undo.map(|undo| &undo.limits)).cloned().unwrap_or_default(),
         labels: labels.clone(),
         condition,
+        description: None,
     }
 }
 

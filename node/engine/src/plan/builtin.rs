@@ -38,6 +38,7 @@
 //!   single: true,                    one query without a name: its name in `queries` is "value", and conditions read `value`
 //!   condition: "value < 0.01",       CEL source for [`crate::GateCondition`]
 //!   fail_if?: "value > 0.5",         the same
+//!   constants?: {name: value},       the constants of the workflow that these two name
 //!   interval_ms: 15000,
 //!   hold_for_ms: 300000,             0: a single look is enough
 //!   no_data: "wait" | "fail",

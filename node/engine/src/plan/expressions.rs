@@ -11,7 +11,7 @@ use super::check_names::HINTED_MAX;
 use super::flatten::Flat;
 use super::outputs;
 use super::reads::{Read, Reader};
-use crate::expr::{Expression, Flaw, Found, Located, Reading, Root, SecretReferences, StepReference, Steps, Template};
+use crate::expr::{Constants, Expression, Flaw, Found, Located, Reading, Root, SecretReferences, StepReference, Steps, Template, shared};
 use crate::{Definition, Kind};
 
 /// Finds steps by id for the expression compiler. Offers ids for hints only a limited number of
@@ -19,6 +19,7 @@ use crate::{Definition, Kind};
 struct Ids<'d> {
     definition: &'d Definition,
     flat: &'d Flat<'d>,
+    constants: Constants,
     hinted: Cell<usize>,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
 }
@@ -48,6 +49,10 @@ impl Steps for Ids<'_> {
 
     fn allow_cut(&self, output: Root, flag: &'static str) {
         self.allowed_cuts.borrow_mut().insert((output, flag));
+    }
+
+    fn constants(&self) -> Option<&Constants> {
+        Some(&self.constants)
     }
 }
 
@@ -87,7 +92,8 @@ pub(super) struct Compiler<'d> {
 
 impl<'d> Compiler<'d> {
     pub(super) fn new(definition: &'d Definition, flat: &'d Flat<'d>, problems: Vec<Problem>) -> Self {
-        let ids = Ids { definition, flat, hinted: Cell::new(0), allowed_cuts: RefCell::default() };
+        let ids =
+            Ids { definition, flat, constants: shared(&definition.constants), hinted: Cell::new(0), allowed_cuts: RefCell::default() };
         Self {
             definition,
             flat,

@@ -131,12 +131,30 @@ pub struct PlannedStep {
     /// Free labels of the step, which the worker receives.
     pub labels: BTreeMap<String, String>,
     pub(crate) condition: Option<Expression>,
+    pub(crate) description: Option<Box<PlannedDescription>>,
+}
+
+/// The description of an approval.
+#[derive(Debug)]
+pub(crate) struct PlannedDescription {
+    /// The text as it is written.
+    pub(crate) text: String,
+    /// `None` if the text has a mistake.
+    pub(crate) template: Option<Template>,
 }
 
 impl PlannedStep {
     /// The CEL source of the step's `if`.
     pub fn condition(&self) -> Option<&str> {
         self.condition.as_ref().map(Expression::source)
+    }
+
+    /// True if both steps have the same `if`, with the same values of the constants in it.
+    pub fn has_same_condition(&self, other: &Self) -> bool {
+        match (&self.condition, &other.condition) {
+            (Some(own), Some(other)) => own.is_same_as(other),
+            (own, other) => own.is_none() && other.is_none(),
+        }
     }
 }
 
@@ -322,6 +340,8 @@ pub struct PlannedGroup {
 pub struct PlannedForEach {
     /// Template of the list of items.
     pub items: PlannedTemplate,
+    /// Template of the name that people see for an item. It reads only `item`, `index` and constants.
+    pub item_name: Option<PlannedTemplate>,
     /// Number of items that may be executed at a time. At least 1.
     pub max_parallel: u32,
     /// Minimum time between the starts of two items.

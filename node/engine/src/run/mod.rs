@@ -5,6 +5,7 @@
 //! event. This costs as much as the event's step has dependents, however large the run is. A
 //! [`Draft`] is a layer over a run that holds decisions which are not applied yet.
 
+mod captions;
 mod documents;
 mod draft;
 mod index;
@@ -17,6 +18,7 @@ mod states;
 mod timers;
 mod view;
 
+pub use captions::{Audience, Captions};
 pub(crate) use draft::Draft;
 pub use draft::NextState;
 pub(crate) use index::EntryKey;

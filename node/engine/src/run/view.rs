@@ -10,7 +10,7 @@ use super::documents::{self, Document, Part};
 use super::instance::{self, Instance};
 use super::states::States;
 use crate::expr::{Root, Scope, format_timestamp};
-use crate::{StepId, StepState, StepStatus, Timestamp};
+use crate::{PlannedStep, RunInfo, StepId, StepState, StepStatus, Timestamp};
 
 /// Read access for the expressions of one step. "The reader" is that step.
 pub(crate) struct View<'v, 'd> {
@@ -52,14 +52,6 @@ impl View<'_, '_> {
         Ok(Arc::new(items.get(position as usize).cloned().unwrap_or_default()))
     }
 
-    /// Offset for item numbers. It is 0, except in a run that repeats a single item of its parent:
-    /// that item keeps its original number.
-    fn first_index(&self, container: usize) -> u32 {
-        let redriven = self.draft.run.info().redrives();
-        let here = redriven.filter(|(of, _)| of.planned() == self.draft.run.plan().steps[container].id.as_str());
-        here.map_or(0, |(_, position)| position)
-    }
-
     fn undone(&self) -> Document {
         if let Some(given) = &self.given {
             return Ok(given.clone());
@@ -92,12 +84,12 @@ impl Scope for View<'_, '_> {
             Root::Item(container) => self.item(container),
             Root::Index(container) => {
                 let item = instance::item_around(plan, self.within.as_ref(), &plan.steps[container]);
-                let first = self.first_index(container);
+                let first = first_index(self.draft.run.info(), &plan.steps[container]);
                 item.map_or_else(|| Err("there is no item here".to_owned()), |(_, position)| value((first + position).into()))
             }
             Root::Signal => self.given.clone().ok_or_else(|| "there is no signal here".to_owned()),
             Root::This => self.undone(),
-            Root::Named(_) => Err("it is not available here".to_owned()),
+            Root::Constant | Root::Named(_) => Err("it is not available here".to_owned()),
         }
     }
 
@@ -122,4 +114,10 @@ impl Scope for View<'_, '_> {
         let is_allowed = |output: Root| plan.allowed_cuts.contains(&(output, flag));
         step.is_some_and(|step| step.kind.is_command() && !is_allowed(output) && !is_allowed(Root::Output(step.index)))
     }
+}
+
+/// Offset for item numbers. It is 0, except in a run that repeats a single item of its parent: that item keeps its
+/// original number.
+pub(super) fn first_index(info: &RunInfo, container: &PlannedStep) -> u32 {
+    info.redrives().filter(|(of, _)| of.planned() == container.id.as_str()).map_or(0, |(_, position)| position)
 }

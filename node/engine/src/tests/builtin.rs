@@ -208,13 +208,13 @@ fn a_value_can_not_refer_to_a_secret_by_itself() {
 #[test]
 fn conditions_of_gates_hold_or_not() {
     let value = |value: f64| BTreeMap::from([(GateCondition::SINGLE.to_owned(), value)]);
-    let condition = GateCondition::compile("value < 0.01 || value == 5.0", None).unwrap();
+    let condition = GateCondition::compile("value < 0.01 || value == 5.0", None, &BTreeMap::new()).unwrap();
     let holds = |number: f64| condition.holds(&value(number));
     assert_eq!((holds(0.0), holds(0.5), holds(5.0)), (Ok(Some(true)), Ok(Some(false)), Ok(Some(true))));
     assert_eq!(holds(f64::NAN), Ok(None), "nobody can say");
     assert_eq!(holds(f64::INFINITY), Ok(Some(false)));
-    assert_eq!(GateCondition::compile("value > 100.0", None).unwrap().holds(&value(f64::INFINITY)), Ok(Some(true)));
-    let both = GateCondition::compile("values.a <= values.b * 1.1", Some(&["a", "b"])).unwrap();
+    assert_eq!(GateCondition::compile("value > 100.0", None, &BTreeMap::new()).unwrap().holds(&value(f64::INFINITY)), Ok(Some(true)));
+    let both = GateCondition::compile("values.a <= values.b * 1.1", Some(&["a", "b"]), &BTreeMap::new()).unwrap();
     let values = |a: f64, b: f64| BTreeMap::from([("a".to_owned(), a), ("b".to_owned(), b)]);
     assert_eq!((both.holds(&values(1.0, 1.0)), both.holds(&values(1.2, 1.0))), (Ok(Some(true)), Ok(Some(false))));
     assert!(both.holds(&BTreeMap::from([("a".to_owned(), 1.0)])).is_err(), "a value that is not there");
@@ -224,7 +224,7 @@ fn conditions_of_gates_hold_or_not() {
         ("input.x > 1", "unknown-root"),
         ("values.a >", "bad-expression"),
     ] {
-        assert_eq!(GateCondition::compile(source, Some(&["a", "b"])).unwrap_err()[0].code, code, "{source}");
+        assert_eq!(GateCondition::compile(source, Some(&["a", "b"]), &BTreeMap::new()).unwrap_err()[0].code, code, "{source}");
     }
 }
 
@@ -263,10 +263,11 @@ fn no_comparison_with_what_is_not_a_number_means_anything() {
     ];
     for (source, a, b, expected) in table {
         let values = BTreeMap::from([("a".to_owned(), a), ("b".to_owned(), b)]);
-        let condition = GateCondition::compile(source, Some(&["a", "b"])).unwrap_or_else(|problems| panic!("{source}: {problems:?}"));
+        let condition =
+            GateCondition::compile(source, Some(&["a", "b"]), &BTreeMap::new()).unwrap_or_else(|problems| panic!("{source}: {problems:?}"));
         assert_eq!(condition.holds(&values), Ok(expected), "{source} for {a} and {b}");
     }
-    let never = GateCondition::compile("[int(values.a)].exists(a, a / 2 == 1)", Some(&["a", "b"])).unwrap();
+    let never = GateCondition::compile("[int(values.a)].exists(a, a / 2 == 1)", Some(&["a", "b"]), &BTreeMap::new()).unwrap();
     let values = BTreeMap::from([("a".to_owned(), 0.0), ("b".to_owned(), 0.0)]);
     assert!(never.holds(&values).unwrap_err().to_string().contains("drop the remainder"), "no other value helps");
 }

@@ -129,6 +129,7 @@ fn kind(word: &str, args: &Args) -> Kind {
         }),
         "for_each" => Kind::ForEach(ForEachDefinition {
             items: args.get("in").map(json),
+            item_name: None,
             steps: Vec::new(),
             max_parallel: number("parallel"),
             stagger: args.get("stagger").map(duration),

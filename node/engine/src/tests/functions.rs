@@ -276,7 +276,7 @@ fn no_function_gets_a_secret_or_an_encrypted_value() {
 
 #[test]
 fn a_root_that_is_not_a_number_decides_no_gate() {
-    let condition = GateCondition::compile("math.sqrt(value) != 2.0", None).unwrap();
+    let condition = GateCondition::compile("math.sqrt(value) != 2.0", None, &Default::default()).unwrap();
     let holds = |value: f64| condition.holds(&[("value".to_owned(), value)].into());
     assert_eq!([holds(9.0), holds(-1.0), holds(f64::NAN)], [Ok(Some(true)), Ok(None), Ok(None)]);
 }

@@ -1,8 +1,10 @@
 //! Tests of the engine as a whole: recorded scripts, random runs and large plans.
 
 pub(crate) mod builtin;
+mod captions;
 mod children;
 mod commands;
+mod constants;
 mod definition;
 mod functions;
 mod hints;

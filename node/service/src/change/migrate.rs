@@ -130,7 +130,7 @@ fn same(before: &PlannedStep, from: &Plan, after: &PlannedStep, to: &Plan) -> bo
         && above(from, before) == above(to, after)
         && body(from, before) == body(to, after)
         && undo(from, before) == undo(to, after)
-        && before.condition() == after.condition()
+        && before.has_same_condition(after)
         && before.timeout == after.timeout
         && before.run_on == after.run_on
         && before.labels == after.labels

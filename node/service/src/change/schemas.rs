@@ -8,11 +8,23 @@ use tonic::Status;
 
 use crate::ServiceContext;
 
-/// Refuses an input that does not match the workflow's schema. The error has every violation.
-pub fn check_input(plan: &Plan, input: Option<&Payload>) -> Result<(), Status> {
-    let Some(schema) = &plan.input_schema else { return Ok(()) };
-    let (data, encoding) = input.map(|input| (input.data.as_ref(), input.encoding.as_str())).unwrap_or_default();
-    fits("input", schema, data, encoding)
+/// Returns the input that a run gets: the given one with the defaults of the workflow's schema. Refuses an input that does
+/// not match the schema. The error has every violation.
+pub fn check_input(plan: &Plan, given: Option<&Payload>) -> Result<Payload, Status> {
+    let given = given.cloned().unwrap_or_default();
+    let Some(schema) = &plan.input_schema else { return Ok(given) };
+    let input = with_defaults(plan, &given).unwrap_or(given);
+    if input.data.len() > Payload::BYTES_MAX {
+        return Err(errors::invalid(vec![("input".to_owned(), "is larger than 2 MiB with the defaults of `input_schema`".to_owned())]));
+    }
+    fits("input", schema, &input.data, &input.encoding).map(|()| input)
+}
+
+/// The input with the defaults of the workflow's schema. `None` if there are none to add.
+pub(crate) fn with_defaults(plan: &Plan, given: &Payload) -> Option<Payload> {
+    let schema = plan.input_schema.as_ref().filter(|_| given.is_json())?;
+    let value = if given.data.is_empty() { Value::Null } else { serde_json::from_slice(&given.data).ok()? };
+    quorus_spec::with_defaults(schema, &value).map(|filled| Payload::json(&filled))
 }
 
 /// Refuses a signal whose payload does not match the schema that the workflow declares for it.
@@ -71,6 +83,16 @@ mod tests {
             ..quorus_engine::Definition::default()
         };
         quorus_engine::plan(&definition).unwrap()
+    }
+
+    #[test]
+    fn a_run_gets_the_defaults_and_an_input_without_any_is_not_rewritten() {
+        let plan = plan(json!({"type": "object", "required": ["base"], "properties": {"base": {"default": "main"}}}));
+        assert_eq!(check_input(&plan, None).unwrap(), Payload::json(&json!({"base": "main"})));
+        let given = Payload { data: r#"{ "base": 1.50 }"#.into(), encoding: String::new() };
+        assert_eq!(check_input(&plan, Some(&given)).unwrap(), given);
+        let large = Payload::json(&json!({"text": "x".repeat(Payload::BYTES_MAX - 12)}));
+        assert!(check_input(&plan, Some(&large)).unwrap_err().message().contains("2 MiB"));
     }
 
     #[test]

@@ -298,7 +298,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
     let input = child.input.clone().map(from_proto::payload);
     // Boxed, because the compiler limits how deep futures are nested.
     let found = version_taking(context, (&child.namespace, &child.workflow), child.version, input.as_ref()).boxed().await;
-    let (version, plan) = match found {
+    let (version, plan, input) = match found {
         Ok(found) => found,
         Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
             return Ok(Err(Box::new(refusal(failure_type::CHILD_REFUSED, status.message().to_owned()))));
@@ -317,7 +317,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         workflow: child.workflow.clone(),
         version: version.version,
         digest: version.digest,
-        input: input.unwrap_or_default(),
+        input,
         labels: plan.labels.clone(),
         principal: principal(context, child.principal.clone()),
         request_id: uid.to_string(),

@@ -3,7 +3,9 @@
 //! - [`fresh`]: brings a replica up to date for a read; whether a run has ended.
 //! - [`list_runs`]: lists runs over all shards.
 //! - [`approvals`]: finds the steps that wait for an approval.
+//! - [`captions`]: names of items and descriptions of approvals.
 
 pub(crate) mod approvals;
+pub mod captions;
 pub(crate) mod fresh;
 pub(crate) mod list_runs;

@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status, transport::Channel};
 pub use self::request::StartRun;
 use crate::{
     Answered, LeaderCall, ServiceContext, ask_run,
+    change::schemas,
     route::other_nodes,
     run_error,
     start::{
@@ -85,7 +86,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     // A request that waits for a revision must not take a permit from those that change something.
     await_revision(context, start.min_revision).await?;
     let named = (start.namespace.as_str(), start.workflow.as_str());
-    let (version, plan) = version_taking(context, named, start.workflow_version, start.input.as_ref()).await?;
+    let (version, plan, input) = version_taking(context, named, start.workflow_version, start.input.as_ref()).await?;
     let permit = context.admission.start()?;
     if context.access.is_secure() {
         context.admission.count_start(&start.namespace, context.clock.now())?;
@@ -101,7 +102,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         workflow: start.workflow.clone(),
         version: version.version,
         digest: version.digest,
-        input: start.input.clone().unwrap_or_default(),
+        input,
         labels,
         principal: start.principal.clone(),
         request_id: start.request_id.clone(),
@@ -127,7 +128,9 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     let run = if answer.existing {
         let started = context.store(led.shard).run_info(answer.uid).map_err(|error| errors::internal(&error))?;
         let started = started.ok_or_else(|| errors::run_purged(&start.run_id, answer.uid))?;
-        if !is_repeated(start, &started) {
+        // The run has the defaults of its own version, which may no longer be the latest.
+        let plan = context.plans.get(&context.store(led.shard), &started.digest).map_err(|error| errors::internal(&error))?;
+        if !is_repeated(start, &started, |input| schemas::with_defaults(&plan, input)) {
             return Err(errors::request_id_reused(&start.request_id, &start.run_id));
         }
         None
@@ -140,13 +143,15 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
 
 /// False if the run was started by a request with the same id but other content. Only the workflow,
 /// its version and the input count, because they determine what the run does. Principal, labels and
-/// policies may differ, and a request without a version matches any.
-fn is_repeated(start: &StartRun, started: &RunInfo) -> bool {
+/// policies may differ, and a request without a version matches any. `with_defaults` completes an input like that of the run.
+fn is_repeated(start: &StartRun, started: &RunInfo, with_defaults: impl FnOnce(&Payload) -> Option<Payload>) -> bool {
     if started.request_id != start.request_id || OF_NODES.iter().any(|prefix| start.request_id.starts_with(prefix)) {
         return true;
     }
     let input = start.input.clone().unwrap_or_default();
-    start.workflow == started.workflow && [0, started.version].contains(&start.workflow_version) && is_same(&input, &started.input)
+    start.workflow == started.workflow
+        && [0, started.version].contains(&start.workflow_version)
+        && (is_same(&input, &started.input) || with_defaults(&input).is_some_and(|input| is_same(&input, &started.input)))
 }
 
 /// True if both payloads have the same value. JSON values are compared without regard to
@@ -182,6 +187,9 @@ mod tests {
                 ..v1::StartRunRequest::default()
             })
         };
+        let add_b = |input: &Payload| (input.data == r#"{"a":1}"#).then(|| json(r#"{"a":1,"b":[2]}"#));
+        let is_repeated = |start: &StartRun, started: &RunInfo| is_repeated(start, started, add_b);
+        assert!(is_repeated(&request("w", 0, r#"{"a":1}"#), &started), "the run has got `b` as a default");
         let same = r#"{"b":[2],"a":1}"#;
         assert!(is_repeated(&request("w", 0, same), &started), "written by another library, when there was a newer version perhaps");
         assert!(is_repeated(&request("w", 3, same), &started));

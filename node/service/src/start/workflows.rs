@@ -26,18 +26,18 @@ pub(crate) async fn await_revision(context: &ServiceContext, min_revision: u64) 
     Ok(())
 }
 
-/// Returns a version of a workflow (0 for the latest) that accepts the input. If this node's
-/// version refuses the input, the check is repeated with definitions that are certainly up to date.
+/// Returns a version of a workflow (0 for the latest) that accepts the input, and the input with its defaults. If this
+/// node's version refuses the input, the check is repeated with definitions that are certainly up to date.
 pub(crate) async fn version_taking(
     context: &ServiceContext,
     (namespace, name): (&str, &str),
     number: u64,
     input: Option<&Payload>,
-) -> Result<(WorkflowVersion, Arc<Plan>), Status> {
+) -> Result<(WorkflowVersion, Arc<Plan>, Payload), Status> {
     let look = async || {
         let version = version_of(context, namespace, name, number).await?;
         let plan = context.plans.compile(&version.digest, version.workflow.clone()).map_err(|error| errors::internal(&error))?;
-        schemas::check_input(&plan, input).map(|()| (version, plan))
+        schemas::check_input(&plan, input).map(|input| (version, plan, input))
     };
     match look().await {
         Err(status) if status.code() == Code::InvalidArgument => {

@@ -196,7 +196,7 @@ pub(crate) fn is_leaf(message: &MessageDescriptor) -> bool {
 
 /// Describes in words which values a field allows.
 pub(crate) fn takes(field: &FieldDescriptor) -> String {
-    let one = single(field);
+    let one = if schema::has_constants(field) { "any values".to_owned() } else { single(field) };
     if field.is_map() {
         return format!("a mapping from names to {}", plural(&one));
     }

@@ -93,7 +93,7 @@ fn define(message: &MessageDescriptor, definitions: &mut BTreeMap<String, Value>
 fn field_schema(field: &FieldDescriptor, definitions: &mut BTreeMap<String, Value>) -> Value {
     if field.is_map() {
         let value = match field.kind() {
-            Kind::Message(entry) => single(&entry.map_entry_value_field(), definitions),
+            Kind::Message(entry) if !schema::has_constants(field) => single(&entry.map_entry_value_field(), definitions),
             _ => json!({}),
         };
         return json!({"type": "object", "additionalProperties": value});

@@ -55,6 +55,11 @@ pub(crate) fn is_numeric_text(field: &FieldDescriptor) -> bool {
     NUMERIC_TEXTS.contains(&field.full_name())
 }
 
+/// True for the field whose JSON values are not schemas.
+pub(crate) fn has_constants(field: &FieldDescriptor) -> bool {
+    field.full_name() == "quorus.v1.WorkflowSpec.constants"
+}
+
 /// True for an integer field that can be written as a size, such as `1MiB`.
 pub(crate) fn is_size(field: &FieldDescriptor) -> bool {
     field.name().ends_with(SIZE_SUFFIX) && matches!(field.kind(), Kind::Uint64 | Kind::Uint32 | Kind::Int64)

@@ -5,5 +5,6 @@
 pub(crate) mod duration;
 pub(crate) mod expression;
 pub(crate) mod redact;
+pub(crate) mod schema_defaults;
 pub(crate) mod size;
 pub(crate) mod validate;

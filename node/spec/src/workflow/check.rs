@@ -5,9 +5,10 @@ use quorus_proto::v1::Workflow;
 use serde_json::Value;
 
 use crate::{
-    values::validate::Schema,
+    values::{schema_defaults, validate::Schema},
     workflow::{
         compile,
+        defaults::Inherited,
         engine::{self, Plan, Problem},
         header,
     },
@@ -16,16 +17,26 @@ use crate::{
 /// Checks a message and plans it. There is a plan exactly if no problem is an error. The problems
 /// may include warnings.
 pub fn check(workflow: &Workflow) -> (Option<Plan>, Vec<Problem>) {
+    let (plan, problems, _) = check_with_origins(workflow);
+    (plan, problems)
+}
+
+/// Like [`check`]. Also returns which fields of steps come from `defaults`.
+pub(crate) fn check_with_origins(workflow: &Workflow) -> (Option<Plan>, Vec<Problem>, Inherited) {
     let mut problems = header::check(workflow);
-    let (definition, mut found) = compile::lenient(workflow);
+    let (mut definition, mut found, inherited) = compile::lenient(workflow);
     problems.append(&mut found);
     schemas(&definition, &mut problems);
+    if let Some(schema) = &mut definition.input_schema {
+        schema_defaults::remove_unfit("spec.input_schema", schema, &mut problems);
+    }
     let (plan, found) = engine::plan(&definition);
     // Skip what the planner reports about a part that is already known to be wrong.
-    let new: Vec<Problem> = found.into_iter().filter(|new| !problems.iter().any(|known| covers(&known.path, &new.path))).collect();
+    let new: Vec<Problem> =
+        found.into_iter().filter(|new| !problems.iter().any(|known| !known.warning && covers(&known.path, &new.path))).collect();
     problems.extend(new);
     let broken = problems.iter().any(|problem| !problem.warning);
-    (plan.filter(|_| !broken), problems)
+    (plan.filter(|_| !broken), inherited.trace(problems), inherited)
 }
 
 /// True if the path `inner` is `outer` or a part of it.
@@ -39,7 +50,9 @@ fn schemas(definition: &Definition, problems: &mut Vec<Problem>) {
         is_schema("spec.input_schema", schema, problems);
     }
     for (name, schema) in &definition.signals {
-        is_schema(&format!("spec.signals.{name}"), schema, problems);
+        let path = format!("spec.signals.{name}");
+        is_schema(&path, schema, problems);
+        schema_defaults::warn_of_unused(&path, schema, problems);
     }
     for (field, steps) in [("steps", &definition.steps), ("finally", &definition.finally), ("on_attention", &definition.on_attention)] {
         output_schemas(&format!("spec.{field}"), steps, problems);
@@ -50,7 +63,9 @@ fn output_schemas(path: &str, steps: &[StepDefinition], problems: &mut Vec<Probl
     for (index, step) in steps.iter().enumerate() {
         let path = format!("{path}[{index}]");
         if let Some(schema) = &step.output_schema {
-            is_schema(&format!("{path}.output_schema"), schema, problems);
+            let path = format!("{path}.output_schema");
+            is_schema(&path, schema, problems);
+            schema_defaults::warn_of_unused(&path, schema, problems);
         }
         match &step.kind {
             Some(Kind::Group(group)) => output_schemas(&format!("{path}.group.steps"), &group.steps, problems),

@@ -6,7 +6,10 @@
 use quorus_engine::{Budget, BudgetPer, ConcurrencyDefinition, Definition, ExpectDefinition, OnConflict, OnFailure};
 use quorus_proto::v1::{self, Workflow};
 
-use crate::workflow::engine::Problem;
+use crate::workflow::{
+    defaults::{self, Inherited},
+    engine::Problem,
+};
 
 mod kind;
 mod step;
@@ -20,18 +23,17 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 /// # Errors
 /// Returns every part of the message that can't be converted.
 pub fn compile(workflow: &Workflow) -> Result<Definition, Vec<Problem>> {
-    match lenient(workflow) {
-        (definition, problems) if problems.is_empty() => Ok(definition),
-        (_, problems) => Err(problems),
-    }
+    let (definition, problems, inherited) = lenient(workflow);
+    if problems.iter().all(|problem| problem.warning) { Ok(definition) } else { Err(inherited.trace(problems)) }
 }
 
 /// Converts a message and leaves out parts that can't be converted, so that the planner can find
-/// further mistakes.
-pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>) {
+/// further mistakes. Also returns which fields of steps come from `defaults`.
+pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Inherited) {
     let mut compiler = Compiler::default();
     let metadata = workflow.metadata.clone().unwrap_or_default();
-    let spec = workflow.spec.clone().unwrap_or_default();
+    let mut spec = workflow.spec.clone().unwrap_or_default();
+    let inherited = defaults::apply(&mut spec, &mut compiler.problems);
     let definition = Definition {
         namespace: if metadata.namespace.is_empty() { DEFAULT_NAMESPACE.into() } else { metadata.namespace },
         name: metadata.name,
@@ -52,12 +54,17 @@ pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>) {
             .iter()
             .map(|(name, schema)| (name.clone(), compiler.json(&format!("spec.signals.{name}"), Some(schema)).unwrap_or_default()))
             .collect(),
+        constants: spec
+            .constants
+            .iter()
+            .map(|(name, value)| (name.clone(), compiler.json(&format!("spec.constants.{name}"), Some(value)).unwrap_or_default()))
+            .collect(),
         steps: compiler.steps("spec.steps", &spec.steps),
         finally: compiler.steps("spec.finally", &spec.finally),
         on_attention: compiler.steps("spec.on_attention", &spec.on_attention),
         output: compiler.template("spec.output", spec.output.as_ref()),
     };
-    (definition, compiler.problems)
+    (definition, compiler.problems, inherited)
 }
 
 #[derive(Default)]

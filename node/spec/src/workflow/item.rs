@@ -33,7 +33,8 @@ pub fn item_workflow(workflow: &Workflow, container: &str) -> Option<ItemWorkflo
     let Some(Kind::ForEach(each)) = &original.kind else { return None };
     let mut inside = Vec::new();
     flatten(&each.steps, &mut inside);
-    let text = render::value(each).to_string();
+    // The steps in the item may get expressions from the defaults.
+    let text = format!("{} {}", render::value(each), spec.defaults.as_ref().map(render::value).unwrap_or_default());
     let is_read = |step: &&&Step| step.id != container && !inside.iter().any(|inner| inner.id == step.id) && mentions(&text, &step.id);
     let reads: Vec<String> = all.iter().filter(is_read).map(|step| step.id.clone()).collect();
     let mut list = LIST.to_owned();
@@ -53,6 +54,7 @@ pub fn item_workflow(workflow: &Workflow, container: &str) -> Option<ItemWorkflo
             r#in: Some(Template { json: format!("\"${{steps.{list}.output}}\"") }),
             steps: each.steps.clone(),
             collect: each.collect.clone(),
+            item_name: each.item_name.clone(),
             ..ForEachStep::default()
         })),
         ..Step::default()

@@ -9,7 +9,7 @@ use crate::{
     diagnostics::{diagnostic::Diagnostic, finding::Source},
     document::parse::parse,
     reader::read::{Read, read, read_all},
-    workflow::{check::check, compile::compile, engine::Plan},
+    workflow::{check::check_with_origins, compile::compile, engine::Plan},
 };
 
 /// A definition without errors, in all its forms.
@@ -53,7 +53,8 @@ pub fn syntax(text: &str, name: &str) -> Vec<Diagnostic> {
 /// Returns all errors and warnings in the order of the text.
 pub fn diagnose(mut read: Read) -> Result<Loaded, Vec<Diagnostic>> {
     let Some(workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
-    let (plan, problems) = check(&workflow);
+    let (plan, mut problems, inherited) = check_with_origins(&workflow);
+    problems.extend(inherited.overruled(&read.source_map));
     read.add(&problems);
     match (plan, compile(&workflow)) {
         (Some(plan), Ok(definition)) if read.is_ok() => {

@@ -1,11 +1,12 @@
 //! Checks workflows, and converts them to plans of the engine.
 //!
-//! Begin with `load`, which goes from a text to a plan through `check` and `compile`. `canonical` and `item` derive another workflow
+//! Begin with `load`, which goes from a text to a plan through `check`, `defaults` and `compile`. `canonical` and `item` derive another workflow
 //! from a workflow. `planned` converts the steps of a plan to messages of the API.
 
 pub(crate) mod canonical;
 pub(crate) mod check;
 pub(crate) mod compile;
+pub(crate) mod defaults;
 pub(crate) mod engine;
 pub(crate) mod format;
 pub(crate) mod header;

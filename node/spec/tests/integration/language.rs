@@ -11,7 +11,7 @@ fn workflow(spec: &str) -> String {
 }
 
 #[track_caller]
-fn plan(spec: &str) -> quorus_spec::Loaded {
+pub(crate) fn plan(spec: &str) -> quorus_spec::Loaded {
     let text = workflow(spec);
     load(&text, "x.yaml").unwrap_or_else(|found| panic!("{}", render_all(&found, &text, false)))
 }
@@ -19,7 +19,7 @@ fn plan(spec: &str) -> quorus_spec::Loaded {
 /// Checks that the spec has exactly this one problem, which may be a warning. `«»` mark the text
 /// that must be underlined.
 #[track_caller]
-fn only(code: &str, marked: &str) {
+pub(crate) fn only(code: &str, marked: &str) {
     let marked = workflow(marked);
     let start = marked.find('«').unwrap();
     let end = marked.find('»').unwrap() - '«'.len_utf8();

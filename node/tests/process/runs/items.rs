@@ -153,3 +153,38 @@ spec:
     let outputs: Vec<_> = items().await.into_iter().map(|item| item.output.unwrap().data).collect();
     assert_eq!(outputs, ["4", "5", "6"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_gets_its_defaults_and_people_read_names_and_questions() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let workflow = |name: &str, spec: &str| format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec:\n{spec}");
+    let child = "  input_schema: {properties: {base: {default: main}}}\n  steps: [{id: a, set: 1}]\n  output: '${input.base}'\n";
+    apply(&client, &workflow("base", child)).await;
+    let parent = "  constants: {bad: host-077}
+  input_schema: {required: [hosts], properties: {hosts: {default: [host-076, host-077]}, pin: {writeOnly: true, default: 1234}}}
+  steps:
+    - {id: base, workflow: {name: base}}
+    - id: hosts
+      for_each: {in: '${input.hosts}', max_failures: 1, steps: [{id: scan, if: item == constants.bad, fail: {type: Down}}]}
+    - {id: ask, needs: [base, hosts], description: 'Merge ${steps.base.output} with ${input.pin}?', approval: {approvers: [ops]}}
+";
+    apply(&client, &workflow("fleet", parent)).await;
+    let start = v1::StartRunRequest { workflow: "fleet".into(), run_id: "r".into(), request_id: "q".into(), ..Default::default() };
+    client.start_run(start.clone()).await.unwrap();
+    let run = until_step(&client, "r", "ask", StepStatus::Awaiting).await;
+    apply(&client, &workflow("fleet", &parent.replace("1234", "5678"))).await;
+    client.start_run(start).await.expect("the request is recognised, although the run has defaults and these have changed");
+
+    let question = "Merge main with [redacted]?";
+    assert_eq!(step(&run, "ask").approval.as_ref().unwrap().description, question);
+    let why = client.explain_run(v1::ExplainRunRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(why.waiting[0].description, question);
+    assert_eq!(step(&run, "hosts[1].scan").item_name, "host-077");
+    let items = pages(&client, "r", "hosts", 10).await.concat();
+    assert_eq!(items.iter().map(|item| item.item_name.as_str()).collect::<Vec<_>>(), ["host-076", "host-077"]);
+    let letters = client.list_dead_letters(v1::ListDeadLettersRequest::default()).await.unwrap().dead_letters;
+    assert_eq!((letters[0].step.as_str(), letters[0].item_name.as_str()), ("hosts[1]", "host-077"));
+    let history = client.get_run_history(v1::GetRunHistoryRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
+    assert!(history.events.iter().any(|event| (event.step.as_str(), event.item_name.as_str()) == ("hosts[0].scan", "host-076")));
+}

@@ -65,7 +65,16 @@ impl LogFile {
             let Ok(Line { t, s, l, p }) = serde_json::from_slice(&text?) else { continue };
             let position: u32 = p.unwrap_or(next);
             next = position.saturating_add(1);
-            lines.push(v1::StepLogLine { step: step.clone(), attempt, time_ms: t, stream: s, text: l, node, position });
+            lines.push(v1::StepLogLine {
+                step: step.clone(),
+                attempt,
+                time_ms: t,
+                stream: s,
+                text: l,
+                node,
+                position,
+                ..Default::default()
+            });
         }
         Ok(lines)
     }

@@ -98,13 +98,10 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
         status => text::step_status(status).replace('_', " "),
     };
     let failure = text::failure(step.failure.as_ref());
-    let reasons: Vec<_> = [definition["description"].as_str().unwrap_or_default(), failure.as_str()]
-        .into_iter()
-        .filter(|reason| !reason.is_empty())
-        .map(plain)
-        .collect();
+    let reasons: Vec<_> =
+        [approval.description.as_str(), failure.as_str()].into_iter().filter(|reason| !reason.is_empty()).map(plain).collect();
     html! {
-        h1 { "Approve " (step.step) " of " (run.run_id) }
+        h1 { "Approve " (text::named(&step.step, &step.item_name)) " of " (run.run_id) }
         (verdict(step_tone(step.status()), &words, &reasons))
         @if step.status() == StepStatus::Awaiting { (block("decide", "Decide", &decide(params, shown, &approval, approver))) }
         (block("about", "About the approval", &about(params, run, step, &approval)))
@@ -214,13 +211,18 @@ mod tests {
     use super::*;
 
     fn shown(status: StepStatus) -> Shown {
-        let approval = v1::ApprovalState { approvers: vec!["managers".into()], required: 2, ..Default::default() };
+        let approval = v1::ApprovalState {
+            approvers: vec!["managers".into()],
+            required: 2,
+            description: "Look at the plan.".into(),
+            ..Default::default()
+        };
         let step = StepState { step: "hosts[3].ok".into(), status: status.into(), approval: Some(approval), ..StepState::default() };
         let output = Some(v1::Payload { data: r#""2 to destroy""#.into(), encoding: String::new() });
         let plan = StepState { step: "hosts[3].plan".into(), output, ..StepState::default() };
         let input = Some(v1::Payload { data: r#"{"to":"<b>"}"#.into(), encoding: String::new() });
         let run = v1::Run { run_id: "r".into(), run_uid: "a1".into(), input, steps: vec![plan, step.clone()], ..v1::Run::default() };
-        let ok = json!({"id": "ok", "needs": ["plan"], "description": "Look at the plan.", "approval": {"approvers": ["managers"]}});
+        let ok = json!({"id": "ok", "needs": ["plan"], "approval": {"approvers": ["managers"]}});
         let workflow = json!({"steps": [{"id": "hosts", "for_each": {"steps": [{"id": "plan", "set": {"id": "ok"}}, ok]}}]});
         let definition = defined(&workflow, StepId::from(step.step.as_str()).planned()).cloned().unwrap();
         Shown { run, step, definition }

@@ -38,7 +38,7 @@ fn list(params: &Params, from: u64, last: u64, answer: &v1::GetRunHistoryRespons
         vec![
             html! { (event.sequence) },
             html! { span title=(text::time(event.time.as_ref())) { (text::clock(event.time.as_ref())) } },
-            html! { @if event.step.is_empty() { "run" } @else { a href=(step) { (event.step) } } },
+            html! { @if event.step.is_empty() { "run" } @else { a href=(step) { (text::named(&event.step, &event.item_name)) } } },
             plain(&text::cut(&text::event(event), TEXT_MAX)),
         ]
     };

@@ -33,7 +33,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
 fn list(params: &Params, answer: &v1::ListItemsResponse) -> Markup {
     let row = |item: &StepState| {
         vec![
-            html! { a href=(of_run(params).with("step", &item.step).link("run")) { (item.step) } },
+            html! { a href=(of_run(params).with("step", &item.step).link("run")) { (text::named(&item.step, &item.item_name)) } },
             step_badge(item.status()),
             when(item.ready_at.as_ref()),
             duration(item.ready_at.as_ref(), item.ended_at.as_ref()),

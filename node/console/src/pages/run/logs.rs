@@ -34,7 +34,7 @@ fn list(params: &Params, answer: &v1::GetRunLogsResponse) -> Markup {
     let item = |line: &v1::StepLogLine| {
         html! {
             li class=[matches!(line.stream.as_str(), "stderr" | "gap").then_some("unsure")] {
-                a href=(of_step(params, &line.step)) { (line.step) @if line.attempt > 1 { "#" (line.attempt) } }
+                a href=(of_step(params, &line.step)) { (text::named(&line.step, &line.item_name)) @if line.attempt > 1 { "#" (line.attempt) } }
                 " " code { (text::cut(&line.text, LINE_MAX)) }
             }
         }
@@ -71,7 +71,7 @@ fn of_step(params: &Params, step: &str) -> String {
 pub(super) fn last_lines(params: &Params, steps: &[v1::LastLines]) -> Markup {
     html! {
         @for last in steps {
-            p { a href=(of_step(params, &last.step)) { "Log of " (last.step) } ", attempt " (last.attempt) }
+            p { a href=(of_step(params, &last.step)) { "Log of " (text::named(&last.step, &last.item_name)) } ", attempt " (last.attempt) }
             ol class="log" {
                 @for line in &last.stdout { li { code { (line) } } }
                 @for line in &last.stderr { li class="unsure" { code { (line) } } }

@@ -123,7 +123,7 @@ async fn runbook_of(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> 
 fn head(params: &Params, explained: &ExplainRunResponse, run: &v1::Run, runbook: &str) -> Markup {
     let mut reasons: Vec<Markup> = explained.run_reasons.iter().map(|reason| plain(reason)).collect();
     if !run.undone.is_empty() {
-        reasons.push(html! { "Not undone: " (text::cut(&run.undone.join(", "), 500)) });
+        reasons.push(html! { "Not undone: " (text::cut(&text::not_undone(run), 500)) });
     }
     if !runbook.is_empty() {
         reasons.push(html! { "Runbook: " (web_link(runbook)) });
@@ -146,9 +146,9 @@ fn waiting(params: &Params, explained: &ExplainRunResponse) -> Markup {
         let asks_people = waiting.kind == "approval" && waiting.status() == v1::StepStatus::Awaiting;
         let approval = of_run(params).with("step", &waiting.step).link("approval");
         vec![
-            html! { a href=(of_run(params).with("step", &waiting.step).link("run")) { (waiting.step) } },
+            html! { a href=(of_run(params).with("step", &waiting.step).link("run")) { (text::named(&waiting.step, &waiting.item_name)) } },
             step_badge(waiting.status()),
-            html! { (waiting.reason) @if asks_people { ". " a href=(approval) { "Approve or reject" } } },
+            html! { (waiting.reason) @if !waiting.description.is_empty() { ": " q { (text::brief(&waiting.description, 200)) } } @if asks_people { ". " a href=(approval) { "Approve or reject" } } },
             when(waiting.since.as_ref()),
             when(waiting.until.as_ref()),
         ]

@@ -28,7 +28,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
         None => item(visitor, subject, id).await,
     };
     Ok(html! {
-        @if let Some(step) = &chosen { (block("step", &format!("Step {id}"), &detail(params, step))) }
+        @if let Some(step) = &chosen { (block("step", &format!("Step {}", text::named(id, &step.item_name)), &detail(params, step))) }
         @if chosen.is_none() && !id.is_empty() { p class="unsure" { "The run lists no step " (id) " now. Steps in items are listed until they succeed." } }
         (block("steps", "Steps", &list(params, &run)))
     })
@@ -143,6 +143,7 @@ fn detail(params: &Params, step: &StepState) -> Markup {
         ("Given back by workers", html! { @if step.preemptions > 0 { (text::plural(step.preemptions as usize, "time")) } }),
         ("In doubt", html! { @if step.in_doubt { "an attempt may have changed something outside" } }),
         ("Signal", plain(&step.signal)),
+        ("Description", step.approval.as_ref().map(|approval| plain(&approval.description)).unwrap_or_default()),
         ("Approvals", approval.unwrap_or_default()),
         ("To decide", if step.approval.is_some() && step.status() == StepStatus::Awaiting { to_decide } else { Markup::default() }),
         ("Child run", child.unwrap_or_default()),

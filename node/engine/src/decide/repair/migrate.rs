@@ -141,13 +141,13 @@ fn is_answered_alike(from: &Plan, before: &PlannedStep, to: &Plan, after: &Plann
         (PlannedKind::ForEach(before), PlannedKind::ForEach(after)) => {
             before.items.0.is_same_as(&after.items.0) && before.tolerance == after.tolerance
         }
-        (PlannedKind::Repeat(before), PlannedKind::Repeat(after)) => before.until.source() == after.until.source(),
+        (PlannedKind::Repeat(before), PlannedKind::Repeat(after)) => before.until.0.is_same_as(&after.until.0),
         _ => false,
     };
     is_same_kind
         && parent(from, before) == parent(to, after)
         && needs(from, before) == needs(to, after)
-        && before.condition() == after.condition()
+        && before.has_same_condition(after)
         && before.run_on == after.run_on
         && before.continue_on_error == after.continue_on_error
         // With a shorter timeout, steps that handle the timeout could continue before anybody
@@ -195,7 +195,7 @@ fn difference(from: &Plan, before: &PlannedStep, to: &Plan, after: &PlannedStep)
         Some("place")
     } else if ids(from, before) != ids(to, after) {
         Some("needs")
-    } else if before.condition() != after.condition() {
+    } else if !before.has_same_condition(after) {
         Some("condition")
     } else if before.compensation.is_some() != after.compensation.is_some() {
         Some("compensation")

@@ -44,6 +44,8 @@ impl Compiler<'_> {
             ..at.clone()
         };
         let collect = each.collect.as_ref().map(|collect| PlannedTemplate(self.template(&inside, ".for_each.collect", collect)));
+        let of_item = ExpressionPosition { reading: Reading { base: false, steps: false, ..inside.reading }, ..inside };
+        let item_name = each.item_name.as_ref().map(|name| self.item_name(&of_item, name));
         let Some(items) = &each.items else {
             self.error(format!("{path}.in"), "missing-items", "nothing says what to do it for", "for example in: \"${input.regions}\"");
             return None;
@@ -62,6 +64,7 @@ impl Compiler<'_> {
         }
         Some(PlannedForEach {
             items: PlannedTemplate(template),
+            item_name,
             max_parallel: if each.max_parallel == 0 { PARALLEL } else { each.max_parallel },
             stagger: each.stagger,
             tolerance: each.max_failures_percent.map_or(Tolerance::Items(each.max_failures), Tolerance::Percent),
@@ -69,6 +72,19 @@ impl Compiler<'_> {
             collect,
             compensate_parallel: each.compensate_parallel.max(1),
         })
+    }
+
+    fn item_name(&mut self, at: &ExpressionPosition, name: &str) -> PlannedTemplate {
+        let known = self.problems.len();
+        let template = self.text(at, ".for_each.item_name", name);
+        let hint = "the name of an item is made of `item`, `index` and `constants`, for example \"${item.host}\"";
+        for problem in self.problems[known..].iter_mut().filter(|problem| problem.code == "unknown-root") {
+            problem.hint = Some(hint.to_owned());
+        }
+        if self.problems.len() == known && matches!(template, Template::Literal(_)) {
+            self.error(format!("{}.for_each.item_name", at.path), "same-name", "all items would have this name", hint);
+        }
+        PlannedTemplate(template)
     }
 
     pub(super) fn repeat(&mut self, at: &ExpressionPosition, vertex: usize, repeat: &RepeatDefinition) -> Option<PlannedRepeat> {

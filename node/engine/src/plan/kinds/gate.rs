@@ -1,5 +1,7 @@
 //! Plans `gate` steps, and the guards of groups.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::http::literal;
@@ -27,13 +29,14 @@ impl Compiler<'_> {
         let path = format!("{}.{field}", at.path);
         let queries = self.queries(at, field, gate);
         let names: Option<Vec<&str>> = gate.query.is_none().then(|| gate.queries.keys().map(String::as_str).collect());
+        let constants = self.constants_named(gate);
         if gate.condition.is_empty() {
             self.error(format!("{path}.condition"), "missing-condition", "the gate has no condition", "for example \"value < 0.01\"");
         } else {
-            self.condition(format!("{path}.condition"), &gate.condition, names.as_deref());
+            self.condition(format!("{path}.condition"), &gate.condition, names.as_deref(), &constants);
         }
         if let Some(fail_if) = &gate.fail_if {
-            self.condition(format!("{path}.fail_if"), fail_if, names.as_deref());
+            self.condition(format!("{path}.fail_if"), fail_if, names.as_deref(), &constants);
         }
         if gate.interval.is_some_and(|interval| interval < INTERVAL_MIN) {
             self.error(
@@ -66,6 +69,9 @@ impl Compiler<'_> {
         ];
         if let Some(fail_if) = &gate.fail_if {
             members.push(literal("fail_if", json!(fail_if)));
+        }
+        if !constants.is_empty() {
+            members.push(literal("constants", json!(constants)));
         }
         Template::object(members)
     }
@@ -151,9 +157,16 @@ impl Compiler<'_> {
         }
     }
 
+    /// The constants that the conditions of a gate may read. The executor has no plan, so its request carries them.
+    fn constants_named(&self, gate: &GateDefinition) -> BTreeMap<String, Value> {
+        let sources = || std::iter::once(&gate.condition).chain(&gate.fail_if).filter(|source| source.contains("constants"));
+        let named = self.definition.constants.iter().filter(|(name, _)| sources().any(|source| source.contains(name.as_str())));
+        named.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
     /// Checks that a condition compiles. The executor compiles it again.
-    fn condition(&mut self, path: String, source: &str, queries: Option<&[&str]>) {
-        self.placed(&path, GateCondition::compile(source, queries).map(|condition| condition.extension()));
+    fn condition(&mut self, path: String, source: &str, queries: Option<&[&str]>, constants: &BTreeMap<String, Value>) {
+        self.placed(&path, GateCondition::compile(source, queries, constants).map(|condition| condition.extension()));
     }
 
     /// Notes the extension that the expression at `path` calls, or its problems.

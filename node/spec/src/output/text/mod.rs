@@ -17,7 +17,7 @@ use std::{
 use prost_types::Timestamp;
 use quorus_proto::{
     REFERENCE_ENCODING,
-    v1::{Failure, Payload, Run, RunBudget, RunStatus, ShardState, StepStatus},
+    v1::{Failure, Payload, Run, RunBudget, RunStatus, ShardState, StepState, StepStatus},
 };
 
 pub use command::{namespace_option, shell_word};
@@ -105,6 +105,16 @@ pub fn span(duration: Duration) -> String {
     }
 }
 
+/// The path of a step with the name of its item, if that has one: `hosts[76].scan (host-077)`.
+pub fn named(step: &str, item_name: &str) -> String {
+    if item_name.is_empty() { step.to_owned() } else { format!("{step} ({item_name})") }
+}
+
+/// A text as one line, cut to `max` characters.
+pub fn brief(text: &str, max: usize) -> String {
+    cut(&text.split_whitespace().collect::<Vec<_>>().join(" "), max)
+}
+
 /// A failure as text: `Type: message`.
 pub fn failure(failure: Option<&Failure>) -> String {
     match failure {
@@ -112,6 +122,27 @@ pub fn failure(failure: Option<&Failure>) -> String {
         Some(failure) => format!("{}: {}", failure.r#type, failure.message),
         None => String::new(),
     }
+}
+
+/// Like [`failure`]. If the message names one of these steps as the cause, the name of its item is added.
+pub fn named_failure(cause: Option<&Failure>, steps: &[StepState]) -> String {
+    let id = cause.and_then(|cause| quorus_engine::failed_step(&cause.message)).map(|(id, _)| id);
+    match id.and_then(|id| steps.iter().find(|step| step.step == id.as_str())) {
+        Some(StepState { step, item_name, .. }) => {
+            failure(cause).replacen(&format!(" {step} "), &format!(" {} ", named(step, item_name)), 1)
+        }
+        None => failure(cause),
+    }
+}
+
+/// The steps whose effects remain. Those in an item that the run lists have its name.
+pub fn not_undone(run: &Run) -> String {
+    let names: BTreeMap<&str, &str> = run.steps.iter().map(|step| (step.step.as_str(), step.item_name.as_str())).collect();
+    let name = |step: &String| {
+        let item = step.rsplit_once('.').and_then(|(item, _)| names.get(item));
+        named(step, item.copied().unwrap_or_default())
+    };
+    run.undone.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
 /// A payload as one line, cut to `max` characters.
@@ -122,9 +153,7 @@ pub fn payload(payload: &Payload, max: usize) -> String {
     if !matches!(payload.encoding.as_str(), "" | "json") {
         return format!("({} bytes of {})", payload.data.len(), payload.encoding);
     }
-    let text = String::from_utf8_lossy(&payload.data);
-    let flat: String = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    cut(&flat, max)
+    brief(&String::from_utf8_lossy(&payload.data), max)
 }
 
 /// Cuts a text to `max` characters, with an ellipsis at the end.

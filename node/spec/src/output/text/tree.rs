@@ -31,13 +31,13 @@ pub fn ordered(steps: &[StepState]) -> Vec<(usize, &StepState)> {
 }
 
 /// The name of a step without the part that repeats the step above it.
-pub fn label(step: &StepState) -> &str {
+pub fn label(step: &StepState) -> String {
     if step.step.ends_with(COMPENSATION) {
-        return "undo";
+        return "undo".to_owned();
     }
     match step.step.strip_prefix(&step.parent).and_then(|rest| rest.strip_prefix('.')) {
-        Some(rest) => rest,
-        None => &step.step,
+        Some(rest) => rest.to_owned(),
+        None => super::named(&step.step, &step.item_name),
     }
 }
 
@@ -74,14 +74,14 @@ mod tests {
             step("canary", ""),
             step("shift", "canary"),
             step("regions", ""),
-            step("regions[0]", "regions"),
-            step("regions[0].deploy", "regions[0]"),
+            StepState { item_name: "eu".into(), ..step("regions[0]", "regions") },
+            StepState { item_name: "eu".into(), ..step("regions[0].deploy", "regions[0]") },
             undo,
             pending,
             step("last", ""),
         ];
         let shown: Vec<_> = ordered(&steps).into_iter().map(|(depth, step)| format!("{}{}", " ".repeat(depth), label(step))).collect();
-        assert_eq!(shown, ["first", "canary", " shift", "  undo", "regions", " regions[0]", "  deploy", "last"]);
+        assert_eq!(shown, ["first", "canary", " shift", "  undo", "regions", " regions[0] (eu)", "  deploy", "last"]);
     }
 
     #[test]

@@ -125,6 +125,7 @@ impl Compiler {
     fn for_each(&mut self, path: &str, each: &v1::ForEachStep) -> ForEachDefinition {
         ForEachDefinition {
             items: self.template(&format!("{path}.in"), each.r#in.as_ref()),
+            item_name: given(&each.item_name),
             steps: self.steps(&format!("{path}.steps"), &each.steps),
             max_parallel: each.max_parallel,
             stagger: self.millis(&format!("{path}.stagger"), each.stagger.as_ref()),

@@ -15,6 +15,7 @@ impl Compiler {
         let at = |name: &str| format!("{path}.{name}");
         StepDefinition {
             id: step.id.clone(),
+            description: step.description.clone(),
             needs: step.needs.iter().enumerate().map(|(index, need)| self.need(&format!("{path}.needs[{index}]"), need)).collect(),
             condition: given(&step.r#if),
             with: self.template(&at("with"), step.with.as_ref()),

@@ -1,0 +1,261 @@
+//! Copies `spec.defaults` into the steps, before the workflow is converted and planned. So the engine knows no defaults of
+//! workflows, and the stored definition stays as it was written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message as _;
+use quorus_proto::v1::{
+    Compensation, EmitStep, GateStep, HttpStep, Step, StepDefaults, TaskStep, Template, WorkflowSpec, compensation, gate_step,
+    metric_query, step,
+};
+use serde_json::Value;
+
+use crate::{document::source_map::SourceMap, workflow::engine::Problem};
+
+const DEFAULTS: &str = "spec.defaults";
+/// Maximum size of the defaults, counted once for each step and compensation that gets them.
+const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The fields of steps that come from the defaults: for the path of each, its path in the defaults.
+#[derive(Debug, Default)]
+pub(crate) struct Inherited(BTreeMap<String, String>);
+
+impl Inherited {
+    /// Moves the problems of inherited fields to the defaults, where they are reported once.
+    pub(crate) fn trace(&self, problems: Vec<Problem>) -> Vec<Problem> {
+        let mut seen = BTreeSet::new();
+        let traced = |problem: Problem| match self.origin(&problem.path) {
+            None => Some(problem),
+            // A default need not have an effect in each step.
+            Some(_) if matches!(problem.code, "useless-timeout" | "no-effect") => None,
+            Some(path) => seen.insert((path.clone(), problem.code, problem.offset)).then_some(Problem { path, ..problem }),
+        };
+        problems.into_iter().filter_map(traced).collect()
+    }
+
+    /// Reports each `allow_private: false` that the defaults overrule. Only the text shows it: in the message, `false` is
+    /// the same as nothing.
+    pub(crate) fn overruled(&self, written: &SourceMap) -> Vec<Problem> {
+        let allowed = self.0.iter().filter(|(_, origin)| origin.strip_prefix(DEFAULTS) == Some(".allow_private"));
+        let problem = |(path, _): (&String, _)| {
+            Problem::error(path, "overruled", "`defaults` allows private addresses, and a step can't turn that off")
+                .with_hint("remove `allow_private` from `defaults`, and write it at the steps that need it")
+        };
+        allowed.filter(|(path, _)| written.key(path).is_some()).map(problem).collect()
+    }
+
+    fn origin(&self, path: &str) -> Option<String> {
+        let mut ends = path.match_indices(['.', '[']).map(|(end, _)| end).chain([path.len()]);
+        ends.find_map(|end| Some(format!("{}{}", self.0.get(&path[..end])?, &path[end..])))
+    }
+}
+
+/// Gives all steps and compensations the defaults of their workflow.
+pub(crate) fn apply(spec: &mut WorkflowSpec, problems: &mut Vec<Problem>) -> Inherited {
+    let Some(defaults) = spec.defaults.take() else { return Inherited::default() };
+    let exec = defaults.exec.as_ref().map(|exec| serde_json::from_str(&exec.json).unwrap_or(Value::Null));
+    if exec.as_ref().is_some_and(|exec| !exec.is_object()) {
+        let problem = Problem::error(format!("{DEFAULTS}.exec"), "wrong-type", "`exec` must be a mapping");
+        problems.push(problem.with_hint("write what would stand in each `with`, for example `exec: {workdir: /srv/app}`"));
+    }
+    let exec = exec.filter(Value::is_object);
+    let mut copier = Copier { bytes: defaults.encoded_len(), copied: 0, defaults: &defaults, exec, inherited: BTreeMap::new(), problems };
+    for (field, steps) in [("steps", &mut spec.steps), ("finally", &mut spec.finally), ("on_attention", &mut spec.on_attention)] {
+        copier.steps(&format!("spec.{field}"), steps);
+    }
+    if copier.copied > COPIED_BYTES_MAX {
+        let message = format!("the defaults have {} bytes, which for all steps together is more than 16 MiB", copier.bytes);
+        copier.problems.push(Problem::error(DEFAULTS, "too-large", message).with_hint("put large values into `constants`"));
+    }
+    Inherited(copier.inherited)
+}
+
+struct Copier<'d> {
+    defaults: &'d StepDefaults,
+    exec: Option<Value>,
+    /// Size of the defaults.
+    bytes: usize,
+    /// Size of all copies so far.
+    copied: usize,
+    inherited: BTreeMap<String, String>,
+    problems: &'d mut Vec<Problem>,
+}
+
+/// Copies these fields to a step or a compensation, unless it has them.
+macro_rules! inherit {
+    ($copier:ident, $path:ident, $to:ident: $($field:ident),+) => {{
+        $(if $to.$field.is_none() && $copier.defaults.$field.is_some() {
+            $to.$field.clone_from(&$copier.defaults.$field);
+            $copier.note($path, stringify!($field), stringify!($field));
+        })+
+    }};
+}
+
+impl Copier<'_> {
+    fn steps(&mut self, path: &str, steps: &mut [Step]) {
+        for (index, step) in steps.iter_mut().enumerate() {
+            let path = format!("{path}[{index}]");
+            self.step(&path, step);
+            if let Some(compensation) = &mut step.compensate {
+                self.compensation(&format!("{path}.compensate"), compensation);
+            }
+        }
+    }
+
+    fn step(&mut self, path: &str, step: &mut Step) {
+        if !self.has_room() {
+            return;
+        }
+        match &mut step.kind {
+            Some(step::Kind::Task(task)) => {
+                self.task(path, task, &mut step.with);
+                inherit!(self, path, step: heartbeat_timeout);
+            }
+            Some(step::Kind::Http(http)) => self.http(path, http),
+            Some(step::Kind::Emit(emit)) => self.emit(path, emit),
+            // The attempt of a gate lasts as long as it watches, so the time limits of other steps don't fit it.
+            Some(step::Kind::Gate(gate)) => return self.gate(&format!("{path}.gate"), gate),
+            Some(step::Kind::Group(group)) => {
+                if let Some(gate) = group.guard.as_mut().and_then(|guard| guard.gate.as_mut()) {
+                    self.gate(&format!("{path}.group.guard.gate"), gate);
+                }
+                return self.steps(&format!("{path}.group.steps"), &mut group.steps);
+            }
+            Some(step::Kind::ForEach(each)) => return self.steps(&format!("{path}.for_each.steps"), &mut each.steps),
+            Some(step::Kind::Repeat(repeat)) => return self.steps(&format!("{path}.repeat.steps"), &mut repeat.steps),
+            _ => return,
+        }
+        inherit!(self, path, step: retry, timeout, attempt_timeout, schedule_timeout);
+    }
+
+    fn compensation(&mut self, path: &str, undo: &mut Compensation) {
+        if !self.has_room() {
+            return;
+        }
+        match &mut undo.kind {
+            Some(compensation::Kind::Task(task)) => {
+                self.task(path, task, &mut undo.with);
+                inherit!(self, path, undo: heartbeat_timeout);
+            }
+            Some(compensation::Kind::Http(http)) => self.http(path, http),
+            Some(compensation::Kind::Emit(emit)) => self.emit(path, emit),
+            Some(compensation::Kind::Gate(gate)) => return self.gate(&format!("{path}.gate"), gate),
+            None => return,
+        }
+        inherit!(self, path, undo: retry, timeout, attempt_timeout, schedule_timeout);
+    }
+
+    fn has_room(&mut self) -> bool {
+        self.copied += self.bytes;
+        self.copied <= COPIED_BYTES_MAX
+    }
+
+    fn task(&mut self, path: &str, task: &mut TaskStep, with: &mut Option<Template>) {
+        if let Some(default) = &self.defaults.task {
+            let mut fields = Vec::new();
+            if task.r#type.is_empty() && !default.r#type.is_empty() {
+                task.r#type.clone_from(&default.r#type);
+                fields.push("task.type".to_owned());
+            }
+            if task.queue.is_empty() && task.pools.is_empty() {
+                (task.queue, task.pools) = (default.queue.clone(), default.pools.clone());
+                fields.extend(["task.queue", "task.pools"].map(str::to_owned));
+            }
+            if task.priority == 0 {
+                task.priority = default.priority;
+                fields.push("task.priority".to_owned());
+            }
+            for (name, value) in &default.selectors {
+                if !task.selectors.contains_key(name) {
+                    task.selectors.insert(name.clone(), value.clone());
+                    fields.push(format!("task.selectors.{name}"));
+                }
+            }
+            fields.iter().for_each(|field| self.note(path, field, field));
+        }
+        if task.r#type == "exec" {
+            self.command(path, with);
+        }
+    }
+
+    fn command(&mut self, path: &str, with: &mut Option<Template>) {
+        let Some(Value::Object(defaults)) = self.exec.clone() else { return };
+        let own = with.as_ref().map_or_else(|| Ok(Value::Object(Default::default())), |with| serde_json::from_str(&with.json));
+        let mut own = match own {
+            Ok(Value::Object(own)) => own,
+            Ok(_) => return self.not_added(path, "with", "exec"),
+            // The converter reports this.
+            Err(_) => return,
+        };
+        for (key, default) in defaults {
+            match (own.get_mut(&key), default) {
+                (None, default) => {
+                    self.note(path, &format!("with.{key}"), &format!("exec.{key}"));
+                    own.insert(key, default);
+                }
+                (Some(Value::Object(variables)), Value::Object(default)) if key == "env" => {
+                    for (name, value) in default {
+                        if !variables.contains_key(&name) {
+                            self.note(path, &format!("with.env.{name}"), &format!("exec.env.{name}"));
+                            variables.insert(name, value);
+                        }
+                    }
+                }
+                (Some(_), _) if key == "env" => self.not_added(path, "with.env", "exec.env"),
+                (Some(_), _) => {}
+            }
+        }
+        *with = Some(Template { json: Value::Object(own).to_string() });
+    }
+
+    fn not_added(&mut self, path: &str, field: &str, default: &str) {
+        let message = format!("`defaults.{default}` is not added to this `{field}`, because only written mappings can be combined");
+        self.problems.push(Problem::error(format!("{path}.{field}"), "unused-default", message).as_warning());
+    }
+
+    fn http(&mut self, path: &str, http: &mut HttpStep) {
+        let defaults = self.defaults;
+        for (name, value) in &defaults.headers {
+            if !http.headers.keys().any(|own| own.eq_ignore_ascii_case(name)) {
+                http.headers.insert(name.clone(), value.clone());
+                self.note(path, &format!("http.headers.{name}"), &format!("headers.{name}"));
+            }
+        }
+        self.allow_private(&format!("{path}.http"), &mut http.allow_private);
+    }
+
+    fn emit(&mut self, path: &str, emit: &mut EmitStep) {
+        for (index, sink) in emit.sinks.iter_mut().enumerate() {
+            self.allow_private(&format!("{path}.emit.sinks[{index}]"), &mut sink.allow_private);
+        }
+    }
+
+    /// `path` is the path of the gate.
+    fn gate(&mut self, path: &str, gate: &mut GateStep) {
+        match &mut gate.query {
+            Some(gate_step::Query::Prometheus(query)) => self.allow_private(&format!("{path}.prometheus"), &mut query.allow_private),
+            Some(gate_step::Query::Http(query)) => self.allow_private(&format!("{path}.http"), &mut query.allow_private),
+            None => {}
+        }
+        for (name, query) in &mut gate.queries {
+            let (kind, allowed) = match &mut query.source {
+                Some(metric_query::Source::Prometheus(query)) => ("prometheus", &mut query.allow_private),
+                Some(metric_query::Source::Http(query)) => ("http", &mut query.allow_private),
+                None => continue,
+            };
+            self.allow_private(&format!("{path}.queries.{name}.{kind}"), allowed);
+        }
+    }
+
+    fn allow_private(&mut self, path: &str, allowed: &mut bool) {
+        if self.defaults.allow_private && !*allowed {
+            *allowed = true;
+            self.note(path, "allow_private", "allow_private");
+        }
+    }
+
+    /// Notes that `field` below `path` is a copy of `default` below the defaults.
+    fn note(&mut self, path: &str, field: &str, default: &str) {
+        self.inherited.insert(format!("{path}.{field}"), format!("{DEFAULTS}.{default}"));
+    }
+}
