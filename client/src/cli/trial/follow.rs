@@ -143,8 +143,9 @@ impl Followed {
         for (step, attempt) in attempts {
             let request = v1::GetRunLogsRequest { run_uid: self.uid.clone(), step: step.clone(), attempt, ..Default::default() };
             let mut lines = client.get_run_logs(request).await?.lines;
+            let subject = named(&step, lines.last().map_or("", |line| &line.item_name));
             // The lines are in the column of the texts of events.
-            let origin = format!("{:14}{:<20}  | ", "", escape::first_line(&format!("{}{step}", self.prefix)));
+            let origin = format!("{:14}{:<20}  | ", "", escape::first_line(&format!("{}{subject}", self.prefix)));
             let next = self.positions.entry((step, attempt)).or_default();
             lines.retain(|line| line.position >= *next);
             for line in lines {
