@@ -17,7 +17,7 @@ use std::{
         atomic::{AtomicUsize, Ordering},
         mpsc::{Receiver, Sender, channel},
     },
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use data_encoding::HEXLOWER;
@@ -40,6 +40,8 @@ const TRIM_EVERY_BYTES: usize = 8 * 1024 * 1024;
 const WAITING_BYTES: usize = 32 * 1024 * 1024;
 /// Bytes of files that are read for one request.
 const READ_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// How long a reader waits for the lines that arrived before it.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
 
 /// Reads and writes log lines of steps. Cheap to clone.
 #[derive(Clone)]
@@ -61,6 +63,8 @@ enum Job {
     Lines(Append),
     /// Remember the labels of a run, because lines of it may follow.
     Learn(RunUid, RunLabels),
+    /// Report that the earlier jobs are done.
+    Report(Sender<()>),
 }
 
 struct Append {
@@ -91,7 +95,7 @@ impl Job {
     fn bytes(&self) -> usize {
         let lines = match self {
             Self::Lines(append) => append.lines.as_slice(),
-            Self::Learn(..) => &[],
+            Self::Learn(..) | Self::Report(_) => &[],
         };
         512 + lines.iter().map(|line| size_of::<v1::LogLine>() + line.stream.len() + line.text.len()).sum::<usize>()
     }
@@ -164,6 +168,10 @@ impl StepLogs {
     pub fn read(&self, uid: RunUid, asked: &v1::GetRunLogsRequest, unnamed: bool, node: u64) -> io::Result<(Vec<v1::StepLogLine>, bool)> {
         let (mut lines, mut bytes) = (Vec::new(), 0);
         let Some(kept) = &self.kept else { return Ok((lines, false)) };
+        // Whoever has seen the end of an attempt must find its last lines. With a slow disk, the reader gets those that are there.
+        let (report, written) = channel();
+        kept.send(Job::Report(report));
+        written.recv_timeout(WRITTEN_WITHIN).ok();
         let entries = match fs::read_dir(kept.folder.join(uid.to_string())) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((lines, false)),
@@ -208,6 +216,10 @@ fn write_all(folder: &Path, waiting: &Receiver<Job>, waiting_bytes: &AtomicUsize
                 // If standard error fails, there is no place to report that.
                 printer.print(&write.source(), &write.lines).ok();
                 write
+            }
+            (Job::Report(reader), _) => {
+                reader.send(()).ok();
+                continue;
             }
             (Job::Learn(uid, labels), printer) => {
                 if let Some(printer) = printer {
@@ -286,6 +298,14 @@ mod tests {
     fn texts(logs: &StepLogs, uid: u128, step: &str) -> Vec<String> {
         let asked = v1::GetRunLogsRequest { step: step.to_owned(), ..Default::default() };
         logs.read(RunUid(uid), &asked, true, 1).unwrap().0.into_iter().map(|line| line.text).collect()
+    }
+
+    #[test]
+    fn a_reader_finds_the_lines_that_arrived_before_it() {
+        let data = tempfile::tempdir().unwrap();
+        let logs = StepLogs::open(data.path(), None).unwrap();
+        logs.kept.as_ref().unwrap().send(Job::Lines(write(1, "a", &["last words"])));
+        assert_eq!(texts(&logs, 1, "a"), ["last words"]);
     }
 
     #[test]
