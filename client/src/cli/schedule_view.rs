@@ -37,7 +37,8 @@ pub(crate) fn schedule(state: &ScheduleState) -> String {
         let reason = if pause.reason.is_empty() { String::new() } else { format!(": {}", pause.reason) };
         painted(AnsiColor::Yellow.on_default(), &format!("since {} by {}{reason}", time(pause.since.as_ref()), who(&pause.principal)))
     });
-    let backfills = state.backfills.iter().map(|range| format!("{} to {}", time(range.from.as_ref()), time(range.until.as_ref())));
+    let backfills =
+        state.backfills.iter().map(|range| format!("{}: {} to {}", range.id, time(range.from.as_ref()), time(range.until.as_ref())));
     let duration = |value: Option<prost_types::Duration>, default: &str| {
         value.map_or_else(|| default.to_owned(), |value| quorus_spec::format_duration(&value))
     };

@@ -1,7 +1,9 @@
 //! `quorus schedules`: manages schedules, which start runs at certain times.
 
+mod backfill;
+
 use clap::{Subcommand, ValueEnum};
-use prost_types::{Duration, Timestamp};
+use prost_types::Duration;
 use quorus_client::{Client, v1};
 use serde_json::{Value, json};
 
@@ -31,11 +33,6 @@ Examples:
   quorus schedules create nightly --cron '0 2 * * *' --time-zone Europe/Berlin --workflow report
   quorus schedules create poll --every 15m --workflow poll --input '{\"source\": \"a\"}' --overlap buffer_one
   quorus schedules create once --at 2026-12-24T18:00:00Z --workflow greet";
-
-const BACKFILL_EXAMPLES: &str = "\
-Examples:
-  quorus schedules backfill nightly --from 2026-11-01T00:00:00Z --until 2026-11-08T00:00:00Z --dry-run
-  quorus schedules backfill nightly --from 7d --until 1h --overlap buffer_one";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -76,9 +73,9 @@ pub(crate) enum Command {
     },
     /// Go on firing
     Resume(ScheduleArg),
-    /// Fire for each time of a range that is over, as new runs
-    #[command(after_help = BACKFILL_EXAMPLES)]
-    Backfill(Backfill),
+    /// Fire for each time of a range that is over, as new runs, or stop that
+    #[command(after_help = backfill::EXAMPLES)]
+    Backfill(backfill::Backfill),
     /// Delete schedules with their firings; their runs continue
     #[command(visible_alias = "rm")]
     Delete {
@@ -164,24 +161,6 @@ pub(crate) struct Create {
     dry_run: bool,
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Backfill {
-    #[command(flatten)]
-    schedule: ScheduleArg,
-    /// First time: an RFC 3339 time, or a duration ago
-    #[arg(long, value_name = "TIME", value_parser = instant)]
-    from: Timestamp,
-    /// Last time, included: an RFC 3339 time, or a duration ago [default: now]
-    #[arg(long, value_name = "TIME", value_parser = instant)]
-    until: Option<Timestamp>,
-    /// What to do while an earlier run is active; with buffer-one the runs follow one another [default: allow]
-    #[arg(long, value_enum, value_name = "POLICY")]
-    overlap: Option<Overlap>,
-    /// Show which times there are, but start nothing
-    #[arg(long)]
-    dry_run: bool,
-}
-
 /// What a firing does if an earlier run has not ended.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Overlap {
@@ -231,7 +210,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let state = client::connect(globals)?.resume_schedule(request).await?;
             term::print_as(globals, || render::value(&state), || format!("schedule {name} continues, next {}\n", view::next(&state)))
         }
-        Command::Backfill(args) => backfill(globals, args).await,
+        Command::Backfill(args) => backfill::run(globals, args).await,
         Command::Delete { names } => {
             let client = client::connect(globals)?;
             for name in names {
@@ -343,25 +322,15 @@ async fn trigger(globals: &Globals, name: String, overlap: Option<Overlap>) -> R
     term::print_as(globals, || render::value(&firing), || format!("schedule {name} fires, run {}\n", firing.run_id))
 }
 
-async fn backfill(globals: &Globals, args: Backfill) -> Result<(), Failure> {
-    let request = v1::BackfillScheduleRequest {
-        name: args.schedule.name.clone(),
-        from: Some(args.from),
-        until: Some(args.until.unwrap_or_else(super::text::now)),
-        overlap: policy(args.overlap).into(),
-        dry_run: args.dry_run,
-        ..Default::default()
-    };
-    let answer = client::connect(globals)?.backfill_schedule(request).await?;
-    let what = if args.dry_run { "would be fired for" } else { "is fired for" };
-    let line = format!("schedule {} {what} {}\n", args.schedule.name, super::text::plural(answer.count as usize, "time"));
-    term::print_as(globals, || render::value(&answer), || if args.dry_run { view::times(&answer.times) + &line } else { line })
-}
-
 async fn firings(globals: &Globals, name: String, status: &[Status], limit: usize) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let statuses = status.iter().map(|status| firing_status(*status).into()).collect();
-    let firings = read_firings(&client, v1::ListFiringsRequest { name, statuses, ..Default::default() }, limit).await?;
+    let mut firings =
+        read_firings(&client, v1::ListFiringsRequest { name, statuses, ..Default::default() }, limit.saturating_add(1)).await?;
+    if firings.len() > limit {
+        firings.truncate(limit);
+        term::remark(globals, &format!("only the latest {limit} are shown; --limit shows more"));
+    }
     let value = || json!({"firings": firings.iter().map(render::value).collect::<Vec<_>>()});
     term::print_as(globals, value, || view::firings(&firings))
 }
@@ -424,14 +393,4 @@ fn firing_status(status: Status) -> v1::FiringStatus {
 
 fn wire(duration: std::time::Duration) -> Duration {
     Duration { seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX), nanos: i32::try_from(duration.subsec_nanos()).unwrap_or(0) }
-}
-
-/// Parses an RFC 3339 time, or a duration that is counted back from now.
-fn instant(text: &str) -> Result<Timestamp, String> {
-    if let Ok(time) = text.parse() {
-        return Ok(time);
-    }
-    let ago = duration(text).map_err(|_| "expected an RFC 3339 time such as 2026-11-24T02:00:00Z, or a duration such as 7d".to_owned())?;
-    let then = std::time::SystemTime::now().checked_sub(ago).ok_or("that is too long ago")?;
-    Ok(then.into())
 }

@@ -29,7 +29,7 @@ pub(crate) struct Select {
     /// Started since then: a duration ago, a date, or an RFC 3339 time
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// Started before then
+    /// Started before then; a date means the begin of its day in UTC
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
     /// Ended since then

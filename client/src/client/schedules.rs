@@ -114,6 +114,13 @@ impl Client {
         self.call(request, |channel, request| async move { schedules(channel).backfill_schedule(request).await }).await
     }
 
+    /// Stops backfills of a schedule. Runs that they have started continue. Safe to repeat.
+    pub async fn cancel_backfill(&self, mut request: v1::CancelBackfillRequest) -> Result<v1::CancelBackfillResponse, Error> {
+        self.fill_namespace(&mut request.namespace);
+        self.fill_principal(&mut request.principal);
+        self.call(request, |channel, request| async move { schedules(channel).cancel_backfill(request).await }).await
+    }
+
     /// Returns a page of a schedule's firings, newest first.
     pub async fn list_firings(&self, mut request: v1::ListFiringsRequest) -> Result<v1::ListFiringsResponse, Error> {
         self.fill_namespace(&mut request.namespace);

@@ -175,6 +175,7 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
             ("ApplyCalendar", needs(ClusterOperate, All)),
             ("ApplySchedule", needs(Define, Definition)),
             ("BackfillSchedule", needs(Start, Field)),
+            ("CancelBackfill", needs(Repair, Field)),
             ("DeleteCalendar", needs(ClusterOperate, All)),
             ("DeleteSchedule", needs(Define, Field)),
             ("GetSchedule", needs(Read, Field)),

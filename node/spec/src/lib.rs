@@ -77,7 +77,7 @@ pub use reader::{
 };
 pub use resources::{
     access::{CLAIMS, access_problems, login_scopes},
-    calendar::{calendar_days, calendar_problems},
+    calendar::{calendar_day, calendar_days, calendar_problems},
     limit::{KeyTemplate, limit_problems},
     notifier::{NOTIFIER_ROOTS, notifier_problems, secrets_in},
     slo::{Objective, slo_problems},

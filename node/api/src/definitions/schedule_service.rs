@@ -1,12 +1,13 @@
 //! The service for schedules: apply, read, list, delete, pause, resume, fire, backfill. Changes go
 //! to the leader of group 0, which also starts the runs when they are due.
 
+use futures::FutureExt;
 use quorus_engine::{FormulaTemplate, Timestamp};
 use quorus_node_automation::schedules::{
-    decide,
+    backfill, decide,
     firing::owned,
     replace::settle,
-    view::{NEXT_DEFAULT, NEXT_MAX, local_times, millis, view, view_of_firing},
+    view::{NEXT_DEFAULT, NEXT_MAX, local_times, view, view_of_firing, without_ended_runs},
 };
 use quorus_node_request::{
     definitions::{resource, schedule, schedule::Definition},
@@ -32,9 +33,6 @@ use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use super::calendars;
 use crate::Api;
-
-/// Maximum number of firings that one backfill can make.
-const BACKFILL_TIMES_MAX: u64 = 10_000;
 
 fn client(channel: Channel) -> ScheduleServiceClient<Channel> {
     ScheduleServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -65,7 +63,7 @@ impl ScheduleService for Api {
             let known = self.fresh_schedule(&key).await?;
             let changed = known.as_ref().is_none_or(|known| known.digest != digest);
             let state = StoredSchedule { definition: bytes, digest, ..known.unwrap_or_default() };
-            let schedule = Some(view(&self.context, &key, &state, message.next, 0)?);
+            let schedule = Some(self.shown_schedule(&key, &state, message.next, 0).await?);
             return Ok(Response::new(v1::ApplyScheduleResponse { schedule, changed, warnings }));
         }
         let (namespace, name) = (key.namespace.clone(), key.name.clone());
@@ -81,7 +79,7 @@ impl ScheduleService for Api {
                 Ok(answer) => answer,
                 Err(status) => return Some(Err(status)),
             };
-            let schedule = view(&self.context, &key, &answer.state.clone().unwrap_or_default(), message.next, 0);
+            let schedule = self.shown_schedule(&key, &answer.state.clone().unwrap_or_default(), message.next, 0).await;
             let changed = answer.verdict() == Verdict::Changed;
             Some(schedule.map(|schedule| v1::ApplyScheduleResponse { schedule: Some(schedule), changed, warnings: warnings.clone() }))
         };
@@ -97,7 +95,7 @@ impl ScheduleService for Api {
         let _permit = self.context.admission.read()?;
         let key = ScheduleKey::new(namespace, name);
         let state = self.existing_schedule(&key).await?;
-        let schedule = Some(view(&self.context, &key, &state, next, limits::RECENT)?);
+        let schedule = Some(self.shown_schedule(&key, &state, next, limits::RECENT).await?);
         Ok(Response::new(v1::GetScheduleResponse { schedule }))
     }
 
@@ -114,6 +112,7 @@ impl ScheduleService for Api {
             .map_err(|error| errors::internal(&error))?;
         let one = |(name, state): &(String, StoredSchedule)| view(&self.context, &ScheduleKey::new(&namespace, name), state, 1, 1);
         let mut schedules = page.schedules.iter().map(one).collect::<Result<Vec<_>, _>>()?;
+        without_ended_runs(&self.context, &namespace, &mut schedules).boxed().await;
         let is_cut = size_limit.cut(&mut schedules) > 0;
         let next = if is_cut { page.schedules.get(schedules.len() - 1).map(|(name, _)| name.clone()) } else { page.next };
         Ok(Response::new(v1::ListSchedulesResponse { schedules, next_page_token: next.unwrap_or_default() }))
@@ -219,17 +218,21 @@ impl ScheduleService for Api {
         fill_request_id(&mut message.request_id)?;
         let _permit = self.context.admission.change()?;
         let key = ScheduleKey::new(&message.namespace, &message.name);
-        let (after, until) = self.backfill_range(&message)?;
+        if OverlapPolicy::try_from(message.overlap).is_err() {
+            return Err(errors::invalid(vec![("overlap".into(), "is not a policy that this version knows".into())]));
+        }
         let state = self.existing_schedule(&key).await?;
         owned(&key, &state).decide(&self.context)?;
         let definition = self.compiled_schedule(&state)?;
+        let (after, until) = backfill::range(&definition.timing, &message, self.context.clock.now())
+            .map_err(|violation| errors::invalid(vec![violation]))?;
         let (count, times) = times_of(&definition, after, until)?;
-        let answer = v1::BackfillScheduleResponse { count, times };
         if message.dry_run || count == 0 {
-            return Ok(Response::new(answer));
+            return Ok(Response::new(v1::BackfillScheduleResponse { count, times, id: String::new() }));
         }
+        let answer = v1::BackfillScheduleResponse { count, times, id: backfill::id(&message.request_id) };
         let range = ScheduleRange {
-            id: decide::backfill_id(&message.request_id),
+            id: answer.id.clone(),
             done_until_ms: after.0,
             until_ms: until.0,
             overlap: match message.overlap() {
@@ -250,6 +253,16 @@ impl ScheduleService for Api {
             .with_permit()
             .of_group(&group, here, |channel, request| async move { client(channel).backfill_schedule(request).await })
             .await
+    }
+
+    async fn cancel_backfill(&self, request: Request<v1::CancelBackfillRequest>) -> Result<Response<v1::CancelBackfillResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        let mut message = request.into_inner();
+        named(&mut message.namespace, &message.name)?;
+        let _permit = self.context.admission.change()?;
+        self.existing_schedule(&ScheduleKey::new(&message.namespace, &message.name)).await?;
+        let by = principal(message.principal.clone());
+        backfill::cancel(&self.context, &request_context, &message, by).boxed().await.map(Response::new)
     }
 
     async fn list_firings(&self, request: Request<v1::ListFiringsRequest>) -> Result<Response<v1::ListFiringsResponse>, Status> {
@@ -322,8 +335,23 @@ impl Api {
         key: &ScheduleKey,
         command: &SystemCommand,
     ) -> Option<Result<v1::ScheduleState, Status>> {
-        let answer = self.ask_schedule(group, key, command).await?;
-        Some(answer.and_then(|answer| view(&self.context, key, &answer.state.unwrap_or_default(), NEXT_DEFAULT, limits::RECENT)))
+        Some(match self.ask_schedule(group, key, command).await? {
+            Ok(answer) => self.shown_schedule(key, &answer.state.unwrap_or_default(), NEXT_DEFAULT, limits::RECENT).await,
+            Err(status) => Err(status),
+        })
+    }
+
+    /// A schedule as clients see it, with this many next times and latest firings.
+    async fn shown_schedule(
+        &self,
+        key: &ScheduleKey,
+        state: &StoredSchedule,
+        next: u32,
+        recent: usize,
+    ) -> Result<v1::ScheduleState, Status> {
+        let mut schedule = view(&self.context, key, state, next, recent)?;
+        without_ended_runs(&self.context, &key.namespace, std::slice::from_mut(&mut schedule)).boxed().await;
+        Ok(schedule)
     }
 
     fn find_schedule(&self, key: &ScheduleKey) -> Result<Option<StoredSchedule>, Status> {
@@ -354,26 +382,6 @@ impl Api {
             Ok(policy) => Ok(schedule::stored_policy(policy)),
             Err(_) => Err(errors::invalid(vec![("overlap".into(), "is not a policy that this version knows".into())])),
         }
-    }
-
-    /// Checks the range of a backfill. Times after the first and up to the second timestamp belong
-    /// to it.
-    fn backfill_range(&self, message: &v1::BackfillScheduleRequest) -> Result<(Timestamp, Timestamp), Status> {
-        let (Some(from), Some(until)) = (&message.from, &message.until) else {
-            return Err(errors::invalid(vec![("from".into(), "`from` and `until` are required".into())]));
-        };
-        let (from, until) = (Timestamp(millis(from)), Timestamp(millis(until)));
-        let mut violations = Vec::new();
-        if from > until {
-            violations.push(("until".to_owned(), "is before `from`".to_owned()));
-        }
-        if until > self.context.clock.now() {
-            violations.push(("until".to_owned(), "is in the future; what is to come fires by itself".to_owned()));
-        }
-        if OverlapPolicy::try_from(message.overlap).is_err() {
-            violations.push(("overlap".to_owned(), "is not a policy that this version knows".to_owned()));
-        }
-        if violations.is_empty() { Ok((Timestamp(from.0 - 1), until)) } else { Err(errors::invalid(violations)) }
     }
 
     async fn schedule_warnings(&self, key: &ScheduleKey, definition: &Definition) -> Result<Vec<v1::Problem>, Status> {
@@ -407,9 +415,9 @@ fn verdict(key: &ScheduleKey, answer: Result<SystemAnswer, Status>) -> Result<Bo
 
 /// Counts the times of a schedule in a range, and returns the first of them.
 fn times_of(definition: &Definition, after: Timestamp, until: Timestamp) -> Result<(u64, Vec<v1::ScheduleTime>), Status> {
-    let count = definition.timing.span(after, until, BACKFILL_TIMES_MAX + 1).map_or(0, |(_, count)| count);
-    if count > BACKFILL_TIMES_MAX {
-        let message = format!("has more than {BACKFILL_TIMES_MAX} times; split the backfill into parts");
+    let count = definition.timing.span(after, until, backfill::TIMES_MAX + 1).map_or(0, |(_, count)| count);
+    if count > backfill::TIMES_MAX {
+        let message = format!("has more than {} times; split the backfill into parts", backfill::TIMES_MAX);
         return Err(errors::invalid(vec![("until".into(), message)]));
     }
     Ok((count, local_times(definition, 0, after, NEXT_MAX, Some(until))))

@@ -4,6 +4,9 @@
 //! Nominal times are decided in order, and each exactly once. A firing starts its run, waits for an
 //! earlier run, or is skipped for a reason. Times that were missed, or that fall into a pause, are
 //! recorded as ranges. So a long pause is one entry in the history.
+//!
+//! Backfills never hold other firings up: those ignore the runs of backfills, and always find room. The firings of a
+//! backfill apply their overlap policy to all runs of the schedule.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +22,14 @@ use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, ScheduleRange, StoredPause, StoredSchedule},
     v1::Principal,
 };
+use quorus_spec::text::cut;
+
+use super::backfill;
 
 /// How many firings may be `starting` at a time. Further ones are decided later.
 const STARTING_MAX: usize = 100;
+/// How many of those places backfills leave to other firings.
+const ROOM_KEPT: usize = 20;
 /// How many nominal times one decision handles at most. The next decision handles the rest.
 const TIMES_MAX: u64 = 5000;
 
@@ -42,6 +50,8 @@ pub(crate) mod reason {
     pub(crate) const MISSED: &str = "missed";
     /// The definition was replaced while too many firings were `starting`.
     pub(crate) const REPLACED: &str = "replaced";
+    /// The backfill was cancelled before this time had its turn.
+    pub(crate) const CANCELLED: &str = "cancelled";
 }
 
 /// All data that a decision about a schedule depends on.
@@ -86,12 +96,8 @@ pub(crate) fn asks_for_runs(definition: &Definition, state: &StoredSchedule, now
 /// Decides which firings of a schedule start, wait or are skipped.
 pub fn decide(input: &DecisionInput<'_>) -> Decision {
     let DecisionInput { state, starting, ended, now, .. } = *input;
-    // A starting firing with the policy `allow` does not block other firings.
-    let busy =
-        state.active_runs.iter().any(|run| !ended.contains(run)) || starting.iter().any(|firing| firing.overlap() != OverlapPolicy::Allow);
     let mut builder = DecisionBuilder {
         input,
-        busy,
         room: STARTING_MAX.saturating_sub(starting.len()),
         waiting: input.waiting.map(|firing| Waiting::Stored(Box::new(firing.clone()))),
         firings: Vec::new(),
@@ -149,8 +155,6 @@ struct Backfills {
 
 struct DecisionBuilder<'a> {
     input: &'a DecisionInput<'a>,
-    /// True if other firings must wait, because a run is active or being started.
-    busy: bool,
     /// How many further firings this decision may start or let fail.
     room: usize,
     waiting: Option<Waiting>,
@@ -163,7 +167,8 @@ impl DecisionBuilder<'_> {
     /// the firing fails at once.
     fn wake_waiting(&mut self) {
         let is_refused = self.input.refusal.is_some();
-        if (self.busy && !is_refused) || self.room == 0 || self.held() {
+        let is_busy = self.waiting_cause().is_some_and(|cause| self.active_run(cause).is_some());
+        if (is_busy && !is_refused) || self.room == 0 || self.held() {
             return;
         }
         if let Some(Waiting::Stored(mut firing)) = self.waiting.take() {
@@ -172,8 +177,15 @@ impl DecisionBuilder<'_> {
                 return;
             }
             self.updates.push(Firing { status: FiringStatus::Starting.into(), ..*firing });
-            self.busy = true;
             self.room -= 1;
+        }
+    }
+
+    /// What caused the waiting firing. `None` if no firing waits.
+    fn waiting_cause(&self) -> Option<FiringCause> {
+        match self.waiting.as_ref()? {
+            Waiting::Stored(firing) => Some(firing.cause()),
+            Waiting::New(place) => self.firings.get(*place).map(Firing::cause),
         }
     }
 
@@ -265,14 +277,20 @@ impl DecisionBuilder<'_> {
                     range.done_until_ms = range.until_ms;
                     break;
                 };
-                // With the policy `buffer_one`, the firings of a backfill run one after another. None is skipped
-                // because another one is waiting.
-                let in_the_way = range.overlap() == OverlapPolicy::BufferOne && (self.busy || self.waiting.is_some());
-                if self.room == 0 || in_the_way {
+                let in_the_way = match range.overlap() {
+                    // The firings run one after another. None is skipped because another one is waiting.
+                    OverlapPolicy::BufferOne => self.waiting.is_some() || self.active_run(FiringCause::Backfill).is_some(),
+                    // These would take the place of the waiting firing.
+                    OverlapPolicy::CancelOther | OverlapPolicy::TerminateOther => {
+                        self.waiting_cause().is_some_and(|cause| cause != FiringCause::Backfill)
+                    }
+                    OverlapPolicy::Unspecified | OverlapPolicy::Skip | OverlapPolicy::Allow => false,
+                };
+                if self.room <= ROOM_KEPT || in_the_way {
                     result.in_the_way |= in_the_way;
                     break;
                 }
-                let run_id = format!("{}-{}-{}", self.input.name, stamp(next), range.id);
+                let run_id = backfill::run_id(self.input.name, next, &range.id);
                 let firing = self.firing(next, self.input.now, run_id, range.overlap(), FiringCause::Backfill);
                 self.offer(Firing { requested_by: range.principal.clone(), ..firing });
                 range.done_until_ms = next.0;
@@ -306,7 +324,7 @@ impl DecisionBuilder<'_> {
         let Some(refusal) = self.input.refusal else { return false };
         firing.status = FiringStatus::Failed.into();
         firing.reason = errors::reason::PERMISSION_DENIED.to_owned();
-        firing.message = refusal.chars().take(MESSAGE_CHARS_MAX).collect();
+        firing.message = cut(refusal, MESSAGE_CHARS_MAX);
         self.room = self.room.saturating_sub(1);
         true
     }
@@ -317,36 +335,36 @@ impl DecisionBuilder<'_> {
             self.firings.push(firing);
             return;
         }
+        if firing.overlap() == OverlapPolicy::Allow {
+            self.start(firing);
+            return;
+        }
+        let active = self.active_run(firing.cause()).map(|run| format!("run {run} is active"));
+        let other_waits = self.waiting_cause().is_some_and(|other| other != FiringCause::Backfill || firing.cause() == other);
         match firing.overlap() {
-            OverlapPolicy::Allow => self.start(firing),
-            _ if !self.busy && self.waiting.is_none() => self.start(firing),
-            OverlapPolicy::Unspecified | OverlapPolicy::Skip => {
-                let message = self.active_run().map(|run| format!("run {run} is active")).unwrap_or_default();
-                self.skip(firing, reason::OVERLAP, &message);
-            }
-            OverlapPolicy::BufferOne if self.waiting.is_some() => {
+            _ if active.is_none() && !other_waits => self.start(firing),
+            OverlapPolicy::BufferOne if other_waits => {
                 self.skip(firing, reason::BUFFER_FULL, "another firing waits for the end of the run");
             }
-            OverlapPolicy::BufferOne => self.wait(firing),
-            OverlapPolicy::CancelOther | OverlapPolicy::TerminateOther => {
+            OverlapPolicy::BufferOne | OverlapPolicy::CancelOther | OverlapPolicy::TerminateOther => {
                 self.supersede();
                 self.wait(firing);
             }
+            _ => self.skip(firing, reason::OVERLAP, &active.unwrap_or_default()),
         }
     }
 
-    /// The run whose end other firings must wait for: one that has not ended, or one that is being started.
-    fn active_run(&self) -> Option<&str> {
-        let DecisionInput { state, starting, ended, .. } = *self.input;
-        let active = state.active_runs.iter().find(|run| !ended.contains(*run));
+    /// A run that is in the way of a firing with this cause: one that has not ended, or one that is being started.
+    fn active_run(&self, cause: FiringCause) -> Option<&str> {
+        let DecisionInput { name, state, starting, ended, .. } = *self.input;
+        let active = state.active_runs.iter().filter(|run| !ended.contains(*run));
         let is_begun = |firing: &&Firing| firing.status() == FiringStatus::Starting && firing.overlap() != OverlapPolicy::Allow;
-        let begun = || starting.iter().chain(&self.updates).chain(&self.firings).find(is_begun).map(|firing| &firing.run_id);
-        active.or_else(begun).map(String::as_str)
+        let begun = starting.iter().chain(&self.updates).chain(&self.firings).filter(is_begun).map(|firing| &firing.run_id);
+        active.chain(begun).map(String::as_str).find(|run| overlaps(name, cause, run))
     }
 
     fn start(&mut self, mut firing: Firing) {
         firing.status = FiringStatus::Starting.into();
-        self.busy |= firing.overlap() != OverlapPolicy::Allow;
         self.room = self.room.saturating_sub(1);
         self.firings.push(firing);
     }
@@ -399,6 +417,11 @@ impl DecisionBuilder<'_> {
     }
 }
 
+/// True if the overlap policy of a firing with this cause applies to a run of the schedule.
+pub(super) fn overlaps(name: &str, cause: FiringCause, run_id: &str) -> bool {
+    cause == FiringCause::Backfill || backfill::of_run(name, run_id).is_none()
+}
+
 /// Who counts as the starter of a firing's run: the person who requested the firing, otherwise the
 /// one who applied the schedule.
 pub(crate) fn starter(state: &StoredSchedule, firing: &Firing) -> Option<Principal> {
@@ -408,9 +431,4 @@ pub(crate) fn starter(state: &StoredSchedule, firing: &Firing) -> Option<Princip
 /// The run id of a requested firing. It is the same if the request is repeated.
 pub fn manual_run_id(name: &str, request_id: &str) -> String {
     format!("{name}-now-{:.12}", short_hash(&[name, request_id]))
-}
-
-/// The id of a backfill. It is part of the ids of its runs.
-pub fn backfill_id(request_id: &str) -> String {
-    format!("b{:.12}", short_hash(&[request_id]))
 }

@@ -282,7 +282,7 @@ impl Driver {
         if !matches!(waiting.overlap(), OverlapPolicy::CancelOther | OverlapPolicy::TerminateOther) {
             return;
         }
-        for run_id in state.active_runs.iter().filter(|run| !ended.contains(*run)) {
+        for run_id in state.active_runs.iter().filter(|run| !ended.contains(*run) && decide::overlaps(&key.name, waiting.cause(), run)) {
             if !firing::stop(&self.context, key, state, waiting, run_id).await {
                 tracing::debug!(schedule = key.name, run = run_id, "a run that a firing waits for was not asked to stop yet");
             }

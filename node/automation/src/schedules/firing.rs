@@ -19,15 +19,21 @@ use quorus_proto::{
     log::{DecideFirings, Firing, FiringCause, FiringStatus, OverlapPolicy, StoredSchedule},
     v1,
 };
+use quorus_spec::text::cut;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use super::decide::{MESSAGE_CHARS_MAX, starter};
+use super::{
+    backfill,
+    decide::{MESSAGE_CHARS_MAX, starter},
+};
 
 /// This label has the name of the schedule that started a run.
 const LABEL: &str = "quorus.schedule";
+/// This label has the id of the backfill that started a run.
+const BACKFILL_LABEL: &str = "quorus.backfill";
 /// How many runs of one schedule are queried or started at a time.
-const SIDE_BY_SIDE: usize = 8;
+pub(super) const SIDE_BY_SIDE: usize = 8;
 /// Time limit for starting, ending or reading a run. All are repeated later, and other firings are handled in the
 /// meantime.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -102,7 +108,7 @@ async fn start(
         Err(status) => Firing {
             status: FiringStatus::Failed.into(),
             reason: errors::reason_of(&status).unwrap_or_else(|| reason::INTERNAL.to_owned()),
-            message: status.message().chars().take(MESSAGE_CHARS_MAX).collect(),
+            message: cut(status.message(), MESSAGE_CHARS_MAX),
             ..firing
         },
     };
@@ -140,6 +146,7 @@ fn request(key: &ScheduleKey, definition: &Definition, state: &StoredSchedule, f
     let input = input(key, definition, firing).map_err(|error| errors::invalid(vec![("spec.run.input".into(), error)]))?;
     let mut labels = definition.run.labels.clone();
     labels.insert(LABEL.to_owned(), key.name.clone());
+    labels.extend(backfill::of_run(&key.name, &firing.run_id).map(|id| (BACKFILL_LABEL.to_owned(), id.to_owned())));
     Ok(StartRun {
         namespace: key.namespace.clone(),
         workflow: definition.run.workflow.clone(),
@@ -187,15 +194,19 @@ pub(crate) fn input(key: &ScheduleKey, definition: &Definition, firing: &Firing)
 
 /// Returns those runs that have ended or do not exist. `None` if that can't be found out now.
 pub(crate) async fn ended(context: &Arc<ServiceContext>, key: &ScheduleKey, runs: &[String]) -> Option<BTreeSet<String>> {
-    let answers: Vec<Option<(String, bool)>> =
-        futures::stream::iter(runs.to_vec()).map(|run_id| ask_whether_ended(context, key, run_id)).buffered(SIDE_BY_SIDE).collect().await;
+    let answers: Vec<Option<(String, bool)>> = futures::stream::iter(runs.to_vec())
+        .map(|run_id| ask_whether_ended(context, &key.namespace, run_id))
+        .buffered(SIDE_BY_SIDE)
+        .collect()
+        .await;
     let answers: Option<Vec<_>> = answers.into_iter().collect();
     Some(answers?.into_iter().filter(|(_, ended)| *ended).map(|(run_id, _)| run_id).collect())
 }
 
-async fn ask_whether_ended(context: &ServiceContext, key: &ScheduleKey, run_id: String) -> Option<(String, bool)> {
+/// Returns the id of a run, and whether the run has ended. `None` if that can't be found out now.
+pub(super) async fn ask_whether_ended(context: &ServiceContext, namespace: &str, run_id: String) -> Option<(String, bool)> {
     // Boxed, because the compiler limits how deep futures are nested.
-    let ended = has_ended(context, &RequestContext::within(ANSWER_WITHIN), &key.namespace, &run_id).boxed().await.ok()?;
+    let ended = has_ended(context, &RequestContext::within(ANSWER_WITHIN), namespace, &run_id).boxed().await.ok()?;
     Some((run_id, ended))
 }
 

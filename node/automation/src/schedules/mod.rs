@@ -7,6 +7,7 @@
 //! - [`mod@decide`]: which firings start, wait or are skipped now. Without I/O.
 //! - [`driver`]: records decisions in group 0, and then starts the runs.
 //! - [`firing`]: starts the run of a recorded firing.
+//! - [`backfill`]: the range of a backfill, the ids of its runs, and how it is cancelled.
 //! - [`missing`]: detects firings that should have started a run and did not.
 //! - [`replace`]: decides about due times before a definition is replaced.
 //! - [`release`]: skips the times of paused schedules before a held cluster is released.
@@ -21,6 +22,7 @@
 //! Invariant: in a secure cluster, a firing starts its run only if the owner of the schedule has the
 //! permission at that moment.
 
+pub mod backfill;
 pub mod decide;
 mod driver;
 pub mod firing;

@@ -1,5 +1,6 @@
-//! Tests of decisions, with a clock that the test sets: overlap policies, pauses, missed times and
-//! backfills.
+//! Tests of decisions, with a clock that the test sets: overlap policies, pauses and missed times.
+
+mod backfills;
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use quorus_node_request::{
     wire::to_proto::time,
 };
 use quorus_proto::{
-    log::{Firing, FiringCause, FiringStatus, OverlapPolicy, PauseWindow, ScheduleRange, StoredPause, StoredSchedule},
+    log::{Firing, FiringCause, FiringStatus, OverlapPolicy, PauseWindow, StoredPause, StoredSchedule},
     v1::Schedule,
 };
 
@@ -349,37 +350,6 @@ fn what_people_ask_for_follows_the_policy_that_they_ask_for() {
     world.state.pause = Some(StoredPause { since_ms: at(START).0, ..StoredPause::default() });
     ask(&mut world, "d", OverlapPolicy::Allow);
     assert_eq!(world.step("2026-11-24T00:05:00Z"), [started(4)]);
-}
-
-fn range(from: &str, until: &str, overlap: OverlapPolicy) -> ScheduleRange {
-    ScheduleRange { id: "b1".into(), done_until_ms: at(from).0 - 1, until_ms: at(until).0, overlap: overlap.into(), principal: None }
-}
-
-#[test]
-fn a_backfill_starts_all_times_of_its_range_as_runs_of_their_own() {
-    let mut world = World::new("cron: '0 2 * * *', time_zone: Europe/Berlin");
-    world.state.backfills.push(range("2026-10-24T00:00:00Z", "2026-10-27T00:00:00Z", OverlapPolicy::Allow));
-    assert_eq!(world.step("2026-11-24T00:00:01Z"), [started(1), started(2), started(3)]);
-    let runs: Vec<_> = world.firings.iter().map(|firing| firing.run_id.as_str()).collect();
-    assert_eq!(
-        runs,
-        ["s-20261024T000000Z-b1", "s-20261025T000000Z-b1", "s-20261026T010000Z-b1"],
-        "a time that clocks show twice fires once"
-    );
-    assert!(world.state.backfills.is_empty());
-    assert_eq!(world.step("2026-11-24T00:00:02Z"), []);
-}
-
-#[test]
-fn a_backfill_that_buffers_goes_one_by_one_and_loses_nothing() {
-    let mut world = World::new("every: 1h");
-    world.state.backfills.push(range("2026-11-23T01:00:00Z", "2026-11-23T03:00:00Z", OverlapPolicy::BufferOne));
-    for (number, hour) in (1..=3).zip(["01", "02", "03"]) {
-        assert_eq!(world.step("2026-11-24T00:00:01Z"), [started(number)]);
-        assert_eq!(world.step("2026-11-24T00:00:02Z"), []);
-        world.end(&format!("s-20261123T{hour}0000Z-b1"));
-    }
-    assert!(world.state.backfills.is_empty());
 }
 
 #[test]

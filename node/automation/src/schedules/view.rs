@@ -1,5 +1,8 @@
 //! Converts the stored state of a schedule to the message for clients.
 
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::StreamExt;
 use prost::Message;
 use quorus_engine::Timestamp;
 use quorus_node_request::{
@@ -19,12 +22,14 @@ use quorus_proto::{
 use quorus_spec::Problem;
 use tonic::{Code, Status};
 
-use super::firing::owned;
+use super::firing::{SIDE_BY_SIDE, ask_whether_ended, owned};
 
 /// How many of the next times are returned with a schedule if the request names no number.
 pub const NEXT_DEFAULT: u32 = 5;
 /// Maximum number of next times that are returned with a schedule.
 pub const NEXT_MAX: u32 = 1000;
+/// How long an answer waits to learn which runs have ended.
+const ENDED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Converts the state of a schedule. Adds the next times and the latest firings.
 pub fn view(
@@ -78,6 +83,18 @@ pub fn view(
         warnings: warnings.map(resource::wire).collect(),
         missing: state.missing,
     })
+}
+
+/// Removes the runs that have ended from the active runs of a namespace's schedules. A schedule itself notices the end
+/// of a run only when it decides about a firing. A run stays listed if its shard does not answer in time.
+pub async fn without_ended_runs(context: &ServiceContext, namespace: &str, schedules: &mut [v1::ScheduleState]) {
+    let runs: Vec<String> = schedules.iter().flat_map(|schedule| schedule.active_runs.clone()).collect();
+    let asked = futures::stream::iter(runs).map(|run_id| ask_whether_ended(context, namespace, run_id)).buffer_unordered(SIDE_BY_SIDE);
+    let answers: Vec<_> = asked.take_until(tokio::time::sleep(ENDED_WITHIN)).collect().await;
+    let ended: BTreeSet<String> = answers.into_iter().flatten().filter(|(_, ended)| *ended).map(|(run_id, _)| run_id).collect();
+    for schedule in schedules {
+        schedule.active_runs.retain(|run| !ended.contains(run));
+    }
 }
 
 /// Converts a stored firing.

@@ -94,6 +94,22 @@ impl Timing {
         Some((last, count))
     }
 
+    /// The first instant of a day in the schedule's time zone. `day` counts from 1970-01-01. If clocks skip midnight,
+    /// the day begins at the clock change. If they show it twice, it begins at the first one.
+    pub fn begin_of_day(&self, day: i64) -> Timestamp {
+        let midnight = day * 86_400;
+        // No time zone is more than a day ahead of UTC.
+        let mut from = midnight - 86_400;
+        loop {
+            let period = self.zone.period(from);
+            let begin = from.max(midnight - period.offset);
+            if begin < period.until {
+                return Timestamp(begin * 1000);
+            }
+            from = period.until;
+        }
+    }
+
     /// A time in the schedule's time zone, as RFC 3339 text with its offset.
     pub fn local(&self, time: Timestamp) -> String {
         let utc = utc(time);

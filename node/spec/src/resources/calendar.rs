@@ -32,11 +32,12 @@ pub fn calendar_problems(calendar: &Calendar) -> Vec<(String, String)> {
 /// Parses a day or a range of days. Returns the first and the last day, both as days since 1970-01-01.
 pub fn calendar_days(text: &str) -> Option<(i64, i64)> {
     let (first, last) = text.split_once("..").unwrap_or((text, text));
-    let range = (day(first.trim())?, day(last.trim())?);
+    let range = (calendar_day(first.trim())?, calendar_day(last.trim())?);
     (range.0 <= range.1).then_some(range)
 }
 
-fn day(text: &str) -> Option<i64> {
+/// Parses a day such as `2026-12-25`, and returns it in days since 1970-01-01.
+pub fn calendar_day(text: &str) -> Option<i64> {
     let mut parts = text.splitn(3, '-');
     let (year, month, day) = (parts.next()?, parts.next()?, parts.next()?);
     let is_written_out = [(year, 4), (month, 2), (day, 2)].iter().all(|(part, length)| part.len() == *length);

@@ -25,6 +25,7 @@ use crate::codec;
 const CONDITIONS_MAX: usize = 64;
 /// Maximum number of values in one condition.
 const VALUES_MAX: usize = 1_000;
+const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// All fields, for error messages.
 const FIELDS: [&str; 10] = ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error"];
 
@@ -124,6 +125,8 @@ impl Reader<'_> {
                 let time = time(&word.text, now).ok_or_else(|| {
                     self.error(word.begin, "not a time; write a duration ago such as 2h, a date, or a time such as 2026-11-24T20:00:00Z")
                 })?;
+                let is_last_day = comparison == Comparison::LessOrEqual && quorus_spec::calendar_day(&word.text).is_some();
+                let time = if is_last_day { Timestamp(time.0 + DAY_MS - 1) } else { time };
                 Ok(if field == "started" { Condition::Started(comparison, time) } else { Condition::Ended(comparison, time) })
             }
             text_field => {

@@ -114,7 +114,8 @@ fn a_text_means_what_it_reads_like() {
         .and(Condition::Label { name: "dry".into(), negated: true, any: vec![] });
     assert_eq!(filter, Ok(expected));
     let one = |text| parse("ns", text, NOW).unwrap().conditions.remove(0);
-    assert_eq!(one("ended<=2025-11-24"), Condition::Ended(Comparison::LessOrEqual, Timestamp(1_763_942_400_000)));
+    assert_eq!(one("ended<=2025-11-24"), Condition::Ended(Comparison::LessOrEqual, Timestamp(1_764_028_799_999)), "with its whole day");
+    assert_eq!(one("ended<2025-11-24"), Condition::Ended(Comparison::Less, Timestamp(1_763_942_400_000)));
     assert_eq!(one("ended<2025-11-24T20:00:01Z"), Condition::Ended(Comparison::Less, Timestamp(1_764_014_401_000)));
     assert_eq!(one("id=rel-*"), Condition::RunId { negated: false, any: vec![Pattern::Prefix("rel-".into())] });
     assert_eq!(one("parent=\"\""), Condition::Parent { negated: false, any: exact("") });

@@ -131,10 +131,9 @@ spec: {every: 1s, overlap: allow, catch_up_window: 10m, run: {workflow: quick, i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policies_pauses_and_backfills_do_what_they_say() {
+async fn overlap_policies_do_what_they_say() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    apply(&client, QUICK).await;
     let hold = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: hold}\nspec: {steps: [{id: hold, wait: {for: 1h}}]}\n";
     apply(&client, hold).await;
     let text = |name: &str, overlap: &str| {
@@ -172,6 +171,13 @@ async fn policies_pauses_and_backfills_do_what_they_say() {
     fire("cancels-others").await;
     started(&client, "cancels-others", 2).await;
     assert_eq!(end(&client, &first.run_id).await.status(), v1::RunStatus::Cancelled);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backfill_fires_once_and_refusals_have_their_reasons() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    apply(&client, QUICK).await;
     // A backfill starts one run for each hour of a range, and starts each only once.
     let text =
         "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: makes-up}\nspec: {every: 1h, run: {workflow: quick, input: {at: x}}}\n";
@@ -189,10 +195,15 @@ async fn policies_pauses_and_backfills_do_what_they_say() {
     assert_eq!(client.backfill_schedule(request).await.unwrap().count, 3);
     let made_up = started(&client, "makes-up", 3).await;
     assert_eq!(made_up.iter().filter(|firing| firing.cause() == v1::FiringCause::Backfill).count(), 3, "{made_up:#?}");
+    eventually("its last run is not listed as active", || async {
+        let schedule = client.get_schedule(v1::GetScheduleRequest { name: "makes-up".to_owned(), ..Default::default() }).await.ok()?;
+        schedule.active_runs.is_empty().then_some(())
+    })
+    .await;
     // If the start of a run is refused, the firing has failed, and has the reason.
     let text = "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: fails}\nspec: {every: 1h, run: {workflow: nothing}}\n";
     apply_schedule(&client, text).await;
-    fire("fails").await;
+    client.trigger_schedule(v1::TriggerScheduleRequest { name: "fails".to_owned(), ..Default::default() }).await.unwrap();
     eventually("the firing failed", || async {
         let firings = firings(&client, "fails").await?;
         (firings.first()?.reason == "WORKFLOW_NOT_FOUND").then_some(())

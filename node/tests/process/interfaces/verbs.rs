@@ -337,6 +337,17 @@ async fn schedules_and_triggers_are_made_tried_and_paused() {
         (firings["firings"].as_array()?.len() == 4).then_some(())
     })
     .await;
+    apply(&client, "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: hold}\nspec: {steps: [{id: hold, wait: {for: 1h}}]}\n").await;
+    shows(&cluster, &["schedules", "create", "slow", "--cron", "0 2 1 1 *", "-w", "hold"], &["applied"]);
+    let years = ["schedules", "backfill", "slow", "--from", "2021-01-01", "--until", "2024-01-01", "--overlap", "buffer-one"];
+    shows(&cluster, &years, &["is fired for 4 times"]);
+    eventually("the first has started", || async {
+        type_in(&cluster, OK, &["runs", "list", "--filter", "label.quorus.backfill"]).contains("slow-20210101").then_some(())
+    })
+    .await;
+    shows(&cluster, &["schedules", "backfill", "slow", "--cancel"], &["cancelled, 3 times skipped"]);
+    shows(&cluster, &["schedules", "backfill", "slow", "--cancel"], &["no backfill with times left"]);
+    shows(&cluster, &["schedules", "delete", "slow"], &[]);
     shows(&cluster, &["schedules", "resume", "nightly"], &["schedule nightly continues, next"]);
     shows(&cluster, &["schedules", "list"], &["nightly"]);
     shows(&cluster, &["schedules", "delete", "nightly"], &["schedule nightly deleted"]);
