@@ -1,4 +1,4 @@
-//! `quorus maintenance`: times in which runs don't count for objectives.
+//! `quorus maintenance`: times in which runs don't count for objectives, and cause no alerts.
 
 use std::time::Duration;
 
@@ -81,6 +81,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             client.apply_maintenance(v1::ApplyMaintenanceRequest { maintenance: Some(maintenance), principal: None }).await?;
             let place = globals.namespace_option();
             term::remark(globals, &format!("maintenance {name} has begun; `quorus maintenance delete {name}{place}` ends it"));
+            term::remark(globals, "meanwhile, notifiers don't report failed, late or missing runs");
             for workflow in named {
                 let request = v1::GetWorkflowRequest { name: workflow.clone(), ..Default::default() };
                 if client.get_workflow(request).await.is_err_and(|error| error.reason() == "WORKFLOW_NOT_FOUND") {

@@ -187,7 +187,7 @@ enum Command {
     /// Show objectives with their error budgets, and write alert rules
     #[command(subcommand, visible_alias = "slos", after_help = slo::EXAMPLE)]
     Slo(slo::Command),
-    /// Say when runs don't count for objectives
+    /// Say when runs don't count for objectives, and cause no alerts
     #[command(subcommand, after_help = maintenance::EXAMPLE)]
     Maintenance(maintenance::Command),
     /// Show which runs hold concurrency keys

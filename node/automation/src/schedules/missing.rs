@@ -2,7 +2,11 @@
 //!
 //! An alarm is raised when a schedule begins to miss runs, and ended when it starts one again. The state of the
 //! schedule records whether it misses runs, so a new leader does not repeat the alarm.
+//!
+//! A run that is missing during maintenance is muted: it is marked, but raises no alarm. So the first missing run after
+//! the maintenance raises one.
 
+use quorus_engine::Timestamp;
 use quorus_node_base::observe::names;
 use quorus_node_request::definitions::{schedule::Definition, timing::rfc3339};
 use quorus_node_service::ServiceContext;
@@ -34,6 +38,11 @@ pub(super) async fn note(
     for firing in decision.updates.iter_mut().chain(&mut decision.firings).filter(|firing| is_missing(definition, firing)) {
         firing.missing = true;
         metrics::counter!(names::SCHEDULE_MISSING).increment(firing.count);
+        if let Some(maintenance) = muted_by(context, key, definition, firing) {
+            metrics::counter!(names::NOTIFICATIONS_MUTED, "event" => "missing").increment(firing.count);
+            tracing::warn!(namespace = key.namespace, schedule = key.name, event = "missing", maintenance, "maintenance mutes a notice");
+            firing.muted_by = maintenance;
+        }
     }
     let Some(firing) = turn(state, decision) else { return true };
     let alarm = Alarm {
@@ -50,6 +59,19 @@ pub(super) async fn note(
             false
         }
     }
+}
+
+/// The name of the maintenance that mutes a missing run. It is under way now, or it was at the first and the last nominal
+/// time of the firing, which may be found only after an outage.
+fn muted_by(context: &ServiceContext, key: &ScheduleKey, definition: &Definition, firing: &Firing) -> Option<String> {
+    if context.system.format() < Format::V4 {
+        return None;
+    }
+    let book = context.system.objectives();
+    let at = |time: Timestamp| book.muted_by(&key.namespace, &definition.run.workflow, time);
+    let first = Timestamp(millis(firing.scheduled_at.as_ref()?));
+    let last = firing.skipped_until.as_ref().map_or(first, |last| Timestamp(millis(last)));
+    at(context.clock.now()).or_else(|| at(first).and(at(last))).map(str::to_owned)
 }
 
 /// True if the firing should have started a run and did not. This only applies to firings by the clock. If a run is
@@ -70,13 +92,13 @@ fn is_missing(definition: &Definition, firing: &Firing) -> bool {
 
 /// The firing with which the schedule begins or stops to miss runs. `None` if nothing changes.
 fn turn<'d>(state: &StoredSchedule, decision: &'d DecideFirings) -> Option<&'d Firing> {
-    let counts = |firing: &&Firing| firing.missing || firing.status() == FiringStatus::Started;
+    let counts = |firing: &&Firing| (firing.missing && firing.muted_by.is_empty()) || firing.status() == FiringStatus::Started;
     decision.updates.iter().chain(&decision.firings).rfind(counts).filter(|firing| firing.missing != (state.missing > 0))
 }
 
 fn subject(key: &ScheduleKey, schedule: &Schedule, definition: &Definition, firing: &Firing) -> NoticeSubject {
     let metadata = schedule.metadata.clone().unwrap_or_default();
-    let nominal = quorus_engine::Timestamp(firing.scheduled_at.as_ref().map_or(0, millis));
+    let nominal = Timestamp(firing.scheduled_at.as_ref().map_or(0, millis));
     let facts = [
         ("namespace", key.namespace.clone()),
         ("schedule", key.name.clone()),
@@ -138,6 +160,7 @@ mod tests {
         };
         assert_eq!(told(0, vec![started()]), None);
         assert_eq!(told(0, vec![missing()]), Some(true));
+        assert_eq!(told(0, vec![Firing { muted_by: "patches".to_owned(), ..missing() }]), None);
         assert_eq!(told(3, vec![missing()]), None, "it was told with firing 3");
         assert_eq!(told(3, vec![firing(FiringStatus::Starting, "")]), None);
         assert_eq!(told(3, vec![started()]), Some(false));

@@ -130,6 +130,7 @@ pub fn view_of_firing(firing: log::Firing) -> v1::Firing {
         requested_by: firing.requested_by.map(stored_principal),
         overlap: overlap.into(),
         missing: firing.missing,
+        muted_by: firing.muted_by,
     }
 }
 

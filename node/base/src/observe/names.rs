@@ -86,6 +86,8 @@ pub const TRIGGER_FAILURES: &str = "quorus_trigger_failures_total";
 pub const SCHEDULE_MISSING: &str = "quorus_schedule_missing_total";
 /// Messages of notifiers; label `result`.
 pub const NOTIFICATIONS: &str = "quorus_notifications_total";
+/// Events that notifiers did not report because of maintenance; label `event`.
+pub const NOTIFICATIONS_MUTED: &str = "quorus_notifications_muted_total";
 /// Delay of the backup; label `shard`.
 pub const BACKUP_LAG: &str = "quorus_backup_lag_seconds";
 /// Log records that this node has written to the backup.
@@ -180,6 +182,11 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(TRIGGER_FAILURES, Kind::Counter, "Events in such posts that could not be mapped, or whose start or signal was refused, by reason"),
     row(SCHEDULE_MISSING, Kind::Counter, "Firings of schedules that should have started a run and did not"),
     row(NOTIFICATIONS, Kind::Counter, "Tries to send a message of a notifier, by result: sent, failed or dropped"),
+    row(
+        NOTIFICATIONS_MUTED,
+        Kind::Counter,
+        "Events that notifiers did not report because of maintenance, by event: failed, late or missing",
+    ),
     row(BACKUP_LAG, Kind::Gauge, "Seconds since all of a shard was in the backup, by shard, on its leader; 0 on the others"),
     row(BACKUP_BYTES, Kind::Counter, "Bytes of log records written to the backup, without copies of the state"),
     row(BACKUP_FAILURES, Kind::Counter, "Failed attempts to write the backup of a shard"),

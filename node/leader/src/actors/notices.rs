@@ -1,12 +1,15 @@
 //! Finds out which receivers of notifiers must get a message because of a decision about a run. For each of them
 //! there is a notice. The notices are replicated in the same record as the decision: either both are applied, or
 //! neither. So no notice is lost with a leader, and there is none for a decision that was not applied.
+//!
+//! If a run fails or becomes late during maintenance, there is no notice, and none when that is over.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorus_engine::{Event, EventKind, PlannedKind, Run, RunStatus, StepId, StepStatus};
+use quorus_engine::{Event, EventKind, PlannedKind, Run, RunStatus, StepId, StepStatus, Timestamp};
+use quorus_node_base::observe::names;
 use quorus_node_request::definitions::notifier::event_of;
-use quorus_node_state::system::ResourceBook;
+use quorus_node_state::system::{ResourceBook, SloBook};
 use quorus_proto::{
     log::{self, NoticeCause},
     v1::NotifierEvent,
@@ -24,8 +27,10 @@ pub(super) struct Told {
 /// The state of a run, as far as notifiers report it.
 #[derive(Default)]
 struct Standing {
-    failed: bool,
-    late: bool,
+    /// When the run failed. `None` unless it has this status.
+    failed: Option<Timestamp>,
+    /// When the run became late. `None` if it is not late, or has ended.
+    late: Option<Timestamp>,
     /// How often the run has needed attention so far. 0 if it does not need attention now.
     attention: u32,
     /// The approval steps that wait for people.
@@ -47,8 +52,9 @@ impl Told {
         Some(Self { book, approvals, before })
     }
 
-    /// Creates the notices for the changes that `events` caused. They are already applied to `run`.
-    pub(super) fn notices(self, run: &Run, events: &[Event]) -> Vec<log::Notice> {
+    /// Creates the notices for the changes that `events` caused. They are already applied to `run`. `objectives` has the
+    /// times of maintenance.
+    pub(super) fn notices(self, run: &Run, events: &[Event], objectives: &SloBook) -> Vec<log::Notice> {
         let changes = self.before.changes(Standing::of(run, &self.approvals));
         if changes.is_empty() {
             return Vec::new();
@@ -65,6 +71,17 @@ impl Told {
         let notifiers: Vec<_> = self.book.notifiers.iter().filter(|(_, notifier)| notifier.resource.is_about(&read)).collect();
         let mut notices = Vec::new();
         for (cause, step, over) in changes {
+            let began = if over { self.before.began(cause) } else { Some(Timestamp(time_ms)) };
+            let can_be_muted = matches!(cause, NoticeCause::Failed | NoticeCause::Late);
+            let muted_by = began.filter(|_| can_be_muted).and_then(|began| objectives.muted_by(&info.namespace, &info.workflow, began));
+            if let Some(maintenance) = muted_by {
+                if !over && notifiers.iter().any(|(_, notifier)| notifier.resource.is_on(event_of(cause))) {
+                    let event = if cause == NoticeCause::Failed { "failed" } else { "late" };
+                    metrics::counter!(names::NOTIFICATIONS_MUTED, "event" => event).increment(1);
+                    tracing::warn!(namespace = %info.namespace, run = %info.run_id, event, maintenance, "maintenance mutes a notice");
+                }
+                continue;
+            }
             let step = if over { step } else { step.or_else(|| failed_step(run, cause)) };
             let step = step.map(|step| step.to_string()).unwrap_or_default();
             for (name, notifier) in notifiers.iter().filter(|(_, notifier)| notifier.resource.is_on(event_of(cause))) {
@@ -91,10 +108,19 @@ impl Standing {
         let is_open = !head.status.is_final();
         Self {
             // The failure of a child run is not reported, because its parent decides whether it is a problem.
-            failed: head.status == RunStatus::Failed && run.info().parent.is_none(),
-            late: is_open && head.late_since.is_some(),
+            failed: (head.status == RunStatus::Failed && run.info().parent.is_none()).then(|| head.ended_at.unwrap_or_default()),
+            late: head.late_since.filter(|_| is_open),
             attention: if head.status == RunStatus::NeedsAttention { head.attentions } else { 0 },
             waiting: approvals.iter().filter(|step| is_open && run.step_status(step) == StepStatus::Awaiting).cloned().collect(),
+        }
+    }
+
+    /// When the run failed or became late. `None` for other causes.
+    fn began(&self, cause: NoticeCause) -> Option<Timestamp> {
+        match cause {
+            NoticeCause::Failed => self.failed,
+            NoticeCause::Late => self.late,
+            _ => None,
         }
     }
 
@@ -103,9 +129,9 @@ impl Standing {
         let mut changes: Vec<Change> = Vec::new();
         changes.extend(self.waiting.difference(&after.waiting).map(|step| (NoticeCause::ApprovalWaits, Some(step.clone()), true)));
         let causes = [
-            (NoticeCause::Late, u32::from(self.late), u32::from(after.late)),
+            (NoticeCause::Late, u32::from(self.late.is_some()), u32::from(after.late.is_some())),
             (NoticeCause::NeedsAttention, self.attention, after.attention),
-            (NoticeCause::Failed, u32::from(self.failed), u32::from(after.failed)),
+            (NoticeCause::Failed, u32::from(self.failed.is_some()), u32::from(after.failed.is_some())),
         ];
         // If a run stopped needing attention and needs it again within one decision, the count has risen, and there
         // is a new message with the new reason.
@@ -145,10 +171,13 @@ fn failed_step(run: &Run, cause: NoticeCause) -> Option<StepId> {
 #[cfg(test)]
 mod tests {
     use quorus_engine::{
-        ApprovalDefinition, AttentionCause, Definition, Failure, Kind, Parent, Phase, Principal, RunInfo, StepDefinition, Timestamp, plan,
+        ApprovalDefinition, AttentionCause, Definition, Failure, Kind, Parent, Phase, Principal, RunInfo, StepDefinition, plan,
     };
-    use quorus_node_request::definitions::notifier::Notifier;
-    use quorus_node_state::system::Kept;
+    use quorus_node_request::definitions::{maintenance, notifier::Notifier};
+    use quorus_node_state::{
+        slo::SloKey,
+        system::{Kept, StoredMaintenance},
+    };
     use quorus_proto::v1::{Notifier as NotifierMessage, NotifierReceiver, NotifierSpec};
 
     use super::*;
@@ -180,11 +209,20 @@ mod tests {
 
     /// The notices of a decision: the cause, the step, and whether the condition is over.
     fn told(run: &mut Run, book: &Arc<ResourceBook>, kinds: Vec<EventKind>) -> Vec<(NoticeCause, String, bool)> {
-        let events: Vec<_> = kinds.into_iter().map(|kind| Event { time: Timestamp(9), kind }).collect();
+        told_at(run, book, (9, &SloBook::default()), kinds)
+    }
+
+    fn told_at(
+        run: &mut Run,
+        book: &Arc<ResourceBook>,
+        (time, objectives): (i64, &SloBook),
+        kinds: Vec<EventKind>,
+    ) -> Vec<(NoticeCause, String, bool)> {
+        let events: Vec<_> = kinds.into_iter().map(|kind| Event { time: Timestamp(time), kind }).collect();
         let told = Told::before(book.clone(), run, &events);
         events.iter().for_each(|event| run.apply(event));
-        let notices = told.map(|told| told.notices(run, &events)).unwrap_or_default();
-        assert!(notices.iter().all(|notice| (notice.notifier.as_str(), notice.time_ms) == ("payments", 9)));
+        let notices = told.map(|told| told.notices(run, &events, objectives)).unwrap_or_default();
+        assert!(notices.iter().all(|notice| (notice.notifier.as_str(), notice.time_ms) == ("payments", time)));
         let (first, second): (Vec<_>, Vec<_>) = notices.into_iter().partition(|notice| notice.receiver == 0);
         assert_eq!(first.len(), second.len(), "every receiver is told");
         first.into_iter().map(|notice| (notice.cause(), notice.step.clone(), notice.over)).collect()
@@ -217,6 +255,44 @@ mod tests {
         assert!(!again.iter().any(|(cause, ..)| *cause == Late), "nothing is expected of a run that is being repaired");
         let attention = || EventKind::AttentionRequested { cause: AttentionCause::Hold, step: None, failure: None };
         assert_eq!(told(&mut run, &book, vec![attention()]), [(NeedsAttention, String::new(), false)]);
+    }
+
+    /// Maintenance of the workflow `shop/w` from second 10 to second 20.
+    fn in_maintenance(applied: i64) -> SloBook {
+        let text = "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: m}\nspec: {workflows: [w], at: '1970-01-01T00:00:10Z', lasts: 10s}\n";
+        let maintenance = quorus_spec::read_resource(text, "m.yaml", "Maintenance").unwrap();
+        let compiled = Arc::new(maintenance::compile(&maintenance).unwrap());
+        let stored = StoredMaintenance { maintenance, compiled, changed_at: Timestamp(applied), changed_by: Principal::default() };
+        let mut book = SloBook::default();
+        book.maintenances.insert(SloKey { namespace: "shop".to_owned(), name: "m".to_owned() }, stored);
+        book
+    }
+
+    #[test]
+    fn maintenance_mutes_what_begins_in_it_but_no_request_for_approval() {
+        use NoticeCause::{ApprovalWaits, Failed, Late};
+        let (book, objectives) = (book(&ALL, ""), in_maintenance(0));
+        let of = |workflow: &str| run(RunInfo { namespace: "shop".to_owned(), workflow: workflow.to_owned(), ..RunInfo::default() });
+        let at = |run: &mut Run, time: i64, kind: EventKind| -> Vec<_> {
+            told_at(run, &book, (time, &objectives), vec![kind]).into_iter().map(|(cause, _, over)| (cause, over)).collect()
+        };
+        let reopened = || EventKind::RunReopened { phase: Phase::Forward, deadline: None, notify: None };
+        let mut muted = of("w");
+        assert_eq!(at(&mut muted, 11_000, EventKind::RunLate), []);
+        assert_eq!(at(&mut of("w"), 12_000, asks()), [(ApprovalWaits, false)]);
+        assert_eq!(at(&mut muted, 13_000, ended(RunStatus::Failed)), []);
+        assert_eq!(at(&mut muted, 21_000, reopened()), [], "nobody was told of the failure");
+        assert_eq!(at(&mut muted, 22_000, ended(RunStatus::Failed)), [(Failed, false)]);
+
+        let mut earlier = of("w");
+        assert_eq!(at(&mut earlier, 9_000, EventKind::RunLate), [(Late, false)]);
+        assert_eq!(at(&mut earlier, 11_000, ended(RunStatus::Failed)), [(Late, true)], "an open alert is resolved");
+        assert_eq!(at(&mut of("other"), 11_000, ended(RunStatus::Failed)), [(Failed, false)]);
+
+        let mut reported = of("w");
+        told_at(&mut reported, &book, (11_000, &SloBook::default()), vec![ended(RunStatus::Failed)]);
+        let over = told_at(&mut reported, &book, (13_000, &in_maintenance(12_000)), vec![reopened()]);
+        assert_eq!(over, [(Failed, String::new(), true)], "the maintenance was applied after the failure");
     }
 
     #[test]

@@ -314,7 +314,9 @@ impl RunState {
             batch.first_end = batch.first_end.take().or(first_end);
             batch.fails_change |= failed_change;
             batch.traced.extend(traced);
-            batch.notices.extend(told.map(|told| told.notices(run, &decision.events)).unwrap_or_default());
+            batch
+                .notices
+                .extend(told.map(|told| told.notices(run, &decision.events, &self.with.context.system.objectives())).unwrap_or_default());
             for event in &decision.events {
                 let encoded = codec::encode_event(event);
                 turn.bytes += encoded.len();

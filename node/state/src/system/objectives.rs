@@ -117,6 +117,15 @@ impl SloBook {
         self.maintenances.iter().any(|(key, stored)| is_for(key, stored) && stored.compiled.is_under_way(time))
     }
 
+    /// The name of the maintenance that mutes notices about a workflow at this time. Maintenance mutes nothing from before it
+    /// was applied, because those notices were sent.
+    pub fn muted_by(&self, namespace: &str, workflow: &str, time: Timestamp) -> Option<&str> {
+        let mutes = |stored: &StoredMaintenance| {
+            stored.changed_at <= time && stored.compiled.is_for(workflow) && stored.compiled.is_under_way(time)
+        };
+        self.maintenances.iter().find(|(key, stored)| key.namespace == namespace && mutes(stored)).map(|(key, _)| key.name.as_str())
+    }
+
     /// True if an objective of the namespace can hold back runs that are changes.
     pub fn may_hold_changes(&self, namespace: &str) -> bool {
         self.slos.iter().any(|(key, slo)| key.namespace == namespace && slo.objective.holds_changes)

@@ -260,7 +260,7 @@ fn record(overlay: &mut Overlay<'_>, key: &ScheduleKey, state: &mut StoredSchedu
         state.waiting = 0;
     }
     // Leaders set `missing` only since format 3, so with older formats the stored state does not change.
-    if firing.missing && state.missing == 0 {
+    if firing.missing && firing.muted_by.is_empty() && state.missing == 0 {
         state.missing = firing.number;
     }
     match firing.status() {

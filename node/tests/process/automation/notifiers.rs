@@ -159,11 +159,24 @@ async fn late_and_missing_runs_are_reported() {
     assert_eq!(listed.iter().map(|run| (run.run_id.as_str(), run.status())).collect::<Vec<_>>(), [("r", v1::RunStatus::Running)]);
     assert!(listed[0].late_since.is_some() && listed[0].expected_by.is_some());
 
+    let maintenance =
+        "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: patches}\nspec: {workflows: [later], cron: '* * * * *', lasts: 1h}\n";
+    let maintenance = quorus_spec::read_resource(maintenance, "maintenance.yaml", "Maintenance").unwrap();
+    client.apply_maintenance(v1::ApplyMaintenanceRequest { maintenance: Some(maintenance), principal: None }).await.unwrap();
     let schedule =
         "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: beat}\nspec: {every: 1s, overlap: allow, run: {workflow: later}}\n";
     let schedule = quorus_spec::read_resource(schedule, "schedule.yaml", "Schedule").unwrap();
     client.apply_schedule(v1::ApplyScheduleRequest { schedule: Some(schedule), ..Default::default() }).await.unwrap();
     let is_missing = |over: bool| move |event: &Value| event["type"] == "quorus.schedule.missing" && event["data"]["over"] == over;
+    eventually("a missing run is muted", || async {
+        let schedule = client.get_schedule(v1::GetScheduleRequest { name: "beat".to_owned(), ..Default::default() }).await.ok()?;
+        assert_eq!(schedule.missing, 0);
+        schedule.recent.iter().any(|firing| firing.missing && firing.muted_by == "patches").then_some(())
+    })
+    .await;
+    assert!(cluster.metrics(1).await.contains("quorus_notifications_muted_total{event=\"missing\"}"));
+    assert!(!receivers.taken.lock().iter().any(|got| is_missing(false)(&got.body)));
+    client.delete_maintenance(v1::DeleteMaintenanceRequest { name: "patches".to_owned(), ..Default::default() }).await.unwrap();
     let missing = receivers.took("events", "that runs are missing", is_missing(false)).await.body;
     assert_eq!(missing["data"]["title"], "Schedule default/beat did not start a run");
     apply(&client, &slow.replace("{name: slow}", "{name: later}")).await;

@@ -43,7 +43,8 @@ pub fn firing_reason(firing: &Firing) -> String {
         (reason, "") => reason.to_owned(),
         (reason, message) => format!("{reason}: {message}"),
     };
-    format!("{count}{why}")
+    let muted = if firing.muted_by.is_empty() { String::new() } else { format!("(muted by {}) ", firing.muted_by) };
+    format!("{muted}{count}{why}")
 }
 
 /// The format of the events that a trigger accepts.

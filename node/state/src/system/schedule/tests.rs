@@ -261,6 +261,7 @@ fn commands_and_state_keep_their_bytes() {
         requested_by: who(),
         overlap: OverlapPolicy::BufferOne.into(),
         missing: false,
+        muted_by: String::new(),
     };
     let decide = DecideFirings {
         expected_version: 4,
