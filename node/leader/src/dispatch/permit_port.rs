@@ -12,10 +12,12 @@ use quorus_engine::{Millis, Timestamp};
 use quorus_node_base::clock::Clock;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, to_proto};
 use quorus_node_state::{
+    formats::Format,
     limits::{
         BreakerState, CoordinatorTimes, EndedPermits, LimitCoordinator, LimitRef, LimitRefs, LimitSpec, LimitUse, NodeReport, PermitGroup,
+        Reservations,
     },
-    system::{SYSTEM_GROUP, SystemStore},
+    system::{FlowCommand, SYSTEM_GROUP, SystemCommand, SystemStore},
 };
 use quorus_proto::{
     peer::{
@@ -25,7 +27,7 @@ use quorus_proto::{
     },
     v1,
 };
-use quorus_raft::{Host, NodeId, Peers};
+use quorus_raft::{Group, Host, NodeId, Peers, Term};
 use tokio::{sync::Notify, time::Instant};
 use tonic::{Request, Response, Status};
 
@@ -56,7 +58,15 @@ struct Inner {
     dispatcher: Dispatcher,
     clock: Arc<dyn Clock>,
     born: Instant,
-    coordinator: Mutex<Option<(u64, LimitCoordinator)>>,
+    coordinator: Mutex<Option<(Tenure, LimitCoordinator)>>,
+}
+
+/// What a coordinator was created for. If this changes, a new coordinator replaces it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Tenure {
+    term: Term,
+    /// True if group 0 can store reservations of tokens.
+    reserves: bool,
 }
 
 /// The dependencies of a [`PermitPort`].
@@ -205,7 +215,10 @@ impl PermitPort {
         let group = self.inner.host.group(SYSTEM_GROUP).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
         let leadership = *group.leadership().borrow();
         match leadership.leader {
-            Some(node) if node == self.inner.node_id => here(self),
+            Some(node) if node == self.inner.node_id => {
+                self.start_coordinator().await?;
+                here(self)
+            }
             Some(node) => {
                 let channel = self.inner.peers.channel(node).map_err(|error| errors::internal(&error))?;
                 // A limit can have many keys, which make a long answer.
@@ -215,29 +228,73 @@ impl PermitPort {
         }
     }
 
-    /// Calls `act` with the coordinator. Fails unless this node leads group 0, and a quorum
+    /// Group 0, and the tenure that its coordinator must have. Fails unless this node leads group 0, and a quorum
     /// acknowledged that lately.
-    fn with_coordinator<T>(&self, act: impl FnOnce(Millis, &mut LimitCoordinator) -> T) -> Result<T, Status> {
+    fn tenure(&self) -> Result<(Group, Tenure), Status> {
+        let inner = &*self.inner;
+        let group = inner.host.group(SYSTEM_GROUP).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
+        let leadership = *group.leadership().borrow();
+        if !leadership.here || !group.quorum_acked_within(inner.dispatcher.times().election_max) {
+            return Err(errors::no_leader(SYSTEM_GROUP));
+        }
+        Ok((group, Tenure { term: leadership.term, reserves: inner.system.format() >= Format::V4 }))
+    }
+
+    /// Creates the coordinator of the current tenure, unless it exists.
+    async fn start_coordinator(&self) -> Result<(), Status> {
         let inner = &*self.inner;
         let no_leader = || errors::no_leader(SYSTEM_GROUP);
-        let group = inner.host.group(SYSTEM_GROUP).ok_or_else(no_leader)?;
-        let leadership = *group.leadership().borrow();
-        let times = inner.dispatcher.times();
-        if !leadership.here || !group.quorum_acked_within(times.election_max) {
-            return Err(no_leader());
+        let (group, tenure) = self.tenure()?;
+        let is_current = |coordinator: &Option<(Tenure, LimitCoordinator)>| coordinator.as_ref().is_some_and(|(of, _)| *of == tenure);
+        if is_current(&inner.coordinator.lock()) {
+            return Ok(());
+        }
+        // After the barrier, this replica has all reservations of earlier coordinators.
+        group.read_barrier().await.map_err(|_| no_leader())?;
+        let mut coordinator = inner.coordinator.lock();
+        if is_current(&coordinator) || self.tenure()?.1 != tenure {
+            return Ok(());
         }
         let shards = inner.system.cluster().map(|cluster| cluster.shard_count).ok_or_else(no_leader)?;
+        let times = inner.dispatcher.times();
+        // The clock of an earlier coordinator may have been behind this one.
+        let wall = inner.clock.now().minus(millis(times.clock_offset_max));
         let now = millis(inner.born.elapsed());
-        let mut coordinator = inner.coordinator.lock();
-        if coordinator.as_ref().is_none_or(|(term, _)| *term != leadership.term) {
-            let times = CoordinatorTimes {
-                settle: millis(times.election_max * 2 + ANSWERS_WITHIN),
-                quiet: millis(times.lease.mul_f64(1.1) + times.election_max * 2 + ANSWERS_WITHIN),
-            };
-            *coordinator = Some((leadership.term, LimitCoordinator::new(times, now, shards)));
+        let own_time = |time: Timestamp| Millis(now.0.saturating_add(u64::try_from(time.0.saturating_sub(wall.0)).unwrap_or(0)));
+        let stored = inner.system.rate_buckets().map_err(|error| errors::internal(&error))?;
+        let reserved = tenure.reserves.then(|| stored.into_iter().map(|(limit, full_at)| (limit, own_time(full_at))).collect());
+        let times = CoordinatorTimes {
+            settle: millis(times.election_max * 2 + ANSWERS_WITHIN),
+            quiet: millis(times.lease.mul_f64(1.1) + times.election_max * 2 + ANSWERS_WITHIN),
+        };
+        *coordinator = Some((tenure, LimitCoordinator::new(times, now, shards, reserved)));
+        Ok(())
+    }
+
+    /// Calls `act` with the coordinator, and sends the reservations that it needs afterwards to group 0. Fails unless
+    /// this node runs the current coordinator.
+    fn with_coordinator<T>(&self, act: impl FnOnce(Millis, &mut LimitCoordinator) -> T) -> Result<T, Status> {
+        let (group, tenure) = self.tenure()?;
+        let mut coordinator = self.inner.coordinator.lock();
+        let (_, coordinator) = coordinator.as_mut().filter(|(of, _)| *of == tenure).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
+        let now = millis(self.inner.born.elapsed());
+        let result = act(now, coordinator);
+        if let Some(reservations) = coordinator.begin_reserving(now) {
+            tokio::spawn(self.clone().reserve(group, tenure, reservations));
         }
-        let Some((_, coordinator)) = &mut *coordinator else { return Err(no_leader()) };
-        Ok(act(now, coordinator))
+        Ok(result)
+    }
+
+    /// Stores reservations in group 0, and tells the coordinator the result.
+    async fn reserve(self, group: Group, tenure: Tenure, reservations: Reservations) {
+        let inner = &*self.inner;
+        let (now, wall) = (millis(inner.born.elapsed()), inner.clock.now());
+        let buckets = reservations.iter().map(|(limit, full_at)| (limit.clone(), wall.plus(Millis(full_at.0.saturating_sub(now.0)))));
+        let command = SystemCommand::Flow(FlowCommand::ReserveTokens { buckets: buckets.collect() });
+        let is_stored = group.propose(tenure.term, command.encode(wall, inner.system.format())).await.is_ok();
+        if let Some((_, coordinator)) = inner.coordinator.lock().as_mut().filter(|(of, _)| *of == tenure) {
+            coordinator.end_reserving(if is_stored { reservations } else { Reservations::new() });
+        }
     }
 
     fn report_here(&self, request: ReportRequest) -> Result<ReportResponse, Status> {
@@ -354,14 +411,17 @@ fn use_to_proto(key: String, used: &LimitUse, now: Millis, wall: Timestamp, has_
 #[tonic::async_trait]
 impl PermitService for PermitPort {
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportResponse>, Status> {
+        self.start_coordinator().await?;
         self.report_here(request.into_inner()).map(Response::new)
     }
 
     async fn inspect(&self, request: Request<InspectRequest>) -> Result<Response<InspectResponse>, Status> {
+        self.start_coordinator().await?;
         self.inspect_here(&request.into_inner()).map(Response::new)
     }
 
     async fn reset(&self, request: Request<ResetRequest>) -> Result<Response<ResetResponse>, Status> {
+        self.start_coordinator().await?;
         self.reset_here(&request.into_inner()).map(Response::new)
     }
 }

@@ -10,7 +10,7 @@
 //! - If a node stops reporting or is restarted, its permits count until the leaders of all shards
 //!   have reported again.
 //! - Group 0 stores how much of a budget is used: see [`super::Meter`].
-//! - Rates start with empty buckets, which only fill with time.
+//! - Tokens of rates are reserved in group 0 before they are granted: see [`super::rates`].
 //!
 //! This code does no I/O. Its callers pass the time, in milliseconds of a monotonic clock.
 
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::{Millis, Timestamp};
 
-use super::{Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup};
+use super::{Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup, Reservations, rates::Rates};
 
 /// Maximum number of permits that a group of tasks gets with one report.
 const GRANTED_AT_ONCE: u32 = 256;
@@ -84,11 +84,6 @@ struct Node {
     groups: BTreeMap<LimitRefs, PermitGroup>,
 }
 
-struct Bucket {
-    tokens: f64,
-    filled_at: Millis,
-}
-
 /// The limit coordinator, for one term of group 0's leader.
 pub struct LimitCoordinator {
     times: CoordinatorTimes,
@@ -101,13 +96,14 @@ pub struct LimitCoordinator {
     /// Permits of processes that have ended, and when each process last reported.
     gone_processes: Vec<(Millis, BTreeMap<LimitRefs, PermitGroup>)>,
     in_use: BTreeMap<LimitRef, u32>,
-    buckets: BTreeMap<LimitRef, Bucket>,
+    rates: Rates,
     breakers: BTreeMap<LimitRef, Breaker>,
 }
 
 impl LimitCoordinator {
-    /// Creates a coordinator that starts at the time `began`, for a cluster with this many shards.
-    pub fn new(times: CoordinatorTimes, began: Millis, shards: u32) -> Self {
+    /// Creates a coordinator that starts at the time `began`, for a cluster with this many shards. `reserved` has the
+    /// reservations of earlier coordinators, and is `None` if the format of group 0 has none.
+    pub fn new(times: CoordinatorTimes, began: Millis, shards: u32, reserved: Option<Reservations>) -> Self {
         Self {
             times,
             began,
@@ -116,7 +112,7 @@ impl LimitCoordinator {
             nodes: BTreeMap::new(),
             gone_processes: Vec::new(),
             in_use: BTreeMap::new(),
-            buckets: BTreeMap::new(),
+            rates: Rates::new(began, reserved),
             breakers: BTreeMap::new(),
         }
     }
@@ -154,17 +150,26 @@ impl LimitCoordinator {
             if self.others_first(now, report.node, limits, group.rank) {
                 continue;
             }
-            let grant = &mut granted[index];
-            grant.full = limits.iter().any(|limit| spent.contains(limit)) && !limits.contains(&LimitRef::compensation_marker());
-            while grant.permits < group.wanted.min(GRANTED_AT_ONCE) && !grant.full {
-                grant.full = !self.take(now, rules, limits);
-                grant.permits += u32::from(!grant.full);
-            }
+            let is_spent = limits.iter().any(|limit| spent.contains(limit)) && !limits.contains(&LimitRef::compensation_marker());
+            let grant = if is_spent { Grant { permits: 0, full: true } } else { self.grant(now, rules, limits, group.wanted) };
+            granted[index] = grant;
             if let Some(group) = self.nodes.get_mut(&report.node).and_then(|node| node.groups.get_mut(limits)) {
                 group.held += grant.permits;
             }
         }
         granted
+    }
+
+    /// The reservations that group 0 must store now. `None` if there are none, or if earlier ones are on their way. The
+    /// caller must call [`Self::end_reserving`] afterwards.
+    pub fn begin_reserving(&mut self, now: Millis) -> Option<Reservations> {
+        self.rates.begin_reserving(now)
+    }
+
+    /// Takes note of the reservations that group 0 has stored. They are empty if that has failed. Then the next reports
+    /// ask for them again.
+    pub fn end_reserving(&mut self, stored: Reservations) {
+        self.rates.end_reserving(stored);
     }
 
     /// True if all permits in use are known.
@@ -188,14 +193,14 @@ impl LimitCoordinator {
                 *waiting = waiting.saturating_add(group.wanted);
             }
         }
-        let known: Vec<_> = self.buckets.keys().chain(self.breakers.keys()).filter(|limit| of_limit(limit)).cloned().collect();
+        let known: Vec<_> = self.rates.known().chain(self.breakers.keys()).filter(|limit| of_limit(limit)).cloned().collect();
         for limit in known {
             uses.entry(limit.key.clone()).or_default();
         }
         for (key, used) in &mut uses {
             let limit = LimitRef { limit: spec.name.clone(), key: key.clone() };
-            if spec.rate.is_some() {
-                used.tokens = self.fill(now, spec, &limit) as u32;
+            if let Some(rate) = spec.rate {
+                used.tokens = self.rates.fill(now, rate, &limit) as u32;
             }
             if let (Some(spec), Some(breaker)) = (&spec.breaker, self.breakers.get_mut(&limit)) {
                 used.breaker = breaker.state(now);
@@ -267,11 +272,8 @@ impl LimitCoordinator {
         let ended = group.ended;
         for limit in limits.iter() {
             let Some(spec) = rules.get(&limit.limit) else { continue };
-            if let Some(rate) = &spec.rate
-                && ended.unused > 0
-                && let Some(bucket) = self.buckets.get_mut(limit)
-            {
-                bucket.tokens = (bucket.tokens + f64::from(ended.unused)).min(f64::from(rate.burst));
+            if let Some(rate) = spec.rate {
+                self.rates.give_back(rate, limit, ended.unused);
             }
             if let Some(breaker) = &spec.breaker
                 && (ended.succeeded > 0 || ended.failed > 0)
@@ -281,8 +283,36 @@ impl LimitCoordinator {
         }
     }
 
-    /// Takes a permit from each limit. If one of them allows no more, takes none and returns false.
-    fn take(&mut self, now: Millis, rules: &LimitRules, limits: &LimitRefs) -> bool {
+    /// Grants as many of the wanted permits as all limits allow, and as have reserved tokens.
+    fn grant(&mut self, now: Millis, rules: &LimitRules, limits: &LimitRefs, wanted: u32) -> Grant {
+        let rate_of = |limit: &LimitRef| rules.get(&limit.limit).and_then(|spec| spec.rate);
+        let (mut grant, mut unreserved) = (Grant::default(), 0);
+        for _ in 0..wanted.min(GRANTED_AT_ONCE) {
+            if !self.allows(now, rules, limits) {
+                // Tasks that wait only for a reservation must not fail.
+                grant.full = unreserved == 0;
+                break;
+            }
+            let mut is_reserved = true;
+            for limit in limits.iter() {
+                *self.in_use.entry(limit.clone()).or_default() += 1;
+                is_reserved &= rate_of(limit).is_none_or(|rate| self.rates.take(rate, limit));
+            }
+            grant.permits += u32::from(is_reserved);
+            unreserved += u32::from(!is_reserved);
+        }
+        // These permits were only taken to learn how many tokens to reserve. A later report gets them.
+        if unreserved > 0 {
+            self.count(&[(limits.clone(), PermitGroup { held: unreserved, ..PermitGroup::default() })].into(), false);
+            for (limit, rate) in limits.iter().filter_map(|limit| Some((limit, rate_of(limit)?))) {
+                self.rates.give_back(rate, limit, unreserved);
+            }
+        }
+        grant
+    }
+
+    /// True if each of the limits allows one more permit.
+    fn allows(&mut self, now: Millis, rules: &LimitRules, limits: &LimitRefs) -> bool {
         for limit in limits.iter() {
             let Some(spec) = rules.get(&limit.limit) else { continue };
             let in_use = self.in_use.get(limit).copied().unwrap_or(0);
@@ -294,28 +324,11 @@ impl LimitCoordinator {
             {
                 return false;
             }
-            if spec.rate.is_some() && self.fill(now, spec, limit) < 1.0 {
+            if spec.rate.is_some_and(|rate| self.rates.fill(now, rate, limit) < 1.0) {
                 return false;
             }
         }
-        for limit in limits.iter() {
-            *self.in_use.entry(limit.clone()).or_default() += 1;
-            if let Some(bucket) = self.buckets.get_mut(limit) {
-                bucket.tokens -= 1.0;
-            }
-        }
         true
-    }
-
-    /// Adds the tokens for the time that has passed. Returns how many are in the bucket.
-    fn fill(&mut self, now: Millis, spec: &LimitSpec, limit: &LimitRef) -> f64 {
-        let Some(rate) = &spec.rate else { return f64::MAX };
-        let began = self.began;
-        let bucket = self.buckets.entry(limit.clone()).or_insert_with(|| Bucket { tokens: 0.0, filled_at: began });
-        let passed = now.0.saturating_sub(bucket.filled_at.0) as f64;
-        bucket.filled_at = now;
-        bucket.tokens = (bucket.tokens + passed * f64::from(rate.count) / rate.per.0 as f64).min(f64::from(rate.burst));
-        bucket.tokens
     }
 }
 

@@ -8,6 +8,7 @@
 //! - [`permit`]: what nodes report about tasks that count against limits.
 //! - [`rules`]: which limits a task counts against.
 //! - [`breaker`]: stops attempts after failures.
+//! - [`rates`]: counts the tokens of rates, across elections.
 //! - [`meter`]: names what a budget counts.
 //! - [`coordinator`]: grants permits.
 //!
@@ -18,6 +19,7 @@ mod breaker;
 mod coordinator;
 mod meter;
 mod permit;
+mod rates;
 mod rules;
 mod spec;
 
@@ -25,5 +27,6 @@ pub use breaker::{Breaker, BreakerState};
 pub use coordinator::{CoordinatorTimes, Grant, LimitCoordinator, LimitUse, NodeReport};
 pub use meter::{Meter, MeterOwner};
 pub use permit::{EndedPermits, LimitRef, LimitRefs, PermitGroup};
+pub use rates::Reservations;
 pub use rules::{LimitRules, hosts, hosts_by_step};
 pub use spec::{BreakerSpec, LimitSpec, LimitTarget, OnExceeded, RateSpec};

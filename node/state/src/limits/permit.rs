@@ -18,6 +18,11 @@ impl LimitRef {
     pub fn compensation_marker() -> Self {
         Self { limit: String::new(), key: "undoing".to_owned() }
     }
+
+    /// Stands for all buckets of a limit's rate. Its limit name is empty, which no real limit has.
+    pub(crate) fn all_keys_of(limit: &str) -> Self {
+        Self { limit: String::new(), key: limit.to_owned() }
+    }
 }
 
 /// All limits that a task counts against, sorted. Usually empty.

@@ -87,6 +87,13 @@ pub enum OnExceeded {
     Fail,
 }
 
+impl RateSpec {
+    /// How long an empty bucket takes to become full.
+    pub(crate) fn time_to_fill(self) -> Millis {
+        Millis(self.per.0.saturating_mul(u64::from(self.burst)).div_ceil(u64::from(self.count.max(1))))
+    }
+}
+
 impl BreakerSpec {
     /// Default of [`BreakerSpec::window`].
     pub const WINDOW: Millis = Millis(60_000);

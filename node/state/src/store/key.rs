@@ -111,6 +111,8 @@ pub enum Family {
     /// Group 0: runs that wait because their workflow is paused, by workflow, in the order of their
     /// starts.
     ParkedRun = b'f',
+    /// Group 0: when the buckets of rates are full again. Since format 4.
+    RateBucket = b't',
     /// Group 0: the backup from which the cluster was restored, and the steps that are in doubt.
     Restored = b'r',
 }

@@ -124,7 +124,7 @@ impl StateMachine for SystemReplica {
                     pending.calendars |= changed.changed && is_about_calendar;
                     SystemAnswer::Resource(changed)
                 }
-                SystemCommand::ActivateFormat(wanted) => activate_format(&mut overlay, wanted, &mut pending)?,
+                SystemCommand::ActivateFormat(wanted) => activate_format(&mut overlay, at, wanted, &mut pending)?,
                 SystemCommand::SetUnverifiedApprovals { allow, principal, reason } => {
                     let switch = Switch { since: at.time, by: principal, reason };
                     set_unverified_approvals(&mut overlay, at, allow, switch, &mut pending)?
@@ -294,7 +294,7 @@ fn update_address(
 
 /// Activates a newer format. An older one is never activated again, because nodes could not read
 /// what was written since.
-fn activate_format(overlay: &mut Overlay<'_>, wanted: Format, pending: &mut Pending) -> Result<SystemAnswer, StoreError> {
+fn activate_format(overlay: &mut Overlay<'_>, at: AppliedAt, wanted: Format, pending: &mut Pending) -> Result<SystemAnswer, StoreError> {
     let known = overlay.get(&cluster::key())?.map(encoding::decode_cluster).transpose()?;
     let Some(cluster) = known.filter(|cluster| cluster.format < wanted) else {
         return Ok(SystemAnswer::ClusterChanged { changed: false });
@@ -305,6 +305,9 @@ fn activate_format(overlay: &mut Overlay<'_>, wanted: Format, pending: &mut Pend
     } else {
         cluster.replication_factor
     };
+    if cluster.format < Format::V4 && wanted >= Format::V4 {
+        flow::empty_rate_buckets(overlay, at.time)?;
+    }
     put_cluster(overlay, ClusterInfo { format: wanted, replication_factor, ..cluster }, pending);
     Ok(SystemAnswer::ClusterChanged { changed: true })
 }

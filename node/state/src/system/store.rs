@@ -27,7 +27,7 @@ use crate::{
     codec,
     codec::CodecError,
     formats::Format,
-    limits::Meter,
+    limits::{LimitRef, Meter},
     store::{StoreError, mark},
 };
 
@@ -475,6 +475,14 @@ impl SystemStore {
     /// If the disk fails, or has data that this version can't read.
     pub fn used_of_limit(&self, until: Timestamp, limit: &str, unit: &str) -> Result<BTreeMap<String, f64>, StoreError> {
         flow::used_of_limit(&*self.disk.view(), until, limit, unit)
+    }
+
+    /// The stored buckets of rates, and when each is full again.
+    ///
+    /// # Errors
+    /// If the disk fails, or has data that this version can't read.
+    pub fn rate_buckets(&self) -> Result<Vec<(LimitRef, Timestamp)>, StoreError> {
+        flow::rate_buckets(&*self.disk.view())
     }
 
     /// Publishes the changes of flow control that one apply call made.

@@ -6,6 +6,7 @@ use super::*;
 use crate::limits::{BreakerSpec, EndedPermits, RateSpec};
 
 const TIMES: CoordinatorTimes = CoordinatorTimes { settle: Millis(2_000), quiet: Millis(35_000) };
+const HOUR: u64 = 3_600_000;
 
 fn refs(names: &[&str]) -> LimitRefs {
     names.iter().map(|name| LimitRef { limit: (*name).to_owned(), key: String::new() }).collect()
@@ -15,6 +16,7 @@ fn rules() -> LimitRules {
     let limits = [
         LimitSpec { name: "two".into(), concurrency: Some(2), ..LimitSpec::default() },
         LimitSpec { name: "rate".into(), rate: Some(RateSpec { count: 10, per: Millis(1_000), burst: 3 }), ..LimitSpec::default() },
+        LimitSpec { name: "hourly".into(), rate: Some(RateSpec { count: 3, per: Millis(HOUR), burst: 3 }), ..LimitSpec::default() },
         LimitSpec {
             name: "breaker".into(),
             breaker: Some(BreakerSpec { failures: 3, ratio: 0.0, window: Millis(10_000), open_for: Millis(5_000), probes: 1 }),
@@ -29,21 +31,49 @@ struct World {
     now: Millis,
     sequences: BTreeMap<u64, u64>,
     spent: BTreeSet<LimitRef>,
+    /// What group 0 stores. `None` before format 4.
+    reserved: Option<Reservations>,
 }
 
 impl World {
     fn begin(now: Millis) -> Self {
-        Self { coordinator: LimitCoordinator::new(TIMES, now, 3), now, sequences: BTreeMap::new(), spent: BTreeSet::new() }
+        let reserved = Some(Reservations::new());
+        let coordinator = LimitCoordinator::new(TIMES, now, 3, reserved.clone());
+        Self { coordinator, now, sequences: BTreeMap::new(), spent: BTreeSet::new(), reserved }
     }
 
     /// A coordinator that has reports of three nodes. Each of them leads one shard.
     fn new() -> Self {
         let mut world = Self::begin(Millis(0));
-        world.pass(2_500);
-        for node in 1..=3 {
-            world.report(node, &[]);
-        }
+        world.elect();
         world
+    }
+
+    /// Replaces the coordinator, and lets all nodes report to the new one.
+    fn elect(&mut self) {
+        self.coordinator = LimitCoordinator::new(TIMES, self.now, 3, self.reserved.clone());
+        self.pass(2_500);
+        for node in 1..=3 {
+            self.report(node, &[]);
+        }
+    }
+
+    /// Stores the reservations that the coordinator asks for, by the rules of group 0.
+    fn reserve(&mut self) {
+        let (Some(wanted), Some(reserved)) = (self.coordinator.begin_reserving(self.now), &mut self.reserved) else { return };
+        for (limit, full_at) in &wanted {
+            let full_at = reserved.remove(limit).map_or(*full_at, |known| known.max(*full_at));
+            reserved.extend((full_at > self.now).then(|| (limit.clone(), full_at)));
+        }
+        self.coordinator.end_reserving(wanted);
+    }
+
+    /// How many permits a node gets that asks before and after a reservation.
+    fn ask(&mut self, limits: &[&str], wanted: u32) -> u32 {
+        let first = self.report(1, &[(refs(limits), group(0, wanted))])[0];
+        self.reserve();
+        self.pass(50);
+        first + self.report(1, &[(refs(limits), group(first, wanted - first))])[0]
     }
 
     fn pass(&mut self, millis: u64) {
@@ -133,6 +163,56 @@ fn a_permit_that_nobody_used_gives_its_token_back() {
 }
 
 #[test]
+fn a_slow_rate_keeps_its_tokens_across_elections() {
+    let mut world = World::new();
+    assert_eq!(world.ask(&["hourly"], 1), 1, "the first attempt does not wait");
+    world.elect();
+    assert_eq!(world.ask(&["hourly"], 9), 2);
+    world.elect();
+    assert_eq!(world.ask(&["hourly"], 9), 0);
+    world.pass(HOUR / 3);
+    world.elect();
+    assert_eq!(world.ask(&["hourly"], 9), 1, "time counts, whoever leads");
+    world.pass(2 * HOUR);
+    world.reserve();
+    assert_eq!(world.reserved, Some(Reservations::new()), "a full bucket is not stored");
+}
+
+#[test]
+fn tokens_are_granted_only_after_their_reservation_and_no_task_fails_meanwhile() {
+    let mut world = World::new();
+    let groups = vec![(refs(&["hourly"]), group(0, 9))];
+    let report = |sequence| NodeReport { node: 1, boot: "b".into(), sequence, shards: [1].into(), groups: groups.clone() };
+    let mut grant = |sequence, is_stored: bool| {
+        let grant = world.coordinator.report(world.now, &rules(), &world.spent, report(sequence))[0];
+        let wanted = world.coordinator.begin_reserving(world.now);
+        world.coordinator.end_reserving(wanted.filter(|_| is_stored).unwrap_or_default());
+        (grant.permits, grant.full)
+    };
+    assert_eq!([grant(10, false), grant(11, true), grant(12, true)], [(0, false), (0, false), (3, true)]);
+}
+
+#[test]
+fn no_tokens_are_reserved_for_tasks_that_another_limit_stops() {
+    let mut world = World::new();
+    assert_eq!(world.ask(&["hourly", "two"], 9), 2);
+    world.elect();
+    assert_eq!(world.ask(&["hourly"], 9), 1);
+}
+
+#[test]
+fn a_rate_whose_use_is_unknown_begins_empty() {
+    let emptied = [(LimitRef::all_keys_of("hourly"), Millis(HOUR))].into();
+    for reserved in [None, Some(emptied)] {
+        let mut world = World { reserved, ..World::begin(Millis(0)) };
+        world.elect();
+        assert_eq!(world.ask(&["hourly"], 9), 0);
+        world.pass(HOUR / 3);
+        assert_eq!(world.ask(&["hourly"], 9), 1);
+    }
+}
+
+#[test]
 fn an_open_breaker_stops_attempts_until_a_probe_succeeds() {
     let mut world = World::new();
     let breaker = refs(&["breaker"]);
@@ -216,6 +296,27 @@ fn a_budget_that_is_used_up_stops_all_but_what_undoes_something() {
 }
 
 proptest! {
+    /// In any time, no more attempts begin than the burst and the tokens of that time.
+    #[test]
+    fn a_rate_is_never_exceeded_across_elections(moves in proptest::collection::vec((0u64..HOUR / 2, any::<bool>(), 0u32..5), 1..30)) {
+        let mut world = World::new();
+        let mut begun = Vec::new();
+        for (passes, elects, wanted) in moves {
+            world.pass(passes);
+            if elects {
+                world.elect();
+            }
+            let granted = world.ask(&["hourly"], wanted);
+            begun.extend(std::iter::repeat_n(world.now.0, granted as usize));
+        }
+        for (first, from) in begun.iter().enumerate() {
+            for (count, until) in (1..).zip(&begun[first..]) {
+                // A permit may have been granted with the first of the two reports, 50 ms earlier.
+                prop_assert!(count <= 3 + (until - from + 50) * 3 / HOUR, "{begun:?}");
+            }
+        }
+    }
+
     /// Nodes use their permits and end attempts at random. They also die, and come back under new
     /// leaders. All nodes together never hold more permits than the limit allows.
     #[test]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorus_engine::{RunUid, Timestamp};
 use quorus_proto::log::{self, acquire_slot::OnConflict, flow_answer::Answer, flow_command::Command};
 
-use super::{FlowAnswer, FlowCommand, SlotAnswer, SlotConflict, SlotKey, SlotRun, SlotStatus, slots::Claim};
+use super::{FlowAnswer, FlowCommand, SlotAnswer, SlotConflict, SlotKey, SlotRun, SlotStatus, buckets, slots::Claim};
 use crate::{
     codec::{self, CodecError},
     limits::{LimitSpec, Meter},
@@ -53,6 +53,9 @@ pub(crate) fn command_to_proto(command: &FlowCommand) -> log::FlowCommand {
         FlowCommand::ReportMeters { shard, totals } => Command::ReportMeters(log::ReportMeters {
             shard: *shard,
             totals: totals.iter().map(|(meter, total)| meter.to_proto(*total)).collect(),
+        }),
+        FlowCommand::ReserveTokens { buckets } => Command::ReserveTokens(log::ReserveTokens {
+            buckets: buckets.iter().map(|(limit, full_at)| buckets::to_proto(limit, *full_at)).collect(),
         }),
         FlowCommand::SetWorkerDrained { worker, on, principal, reason } => Command::SetWorkerDrained(log::SetWorkerDrained {
             worker: worker.clone(),
@@ -108,6 +111,9 @@ pub(crate) fn command_from_proto(proto: log::FlowCommand) -> Result<FlowCommand,
         },
         Command::ReportMeters(report) => {
             FlowCommand::ReportMeters { shard: report.shard, totals: report.totals.into_iter().filter_map(Meter::from_proto).collect() }
+        }
+        Command::ReserveTokens(reserve) => {
+            FlowCommand::ReserveTokens { buckets: reserve.buckets.into_iter().map(buckets::from_proto).collect() }
         }
         Command::SetWorkerDrained(set) => {
             FlowCommand::SetWorkerDrained { worker: set.worker, on: set.drained, principal: who(set.principal), reason: set.reason }

@@ -4,7 +4,7 @@ use quorus_engine::{Principal, RunUid, Timestamp};
 use quorus_raft::Index;
 
 use super::{SlotAnswer, SlotConflict, SlotKey, SlotRun};
-use crate::limits::{LimitSpec, Meter};
+use crate::limits::{LimitRef, LimitSpec, Meter};
 
 /// A command for flow control.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,6 +83,11 @@ pub enum FlowCommand {
         shard: u32,
         /// The totals of the shard, by meter.
         totals: Vec<(Meter, f64)>,
+    },
+    /// Records tokens of rates before attempts get them. Since format 4.
+    ReserveTokens {
+        /// When each bucket is full again. A time that has passed deletes the bucket, unless it has a later one.
+        buckets: Vec<(LimitRef, Timestamp)>,
     },
     /// Drains a worker, or ends that. A drained worker gets no new tasks.
     SetWorkerDrained {

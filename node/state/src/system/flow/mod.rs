@@ -3,7 +3,7 @@
 //! Reading order: [`slot`] (which runs hold a concurrency key or wait for it), [`slots`] (the rules), [`switches`]
 //! (limits, paused queues, drained workers and paused workflows; there are few, so every node keeps all of them in
 //! memory), [`parked`] (runs that wait for the end of their workflow's pause, or for an objective), [`meters`] (usage
-//! of shared budgets), [`news`] (how a node learns of changes), [`command`], [`codec`].
+//! of shared budgets), [`buckets`] (used tokens of rates), [`news`] (how a node learns of changes), [`command`], [`codec`].
 //!
 //! | family | key | value |
 //! |---|---|---|
@@ -16,8 +16,10 @@
 //! | `drained worker` | `[0]'w'[name]` | `log.StoredSwitch` |
 //! | `paused workflow` | `[0]'o'[namespace 0][workflow]` | `log.StoredSwitch` |
 //! | `meter` | `[0]'U'` and the meter, as in the shards | `log.StoredMeter`, until two days after its end |
+//! | `rate bucket` | `[0]'t'[limit 0][key]` | `log.RateBucket`, until the bucket is full |
 //! | `parked run` | `[0]'f'[namespace 0][workflow 0][time of its start][uid]` | empty |
 
+mod buckets;
 mod codec;
 mod command;
 mod meters;
@@ -30,6 +32,7 @@ mod switches;
 #[cfg(test)]
 mod tests;
 
+pub(super) use buckets::{all as rate_buckets, empty_all as empty_rate_buckets};
 pub(super) use codec::{answer_from_proto, answer_to_proto, command_from_proto, command_to_proto};
 pub use command::{FlowAnswer, FlowCommand};
 pub(super) use meters::{of_limit as used_of_limit, used};
@@ -120,6 +123,10 @@ pub(super) fn apply(
         FlowCommand::ReportMeters { shard, totals } => {
             let changed = meters::report(overlay, time, shard, totals)?;
             Ok(FlowAnswer::Changed { changed, revision: index, more: false })
+        }
+        FlowCommand::ReserveTokens { buckets } => {
+            buckets::reserve(overlay, time, buckets)?;
+            Ok(FlowAnswer::Changed { changed: true, revision: index, more: false })
         }
         FlowCommand::SetWorkerDrained { worker, on, principal, reason } => {
             let changed = switches::set(overlay, switches::drained_key(&worker), on, Switch { since: time, by: principal, reason })?;
