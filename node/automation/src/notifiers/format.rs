@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use quorus_node_workers::executors::{CloudEvent, STRUCTURED};
 use quorus_proto::v1::{HttpReceiver, NotifierEvent, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver};
+use quorus_spec::text::cut;
 use serde_json::{Value, json};
 
 use super::message::{Message, name_of};
@@ -108,7 +109,7 @@ fn pagerduty(key: &str, message: &Message) -> Value {
     let summary = if message.reason.is_empty() { message.title.clone() } else { format!("{}: {}", message.title, message.reason) };
     let fact = |name: &str| message.facts.get(name).cloned().unwrap_or_default();
     event["payload"] = json!({
-        "summary": summary.chars().take(SUMMARY_MAX).collect::<String>(),
+        "summary": cut(&summary, SUMMARY_MAX),
         "source": "quorus",
         "severity": severity,
         "timestamp": message.time.to_string(),

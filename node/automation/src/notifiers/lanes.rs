@@ -232,8 +232,11 @@ impl Owed {
         }
         let message = self.message(api).map_err(|error| NotSent::for_all(error.to_string()))?;
         let result = match message {
-            // The run or the receiver was removed.
-            None => "dropped",
+            None => {
+                let Notice { notifier, receiver, .. } = &self.last;
+                tracing::warn!(notifier, receiver, cause = ?self.last.cause(), "a message is dropped, because its run or its receiver was deleted");
+                "dropped"
+            }
             Some((receiver, message)) => match sender.send(&receiver, &message).await {
                 Ok(()) => {
                     if pages(&receiver, &message) {

@@ -72,7 +72,7 @@ impl Message {
             over: notice.over,
             time: Timestamp(notice.time_ms),
             title,
-            reason: reason.chars().take(REASON_MAX).collect(),
+            reason: cut(&reason, REASON_MAX),
             facts: facts(notice, info, &metadata, item),
             link: link.replace("{namespace}", &encoded(&info.namespace)).replace("{run}", &encoded(&info.run_id)),
         })
@@ -87,7 +87,7 @@ impl Message {
             over: notice.over,
             time: Timestamp(notice.time_ms),
             title: subject.title.clone(),
-            reason: subject.reason.chars().take(REASON_MAX).collect(),
+            reason: cut(&subject.reason, REASON_MAX),
             facts: subject.facts.clone(),
             link: subject.link.clone(),
         }
@@ -252,6 +252,14 @@ mod tests {
         let (title, reason) = words(&notice(NoticeCause::ApprovalWaits, "hosts[76].ask"), &run(), "host-077", "Restart it?");
         assert_eq!(title, "Step hosts[76].ask (host-077) of run shop/order #7 waits for an approval");
         assert!(reason.starts_with("Restart it?\n`quorus runs approve"), "{reason}");
+    }
+
+    #[test]
+    fn a_reason_that_is_cut_says_so() {
+        let mut run = run();
+        run.head.failure = Some(Failure { message: "x".repeat(REASON_MAX), ..Failure::default() });
+        let message = Message::of_run(&notice(NoticeCause::Failed, ""), &ShardStore::new(disk_with([]), 1), &run, "").unwrap();
+        assert!(message.reason.ends_with("x…") && message.reason.chars().count() == REASON_MAX, "{}", message.reason);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use quorus_node_request::definitions::{
     trigger::{Definition, Start},
 };
 use quorus_proto::v1::{EventFormat, Payload, Principal, SignalRunRequest, StartRunRequest};
+use quorus_spec::text::cut;
 use serde_json::Value;
 
 use super::event::Event;
@@ -58,7 +59,7 @@ pub fn map(owner: &Owner<'_>, definition: &Definition, event: &Event) -> Result<
         None => event.id.clone(),
     };
     let whole_id = whole_id.filter(|id| !id.is_empty());
-    let event_id = whole_id.as_ref().map(|id| id.chars().take(EVENT_ID_CHARS_MAX).collect::<String>());
+    let event_id = whole_id.as_ref().map(|id| cut(id, EVENT_ID_CHARS_MAX));
     if let Some(filter) = &definition.filter
         && !filter.holds(&documents).map_err(|error| told("filter", error.to_string()))?
     {
@@ -247,7 +248,8 @@ spec:
             let body = json!({"alerts": [{"status": status, "labels": labels, "startsAt": "t"}]}).to_string();
             let event = events(EventFormat::Alertmanager, AlertUnit::Alert, &Post::new([], body)).unwrap().next().unwrap().unwrap();
             let mapped = mapped(&definition, &event).unwrap();
-            assert_eq!(mapped.event_id.unwrap().len(), EVENT_ID_CHARS_MAX);
+            let shown = mapped.event_id.unwrap();
+            assert_eq!((shown.chars().count(), shown.ends_with('…')), (EVENT_ID_CHARS_MAX, true));
             mapped.start.unwrap().request_id
         };
         assert_eq!(start("firing"), start("firing"));
