@@ -132,7 +132,7 @@ impl World {
                     None => {}
                 }
             }
-            Move::Credit => self.pool.0.entry("default".to_owned()).or_default().push(worker("idle")),
+            Move::Credit => self.pool.by_queue.entry("default".to_owned()).or_default().push(worker("idle")),
             Move::Early(at) => {
                 let step = self.step_at(*at);
                 let due = self.run.step(&step).and_then(|state| state.due);

@@ -235,7 +235,7 @@ impl Script {
     fn worker(&mut self, args: &Args) {
         let (name, queue) = (args.at(0).to_owned(), args.get("queue").unwrap_or("default").to_owned());
         match &mut self.world {
-            Some(world) => world.pool.0.entry(queue).or_default().push(worker(&name)),
+            Some(world) => world.pool.by_queue.entry(queue).or_default().push(worker(&name)),
             None => self.credits.push((queue, name)),
         }
     }
@@ -263,7 +263,7 @@ impl Script {
         };
         let mut world = World::new(Arc::new(plan(&self.definition).unwrap()), info);
         for (queue, name) in self.credits.drain(..) {
-            world.pool.0.entry(queue).or_default().push(worker(&name));
+            world.pool.by_queue.entry(queue).or_default().push(worker(&name));
         }
         self.world = Some(world);
     }

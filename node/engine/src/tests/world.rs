@@ -38,14 +38,18 @@ impl StateMut for Replica {
     }
 }
 
-/// Workers with room, by queue.
+/// Workers with room.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pool(pub(super) BTreeMap<String, Vec<WorkerId>>);
+pub(super) struct Pool {
+    pub(super) by_queue: BTreeMap<String, Vec<WorkerId>>,
+    /// A worker that serves all queues, and always has room.
+    pub(super) unlimited: Option<WorkerId>,
+}
 
 impl Credits for Pool {
     fn take(&mut self, queue: &str) -> Option<WorkerId> {
-        let workers = self.0.get_mut(queue)?;
-        (!workers.is_empty()).then(|| workers.remove(0))
+        let workers = self.by_queue.get_mut(queue).filter(|workers| !workers.is_empty());
+        workers.map(|workers| workers.remove(0)).or_else(|| self.unlimited.clone())
     }
 }
 
@@ -82,16 +86,19 @@ impl World {
 
     /// Creates a run from a definition, which must be valid.
     pub(super) fn of(definition: &Definition, input: &serde_json::Value) -> Self {
-        let plan = plan(definition).unwrap();
+        Self::of_plan(Arc::new(plan(definition).unwrap()), input)
+    }
+
+    pub(super) fn of_plan(plan: Arc<Plan>, input: &serde_json::Value) -> Self {
         let info = RunInfo {
             namespace: "default".to_owned(),
             run_id: "r1".to_owned(),
             uid: RunUid(1),
-            workflow: definition.name.clone(),
+            workflow: plan.name.clone(),
             input: Payload::json(input),
             ..RunInfo::default()
         };
-        Self::new(Arc::new(plan), info)
+        Self::new(plan, info)
     }
 
     pub(super) fn start(&mut self) -> Decision {

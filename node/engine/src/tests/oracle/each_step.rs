@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::model::Model;
 use super::node::{Activity, ChildEnd, Live, Node, Report};
-use super::{Happening, OUTCOMES_MAX, chance, compare, plans};
+use super::{Happening, OUTCOMES_MAX, Workflow, chance, compare, plans};
 use crate::StepId;
 
 /// What happens to the tested step.
@@ -171,10 +171,11 @@ proptest! {
 
     #[test]
     fn whatever_one_step_meets_the_engine_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
+        let workflow = Workflow::new(&nodes, false);
         for victim in victims(&nodes, seed) {
             for fate in FATES {
                 let mut course = Course { seed, victim: Some((&victim, fate)), met: 0, then: None };
-                compare(&nodes, false, |model, time| course.next(model, time))
+                compare(&workflow, |model, time| course.next(model, time))
                     .map_err(|error| TestCaseError::fail(format!("{victim} meets {fate:?}: {error}")))?;
             }
         }

@@ -1,12 +1,13 @@
 //! The engine's side of the comparison: shows what is open, and passes outcomes to the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::json;
 
 use super::super::world::{World, worker};
-use super::node::{Activity, ChildEnd, Live, Node, Report};
-use crate::{BUILTIN_QUEUE, Command, Failure, Outcome, Payload, PlannedKind, Principal, RunStatus, StepId, StepStatus, TimerKind};
+use super::node::{Activity, ChildEnd, Live, Report};
+use crate::{Command, Failure, Outcome, Payload, Plan, PlannedKind, Principal, RunStatus, StepId, StepStatus, TimerKind};
 
 /// The engine's run of a random plan.
 pub(super) struct Engine {
@@ -17,23 +18,16 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    pub(super) fn new(nodes: &[Node], holds: bool) -> Self {
-        let mut engine = Self { world: World::of(&super::definition::definition(nodes, holds), &json!({})), signals: 0, reported: None };
-        engine.room();
+    pub(super) fn new(plan: Arc<Plan>) -> Self {
+        let mut engine = Self { world: World::of_plan(plan, &json!({})), signals: 0, reported: None };
+        // Ready tasks are leased at once.
+        engine.world.pool.unlimited = Some(worker("w"));
         engine.world.start();
         engine.go_on();
         engine
     }
 
-    /// Makes sure that workers have room, so that ready tasks are leased at once.
-    fn room(&mut self) {
-        for queue in ["default", BUILTIN_QUEUE] {
-            self.world.pool.0.insert(queue.to_owned(), vec![worker("w"); 64]);
-        }
-    }
-
     fn act(&mut self, command: &Command) {
-        self.room();
         self.world.act(command).unwrap();
         self.go_on();
     }
@@ -58,7 +52,6 @@ impl Engine {
                 *kind == TimerKind::Due && *due <= self.world.now && !is_wait && !held
             });
             let Some((due, step, kind)) = next else { return };
-            self.room();
             self.world.act(&Command::FireTimer { step, kind, due }).unwrap();
         }
     }

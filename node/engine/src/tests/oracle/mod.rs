@@ -14,6 +14,7 @@ mod node;
 mod plans;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use proptest::prelude::*;
 
@@ -21,7 +22,7 @@ use self::engine::Engine;
 use self::model::Model;
 use self::node::{Activity, ChildEnd, Live, Node, Report, Verdict};
 use super::laws;
-use crate::RunStatus;
+use crate::{Plan, RunStatus};
 
 /// Maximum number of outcomes. A run that needs more will never end.
 const OUTCOMES_MAX: usize = 5_000;
@@ -107,11 +108,24 @@ fn happening(model: &Model<'_>, seed: u64, time: usize) -> Option<Happening> {
     })
 }
 
+/// A random workflow, in the forms that the model and the engine read.
+struct Workflow<'a> {
+    nodes: &'a [Node],
+    holds: bool,
+    plan: Arc<Plan>,
+}
+
+impl<'a> Workflow<'a> {
+    fn new(nodes: &'a [Node], holds: bool) -> Self {
+        Self { nodes, holds, plan: Arc::new(crate::plan(&definition::definition(nodes, holds)).unwrap()) }
+    }
+}
+
 /// Lets the same things happen to the engine and the model until nothing is open, and compares them
 /// after each.
-fn compare(nodes: &[Node], holds: bool, mut next: impl FnMut(&Model<'_>, usize) -> Option<Happening>) -> Result<(), TestCaseError> {
-    let mut engine = Engine::new(nodes, holds);
-    let mut model = Model::new(nodes, holds);
+fn compare(workflow: &Workflow<'_>, mut next: impl FnMut(&Model<'_>, usize) -> Option<Happening>) -> Result<(), TestCaseError> {
+    let mut engine = Engine::new(workflow.plan.clone());
+    let mut model = Model::new(workflow.nodes, workflow.holds);
     let mut trace: Vec<Happening> = Vec::new();
     for time in 0..OUTCOMES_MAX {
         prop_assert_eq!(&engine.live(), model.live(), "after {:?}", trace);
@@ -155,11 +169,11 @@ proptest! {
 
     #[test]
     fn the_engine_does_what_the_model_says(nodes in plans::plans(3, 7), seed in any::<u64>()) {
-        compare(&nodes, seed & 1 == 0, |model, time| happening(model, seed, time))?;
+        compare(&Workflow::new(&nodes, seed & 1 == 0), |model, time| happening(model, seed, time))?;
     }
     /// Most of the plans above have containers, so test some without.
     #[test]
     fn a_run_without_containers_does_what_the_model_says(nodes in plans::plans(0, 8), seed in any::<u64>()) {
-        compare(&nodes, seed & 1 == 0, |model, time| happening(model, seed, time))?;
+        compare(&Workflow::new(&nodes, seed & 1 == 0), |model, time| happening(model, seed, time))?;
     }
 }

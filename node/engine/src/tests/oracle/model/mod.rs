@@ -21,7 +21,7 @@ mod task;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 
 use self::scope::{Phase, Scope};
 use self::shared::Shared;
@@ -184,10 +184,10 @@ impl<'n> Model<'n> {
         false
     }
 
-    fn fingerprint(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        (&self.root, &self.shared).hash(&mut hasher);
-        hasher.finish()
+    fn fingerprint(&self) -> Fingerprint {
+        let mut fingerprint = Fingerprint(Vec::with_capacity(4096));
+        (&self.root, &self.shared).hash(&mut fingerprint);
+        fingerprint
     }
 
     fn settle_root(&mut self) {
@@ -212,5 +212,19 @@ impl<'n> Model<'n> {
             }
             Phase::Running | Phase::Stopping | Phase::Observing | Phase::Waiting => {}
         }
+    }
+}
+
+/// The bytes that a hash would read. To compare them is exact, and quicker than to hash them.
+#[derive(PartialEq)]
+struct Fingerprint(Vec<u8>);
+
+impl Hasher for Fingerprint {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        unreachable!("fingerprints are compared as they are")
     }
 }
