@@ -41,58 +41,52 @@ fn matrix() -> String {
     text
 }
 
-/// Reads the value of a constant from a source file, in the unit of its type.
+/// Reads the value of a constant from a source file, in the unit of its type. Times are in milliseconds.
 fn constant(file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(root().join(file)).unwrap();
     let line = text.lines().find(|line| line.contains(&format!("const {name}: "))).unwrap_or_else(|| panic!("{file} has no {name}"));
-    let value = line.split_once(" = ").unwrap().1.trim_start_matches("Millis(").trim_end_matches([';', ')']);
+    let value = line.split_once(" = ").unwrap().1.replace("Duration::from_secs(", "1000 * ");
+    let value = value.trim_start_matches("Millis(").trim_end_matches([';', ')']).trim_end_matches(".0");
     value.split('*').map(|factor| factor.trim().replace('_', "").parse::<u64>().unwrap()).product()
 }
 
-/// Generates the table of defaults and limits from the code.
+/// Generates the table of defaults from the code.
 fn bounds() -> String {
     let kind = |file: &str, name: &str| constant(&format!("node/engine/src/plan/kinds/{file}.rs"), name);
-    let length =
-        |millis: u64| if millis.is_multiple_of(3_600_000) { format!("{} h", millis / 3_600_000) } else { format!("{} s", millis / 1000) };
-    let number = |value: u64| if value < 1000 { value.to_string() } else { format!("{},{:03}", value / 1000, value % 1000) };
-    let size = |bytes: u64| format!("{} MiB", bytes / (1024 * 1024));
-    let (task, call, step) = (kind("mod", "TASK_ATTEMPT"), kind("mod", "CALL_ATTEMPT"), kind("mod", "CALL"));
-    let answer = size(kind("http", "BODY_BYTES_MAX"));
+    let length = |file: &str, name: &str| match kind(file, name) {
+        millis if millis.is_multiple_of(3_600_000) => format!("{} h", millis / 3_600_000),
+        millis => format!("{} s", millis / 1000),
+    };
+    let [task, call, step, gate] = ["TASK_ATTEMPT", "CALL_ATTEMPT", "CALL", "GATE"].map(|name| length("mod", name));
     let rows = [
-        (
-            "`attempt_timeout`",
-            format!("{} for `task`, {} for `http` and `emit`, the step's `timeout` for `gate`", length(task), length(call)),
-            String::new(),
-        ),
-        (
-            "`timeout`",
-            format!("{} for `http` and `emit`, {} for `gate`, none for the others", length(step), length(kind("mod", "GATE"))),
-            String::new(),
-        ),
-        ("`schedule_timeout`", length(kind("mod", "SCHEDULE")), String::new()),
-        (
-            "`retry.max_attempts`",
-            number(quorus_engine::RetryPolicy::default().max_attempts.into()),
-            number(constant("node/engine/src/plan/check_fields.rs", "ATTEMPTS_MAX")),
-        ),
-        (
-            "preemptions of a step without pools",
-            number(constant("node/engine/src/decide/task/attempt.rs", "PREEMPTIONS_MAX")),
-            "a `gate` and a guard, which only watch, bear any number".into(),
-        ),
-        ("`for_each.max_parallel`", number(kind("containers", "PARALLEL")), number(kind("containers", "PARALLEL_MAX"))),
-        ("`repeat.max_iterations`", "must be given".to_owned(), number(kind("containers", "ITERATIONS_MAX"))),
-        ("`gate.interval`", length(kind("gate", "INTERVAL")), format!("at least {}", length(kind("gate", "INTERVAL_MIN")))),
-        ("steps in a plan", String::new(), number(constant("node/engine/src/plan/flatten.rs", "STEPS_MAX"))),
-        ("containers in containers", String::new(), number(constant("node/engine/src/plan/flatten.rs", "NESTING_MAX"))),
-        ("payloads: input, output, `with`, checkpoint", String::new(), size(quorus_engine::Payload::BYTES_MAX as u64)),
-        ("an answer that `http` takes", answer.clone(), answer),
-        ("a definition as text", String::new(), size(constant("node/spec/src/document/parse.rs", "TEXT_BYTES_MAX"))),
-        ("unread signals of a run", String::new(), number(quorus_engine::SIGNALS_UNREAD_MAX.into())),
+        ("attempt_timeout", format!("{task} for `task`, {call} for `http` and `emit`, the step's `timeout` for `gate`")),
+        ("timeout", format!("{step} for `http` and `emit`, {gate} for `gate`, none for the others")),
+        ("schedule_timeout", length("mod", "SCHEDULE")),
+        ("retry.max_attempts", quorus_engine::RetryPolicy::default().max_attempts.to_string()),
+        ("for_each.max_parallel", kind("containers", "PARALLEL").to_string()),
+        ("gate.interval", format!("{}; it must be at least {}", length("gate", "INTERVAL"), length("gate", "INTERVAL_MIN"))),
     ];
-    let cell = |text: &str| if text.is_empty() { " ".to_owned() } else { format!(" {text} ") };
-    let rows = rows.iter().map(|(what, default, most)| format!("| {what} |{}|{}|\n", cell(default), cell(most)));
-    format!("| what | default | most |\n|---|---|---|\n{}", rows.collect::<String>())
+    format!("| what | default |\n|---|---|\n{}", rows.map(|(what, default)| format!("| `{what}` | {default} |\n")).concat())
+}
+
+#[test]
+fn each_limit_of_the_manual_is_that_of_the_code() {
+    let page = fs::read_to_string(root().join("docs/limits.md")).unwrap();
+    let rows: Vec<_> = page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| **")).skip(1).collect();
+    assert!(rows.len() > 50);
+    for row in rows {
+        let mut limit = row.split('|').nth(2).unwrap().split_whitespace();
+        let number: u64 = limit.next().unwrap().replace(',', "").parse().unwrap();
+        let unit = match limit.next() {
+            Some("KiB") => 1 << 10,
+            Some("MiB") => 1 << 20,
+            Some("hours") => 3_600_000,
+            Some("days") => 24 * 3_600_000,
+            _ => 1,
+        };
+        let source: Vec<_> = row.split_once("<!-- ").unwrap().1.split(' ').collect();
+        assert_eq!(number * unit, constant(source[0], source[1]), "{row}");
+    }
 }
 
 /// Replaces the text between each `<!-- marker -->` and `<!-- end -->` by generated text. Also
