@@ -258,7 +258,8 @@ mod tests {
     fn a_reason_that_is_cut_says_so() {
         let mut run = run();
         run.head.failure = Some(Failure { message: "x".repeat(REASON_MAX), ..Failure::default() });
-        let message = Message::of_run(&notice(NoticeCause::Failed, ""), &ShardStore::new(disk_with([]), 1), &run, "").unwrap();
+        let message =
+            Message::of_run(&notice(NoticeCause::Failed, ""), &ShardStore::new(disk_with([]), 1), &PlanCache::default(), &run, "").unwrap();
         assert!(message.reason.ends_with("x…") && message.reason.chars().count() == REASON_MAX, "{}", message.reason);
     }
 

@@ -7,7 +7,10 @@ use quorus_client::{Client, Output, TaskError};
 use quorus_proto::v1::{self, RunStatus, StepStatus};
 use tokio::sync::Semaphore;
 
-use crate::harness::*;
+use crate::harness::{
+    runs::{step, until_step},
+    *,
+};
 
 const MANY: usize = 2_500;
 
@@ -185,6 +188,6 @@ async fn a_run_gets_its_defaults_and_people_read_names_and_questions() {
     assert_eq!(items.iter().map(|item| item.item_name.as_str()).collect::<Vec<_>>(), ["host-076", "host-077"]);
     let letters = client.list_dead_letters(v1::ListDeadLettersRequest::default()).await.unwrap().dead_letters;
     assert_eq!((letters[0].step.as_str(), letters[0].item_name.as_str()), ("hosts[1]", "host-077"));
-    let history = client.get_run_history(v1::GetRunHistoryRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
+    let history = client.run_history(v1::GetRunHistoryRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
     assert!(history.events.iter().any(|event| (event.step.as_str(), event.item_name.as_str()) == ("hosts[0].scan", "host-076")));
 }
