@@ -130,7 +130,7 @@ impl Mismatches {
             self.value(at, &format!("the output of `{id}`"), output, state.and_then(|state| state.output.as_ref()));
         }
         if let Some(input) = input {
-            let found = state.and_then(|state| state.input.as_ref());
+            let found = state.and_then(|state| state.input.as_ref()).or(world.inputs.get(&step));
             let in_place = found.and_then(|found| serde_json::from_slice(&found.data).ok()).map(with_values_in_place);
             let in_place = in_place.map(|value| Payload::json(&value));
             self.value(at, &format!("the input of `{id}`"), input, in_place.as_ref().or(found));

@@ -36,6 +36,8 @@ pub(crate) struct World<'t> {
     pub(crate) run: Run,
     pub(crate) now: Timestamp,
     pub(crate) trace: Trace,
+    /// The last input of each task. The state of a step that has ended no longer has it.
+    pub(crate) inputs: BTreeMap<StepId, Payload>,
     case: &'t Case,
     /// Commands that are scheduled, by their time and then by the order in which they were
     /// scheduled.
@@ -73,6 +75,7 @@ impl<'t> World<'t> {
             run: Run::new(info, plan),
             now: start.unwrap_or(START),
             trace: Trace::default(),
+            inputs: BTreeMap::new(),
             case,
             due: BTreeMap::new(),
             tickets: 0,
@@ -172,6 +175,10 @@ impl<'t> World<'t> {
 
     /// Schedules what workers and other runs do in response to an event.
     fn answer(&mut self, event: &Event) {
+        if let EventKind::StepQueued { step, input: Some(input), .. } | EventKind::StepLeased { step, input: Some(input), .. } = &event.kind
+        {
+            self.inputs.insert(step.clone(), input.clone());
+        }
         match &event.kind {
             EventKind::StepQueued { step, schedule_deadline, .. } => {
                 let command = match (self.outcome(step).end, *schedule_deadline) {
