@@ -1,7 +1,7 @@
 //! `quorus runs`: lists, shows, watches and controls runs.
 
 use clap::Subcommand;
-use quorus_client::{Client, exit_code, is_final, v1};
+use quorus_client::{exit_code, is_final, v1};
 use serde_json::{Value, json};
 
 use super::{
@@ -98,11 +98,12 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     match command {
         Command::List(args) => list::run(args, globals).await,
         Command::Get { run, staleness } => {
-            let run = get(&client::connect(globals)?, &run, staleness, globals).await?;
+            let request = v1::GetRunRequest { run_id: run.id, max_staleness: staleness.wire(), ..Default::default() };
+            let run = get(request, globals).await?;
             term::print_as(globals, || render::value(&run), || list::rows(std::slice::from_ref(&run)) + &out_of_budget(&run))
         }
         Command::Describe(target) => {
-            let run = get(&client::connect(globals)?, &target, Staleness::default(), globals).await?;
+            let run = get(v1::GetRunRequest { run_id: target.id, with_commands: true, ..Default::default() }, globals).await?;
             term::print_as(globals, || render::value(&run), || describe::run(&run))
         }
         Command::Watch { run, from } => wait(globals, &run, from, Show::Events).await,
@@ -121,8 +122,8 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
 
 /// Gets a run. For a table, values that are too large for one message are not fetched, because a
 /// table only shows the beginning of a value.
-async fn get(client: &Client, target: &RunArg, staleness: Staleness, globals: &Globals) -> Result<v1::Run, Failure> {
-    let request = v1::GetRunRequest { run_id: target.id.clone(), max_staleness: staleness.wire(), ..Default::default() };
+async fn get(request: v1::GetRunRequest, globals: &Globals) -> Result<v1::Run, Failure> {
+    let client = client::connect(globals)?;
     Ok(if globals.output == Format::Table { client.run_outline(request).await? } else { client.get_run(request).await? })
 }
 

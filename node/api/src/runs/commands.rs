@@ -1,19 +1,27 @@
 //! What people see of tasks that run a command: the command, and the last lines of one that failed.
 //!
-//! Both are read from the run's state, so they are there when the node with the log is not. Both are data of the run: they
+//! Both are replicated, so they are there when the node with the log is not. Both are data of the run: they
 //! go through [`to_proto::payload`], which hides them from callers who may not see data.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorus_engine::{Payload, Plan, PlannedStep, SECRET_MARKER, StepState, StepStatus, with_values_in_place};
-use quorus_node_request::wire::to_proto;
-use quorus_node_state::store::LoadedRun;
+use quorus_engine::{EventKind, Payload, Plan, RunUid, SECRET_MARKER, StepId, StepState, StepStatus, with_values_in_place};
+use quorus_node_leader::actors::PlanCache;
+use quorus_node_request::wire::{errors, to_proto};
+use quorus_node_state::store::{LoadedRun, ShardStore};
 use quorus_proto::v1;
-use quorus_spec::text::{cut, shell_word};
+use quorus_spec::text::{between, cut, shell_word};
 use serde_json::Value;
+use tonic::Status;
 
 /// Longest command that is shown, in characters.
 const COMMAND_CHARS_MAX: usize = 2_000;
+/// Number of pages of the history that are searched for commands.
+const PAGES_MAX: usize = 200;
+/// Number of events in such a page.
+const PAGE_EVENTS: usize = 1_000;
+/// Size of such a page, in bytes.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// Number of steps whose last lines are shown.
 const STEPS_MAX: usize = 3;
 /// Number of lines that are shown of each stream.
@@ -21,10 +29,43 @@ const LINES_MAX: usize = 10;
 /// Longest line that is shown, in characters.
 const LINE_CHARS_MAX: usize = 300;
 
-/// The command that a step has executed. Empty if it has executed none.
-pub(super) fn executed(step: &PlannedStep, state: &StepState) -> String {
-    let input = state.input.as_ref().filter(|_| state.attempt > 0 && step.kind.is_command());
-    input.and_then(visible).map(command_line).unwrap_or_default()
+/// Adds the commands that these steps have executed. They are read from the history, because the state of an ended step has
+/// no input.
+pub(super) async fn add(plans: &PlanCache, store: &ShardStore, uid: RunUid, steps: &mut [v1::StepState]) -> Result<(), Status> {
+    let Some(run) = store.run_summary(uid).map_err(|error| errors::internal(&error))? else { return Ok(()) };
+    let digest = run.head.migrated.as_ref().map_or(run.info.digest, |migrated| migrated.digest);
+    let plan = plans.get(store, &digest).map_err(|error| errors::internal(&error))?;
+    let mut wanted = BTreeMap::new();
+    for step in steps.iter_mut().filter(|step| step.attempt > 0) {
+        let id = StepId::from(step.step.as_str());
+        if plan.planned(&id).is_some_and(|planned| planned.kind.is_command()) {
+            wanted.insert(id, step);
+        }
+    }
+    let mut from = 1;
+    for _ in 0..PAGES_MAX {
+        if wanted.is_empty() {
+            break;
+        }
+        let events = store.history_within(uid, from, PAGE_EVENTS, PAGE_BYTES).map_err(|error| errors::internal(&error))?;
+        let Some((last, _)) = events.last() else { return Ok(()) };
+        from = last + 1;
+        for (_, event) in &events {
+            // Inputs from before the step became ready are those of earlier generations.
+            if let EventKind::StepQueued { step, input: Some(input), .. } | EventKind::StepLeased { step, input: Some(input), .. } =
+                &event.kind
+                && wanted.get(step).is_some_and(|step| between(step.ready_at.as_ref(), Some(&to_proto::time(event.time))).is_some())
+                && let Some(step) = wanted.remove(step)
+            {
+                step.command = visible(input).map(command_line).unwrap_or_default();
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    for step in wanted.into_values() {
+        "(not found in the beginning of a long history; see `quorus runs history -o json`)".clone_into(&mut step.command);
+    }
+    Ok(())
 }
 
 /// The last lines of the commands that made the run fail or that wait for a retry, the latest failure first.

@@ -12,7 +12,7 @@ use quorus_node_service::{
 use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
-use super::{change::change_and_show, history, items, reference::Reference, run_view, steps, watch};
+use super::{change::change_and_show, commands, history, items, reference::Reference, run_view, steps, watch};
 use crate::Api;
 
 #[tonic::async_trait]
@@ -60,6 +60,9 @@ impl RunService for Api {
         if !message.page_token.is_empty() {
             run.steps = steps::after(run.steps, &message.page_token);
             (run.input, run.output) = (None, None);
+        }
+        if message.with_commands {
+            commands::add(&self.context.plans, &self.context.store(shard), uid, &mut run.steps).await?;
         }
         size_limit.run(&mut run);
         Ok(request_context.answer(v1::GetRunResponse { run: Some(run), as_of }))

@@ -130,7 +130,6 @@ impl StepsView<'_> {
                     ..v1::ApprovalState::default()
                 });
             }
-            PlannedKind::Task(_) => wire.command = state.map(|state| super::commands::executed(step, state)).unwrap_or_default(),
             PlannedKind::Signal(signal) => wire.signal.clone_from(&signal.name),
             _ => {}
         }

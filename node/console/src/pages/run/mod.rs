@@ -97,7 +97,13 @@ fn of_run(params: &Params) -> Params {
 
 /// Reads a run with its steps.
 async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Refusal> {
+    read(visitor, subject, false).await
+}
+
+/// Reads a run with its steps, and if asked with their commands.
+async fn read(visitor: &Visitor, subject: &Subject<'_>, with_commands: bool) -> Result<v1::Run, Refusal> {
     let request = v1::GetRunRequest {
+        with_commands,
         namespace: subject.namespace.to_owned(),
         run_id: subject.run_id.to_owned(),
         run_uid: subject.run_uid.clone(),

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::text::{self, tree};
 
-use super::{Subject, data::value, of_run, whole};
+use super::{Subject, data::value, of_run, read};
 use crate::{
     answer::Refusal,
     params::Params,
@@ -21,8 +21,8 @@ const DEPTH_MAX: usize = 6;
 
 /// Shows the step that the parameter `step` names in detail, then the table of steps.
 pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>) -> Result<Markup, Refusal> {
-    let run = whole(visitor, subject).await?;
     let id = params.get("step");
+    let run = read(visitor, subject, !id.is_empty()).await?;
     let chosen = match run.steps.iter().find(|step| step.step == id) {
         Some(step) => Some(step.clone()),
         None => item(visitor, subject, id).await,
