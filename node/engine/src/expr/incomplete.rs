@@ -45,6 +45,9 @@ pub(super) fn check(binding: &Binding, document: &Value, scope: &dyn Scope) -> R
     let Some(read) = first_member(binding) else { return Ok(()) };
     let root = binding.path.root;
     let output = if root == Root::This { &document["output"] } else { document };
+    if output.get(STDOUT_FLAG).is_none() {
+        return Ok(());
+    }
     for member in output[INCOMPLETE_MEMBER].as_array().into_iter().flatten().filter_map(Value::as_str) {
         // A cut stream is still there, but `json` is not. So `has` would be wrong only about `json`.
         let is_read = read.map_or(!binding.presence, |read| read == member && (!binding.presence || member == "json"));

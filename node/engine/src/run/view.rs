@@ -10,7 +10,7 @@ use super::documents::{self, Document, Part};
 use super::instance::{self, Instance};
 use super::states::States;
 use crate::expr::{Root, Scope, format_timestamp};
-use crate::{PlannedStep, RunInfo, StepId, StepState, StepStatus, Timestamp};
+use crate::{PlannedKind, PlannedStep, RunInfo, StepId, StepState, StepStatus, Timestamp};
 
 /// Read access for the expressions of one step. "The reader" is that step.
 pub(crate) struct View<'v, 'd> {
@@ -112,7 +112,9 @@ impl Scope for View<'_, '_> {
             _ => self.undoes.as_ref().and_then(|id| plan.planned(id)),
         };
         let is_allowed = |output: Root| plan.allowed_cuts.contains(&(output, flag));
-        step.is_some_and(|step| step.kind.is_command() && !is_allowed(output) && !is_allowed(Root::Output(step.index)))
+        // In a run that repeats an item, `fail` steps stand for the steps around the item, and have their outputs.
+        let may_be_command = |kind: &PlannedKind| kind.is_command() || matches!(kind, PlannedKind::Fail(_));
+        step.is_some_and(|step| may_be_command(&step.kind) && !is_allowed(output) && !is_allowed(Root::Output(step.index)))
     }
 }
 

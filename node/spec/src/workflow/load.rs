@@ -55,6 +55,10 @@ pub fn diagnose(mut read: Read) -> Result<Loaded, Vec<Diagnostic>> {
     let Some(workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
     let (plan, mut problems, inherited) = check_with_origins(&workflow);
     problems.extend(inherited.overruled(&read.source_map));
+    if plan.is_none() || !read.is_ok() {
+        // This often follows from an error, such as a misspelt `with`.
+        problems.retain(|problem| problem.code != "missing-command");
+    }
     read.add(&problems);
     match (plan, compile(&workflow)) {
         (Some(plan), Ok(definition)) if read.is_ok() => {

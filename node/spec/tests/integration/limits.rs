@@ -11,7 +11,7 @@ spec:
   steps:
     - id: a
       task: {type: exec, priority: 2}
-      with: {command: [echo, "${input.x} ü"], n: [1, 2.5, null, true]}
+      with: {command: [echo, "${input.x} ü"], stdin: [1, 2.5, null, true]}
       retry: {jitter: none, non_retryable: [X]}
     - {id: b, needs: [a], wait: {for: "${input.d}"}, labels: *l}
     - id: c

@@ -22,7 +22,7 @@ const OTHER_NAMES: [(&str, &[&str]); 5] = [
     ("command", &["args", "argv", "cmd", "run", "script"]),
     ("env", &["environment", "variables"]),
     ("stdin", &["input"]),
-    ("workdir", &["cwd", "dir", "working-directory", "working_dir", "working_directory"]),
+    ("workdir", &["cwd", "dir", "working_dir", "working_directory"]),
     ("stop_on_error", &["errexit", "fail_fast", "strict"]),
 ];
 
