@@ -60,6 +60,7 @@ step_is() { quorus runs get "$1" -o json | jq -e --arg step "$2" --arg wanted "$
 # has_event RUN TYPE [COUNT]
 has_event() { quorus runs history "$1" -o json | jq -e --arg wanted "$2" --argjson count "${3:-1}" '[.events[] | select(.type == $wanted)] | length == $count'; }
 has_fired() { quorus schedules firings "$1" -o json | jq -e '.firings[] | select(.status == "started")'; }
+is_muted() { quorus schedules firings "$1" -o json | jq -e '.firings[] | select(.muted_by)'; }
 until_run() { until_true "run $1 is $2" run_is "$1" "$2"; }
 until_step() { until_true "step $2 of run $1 is $3" step_is "$1" "$2" "$3"; }
 start() { # start WORKFLOW RUN [ARGUMENT...]
@@ -80,6 +81,8 @@ children+=("$!")
 
 echo "golden: defines and starts" >&2
 quietly apply -f definitions --set golden --yes
+format=$(quorus cluster status -o json | jq '.format.active // 1')
+if ((format >= 4)); then quietly apply -f since-4.yaml --yes; fi
 quietly apply -n other -f definitions/workflows.yaml --yes
 
 start hello "done" --input '{"word": "hi"}' --label color=green
@@ -183,9 +186,28 @@ until_true "run pool has moved on" has_event pool pool_changed
 until_true "run budget has used up its budget" has_event budget budget_exceeded
 until_true "run rounds is in its second round" step_is rounds 'ask[1].answer' awaiting
 
+if ((format >= 4)); then
+    echo "golden: uses what format 4 has brought" >&2
+    start named named --input "{\"url\": \"$(cat "$work/stub")\"}"
+    start patient patient
+    until_run patient failed
+    child=$(quorus runs list --parent patient -o json | jq -r '.runs[0].run_id')
+    quietly runs retry "$child"
+    until_step "$child" rest waiting
+    quietly runs retry patient
+    until_true "run patient waits for its child again" has_event patient child_started 2
+    until_step named 'hosts[0].rest' waiting
+    until_step named 'hosts[1].rest' waiting
+    until_true "the missing run is muted" is_muted muted
+fi
+
 echo "golden: asks" >&2
 mkdir "$work/said"
 ask() { quorus "$@" -o json >"$work/said/$*.json"; }
+if ((format >= 4)); then
+    ask runs items named hosts
+    ask schedules firings muted
+fi
 runs=$(quorus runs list --limit 1000 -o json | jq -r '.runs[].run_id')
 ask runs list --limit 1000
 ask runs list --limit 1000 --status open

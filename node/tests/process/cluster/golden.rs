@@ -30,6 +30,10 @@ const LATER_MS: i64 = 3 * 3_600_000;
 /// expire, also on a busy machine: the expected ends name attempts, and some steps have only one.
 const LEASE: &str = "10s";
 
+/// How the runs of all archives end, and those that came with format 4.
+const ENDS: &str = include_str!("../../golden/ends.txt");
+const ENDS_SINCE_4: &str = include_str!("../../golden/ends-since-4.txt");
+
 /// Commands of people, for the runs that wait for them.
 const ACTS: &[&str] = &[
     "runs signal signal paid --payload {\"amount\":5}",
@@ -51,21 +55,26 @@ const REPAIRS: &[&str] = &["runs retry held", "runs retry stuck", "runs retry no
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_1_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
-    goes_on("format-1.tar.gz").await;
+    goes_on("format-1.tar.gz", &[ENDS]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_2_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
-    goes_on("format-2.tar.gz").await;
+    goes_on("format-2.tar.gz", &[ENDS]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_3_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
-    goes_on("format-3.tar.gz").await;
+    goes_on("format-3.tar.gz", &[ENDS]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_4_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
+    goes_on("format-4.tar.gz", &[ENDS, ENDS_SINCE_4]).await;
 }
 
 /// Opens an archive, compares all answers with the recorded ones, and executes the runs.
-async fn goes_on(archive: &str) {
+async fn goes_on(archive: &str, ends: &[&str]) {
     let data = unpack(archive);
     let said = answers(&data.path().join("said"));
     let stopped_at: i64 = fs::read_to_string(data.path().join("stopped_at_ms")).unwrap().trim().parse().unwrap();
@@ -99,7 +108,9 @@ async fn goes_on(archive: &str) {
     for repair in REPAIRS {
         ask(&cluster, repair).unwrap();
     }
-    until_ended_as(&cluster, include_str!("../../golden/ends.txt")).await;
+    let mut ends: Vec<_> = ends.iter().flat_map(|ends| ends.lines()).collect();
+    ends.sort_unstable();
+    until_ended_as(&cluster, &(ends.join("\n") + "\n")).await;
 }
 
 /// Waits until the runs and firings are as expected. It is not enough to wait until no run is open: a

@@ -1,0 +1,55 @@
+# What format 4 has brought. Older programs don't apply this file.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: named}
+spec:
+  input_schema: {properties: {url: {type: string}, hosts: {default: "a,b"}}}
+  constants: {domain: example.org}
+  defaults: {allow_private: true, retry: {max_attempts: 2}, exec: {stop_on_error: true}}
+  steps:
+    - id: ask
+      http: {url: "${input.url}/events", query: {by: "R&D"}, form: {a: 1}, answer_encoding: utf-8, keep_credentials: true}
+    - id: hosts
+      needs: [ask]
+      for_each:
+        in: "${input.hosts.split(',')}"
+        item_name: "${item}.${constants.domain}"
+        steps:
+          - {id: shout, task: {type: exec}, with: {command: [cat], stdin: "${[item.upperAscii()]}"}, limits: [hourly]}
+          - {id: rest, needs: [shout], wait: {for: 1h}}
+        collect: "${steps.shout.output.json[0]}"
+  output: "${steps.hosts.output.join('+')}"
+---
+api_version: quorus/v1
+kind: Limit
+metadata: {name: hourly}
+spec: {rate: {count: 3, per: 1h, burst: 3}}
+---
+# Its child fails, and is repaired. Then it is retried, and waits for that child.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: patient}
+spec:
+  steps:
+    - {id: child, workflow: {name: second-try, max_depth: 1}}
+  output: "${steps.child.output}"
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: second-try}
+spec:
+  steps:
+    - {id: try, task: {type: exec}, with: {command: 'test "$QUORUS_ATTEMPT" -gt 1'}, retry: {max_attempts: 1}}
+    - {id: rest, needs: [try], wait: {for: 1h}}
+  output: repaired
+---
+# Its run is missing, during maintenance.
+api_version: quorus/v1
+kind: Schedule
+metadata: {name: muted}
+spec: {at: "2026-11-24T12:10:40Z", run: {workflow: absent}}
+---
+api_version: quorus/v1
+kind: Maintenance
+metadata: {name: noon}
+spec: {workflows: [absent], cron: "0 12 * * *", lasts: 1h}
