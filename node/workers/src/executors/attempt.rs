@@ -54,7 +54,7 @@ pub(super) enum Stop {
 #[derive(Clone)]
 pub(super) struct Attempt {
     task: Arc<v1::Task>,
-    secrets: Arc<Resolved>,
+    pub(super) secrets: Arc<Resolved>,
     stop: watch::Receiver<Option<Stop>>,
     reports: UnboundedSender<Report>,
     committed: watch::Receiver<u64>,

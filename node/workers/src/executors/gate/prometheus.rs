@@ -34,8 +34,9 @@ struct Data {
     result: Value,
 }
 
-/// Reads a number from an answer: a scalar, or a vector with one element.
-pub(super) fn read(answer: &Answer) -> Result<QueryAnswer, QueryError> {
+/// Reads a number from an answer: a scalar, or a vector with one element. `mask` hides secrets. It is called before a text
+/// is cut, because it would not recognise a part of a secret.
+pub(super) fn read(answer: &Answer, mask: impl Fn(&str) -> String) -> Result<QueryAnswer, QueryError> {
     let json = answer.bytes().and_then(|bytes| charset::json(&answer.content_type(), bytes));
     let document: Option<Document> = json.ok().and_then(|json| serde_json::from_value(json).ok());
     let document = match document {
@@ -43,7 +44,7 @@ pub(super) fn read(answer: &Answer) -> Result<QueryAnswer, QueryError> {
         document => {
             let error = document.and_then(|document| document.error).filter(|error| !error.is_empty());
             let why = error.unwrap_or_else(|| said(answer));
-            let why = format!("Prometheus answered {}: {}", answer.status, shortened(&why));
+            let why = format!("Prometheus answered {}: {}", answer.status, shortened(&mask(&why)));
             return Err(if answer.status == 400 { QueryError::wrong(why) } else { QueryError::Retryable(why) });
         }
     };
@@ -70,7 +71,7 @@ pub(super) fn read(answer: &Answer) -> Result<QueryAnswer, QueryError> {
             return Err(QueryError::wrong(why));
         }
     };
-    let warnings = document.warnings.iter().flatten().map(|warning| shortened(warning)).collect();
+    let warnings = document.warnings.iter().flatten().map(|warning| shortened(&mask(warning))).collect();
     Ok(QueryAnswer { value, warnings })
 }
 
@@ -110,7 +111,9 @@ mod tests {
     use super::*;
 
     fn answered(status: u16, body: &str) -> Result<QueryAnswer, QueryError> {
-        read(&Answer { status, headers: HeaderMap::new(), body: Ok(body.to_owned().into()), of_result: false })
+        read(&Answer { status, headers: HeaderMap::new(), body: Ok(body.to_owned().into()), of_result: false }, |text| {
+            text.replace("s3cret", "***")
+        })
     }
 
     fn value(body: &str) -> Option<f64> {
@@ -165,6 +168,12 @@ mod tests {
         assert_eq!(refusal(502, "bad gateway\n"), ("Prometheus answered 502: bad gateway".to_owned(), false));
         let long = refusal(500, &"x".repeat(1000)).0;
         assert_eq!(long, format!("Prometheus answered 500: {} [700 more bytes]", "x".repeat(MESSAGE_MAX)));
+    }
+
+    #[test]
+    fn no_part_of_a_secret_stays_where_a_text_is_cut() {
+        let why = refusal(401, &format!("{}s3cret and more", "x".repeat(MESSAGE_MAX - 3))).0;
+        assert!(why.ends_with("x*** [9 more bytes]"), "{why}");
     }
 
     #[test]

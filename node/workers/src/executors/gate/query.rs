@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_engine::ResponseValue;
+use quorus_secrets::Resolved;
 use reqwest::{Method, Url, header::HeaderMap};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -59,7 +60,7 @@ pub(super) struct Query {
 }
 
 enum Read {
-    Prometheus,
+    Prometheus { secrets: Arc<Resolved> },
     Http { number: ResponseValue, reads_body: bool },
 }
 
@@ -109,7 +110,10 @@ impl Query {
                 let path = format!("{}/api/v1/query", url.path().trim_end_matches('/'));
                 url.set_path(&path);
                 url.query_pairs_mut().append_pair("query", &spec.query);
-                Ok(Self { call: call(url, headers(&spec.headers, attempt)?, spec.allow_private), read: Read::Prometheus })
+                Ok(Self {
+                    call: call(url, headers(&spec.headers, attempt)?, spec.allow_private),
+                    read: Read::Prometheus { secrets: attempt.secrets.clone() },
+                })
             }
             QuerySpec::Http(spec) => {
                 let number = ResponseValue::compile(&spec.value).map_err(|problems| {
@@ -131,7 +135,7 @@ impl Query {
             error => QueryError::Retryable(error.to_string()),
         })?;
         match &self.read {
-            Read::Prometheus => prometheus::read(&answer),
+            Read::Prometheus { secrets } => prometheus::read(&answer, |text| secrets.mask_text(text).into_owned()),
             Read::Http { number, reads_body } => match number.of(&Arc::new(response(&answer, *reads_body)?)) {
                 Ok(value) => Ok(QueryAnswer { value, warnings: Vec::new() }),
                 Err(why) => Err(QueryError::Retryable(format!("`value`: {why}"))),
