@@ -91,7 +91,12 @@ fn causes(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Vec
     };
     let is_outer =
         |id: &StepId, state: &StepState| state.failure.as_ref().and_then(|failure| inner(&failure.message)).is_some_and(|step| step != *id);
-    let mut failed: Vec<_> = run.steps.iter().filter(|(id, state)| is_cause(state) && !is_outer(id, state)).collect();
+    // A loop that has succeeded has tolerated the failures of its items.
+    let is_tolerated = |id: &StepId| {
+        let mut loops = std::iter::successors(Some(id.clone()), StepId::within).filter_map(|item| item.as_item());
+        loops.any(|(of, _)| run.steps.get(&of).is_some_and(|state| state.status == StepStatus::Succeeded))
+    };
+    let mut failed: Vec<_> = run.steps.iter().filter(|(id, state)| is_cause(state) && !is_outer(id, state) && !is_tolerated(id)).collect();
     failed.sort_by_key(|(id, _)| (plan.planned(id).map(|step| step.index), *id));
     let more = failed.len().saturating_sub(CAUSES_MAX);
     failed.truncate(CAUSES_MAX);

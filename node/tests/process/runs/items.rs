@@ -159,7 +159,7 @@ spec:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_gets_its_defaults_and_people_read_names_and_questions() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_with(1, &[("QUORUS_UNVERIFIED_APPROVALS", "allow")]).await;
     let client = cluster.client();
     let workflow = |name: &str, spec: &str| format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec:\n{spec}");
     let child = "  input_schema: {properties: {base: {default: main}}}\n  steps: [{id: a, set: 1}]\n  output: '${input.base}'\n";
@@ -190,4 +190,10 @@ async fn a_run_gets_its_defaults_and_people_read_names_and_questions() {
     assert_eq!((letters[0].step.as_str(), letters[0].item_name.as_str()), ("hosts[1]", "host-077"));
     let history = client.run_history(v1::GetRunHistoryRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
     assert!(history.events.iter().any(|event| (event.step.as_str(), event.item_name.as_str()) == ("hosts[0].scan", "host-076")));
+
+    assert!(quorus(&cluster).args(["runs", "reject", "r", "--role", "ops", "--reason", "no"]).status().unwrap().success());
+    end(&client, "r").await;
+    let why = client.explain_run(v1::ExplainRunRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
+    let causes: Vec<_> = why.run_reasons.iter().filter(|reason| reason.starts_with("step ")).collect();
+    assert!(causes.len() == 1 && causes[0].starts_with("step ask failed"), "the tolerated item is no cause: {causes:?}");
 }
