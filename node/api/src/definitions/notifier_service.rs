@@ -24,7 +24,7 @@ impl NotifierService for Api {
             return Err(errors::invalid(problems));
         }
         let condition = notifier.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_spec::NOTIFIER_ROOTS).ok());
-        check_extension(&self.context, condition.and_then(|condition| condition.extension()))?;
+        check_extension(&self.context, condition.and_then(|condition| condition.extension())).await?;
         let name = notifier.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default();
         let (changed, revision) =
             change_resource(&self.context, &request_context, notifier_entry(&name), notifier.encode_to_vec().into(), principal).await?;

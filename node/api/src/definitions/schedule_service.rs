@@ -46,7 +46,7 @@ impl ScheduleService for Api {
         let _permit = self.context.admission.change()?;
         let mut schedule = message.schedule.clone().unwrap_or_default();
         let mut definition = schedule::compile(&schedule).map_err(|problems| refused(&problems))?;
-        check_extension(&self.context, definition.input.as_ref().and_then(FormulaTemplate::extension))?;
+        check_extension(&self.context, definition.input.as_ref().and_then(FormulaTemplate::extension)).await?;
         self.context.system.leave_out(&mut definition);
         if let Some(problem) = schedule::never_fires(&schedule, &definition, self.context.clock.now()) {
             return Err(refused(&[problem]));

@@ -7,7 +7,7 @@ use quorus_node_request::{
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
 use quorus_node_service::system::{
-    change::{named, refused},
+    change::{named, refused, require_format},
     overrides,
 };
 use quorus_node_state::{
@@ -151,10 +151,7 @@ impl Api {
         entry: Option<Entry>,
         principal: Option<v1::Principal>,
     ) -> Result<(bool, u64), Status> {
-        let format = self.context.system.format();
-        if format < Format::V3 {
-            return Err(errors::format_not_active("objectives can be stored", Format::V3, format));
-        }
+        require_format(&self.context, Format::V3, "objectives can be stored").await?;
         let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
         let entry = entry.map(|entry| ObjectiveEntry { entry: Some(entry) });
         let command = SystemCommand::ChangeObjective(ChangeObjective { namespace, name, entry, principal });

@@ -51,7 +51,7 @@ impl TriggerService for Api {
         let _permit = self.context.admission.change()?;
         let mut trigger = message.trigger.clone().unwrap_or_default();
         let definition = trigger::compile(&trigger).map_err(|problems| refused(&problems))?;
-        check_extension(&self.context, definition.extension)?;
+        check_extension(&self.context, definition.extension).await?;
         let metadata = trigger.metadata.get_or_insert_default();
         named(&mut metadata.namespace, &metadata.name)?;
         let (namespace, name) = (metadata.namespace.clone(), metadata.name.clone());

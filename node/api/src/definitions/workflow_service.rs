@@ -58,7 +58,7 @@ impl WorkflowService for Api {
         // message.
         let (namespace, name) = names(Some(&checked.workflow));
         origin::is_about(&namespace, &name);
-        change::check_format(&self.context, quorus_spec::needed_format(&checked.workflow))?;
+        change::check_format(&self.context, quorus_spec::needed_format(&checked.workflow)).await?;
         checked.warnings.extend(vouching::warning(&self.context, &checked.plan));
         checked.warnings.extend(recursion::warnings(&self.context, &checked.plan));
         let group = self.context.system_group()?;

@@ -1,10 +1,10 @@
 //! The service that changes active or failed runs, and explains what they wait for.
 
 use quorus_engine::{Command, StepId};
-use quorus_node_request::wire::{RequestContext, SizeLimit, errors, from_proto, limits};
+use quorus_node_request::wire::{RequestContext, SizeLimit, from_proto, limits};
 use quorus_node_service::{
     Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, prepare_migration,
-    read_barrier, route::other_nodes, signal_with_start,
+    read_barrier, route::other_nodes, signal_with_start, system::change::require_format,
 };
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, lifecycle_service_server::LifecycleService};
@@ -138,9 +138,8 @@ impl LifecycleService for Api {
     }
 
     async fn annotate_run(&self, request: Request<v1::AnnotateRunRequest>) -> Result<Response<v1::AnnotateRunResponse>, Status> {
-        let format = self.context.system.format();
-        if request.get_ref().incident && format < Format::V3 {
-            return Err(errors::format_not_active("incidents can be recorded", Format::V3, format));
+        if request.get_ref().incident {
+            require_format(&self.context, Format::V3, "incidents can be recorded").await?;
         }
         let command = |message: &v1::AnnotateRunRequest| Command::Annotate {
             principal: from_proto::principal(message.principal.clone()),

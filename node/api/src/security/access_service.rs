@@ -9,7 +9,7 @@ use quorus_node_request::{
     caller::Caller,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
-use quorus_node_service::system::change::check_extension;
+use quorus_node_service::system::change::{check_extension, require_format};
 use quorus_node_state::{
     codec,
     formats::Format,
@@ -42,8 +42,13 @@ impl AccessService for Api {
         if !problems.is_empty() {
             return Err(errors::invalid(problems));
         }
-        let mut rules = access.spec.iter().flat_map(|spec| &spec.issuer).flat_map(|issuer| &issuer.rules);
-        check_extension(&self.context, rules.find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension()))?;
+        let extension = access
+            .spec
+            .iter()
+            .flat_map(|spec| &spec.issuer)
+            .flat_map(|issuer| &issuer.rules)
+            .find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension());
+        check_extension(&self.context, extension).await?;
         let name = rules_entry(&access.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default());
         let entry = Some(Entry::Access(access.encode_to_vec().into()));
         let (changed, revision) = self.change_access(&request_context, name, entry, principal).await?;
@@ -217,10 +222,7 @@ impl Api {
         entry: Option<Entry>,
         principal: Option<v1::Principal>,
     ) -> Result<(bool, u64), Status> {
-        let format = self.context.system.format();
-        if format < Format::V3 {
-            return Err(errors::format_not_active("access rules can be stored", Format::V3, format));
-        }
+        require_format(&self.context, Format::V3, "access rules can be stored").await?;
         let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
         let entry = entry.map(|entry| AccessEntry { entry: Some(entry) });
         let command = SystemCommand::ChangeAccess(ChangeAccess { name, entry, principal });

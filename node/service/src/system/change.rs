@@ -61,10 +61,7 @@ pub async fn change_resource(
     resource: Bytes,
     principal: Option<v1::Principal>,
 ) -> Result<(bool, u64), Status> {
-    let format = context.system.format();
-    if format < Format::V3 {
-        return Err(errors::format_not_active("notifiers and calendars can be stored", Format::V3, format));
-    }
+    require_format(context, Format::V3, "notifiers and calendars can be stored").await?;
     let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
     let command = SystemCommand::ChangeResource(ChangeResource { name: entry, resource, principal });
     match context.port.propose_for(request_context, &command).await? {
@@ -73,20 +70,26 @@ pub async fn change_resource(
     }
 }
 
-/// Refuses a definition that needs a newer format than the active one.
-pub fn check_format(context: &ServiceContext, needed: Option<NeededFormat>) -> Result<(), Status> {
-    let active = context.system.format();
-    match needed.filter(|needed| needed.format > active.number()) {
-        Some(needed) => {
-            Err(errors::format_not_active(&format!("{} can be used", needed.feature), Format::from_number(needed.format), active))
-        }
-        None => Ok(()),
+/// Refuses a request unless a format is active. `what` says what can be done from that format on.
+pub async fn require_format(context: &ServiceContext, needed: Format, what: &str) -> Result<(), Status> {
+    if context.system.format() >= needed {
+        return Ok(());
     }
+    // This node may not know yet that the format is active, or that the cluster exists.
+    context.port.read_barrier().await?;
+    let active = context.system.cluster().ok_or_else(|| errors::no_leader(0))?.format;
+    if active >= needed { Ok(()) } else { Err(errors::format_not_active(what, needed, active)) }
+}
+
+/// Refuses a definition that needs a newer format than the active one.
+pub async fn check_format(context: &ServiceContext, needed: Option<NeededFormat>) -> Result<(), Status> {
+    let Some(needed) = needed else { return Ok(()) };
+    require_format(context, Format::from_number(needed.format), &format!("{} can be used", needed.feature)).await
 }
 
 /// Refuses a definition that calls this extension of CEL while a node may not know it.
-pub fn check_extension(context: &ServiceContext, extension: Option<&str>) -> Result<(), Status> {
-    check_format(context, extension.map(NeededFormat::of_extension))
+pub async fn check_extension(context: &ServiceContext, extension: Option<&str>) -> Result<(), Status> {
+    check_format(context, extension.map(NeededFormat::of_extension)).await
 }
 
 /// Builds the error for a definition with mistakes. Warnings are left out.
