@@ -207,10 +207,10 @@ impl<'d> Decider<'_, 'd, '_> {
             (None, RunStatus::Terminated) => reserved(failure_type::CHILD_FAILED, "the child run was terminated"),
             (None, _) => {
                 let message = failure.as_ref().map_or("", |failure| failure.message.as_str());
-                // In a recursion each run would add the same words again.
+                // In a recursion each run would add the same words again. An ellipsis stands for the runs in between.
                 let own = reserved("", CHILD_FAILED).of_step(&instance.id).message;
-                let message = message.split_once(own.as_str()).map_or(message, |(_, below)| below);
-                failed(failure_type::CHILD_FAILED, format!("{CHILD_FAILED}{message}"))
+                let below = message.split_once(own.as_str()).map(|(_, below)| format!("… {}", below.trim_start_matches("… ")));
+                failed(failure_type::CHILD_FAILED, format!("{CHILD_FAILED}{}", below.as_deref().unwrap_or(message)))
             }
         };
         match self.next_try(instance, &failure).filter(|_| !is_stopping) {

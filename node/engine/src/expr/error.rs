@@ -65,5 +65,8 @@ pub(super) fn describe(error: &cel::ExecutionError) -> String {
 }
 
 fn short(text: &str) -> String {
-    text.chars().take(120).collect()
+    match text.char_indices().nth(120) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
 }

@@ -101,6 +101,13 @@ impl Path {
                 let is = match value {
                     _ if is_encrypted(value) => "is encrypted, and can only be passed on as a whole",
                     Value::Null => "is null",
+                    Value::Object(members)
+                        if matches!(segment, Segment::Key(key) if key == "items")
+                            && ["total", "succeeded", "failed"].iter().all(|count| members.contains_key(*count)) =>
+                    {
+                        "has `items` only if the loop has `collect`, and all results fit into 2 MiB. \
+                         Collect less of each item; `quorus runs items` shows the results"
+                    }
                     Value::Object(_) => "has no such member",
                     Value::Array(_) => "has no such element",
                     Value::Bool(_) | Value::Number(_) | Value::String(_) => "is not an object",

@@ -155,6 +155,23 @@ fn each_of_10_000_items_takes_the_same_events_and_leaves_nothing_to_remember() {
 }
 
 #[test]
+fn to_read_collected_results_that_did_not_fit_names_the_limit() {
+    let items = ForEachDefinition {
+        items: Some(json!([1, 2, 3])),
+        steps: vec![step("work".to_owned(), vec![], Kind::Set(json!(1)))],
+        collect: Some(json!("${input.big}")),
+        ..ForEachDefinition::default()
+    };
+    let count = step("count".to_owned(), vec!["all".to_owned()], Kind::Set(json!("${size(steps.all.output.items)}")));
+    let definition = workflow(vec![step("all".to_owned(), vec![], Kind::ForEach(items)), count]);
+    let mut world = World::of(&definition, &json!({"big": "x".repeat(800_000)}));
+    world.start();
+    world.fire_next().unwrap().unwrap();
+    let message = &world.state("count").failure.as_ref().unwrap().message;
+    assert!(message.contains("all results fit into 2 MiB"), "{message}");
+}
+
+#[test]
 fn a_wide_for_each_is_cut_into_decisions() {
     let work = StepDefinition { with: Some(json!("${input.big}")), ..step("work".to_owned(), vec![], task()) };
     let items = ForEachDefinition {
