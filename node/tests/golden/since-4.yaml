@@ -18,7 +18,7 @@ spec:
           - {id: shout, task: {type: exec}, with: {command: [cat], stdin: "${[item.upperAscii()]}"}, limits: [hourly]}
           - {id: rest, needs: [shout], wait: {for: 1h}}
         collect: "${steps.shout.output.json[0]}"
-  output: "${steps.hosts.output.join('+')}"
+  output: "${steps.hosts.output.items.join('+')}"
 ---
 api_version: quorus/v1
 kind: Limit
