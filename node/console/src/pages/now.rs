@@ -14,7 +14,7 @@ use crate::{
     visitor::Visitor,
 };
 
-/// The largest number of runs, schedules and breakers in a list. Their own pages list all of them.
+/// The largest number of rows in a list. Their own pages list all of them.
 const LISTED: usize = 20;
 
 /// The API's response for each subject. A visitor may have the permission for some subjects only.
