@@ -81,7 +81,7 @@ impl Client {
         self.call_sized(run, message, bytes, op)
     }
 
-    /// Like [`Client::call_about`], for a message that has so many bytes when it is encoded.
+    /// Like [`Client::call_about`]. `bytes` is the size of the encoded message.
     pub(super) async fn call_sized<M, T, F>(
         &self,
         run: Option<RunKey>,

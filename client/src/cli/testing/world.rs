@@ -36,7 +36,7 @@ pub(crate) struct World<'t> {
     pub(crate) run: Run,
     pub(crate) now: Timestamp,
     pub(crate) trace: Trace,
-    /// The last input of each task. The state of a step that has ended no longer has it.
+    /// The last input of each task. It is kept here because the engine removes it when the step ends.
     pub(crate) inputs: BTreeMap<StepId, Payload>,
     case: &'t Case,
     /// Commands that are scheduled, by their time and then by the order in which they were
@@ -206,7 +206,7 @@ impl<'t> World<'t> {
                     self.at(self.now, Command::Complete { attempt, outcome: Ended::Cancelled { nothing_done } });
                 }
             }
-            // In a test, nobody repairs a child run.
+            // A retried step asks whether its failed child run was repaired. A test can't repair one, so it is still failed.
             EventKind::ChildRequested { step, child, again: true, .. } => {
                 self.at(self.now, child_ended(step, *child, RunStatus::Failed, None, None))
             }
