@@ -2,6 +2,8 @@
 
 use std::{env, error::Error, fs, path::PathBuf};
 
+use protox::prost_reflect::prost::Message as _;
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let mut files = Vec::new();
@@ -11,7 +13,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_source_info(true).include_imports(true).open_files(&files)?;
     let descriptors = PathBuf::from(env::var("OUT_DIR")?).join("descriptors.bin");
-    fs::write(&descriptors, compiler.encode_file_descriptor_set())?;
+    let mut set = compiler.file_descriptor_set();
+    // Each start of a program decodes the descriptors. Most of their messages would be positions of tokens, which nothing reads.
+    for source in set.file.iter_mut().filter_map(|file| file.source_code_info.as_mut()) {
+        source.location.retain(|location| location.leading_comments.is_some() || location.trailing_comments.is_some());
+    }
+    fs::write(&descriptors, set.encode_to_vec())?;
 
     let mut prost = tonic_prost_build::Config::new();
     prost.bytes(["."]).btree_map(["."]).enable_type_names();

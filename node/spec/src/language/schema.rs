@@ -5,7 +5,9 @@
 
 use std::sync::LazyLock;
 
-use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+
+use crate::render::POOL;
 
 const PACKAGE: &str = "quorus.v1";
 /// Full names of the types that are written in a special form.
@@ -23,11 +25,6 @@ const SIZE_SUFFIX: &str = "_bytes";
 /// Suffix of text fields that belong to a duration. With a field `x_expression` beside it, the
 /// duration `x` can be written as `${...}`.
 const EXPRESSION_SUFFIX: &str = "_expression";
-
-static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    #[expect(clippy::expect_used, reason = "the descriptors are compiled in, and every test of this crate reads them")]
-    DescriptorPool::decode(quorus_proto::DESCRIPTORS).expect("the descriptors of quorus-proto are valid")
-});
 
 static WORKFLOW: LazyLock<MessageDescriptor> = LazyLock::new(|| {
     #[expect(clippy::expect_used, reason = "the descriptors are compiled in, and every test of this crate reads them")]
