@@ -15,6 +15,8 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
 export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin
 # Tests compare snapshots, but never write them.
 export INSTA_UPDATE=no
+# Property tests try the same cases each time. Set another number to try others.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 
 targets=()
 quick=

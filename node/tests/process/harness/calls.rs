@@ -2,7 +2,7 @@
 //!
 //! Every wait is for a condition, with a time limit that only a broken cluster reaches.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorus_client::Client;
 use quorus_proto::v1;
@@ -36,13 +36,16 @@ pub async fn http_get(port: u16, path: &str) -> Option<String> {
 }
 
 /// Calls `ask` until it returns a value. `what` names the condition in the error after [`LONG`].
+///
+/// The pause grows with the wait. Otherwise the questions of waiting tests would take the processors from the others.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
+    let began = Instant::now();
     let asked = tokio::time::timeout(LONG, async {
         loop {
             if let Some(answer) = ask().await {
                 return answer;
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep((began.elapsed() / 10).clamp(Duration::from_millis(20), Duration::from_millis(300))).await;
         }
     });
     asked.await.unwrap_or_else(|_| panic!("it never came true that {what}"))

@@ -39,12 +39,14 @@ impl Cluster {
         &self.nodes.iter().find(|node| node.id == id).unwrap().data
     }
 
-    /// All files that the nodes have written, including their logs.
+    /// All files that the nodes have written, including their logs. The large file that only reserves space is left out.
     pub fn disks(&self) -> Vec<(PathBuf, Vec<u8>)> {
         fn read(path: PathBuf, files: &mut Vec<(PathBuf, Vec<u8>)>) {
             if path.is_dir() {
                 std::fs::read_dir(path).unwrap().for_each(|entry| read(entry.unwrap().path(), files));
-            } else if let Ok(bytes) = std::fs::read(&path) {
+            } else if !path.ends_with("reserve")
+                && let Ok(bytes) = std::fs::read(&path)
+            {
                 files.push((path, bytes));
             }
         }
