@@ -30,6 +30,8 @@ use super::join::{issuers_of, receive};
 
 /// Pause between two checks of the certificates, if the record in group 0 does not change.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
+/// The same while this node has no certificate. An operator may wait for it to notice `quorusd trust adopt`.
+const LOOK_FOR_ADOPTION: Duration = Duration::from_secs(1);
 /// Pause between two warnings of the same fault, in milliseconds.
 const REMIND_MS: i64 = 3_600_000;
 /// How long another node may take to send the keys.
@@ -84,9 +86,11 @@ impl Keeper {
             let mut said = (String::new(), Timestamp(0));
             loop {
                 let cluster = record.borrow_and_update().clone();
+                let mut pause = if self.trust.progress().0 == 0 { LOOK_FOR_ADOPTION } else { LOOK_AGAIN };
                 if let Some(cluster) = cluster.filter(|cluster| cluster.format >= Format::V3 && cluster.nodes.contains_key(&self.me))
                     && let Err(error) = self.keep(&cluster).await
                 {
+                    pause = LOOK_AGAIN;
                     let (text, now) = (error.to_string(), self.clock.now());
                     if text != said.0 || now.0 - said.1.0 >= REMIND_MS {
                         tracing::warn!(error = text, "the certificates of this node are not as they should be");
@@ -97,7 +101,7 @@ impl Keeper {
                     changed = record.changed() => if changed.is_err() {
                         return;
                     },
-                    () = tokio::time::sleep(LOOK_AGAIN) => {}
+                    () = tokio::time::sleep(pause) => {}
                 }
             }
         };
