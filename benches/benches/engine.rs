@@ -48,6 +48,7 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         behind: &ApprovalsBehind::new(),
         era: 0,
         format: quorus_engine::FORMAT_NEWEST,
+        last_lines: &|_, _| None,
         credits: &mut room,
     };
     decide(run, command, &mut context).ok()

@@ -109,6 +109,7 @@ impl<'w> World<'w> {
             behind: &ApprovalsBehind::new(),
             era: 0,
             format: quorus_engine::FORMAT_NEWEST,
+            last_lines: &|_, _| None,
             credits: &mut credits,
         };
         let Ok(decision) = decide(&self.run, command, &mut context) else { return };

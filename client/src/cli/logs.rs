@@ -78,7 +78,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
                 term::remark(globals, "there are more lines than fit into one answer; name a step, and `--attempt`, to see more");
             }
             if shown.is_empty() && answer.missing_nodes.is_empty() {
-                term::remark(globals, "no log lines: none were written, or nodes have deleted them to make room for newer ones");
+                term::remark(globals, "no log lines: none have reached a node, or nodes have deleted them to make room for newer ones");
             }
             return Ok(());
         }

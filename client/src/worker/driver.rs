@@ -106,6 +106,7 @@ impl Driver {
         // The channel has no limit but stays short: each attempt has at most one unfinished
         // checkpoint, and reports its end once.
         let (reports, receiver) = unbounded_channel();
+        let leases = if shared.encryption.is_some() { Leases::without_last_lines() } else { Leases::default() };
         let driver = Self {
             shared,
             identity,
@@ -116,7 +117,7 @@ impl Driver {
             refusal_told: false,
             silent_nodes: 0,
             distrusted: 0,
-            leases: Leases::default(),
+            leases,
             running: BTreeMap::new(),
             live: 0,
             tracker: TaskTracker::new(),

@@ -445,6 +445,8 @@ pub struct Context<'a> {
     pub era: u32,
     /// The active format of stored data. A decision has nothing that a later format brought.
     pub format: u32,
+    /// What the command of this attempt of a step wrote last. If the attempt times out, that becomes the details of its failure.
+    pub last_lines: &'a dyn Fn(&StepId, u32) -> Option<crate::Payload>,
     /// The workers that have room, so that one decision can both schedule and lease a ready step.
     pub credits: &'a mut dyn Credits,
 }

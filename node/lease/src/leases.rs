@@ -12,7 +12,11 @@ use quorus_proto::v1::{
     work_request::Message,
 };
 
-use crate::{Action, StopReason, ended_leases::EndedLeases, log::UnsentLines};
+use crate::{
+    Action, StopReason,
+    ended_leases::EndedLeases,
+    log::{LastLines, UnsentLines},
+};
 
 mod heartbeats;
 
@@ -40,6 +44,7 @@ struct Held {
     progressed: bool,
     progress_sent_at: Moment,
     logs: UnsentLines,
+    last_lines: LastLines,
     /// Total usage, if it was not sent yet. If a report is lost, the next one or the outcome has
     /// the total again.
     usage: BTreeMap<String, f64>,
@@ -71,6 +76,7 @@ pub struct Leases {
     /// Time at which the first running attempt must be stopped, if nothing changes.
     earliest_stop: Moment,
     over: EndedLeases,
+    sends_last_lines: bool,
 }
 
 /// How long before its deadline an attempt is told to stop.
@@ -94,11 +100,17 @@ impl Default for Leases {
             soon_at: None,
             earliest_stop: Moment::MAX,
             over: EndedLeases::default(),
+            sends_last_lines: true,
         }
     }
 }
 
 impl Leases {
+    /// For a worker that encrypts its outputs. The last lines of its commands must not get into failures, which are replicated.
+    pub fn without_last_lines() -> Self {
+        Self { sends_last_lines: false, ..Self::default() }
+    }
+
     /// All leases that the worker holds. It sends them when it registers.
     pub fn inventory(&self) -> Vec<Bytes> {
         self.held.keys().cloned().collect()
@@ -167,6 +179,7 @@ impl Leases {
                 progressed: false,
                 progress_sent_at: now,
                 logs: UnsentLines::default(),
+                last_lines: LastLines::default(),
                 usage: BTreeMap::new(),
             },
         );
@@ -196,7 +209,8 @@ impl Leases {
             // answer to this heartbeat is needed.
             self.last_beat += 1;
             let progress = TaskProgress { lease: outcome.lease.clone(), logs, ..TaskProgress::default() };
-            let beat = Heartbeat { id: self.last_beat, leases: vec![outcome.lease.clone()], progress: vec![progress] };
+            let beat =
+                Heartbeat { id: self.last_beat, leases: vec![outcome.lease.clone()], progress: vec![progress], stream_ends: Vec::new() };
             actions.push(send(Message::Heartbeat(beat)));
         }
         actions.push(send(Message::Outcome(outcome)));
@@ -206,6 +220,9 @@ impl Leases {
     /// Called when an attempt wrote a log line.
     pub fn log(&mut self, now: Moment, lease: &Bytes, line: LogLine) -> Vec<Action> {
         let Some(held) = self.held.get_mut(lease).filter(|held| held.outcome.is_none()) else { return Vec::new() };
+        if self.sends_last_lines {
+            held.last_lines.push(&line);
+        }
         held.logs.push(line);
         self.heartbeat_by(lease.clone(), now + LOG_DELAY);
         self.heartbeat_if_due(now)

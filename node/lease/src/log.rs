@@ -4,7 +4,8 @@
 
 use std::collections::VecDeque;
 
-use quorus_proto::v1::LogLine;
+use bytes::Bytes;
+use quorus_proto::v1::{LogLine, StreamEnds};
 
 /// Longest log line, in bytes.
 pub const LOG_LINE_BYTES_MAX: usize = 4 * 1024;
@@ -15,6 +16,10 @@ pub const CUT_MARK: &str = "… [cut]";
 const PART_BYTES: usize = 128 * 1024;
 /// Size of a log line without its text, in bytes, for the limits.
 const LINE_OVERHEAD: usize = 32;
+/// Number of lines of each stream that the failure of an attempt gets if it times out.
+const LAST_LINES: usize = 10;
+/// Longest of these lines, in bytes.
+const LAST_LINE_BYTES_MAX: usize = 512;
 
 /// Cuts a text to `bytes_max`. If it was longer, it then ends with [`CUT_MARK`].
 pub fn cut_with_mark(text: &mut String, bytes_max: usize) {
@@ -85,6 +90,36 @@ impl UnsentLines {
         if let Some(line) = self.sent.take().filter(|_| self.is_empty()) {
             self.keep(*line);
         }
+    }
+}
+
+/// The last lines of the two streams of a command.
+#[derive(Debug, Default)]
+pub(crate) struct LastLines {
+    stdout: VecDeque<String>,
+    stderr: VecDeque<String>,
+}
+
+impl LastLines {
+    pub(crate) fn push(&mut self, line: &LogLine) {
+        let lines = match line.stream.as_str() {
+            "stdout" => &mut self.stdout,
+            "stderr" => &mut self.stderr,
+            _ => return,
+        };
+        if lines.len() == LAST_LINES {
+            lines.pop_front();
+        }
+        let mut text = line.text.clone();
+        cut_with_mark(&mut text, LAST_LINE_BYTES_MAX);
+        lines.push_back(text);
+    }
+
+    /// `None` if the attempt wrote nothing to these streams.
+    pub(crate) fn message(&self, lease: &Bytes) -> Option<StreamEnds> {
+        let text = |lines: &VecDeque<String>| lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
+        let has_lines = !self.stdout.is_empty() || !self.stderr.is_empty();
+        has_lines.then(|| StreamEnds { lease: lease.clone(), stdout: text(&self.stdout), stderr: text(&self.stderr) })
     }
 }
 

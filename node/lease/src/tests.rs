@@ -427,3 +427,21 @@ fn the_end_of_a_log_reaches_the_next_node_before_the_outcome() {
         assert_eq!(actions[1], sent_outcome("a"));
     }
 }
+
+#[test]
+fn each_heartbeat_has_the_last_lines_of_a_command_unless_the_worker_encrypts() {
+    let ends_in = |mut leases: Leases| {
+        leases.registered(s(0), LEASE, INTERVAL);
+        leases.task(s(0), task("a"));
+        for (stream, text) in (1..=12).map(|number| ("stdout", number.to_string())).chain([("stderr", "hangs".to_owned())]) {
+            leases.log(s(0), &lease("a"), quorus_proto::v1::LogLine { stream: stream.to_owned(), text, ..Default::default() });
+        }
+        let first = beat(&leases.tick(s(1))).id;
+        leases.heartbeat_ack(s(1), ack(first, &["a"], &[]));
+        let later = beat(&leases.tick(s(11))).clone();
+        assert_eq!(later.progress, [], "old lines are no progress");
+        later.stream_ends.into_iter().map(|ends| (ends.stdout, ends.stderr)).collect::<Vec<_>>()
+    };
+    assert_eq!(ends_in(Leases::default()), [("3\n4\n5\n6\n7\n8\n9\n10\n11\n12\n".to_owned(), "hangs\n".to_owned())]);
+    assert_eq!(ends_in(Leases::without_last_lines()), []);
+}

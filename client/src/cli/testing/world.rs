@@ -156,6 +156,7 @@ impl<'t> World<'t> {
             behind: &ApprovalsBehind::new(),
             era: 0,
             format: quorus_engine::FORMAT_NEWEST,
+            last_lines: &|_, _| None,
             credits: &mut credits,
         };
         let decision = decide(&self.run, command, &mut context)?;

@@ -1,6 +1,9 @@
 //! Makes one answer of the log lines of all nodes: shortens long logs in their middle, and marks every gap.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
+use quorus_engine::{OutcomeKind, RecordedOutcome, StepId};
 use quorus_proto::v1::StepLogLine;
 
 /// Sorts lines by attempt and position, and shortens them to about `bytes_max`. Each attempt gets an equal share, and keeps
@@ -64,6 +67,28 @@ pub(super) fn gaps(lines: &[StepLogLine]) -> Vec<StepLogLine> {
     gaps
 }
 
+/// The gap at the end of an attempt's log. `None` if its worker has reported the outcome, and so has sent all lines.
+pub(super) fn open_end(step: &StepId, outcome: &RecordedOutcome) -> Option<StepLogLine> {
+    let cause = match outcome.kind {
+        OutcomeKind::TimedOut => "the attempt timed out",
+        OutcomeKind::Abandoned => "the worker was lost",
+        _ => return None,
+    };
+    let text = format!("[… {cause}; later lines may be missing …]");
+    Some(StepLogLine { step: step.to_string(), attempt: outcome.attempt, stream: "gap".to_owned(), text, ..StepLogLine::default() })
+}
+
+/// Gives each open end the place after the last line of its attempt. The lines are in the order that [`fit`] gives them.
+pub(super) fn after_last_lines(lines: &[StepLogLine], open_ends: &[StepLogLine]) -> Vec<StepLogLine> {
+    let ends: BTreeMap<_, _> = open_ends.iter().map(|end| ((&end.step, end.attempt), end)).collect();
+    let placed = lines.chunk_by(is_same_attempt).filter_map(|attempt| {
+        let last = attempt.last()?;
+        let end = ends.get(&(&last.step, last.attempt))?;
+        Some(StepLogLine { stream: end.stream.clone(), text: end.text.clone(), position: last.position.saturating_add(1), ..last.clone() })
+    });
+    placed.collect()
+}
+
 fn is_same_attempt(a: &StepLogLine, b: &StepLogLine) -> bool {
     a.step == b.step && a.attempt == b.attempt
 }
@@ -98,5 +123,15 @@ mod tests {
         assert!((19_000..=20_000).contains(&all.iter().map(size).sum::<usize>()));
         let of_attempt = |lines: &[StepLogLine]| (lines[0].position, lines[lines.len() - 1].position, gaps(lines).len());
         assert_eq!(all.chunk_by(is_same_attempt).map(of_attempt).collect::<Vec<_>>(), [(0, 999, 1), (0, 9, 0), (0, 499, 1)]);
+    }
+
+    #[test]
+    fn the_log_of_an_attempt_whose_worker_was_lost_ends_with_a_gap() {
+        let end = |step: &str, kind| open_end(&step.into(), &RecordedOutcome { kind, ..RecordedOutcome::default() });
+        let ends = [end("a", OutcomeKind::Abandoned), end("b", OutcomeKind::Failed), end("silent", OutcomeKind::TimedOut)];
+        let ends: Vec<_> = ends.into_iter().flatten().collect();
+        let placed = after_last_lines(&[lines("a", 1, [0, 1]), lines("b", 1, [0])].concat(), &ends);
+        let marks: Vec<_> = placed.iter().map(|gap| format!("{} {} {}", gap.step, gap.position, gap.text)).collect();
+        assert_eq!(marks, ["a 2 [… the worker was lost; later lines may be missing …]"]);
     }
 }

@@ -7,6 +7,7 @@ use quorus_node_request::{
     caller,
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
 };
+use quorus_node_state::store::StoreError;
 use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_server::LogService};
 use tonic::{Request, Response, Status, transport::Channel};
 
@@ -15,6 +16,8 @@ use crate::{Api, fan_out::ask_others};
 
 /// Size of the lines in one answer, in bytes.
 const LINES_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Number of attempts whose open ends one node reports. An answer has no room for the lines of more.
+const OPEN_ENDS_MAX: usize = 5_000;
 
 fn client(channel: Channel) -> LogServiceClient<Channel> {
     LogServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -38,9 +41,11 @@ impl LogService for Api {
         };
         let (here, (others, missing_nodes)) = tokio::join!(here, ask_others(&self.context, &request_context, there));
         let (lines, truncated) = here.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))?;
-        let mut answer = v1::GetRunLogsResponse { lines, missing_nodes, truncated };
+        let open_ends = self.open_ends(uid, &message).map_err(|error| errors::internal(&error))?;
+        let mut answer = v1::GetRunLogsResponse { lines, missing_nodes, truncated, open_ends };
         for other in others {
             answer.lines.extend(other.lines);
+            answer.open_ends.extend(other.open_ends);
             answer.truncated |= other.truncated;
         }
         captions::add_to_log_lines(&self.context, uid, &mut answer.lines)?;
@@ -49,7 +54,8 @@ impl LogService for Api {
         // Lines that this node lacks may be on another one. Only the node that asks all can tell.
         if !request_context.forwarded {
             let gaps = log_lines::gaps(&answer.lines);
-            answer.lines.extend(gaps);
+            let ends = log_lines::after_last_lines(&answer.lines, &std::mem::take(&mut answer.open_ends));
+            answer.lines.extend(gaps.into_iter().chain(ends));
         }
         answer.lines.sort_by(|a, b| (a.time_ms, &a.step, a.attempt, a.position).cmp(&(b.time_ms, &b.step, b.attempt, b.position)));
         answer.truncated |= size_limit.cut(&mut answer.lines) > 0;
@@ -58,6 +64,22 @@ impl LogService for Api {
 }
 
 impl Api {
+    /// A gap for each attempt that ended without its worker's report, if this node leads the run's shard.
+    fn open_ends(&self, uid: RunUid, asked: &v1::GetRunLogsRequest) -> Result<Vec<v1::StepLogLine>, StoreError> {
+        let mut ends = Vec::new();
+        for (shard, _) in self.context.led.terms() {
+            let Some(run) = self.context.store(shard).load_run(uid)? else { continue };
+            if !asked.namespace.is_empty() && run.info.namespace != asked.namespace {
+                break;
+            }
+            for (step, state) in run.steps.iter().filter(|(step, _)| asked.step.is_empty() || step.as_str() == asked.step) {
+                ends.extend(state.outcomes.iter().filter_map(|outcome| log_lines::open_end(step, outcome)));
+            }
+        }
+        ends.truncate(OPEN_ENDS_MAX);
+        Ok(ends)
+    }
+
     /// True if the caller may read lines of a run that don't say in which namespace it is, because an older version wrote
     /// them. The caller needs the permission for all namespaces, or this node must know that the run is in the one that the
     /// request names.

@@ -119,6 +119,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let failure = Failure { non_retryable: true, ..failure };
         match state.status {
             StepStatus::Leased => {
+                let failure = Failure { details: (self.context.last_lines)(&instance.id, state.attempt), ..failure };
                 let outcome = Outcome::TimedOut(failure.clone());
                 let (step, attempt) = (instance.id.clone(), state.attempt);
                 self.push(EventKind::AttemptEnded { step, attempt, outcome, retry_at: None, in_doubt: false });

@@ -1,14 +1,16 @@
 //! The dispatcher ends an attempt: its worker is gone, or the attempt ran out of time.
 
 use super::{Decider, reserved, task::complete::is_recorded};
-use crate::{AttemptRef, Outcome, Rejection};
+use crate::{AttemptRef, Failure, Outcome, Rejection};
 
 pub(super) fn abandon(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, reason: &str) -> Result<(), Rejection> {
     end(decider, attempt, Outcome::Abandoned(reason.to_owned()))
 }
 
 pub(super) fn time_out(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, kind: &str) -> Result<(), Rejection> {
-    end(decider, attempt, Outcome::TimedOut(reserved(kind, format!("attempt {} ran out of time", attempt.attempt))))
+    let failure = reserved(kind, format!("attempt {} ran out of time", attempt.attempt));
+    let details = (decider.context.last_lines)(&attempt.step, attempt.attempt);
+    end(decider, attempt, Outcome::TimedOut(Failure { details, ..failure }))
 }
 
 fn end(decider: &mut Decider<'_, '_, '_>, attempt: &AttemptRef, outcome: Outcome) -> Result<(), Rejection> {

@@ -50,6 +50,7 @@ impl Bare {
             behind: &ApprovalsBehind::new(),
             era: 0,
             format: crate::FORMAT_NEWEST,
+            last_lines: &|_, _| None,
             credits: &mut NoCredits,
         };
         let events = decide(&self.run, command, &mut context).unwrap().events;
@@ -349,6 +350,7 @@ fn commands_that_are_decided_together_lead_to_the_same_as_one_after_another() {
             behind: &ApprovalsBehind::new(),
             era: 0,
             format: crate::FORMAT_NEWEST,
+            last_lines: &|_, _| None,
             credits: &mut NoCredits,
         };
         events.extend(decisions.decide(command, &mut context).unwrap().events);

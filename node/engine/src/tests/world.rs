@@ -126,6 +126,7 @@ impl World {
                     behind: &self.behind,
                     era: 0,
                     format: self.format,
+                    last_lines: &|_, _| None,
                     credits,
                 },
             )

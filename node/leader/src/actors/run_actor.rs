@@ -276,6 +276,7 @@ impl RunState {
             behind: &behind,
             era: context.system.era(),
             format: context.system.format().number(),
+            last_lines: &|step, attempt| context.dispatcher.last_lines(run.info().uid, step, attempt),
             credits: draw,
         };
         let (decision, next) = decide_safely(run, command, &mut context)?;

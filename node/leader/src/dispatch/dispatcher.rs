@@ -184,6 +184,11 @@ impl Dispatcher {
 
     // --- Called by run actors.
 
+    /// What the command of an attempt wrote last, as far as its worker has told this leader.
+    pub fn last_lines(&self, uid: quorus_engine::RunUid, step: &quorus_engine::StepId, attempt: u32) -> Option<quorus_engine::Payload> {
+        self.inner.tables.lock().leases.of_step(uid, step).filter(|lease| lease.name.attempt.attempt == attempt)?.last_lines.clone()
+    }
+
     /// Takes a credit for a decision. `None` if other tasks of the sub-queue already wait, if the
     /// queue is paused, if no worker is free, or if the node grants no leases now. `namespace` is that
     /// of the run.

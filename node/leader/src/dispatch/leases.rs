@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_engine::{AttemptRef, Millis, RunUid, StepId, Timestamp, WorkerId};
+use quorus_engine::{AttemptRef, Millis, Payload, RunUid, StepId, Timestamp, WorkerId};
 use tokio::time::Instant;
 
 use super::LeaseName;
@@ -39,6 +39,8 @@ pub struct LeaseEntry {
     pub heartbeat_timeout: Option<Millis>,
     /// When the user's code last made progress.
     pub progress_at: Instant,
+    /// What the attempt's command wrote last, as the details of a failure.
+    pub last_lines: Option<Payload>,
     check_at: Instant,
 }
 
@@ -85,6 +87,7 @@ impl LeaseEntry {
             attempt_deadline,
             heartbeat_timeout,
             progress_at: now,
+            last_lines: None,
             check_at: expires_at,
         }
     }
@@ -185,6 +188,11 @@ impl Leases {
     /// Records that the user's code made progress. Returns false if the lease is unknown.
     pub fn progress(&mut self, uid: RunUid, attempt: &AttemptRef, wall: Timestamp) -> bool {
         self.change(uid, attempt, wall, |entry, now| entry.progress_at = now)
+    }
+
+    /// Replaces the last lines of an attempt.
+    pub fn set_last_lines(&mut self, uid: RunUid, attempt: &AttemptRef, lines: Payload, wall: Timestamp) {
+        self.change(uid, attempt, wall, |entry, _| entry.last_lines = Some(lines));
     }
 
     /// Detaches leases from a session whose stream closed while its gateway is still linked. The

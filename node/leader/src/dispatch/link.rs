@@ -81,6 +81,10 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         }
     }
     let (mut renewed, unknown) = dispatcher.renew(key, &names);
+    for ends in renew.stream_ends {
+        let Some(name) = LeaseName::decode(&ends.lease) else { continue };
+        dispatcher.set_last_lines(key, &name, Payload::json(&serde_json::json!({"stdout": ends.stdout, "stderr": ends.stderr})));
+    }
     let mut with_checkpoint = BTreeSet::new();
     for progress in renew.progress {
         let Some(name) = LeaseName::decode(&progress.lease) else { continue };

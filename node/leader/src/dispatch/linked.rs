@@ -3,7 +3,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use quorus_engine::{Command, Outcome};
+use quorus_engine::{Command, Outcome, Payload};
 use quorus_proto::peer::{self, link_response::Message};
 use tokio_util::sync::CancellationToken;
 
@@ -184,6 +184,15 @@ impl Dispatcher {
         let wall = self.inner.clock.now();
         let mut tables = self.inner.tables.lock();
         tables.is_held_by(key, name) && tables.leases.progress(name.uid, &name.attempt, wall)
+    }
+
+    /// Keeps what the command of an attempt wrote last, if the session's worker holds the lease.
+    pub(super) fn set_last_lines(&self, key: SessionKey, name: &LeaseName, lines: Payload) {
+        let wall = self.inner.clock.now();
+        let mut tables = self.inner.tables.lock();
+        if tables.is_held_by(key, name) {
+            tables.leases.set_last_lines(name.uid, &name.attempt, lines, wall);
+        }
     }
 }
 

@@ -135,12 +135,19 @@ impl Leases {
         for lease in left {
             self.heartbeat_by(lease, now);
         }
+        let ends = leases.iter().filter_map(|lease| self.held.get(lease)?.last_lines.message(lease));
+        let stream_ends = ends
+            .map_while(|ends| {
+                room = room.checked_sub(ends.lease.len() + ends.stdout.len() + ends.stderr.len())?;
+                Some(ends)
+            })
+            .collect();
         self.last_beat += 1;
         // Forget answered heartbeats that are older than a lease. Newer heartbeats have asked about
         // their leases again.
         self.beats.retain(|_, beat| beat.awaited || beat.sent_at + self.lease > now);
         self.beats.insert(self.last_beat, beat);
-        Some(send(Message::Heartbeat(Heartbeat { id: self.last_beat, leases, progress })))
+        Some(send(Message::Heartbeat(Heartbeat { id: self.last_beat, leases, progress, stream_ends })))
     }
 
     /// How long a node may leave a heartbeat unanswered before the worker connects to another one.

@@ -97,6 +97,7 @@ impl Migration {
             behind: &behind,
             era: 0,
             format: context.system.format().number(),
+            last_lines: &|_, _| None,
             credits: &mut NoCredits,
         };
         let decided = decide(&run, command, &mut inputs).map(drop);

@@ -477,3 +477,36 @@ async fn people_see_a_failed_command_and_the_end_of_what_it_wrote() {
     assert!(log.contains(&format!("{:0100}\n", 1)) && log.contains("are left out …]\n"));
     shows(&cluster, &["runs", "why", "r"], &["08000\n  stdout | FATAL\n  stderr | nospace\n"]);
 }
+
+const HANGING: &str = r#"
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: hanging}
+spec:
+  steps:
+    - id: attempt
+      task: {type: exec}
+      with: {command: "echo wait''ing; echo lock''ed >&2; sleep 600"}
+      attempt_timeout: 6s
+      retry: {max_attempts: 1}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_lines_of_a_command_that_timed_out_need_no_log() {
+    let cluster = Cluster::start_with(1, &[]).await;
+    let client = cluster.client();
+    let revision = apply(&client, HANGING).await;
+    apply(&client, &HANGING.replace("hanging", "hanging-step").replace("attempt_timeout: 6s", "timeout: 8s")).await;
+    let _worker = Running(quorus(&cluster).args(["worker", "exec"]).spawn().unwrap());
+    start(&client, "hanging", "attempt", revision).await;
+    until_step(&cluster, "attempt", "attempt", StepStatus::Leased).await;
+    start(&client, "hanging-step", "step", revision).await;
+    for run in ["attempt", "step"] {
+        until_status(&cluster, run, RunStatus::Failed).await;
+        shows(&cluster, &["runs", "logs", run], &["waiting", "[… the attempt timed out; later lines may be missing …]"]);
+    }
+    std::fs::remove_dir_all(cluster.data(1).join("logs")).unwrap();
+    for (run, cause) in [("attempt", "QuorusAttemptTimeout"), ("step", "QuorusStepTimeout")] {
+        shows(&cluster, &["runs", "why", run], &[cause, "  stdout | waiting\n  stderr | locked\n"]);
+    }
+}

@@ -90,7 +90,13 @@ impl Foreign {
     /// Sends a heartbeat with a checkpoint of a task, and returns the node's answer.
     pub async fn beats(&mut self, task: &v1::Task, checkpoint: v1::Payload) -> v1::HeartbeatAck {
         let progress = vec![v1::TaskProgress { lease: task.lease.clone(), checkpoint: Some(checkpoint), ..Default::default() }];
-        self.say(work_request::Message::Heartbeat(v1::Heartbeat { id: 1, leases: vec![task.lease.clone()], progress })).await;
+        self.say(work_request::Message::Heartbeat(v1::Heartbeat {
+            id: 1,
+            leases: vec![task.lease.clone()],
+            progress,
+            ..Default::default()
+        }))
+        .await;
         self.next(|message| if let Message::HeartbeatAck(ack) = message { Some(ack) } else { None }).await
     }
 }
@@ -145,7 +151,7 @@ async fn a_checkpoint_that_can_not_be_kept_is_refused_and_the_one_before_it_stay
     let task = one(&client, &mut worker, "r").await;
     let beat = |id, checkpoint| {
         let progress = vec![v1::TaskProgress { lease: task.lease.clone(), checkpoint: Some(checkpoint), ..Default::default() }];
-        work_request::Message::Heartbeat(v1::Heartbeat { id, leases: vec![task.lease.clone()], progress })
+        work_request::Message::Heartbeat(v1::Heartbeat { id, leases: vec![task.lease.clone()], progress, ..Default::default() })
     };
     let acknowledged = |message| match message {
         Message::CheckpointRefused(refused) => Some((refused.heartbeat_id, refused.reason)),

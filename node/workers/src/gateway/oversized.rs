@@ -271,7 +271,8 @@ mod tests {
     fn what_is_no_outcome_passes_to_be_refused() {
         let checkpoint = Some(Payload { data: vec![b'1'; 2 * LONGEST].into(), encoding: String::new() });
         let progress = vec![TaskProgress { lease: "a".into(), checkpoint, ..TaskProgress::default() }];
-        let stream = framed(work_request::Message::Heartbeat(Heartbeat { id: 1, leases: vec!["a".into()], progress }));
+        let stream =
+            framed(work_request::Message::Heartbeat(Heartbeat { id: 1, leases: vec!["a".into()], progress, ..Default::default() }));
         for piece in [3, 5000, stream.len()] {
             assert!(passed(&stream, piece) == stream, "in pieces of {piece}");
         }

@@ -55,6 +55,9 @@ pub(super) fn outcome(outcome: v1::TaskOutcome) -> (v1::TaskOutcome, Option<v1::
     (v1::TaskOutcome { lease, result, usage }, refused)
 }
 
+/// Longest end of a stream in a heartbeat, in bytes.
+const STREAM_END_BYTES_MAX: usize = 8 * 1024;
+
 /// Removes from a heartbeat what can't be stored. Returns the refusals of checkpoints.
 pub(super) fn heartbeat(heartbeat: &mut v1::Heartbeat) -> Vec<v1::CheckpointRefused> {
     let mut refused = Vec::new();
@@ -68,6 +71,10 @@ pub(super) fn heartbeat(heartbeat: &mut v1::Heartbeat) -> Vec<v1::CheckpointRefu
             progress.checkpoint = None;
             refused.push(refusal(&progress.lease, heartbeat.id, &fault));
         }
+    }
+    for ends in &mut heartbeat.stream_ends {
+        cut_with_mark(&mut ends.stdout, STREAM_END_BYTES_MAX);
+        cut_with_mark(&mut ends.stderr, STREAM_END_BYTES_MAX);
     }
     refused
 }
@@ -193,7 +200,7 @@ mod tests {
             logs: vec![v1::LogLine { text: "x".repeat(1_000_000), ..v1::LogLine::default() }],
         };
         let progress = vec![progress("a", large()), progress("b", payload("[1]")), progress("c", payload("[NaN]"))];
-        let mut beat = v1::Heartbeat { id: 7, leases: vec!["a".into(), "b".into(), "c".into()], progress };
+        let mut beat = v1::Heartbeat { id: 7, leases: vec!["a".into(), "b".into(), "c".into()], progress, ..Default::default() };
         let refused: Vec<_> = heartbeat(&mut beat).into_iter().map(|one| (one.lease, one.heartbeat_id, one.reason)).collect();
         assert_eq!(refused, [("a".into(), 7, "PAYLOAD_TOO_LARGE".to_owned()), ("c".into(), 7, "INVALID_ARGUMENT".to_owned())]);
         assert_eq!(beat.progress.iter().map(|one| one.checkpoint.is_some()).collect::<Vec<_>>(), [false, true, false]);

@@ -89,7 +89,7 @@ mod tests {
         let line =
             |number: u32, text: &str| v1::StepLogLine { step: "build".into(), attempt: number, text: text.into(), ..Default::default() };
         let mut lines = vec![line(1, "first <b>"), line(2, "second")];
-        let answer = v1::GetRunLogsResponse { lines: lines.clone(), missing_nodes: vec![3], truncated: false };
+        let answer = v1::GetRunLogsResponse { lines: lines.clone(), missing_nodes: vec![3], ..Default::default() };
         let text = list(&Params::default(), &answer).into_string();
         assert!(text.find("first &lt;b&gt;") < text.find("second") && text.contains("build#2") && text.contains("Node 3"), "{text}");
         lines.extend((0..2000).map(|number| line(number, &"x".repeat(1000))));

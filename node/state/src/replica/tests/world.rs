@@ -220,6 +220,7 @@ impl World {
             behind: &ApprovalsBehind::new(),
             era: 0,
             format: self.format.number(),
+            last_lines: &|_, _| None,
             credits: &mut SomeCredits(op.variant),
         };
         let Ok(decision) = decide(run, &command, &mut context) else { return };

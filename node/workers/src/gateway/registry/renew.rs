@@ -88,6 +88,10 @@ impl WorkerRegistry {
             renew.leases.push(lease);
             renew.progress.push(progress);
         }
+        for ends in heartbeat.stream_ends {
+            let Some(leader) = self.leader_of(&ends.lease) else { continue };
+            parts.with_room(leader, ends.encoded_len() + FRAME_BYTES).stream_ends.push(ends);
+        }
         for (leader, parts) in parts.by_leader {
             for part in parts {
                 self.tell(leader, Message::Renew(part.renew));
