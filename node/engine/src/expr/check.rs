@@ -28,6 +28,8 @@ pub(crate) trait Steps {
     fn input_schema(&self) -> Option<&serde_json::Value>;
     /// Notes that an expression reads this flag of an output, and so allows the cut that the flag tells of.
     fn allow_cut(&self, _output: Root, _flag: &'static str) {}
+    /// Notes that an expression reads this member of a step's output.
+    fn note_member(&self, _step: usize, _member: &str) {}
     /// The constants of the workflow. `None` where expressions can't read any.
     fn constants(&self) -> Option<&Constants> {
         None
@@ -185,6 +187,9 @@ impl Checker<'_> {
         };
         let Some((path, constant)) = found else { return Expr::Literal(LiteralValue::Null) };
         self.check_schema(id, &path, presence);
+        if let (Root::Output(step), Some(Segment::Key(member))) = (path.root, path.segments.first()) {
+            self.steps.note_member(step, member);
+        }
         if path.root == Root::This {
             match path.segments.first() {
                 Some(Segment::Key(field)) if field == "output" && presence => self.output_guarded = true,

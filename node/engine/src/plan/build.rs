@@ -36,6 +36,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     let output = definition.output.as_ref().map(|output| compiler.template(&end, ".output", output));
     let concurrency = compiler.concurrency();
     let allowed_cuts = compiler.allowed_cuts();
+    let since_format_4 = compiler.since_format_4();
     let Compiler { mut problems, reads, extension, .. } = compiler;
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
@@ -75,6 +76,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         on_attention: flat.on_attention.clone(),
         warnings: problems,
         extension,
+        since_format_4,
         output,
         allowed_cuts,
         by_id: ids,

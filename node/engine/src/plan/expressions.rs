@@ -1,6 +1,6 @@
 //! Compiles the expressions of a definition, and converts their flaws to problems.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 
 use serde_json::Value;
@@ -22,6 +22,7 @@ struct Ids<'d> {
     constants: Constants,
     hinted: Cell<usize>,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
+    since_format_4: OnceCell<String>,
 }
 
 impl Steps for Ids<'_> {
@@ -49,6 +50,13 @@ impl Steps for Ids<'_> {
 
     fn allow_cut(&self, output: Root, flag: &'static str) {
         self.allowed_cuts.borrow_mut().insert((output, flag));
+    }
+
+    fn note_member(&self, step: usize, member: &str) {
+        let step = self.flat.vertices[step].step().filter(|step| step.output_schema.is_none());
+        if step.and_then(|step| step.kind.as_ref()).is_some_and(|kind| outputs::came_with_format_4(kind, member)) {
+            self.since_format_4.get_or_init(|| format!("`output.{member}`"));
+        }
     }
 
     fn constants(&self) -> Option<&Constants> {
@@ -92,8 +100,14 @@ pub(super) struct Compiler<'d> {
 
 impl<'d> Compiler<'d> {
     pub(super) fn new(definition: &'d Definition, flat: &'d Flat<'d>, problems: Vec<Problem>) -> Self {
-        let ids =
-            Ids { definition, flat, constants: shared(&definition.constants), hinted: Cell::new(0), allowed_cuts: RefCell::default() };
+        let ids = Ids {
+            definition,
+            flat,
+            constants: shared(&definition.constants),
+            hinted: Cell::new(0),
+            allowed_cuts: RefCell::default(),
+            since_format_4: OnceCell::new(),
+        };
         Self {
             definition,
             flat,
@@ -109,6 +123,16 @@ impl<'d> Compiler<'d> {
     /// The outputs whose cut the compiled expressions allow, each with the flag that they read.
     pub(super) fn allowed_cuts(&self) -> BTreeSet<(Root, &'static str)> {
         self.ids.allowed_cuts.take()
+    }
+
+    /// Notes something that was a mistake before format 4.
+    pub(super) fn needs_format_4(&self, what: &str) {
+        self.ids.since_format_4.get_or_init(|| what.to_owned());
+    }
+
+    /// The first thing that was noted so.
+    pub(super) fn since_format_4(&self) -> Option<String> {
+        self.ids.since_format_4.get().cloned()
     }
 
     /// Compiles a CEL expression. `below` is its path relative to `at`, such as `.if`.

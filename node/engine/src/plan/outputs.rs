@@ -22,7 +22,7 @@ static HTTP: LazyLock<Value> = LazyLock::new(|| {
 static GATE: LazyLock<Value> = LazyLock::new(|| {
     json!({
         "type": "object",
-        "properties": {"values": {"type": "object", "additionalProperties": {"type": "number"}}},
+        "properties": {"values": {"type": "object", "additionalProperties": {"type": "number"}}, "warnings": {"type": "array"}},
         "additionalProperties": false,
     })
 });
@@ -51,4 +51,9 @@ pub(super) fn schema(kind: &Kind) -> Option<&'static Value> {
         | Kind::Emit(_)
         | Kind::Fail(_) => None,
     }
+}
+
+/// True if it was a mistake to read this member of the output before format 4.
+pub(super) fn came_with_format_4(kind: &Kind, member: &str) -> bool {
+    matches!((kind, member), (Kind::Http(_), "body_encoding" | "hidden_headers") | (Kind::Gate(_), "warnings"))
 }

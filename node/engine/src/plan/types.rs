@@ -53,6 +53,8 @@ pub struct Plan {
     pub warnings: Vec<Problem>,
     /// The first function that an expression calls and that is not one of CEL's standard functions.
     pub extension: Option<&'static str>,
+    /// The first thing in an expression that was a mistake before format 4, such as "a secret in `body`".
+    pub since_format_4: Option<String>,
     pub(crate) output: Option<Template>,
     /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.
     pub(crate) allowed_cuts: BTreeSet<(Root, &'static str)>,

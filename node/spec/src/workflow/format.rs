@@ -3,7 +3,7 @@
 //! An older program would drop a field that it does not know, and execute another workflow than the one that was applied.
 //! It could not plan a workflow that calls a function which it does not know.
 
-use prost_reflect::{DynamicMessage, FieldDescriptor, Value as Wire};
+use prost_reflect::{DynamicMessage, Value as Wire};
 use quorus_proto::v1::Workflow;
 
 use crate::{
@@ -31,36 +31,21 @@ impl NeededFormat {
 pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
     let mut message = DynamicMessage::new(schema::workflow());
     message.transcode_from(workflow).ok()?;
-    let extension = check(workflow).0.and_then(|plan| plan.extension);
-    in_message(&message).max(extension.map(NeededFormat::of_extension))
+    let plan = check(workflow).0;
+    let extension = plan.as_ref().and_then(|plan| plan.extension).map(NeededFormat::of_extension);
+    let in_expression = plan.and_then(|plan| plan.since_format_4.clone()).map(|feature| NeededFormat { format: 4, feature });
+    in_message(&message).max(extension).max(in_expression)
 }
 
 fn in_message(message: &DynamicMessage) -> Option<NeededFormat> {
     let needs = message.fields().flat_map(|(field, value)| {
         let since = comments::of_field(&field).rsplit_once("Since format ").and_then(|(_, rest)| rest.strip_suffix('.')?.parse().ok());
-        [
-            since.map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) }),
-            in_value(value),
-            secret_in_body(&field, value),
-        ]
+        [since.map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) }), in_value(value)]
     });
     needs.flatten().max()
 }
 
-/// Before format 4, a secret in the body of a request was a mistake.
-fn secret_in_body(field: &FieldDescriptor, value: &Wire) -> Option<NeededFormat> {
-    let json = value.as_message().filter(|_| field.full_name() == "quorus.v1.HttpStep.body")?.get_field_by_name("json")?;
-    let text = json.as_str()?.replace("$${", "").replace("\\n", " ").replace("\\t", " ");
-    let has_secret = text.split("${").skip(1).any(|expression| expression.trim_start().starts_with("secrets"));
-    has_secret.then(|| NeededFormat { format: 4, feature: "a secret in `body`".to_owned() })
-}
-
 fn in_value(value: &Wire) -> Option<NeededFormat> {
-    if let Some(text) = value.as_str() {
-        // Before format 4, it was a mistake to read these members of the output of an `http` step.
-        let member = ["body_encoding", "hidden_headers"].into_iter().find(|member| text.contains(member) && text.contains("output"))?;
-        return Some(NeededFormat { format: 4, feature: format!("`output.{member}`") });
-    }
     if let Some(values) = value.as_list() {
         return values.iter().filter_map(in_value).max();
     }

@@ -257,4 +257,8 @@ fn what_older_nodes_refuse_in_a_request_waits_for_format_4() {
     assert_eq!(needs("{id: a, http: {url: 'http://x', headers: {a: '${secrets.a}'}, body: ['$${secrets.a}', '${input.secrets}']}}"), None);
     let reader = "{id: a, http: {url: 'http://x'}}, {id: b, needs: [a], set: '${has(steps.a.output.body_encoding)}'}";
     assert_eq!(needs(reader).unwrap(), "`output.body_encoding`");
+    let gate = "{id: a, gate: {queries: {up: {prometheus: {url: 'http://x', query: up}}}, condition: 'values.up > 0.0'}}";
+    let reader = "{id: b, needs: [a], set: '${has(steps.a.output.warnings)}'}";
+    assert_eq!(needs(&format!("{gate}, {reader}")).unwrap(), "`output.warnings`");
+    assert_eq!(needs(&format!("{{id: a, task: {{type: lint}}}}, {reader}")), None, "the output of a task could always have this member");
 }

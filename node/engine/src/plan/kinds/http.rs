@@ -60,7 +60,12 @@ impl Compiler<'_> {
         }
         if let Some(body) = &http.body {
             self.check_body(&path, http);
+            let elsewhere = std::mem::take(&mut self.secrets);
             members.push(("body".to_owned(), self.template(&at.with_secrets(), ".http.body", body)));
+            if self.secrets.computed || !self.secrets.names.is_empty() {
+                self.needs_format_4("a secret in `body`");
+            }
+            self.secrets.extend(elsewhere);
         }
         if http.answer_encoding.contains("${") {
             self.problems.push(no_expression(&format!("{path}.answer_encoding"), "the encoding of the answer"));
