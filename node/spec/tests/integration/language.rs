@@ -246,6 +246,7 @@ fn nesting_and_size_are_bounded() {
 fn queries_forms_and_bodies_are_checked() {
     only("wrong-type", "{steps: [{id: a, http: {url: 'http://x', query: «a=1»}}]}");
     only("wrong-type", "{steps: [{id: a, http: {url: 'http://x', form: {«a»: {b: 1}}}}]}");
+    only("invalid-encoding", "{steps: [{id: a, http: {url: 'http://x', answer_encoding: «windos-1252»}}]}");
     only("more-than-one", "{steps: [{id: a, http: {url: 'http://x', body: 1, «form»: {a: 1}}}]}");
     only("value-not-encoded", r#"{steps: [{id: a, http: {url: 'http://x', body: «'{"a": "${input.a}"}'»}}]}"#);
 }

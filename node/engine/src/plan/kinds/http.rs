@@ -69,6 +69,9 @@ impl Compiler<'_> {
         }
         if http.answer_encoding.contains("${") {
             self.problems.push(no_expression(&format!("{path}.answer_encoding"), "the encoding of the answer"));
+        } else if !is_encoding(&http.answer_encoding) {
+            let message = format!("`{}` is not the name of a charset", http.answer_encoding.escape_debug());
+            self.error(format!("{path}.answer_encoding"), "invalid-encoding", message, "for example windows-1252, or base64 for the bytes");
         }
         members.extend((!http.answer_encoding.is_empty()).then(|| literal("answer_encoding", json!(http.answer_encoding))));
         members.extend(http.keep_credentials.then(|| literal("keep_credentials", json!(true))));
@@ -144,6 +147,10 @@ impl Compiler<'_> {
 
 pub(super) fn literal(key: &str, value: Value) -> (String, Template) {
     (key.to_owned(), Template::Literal(value))
+}
+
+fn is_encoding(name: &str) -> bool {
+    matches!(name, "" | "base64") || encoding_rs::Encoding::for_label_no_replacement(name.as_bytes()).is_some()
 }
 
 fn is_url(text: &str) -> bool {
