@@ -82,8 +82,10 @@ fn effect(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Optio
     if state.end_seq > 0 && (step.compensation.is_some() || !step.kind.is_container()) {
         return Some(Effect::Undoable);
     }
-    // A gate only reads.
-    let acts = matches!(step.kind, PlannedKind::Task(_) | PlannedKind::Workflow(_)) && step.kind.name() != "gate";
+    let acts = match &step.kind {
+        PlannedKind::Task(task) => !task.only_reads,
+        kind => matches!(kind, PlannedKind::Workflow(_)),
+    };
     match state.status {
         StepStatus::Succeeded if acts => Some(Effect::Done),
         _ => (acts && state.in_doubt).then_some(Effect::InDoubt),
@@ -92,17 +94,20 @@ fn effect(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use quorus_engine::{CompensationDefinition, Definition, Kind, RunHead, RunInfo, StepDefinition, TaskDefinition, Timestamp, plan};
+    use quorus_engine::{
+        CompensationDefinition, Definition, HttpDefinition, Kind, RunHead, RunInfo, StepDefinition, TaskDefinition, Timestamp, plan,
+    };
 
     use super::*;
 
     /// The lines for a release whose last step has failed. `undoing` has the status of each compensation that has begun.
     fn told(status: RunStatus, compensation: Compensation, undoing: &[(&str, StepStatus)]) -> Vec<String> {
         let task = || Some(Kind::Task(TaskDefinition { task_type: "t".into(), ..TaskDefinition::default() }));
-        let ids = [("build", false), ("migrate", true), ("canary", true), ("check", false)];
+        let ids = [("look", false), ("build", false), ("migrate", true), ("canary", true), ("check", false)];
         let step = |(id, undoes): (&str, bool)| {
             let compensate = undoes.then(|| Box::new(CompensationDefinition { kind: task(), ..CompensationDefinition::default() }));
-            StepDefinition { id: id.into(), kind: task(), compensate, ..StepDefinition::default() }
+            let get = Kind::Http(HttpDefinition { url: "http://localhost/version".into(), ..HttpDefinition::default() });
+            StepDefinition { id: id.into(), kind: if id == "look" { Some(get) } else { task() }, compensate, ..StepDefinition::default() }
         };
         let plan = plan(&Definition { name: "release".into(), steps: ids.map(step).into(), ..Definition::default() }).unwrap();
         let head = RunHead { status, compensation, ..RunHead::default() };

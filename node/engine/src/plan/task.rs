@@ -33,6 +33,8 @@ pub struct PlannedTask {
     pub pools: Vec<PlannedPool>,
     /// Set if nodes execute the task themselves.
     pub builtin: Option<BuiltIn>,
+    /// True for gates, and for requests such as GET. They leave nothing that could be undone.
+    pub only_reads: bool,
     /// The secrets that `with` refers to. No other markers are replaced.
     pub secrets: SecretReferences,
     pub(crate) with: Option<Template>,

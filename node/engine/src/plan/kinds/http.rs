@@ -22,11 +22,6 @@ impl Compiler<'_> {
             let message = format!("`{}` is not an HTTP method", http.method.escape_debug());
             self.error(format!("{path}.method"), "invalid-method", message, "for example GET, POST, PUT or DELETE");
         }
-        let method = match (http.method.as_str(), http.body.as_ref().or(http.form.as_ref())) {
-            ("", None) => "GET".to_owned(),
-            ("", Some(_)) => "POST".to_owned(),
-            (method, _) => method.to_ascii_uppercase(),
-        };
         for (index, status) in http.expect.iter().enumerate() {
             if !is_status(status) {
                 let message = format!("`{}` is not an HTTP status", status.escape_debug());
@@ -44,7 +39,7 @@ impl Compiler<'_> {
         }
         let expect = if http.expect.is_empty() { json!(["2xx"]) } else { json!(http.expect) };
         let mut members = vec![
-            literal("method", json!(method)),
+            literal("method", json!(method(http))),
             ("url".to_owned(), self.url(at, ".http.url", &http.url)),
             ("headers".to_owned(), self.headers(at, ".http.headers", &http.headers)),
             literal("expect", expect),
@@ -147,6 +142,19 @@ impl Compiler<'_> {
 
 pub(super) fn literal(key: &str, value: Value) -> (String, Template) {
     (key.to_owned(), Template::Literal(value))
+}
+
+/// True if the request has a method that changes nothing, by the rules of HTTP.
+pub(super) fn only_reads(http: &HttpDefinition) -> bool {
+    matches!(method(http).as_str(), "GET" | "HEAD" | "OPTIONS")
+}
+
+fn method(http: &HttpDefinition) -> String {
+    match (http.method.as_str(), http.body.as_ref().or(http.form.as_ref())) {
+        ("", None) => "GET".to_owned(),
+        ("", Some(_)) => "POST".to_owned(),
+        (method, _) => method.to_ascii_uppercase(),
+    }
 }
 
 fn is_encoding(name: &str) -> bool {

@@ -50,7 +50,10 @@ impl Compiler<'_> {
             Kind::Task(task) => Some(PlannedKind::Task(Box::new(self.task(at, task, around)))),
             Kind::Http(http) => {
                 let with = self.http(at, http);
-                Some(PlannedKind::Task(Box::new(self.builtin(BuiltIn::Http, with, around))))
+                Some(PlannedKind::Task(Box::new(PlannedTask {
+                    only_reads: http::only_reads(http),
+                    ..self.builtin(BuiltIn::Http, with, around)
+                })))
             }
             Kind::Gate(gate) => {
                 let with = self.gate(at, "gate", gate, None);
@@ -89,6 +92,7 @@ impl Compiler<'_> {
             selectors: std::collections::BTreeMap::new(),
             pools: Vec::<PlannedPool>::new(),
             builtin: Some(builtin),
+            only_reads: builtin == BuiltIn::Gate,
             secrets: std::mem::take(&mut self.secrets),
             with: Some(with),
         }

@@ -49,6 +49,7 @@ impl Compiler<'_> {
             selectors: task.selectors.clone(),
             pools,
             builtin: None,
+            only_reads: false,
             secrets: std::mem::take(&mut self.secrets),
             with,
         }
