@@ -232,3 +232,16 @@ prometheus:
     let requests = ask(address, "GET", "/_stub/requests");
     assert_eq!(requests.matches(r#""path":"/x/1""#).count(), 2, "{requests}");
 }
+
+#[test]
+fn the_trace_of_a_failed_test_has_the_names_of_items() {
+    let workflow = "api_version: quorus/v1
+kind: Workflow
+metadata: {name: patch}
+spec: {steps: [{id: hosts, for_each: {in: [web-1, db-1], steps: [{id: reboot, task: {type: reboot}}]}}]}
+";
+    let tests = "api_version: quorus/v1\nkind: WorkflowTest\ntests: [{name: fails, expect: {status: failed}}]\n";
+    let folder = folder(&[("patch.yaml", workflow), ("patch.test.yaml", tests)]);
+    let (code, _, stderr) = quorus(&["test", "."], folder.path());
+    assert!(code == 1 && stderr.contains("hosts[1].reboot (db-1) "), "{stderr}");
+}

@@ -207,7 +207,7 @@ fn play(text: &Text<'_>, case: &Case, plan: &Arc<Plan>, folder: &Path) -> Result
         .map(|mismatch| text.diagnostic("not-as-expected", Some(mismatch.at), mismatch.message.as_str(), &mismatch.label))
         .collect();
     let head = world.run.head();
-    let mut trace = world.trace.lines(LINES_MAX);
+    let mut trace = world.trace.lines(&world.run, LINES_MAX);
     if !head.status.is_final() {
         let waiting: Vec<_> = world.waiting().into_iter().map(|(step, status)| format!("{step} ({})", status.name())).collect();
         trace.push_str(&format!("  and now nothing more happens; the run waits for: {}\n", waiting.join(", ")));

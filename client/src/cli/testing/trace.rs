@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorus_engine::{Event, EventKind, Failure, Outcome, RunStatus, SkipCause, StepId, Timestamp};
+use quorus_engine::{Audience, Captions, Event, EventKind, Failure, Outcome, Run, RunStatus, SkipCause, StepId, Timestamp};
 
 use crate::cli::text;
 
@@ -18,8 +18,16 @@ pub(crate) struct Trace {
     /// Steps that were compensated, and whose compensation was not restarted since.
     compensating: Vec<String>,
     /// A line for each event, for people.
-    lines: Vec<String>,
+    lines: Vec<Line>,
     started_at: Timestamp,
+}
+
+#[derive(Debug)]
+struct Line {
+    time: Timestamp,
+    /// A step, or "run".
+    about: String,
+    what: String,
 }
 
 impl Trace {
@@ -133,17 +141,18 @@ impl Trace {
     }
 
     fn line(&mut self, event: &Event, about: &str, what: &str) {
-        let mut line = String::new();
-        let _ = write!(line, "+{:<8} {about:<24} {what}", since(self.started_at, event.time));
-        self.lines.push(line);
+        self.lines.push(Line { time: event.time, about: about.to_owned(), what: what.to_owned() });
     }
 
     /// The recorded lines as text. If there are more than `max`, only the last ones.
-    pub(crate) fn lines(&self, max: usize) -> String {
+    pub(crate) fn lines(&self, run: &Run, max: usize) -> String {
+        let entry = |id: &StepId| run.step(id).cloned();
+        let captions = Captions::new(run.plan(), run.info(), run.head(), &entry, Audience::default());
         let left_out = self.lines.len().saturating_sub(max);
         let mut text = if left_out > 0 { format!("  ... {left_out} lines before\n") } else { String::new() };
-        for line in &self.lines[left_out..] {
-            let _ = writeln!(text, "  {line}");
+        for Line { time, about, what } in &self.lines[left_out..] {
+            let about = quorus_spec::text::named(about, &captions.item_name_at(about, *time));
+            let _ = writeln!(text, "  +{:<8} {about:<24} {what}", since(self.started_at, *time));
         }
         text
     }
