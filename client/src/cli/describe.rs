@@ -13,8 +13,6 @@ use super::{
 
 /// Longest value that is shown, in characters.
 const VALUE_MAX: usize = 200;
-/// A node answers with at most this many entries for items and for the steps in them.
-const INSTANCES_MAX: usize = 1_000;
 
 pub(crate) fn run(run: &Run) -> String {
     let duration = between(run.started_at.as_ref(), Some(&run.ended_at.unwrap_or_else(now))).map(span).unwrap_or_default();
@@ -52,8 +50,8 @@ pub(crate) fn run(run: &Run) -> String {
     ]);
     let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], tree::ordered(&run.steps).into_iter().map(step));
     let _ = write!(text, "\n{steps}");
-    if run.steps.iter().filter(|step| step.step.contains('[')).count() >= INSTANCES_MAX {
-        let _ = writeln!(text, "Only {INSTANCES_MAX} entries of items are listed; `quorus runs items` lists all items of a loop.");
+    if run.item_steps_left_out > 0 {
+        let _ = writeln!(text, "and {} more entries of items; `quorus runs items` lists all items of a loop", run.item_steps_left_out);
     }
     text.push_str(&commands(run));
     text

@@ -61,7 +61,7 @@ pub(crate) fn show_run(context: &ServiceContext, store: &ShardStore, shard: Grou
     let mut wire = to_proto::run_summary(shard, &run.info, &run.head);
     wire.input = Some(write_only::shown_input(&plan, &run.info.input));
     wire.output = run.head.output.as_ref().map(to_proto::payload);
-    wire.steps = steps::steps(&plan, run);
+    (wire.steps, wire.item_steps_left_out) = steps::steps(&plan, run);
     wire.undone = steps::undone(&plan, run);
     wire.unread = to_proto::unread(&run.signals);
     wire.budget = plan.budget.as_ref().map(|budget| used_budget(context, budget, run)).transpose()?;

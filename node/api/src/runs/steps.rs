@@ -16,8 +16,9 @@ use super::captions;
 /// Maximum number of entries for items and for steps in them in one response.
 const INSTANCES_MAX: usize = 1_000;
 
-/// Returns the steps of a run in plan order, followed by the instances in items and iterations.
-pub(crate) fn steps(plan: &Plan, run: &LoadedRun) -> Vec<v1::StepState> {
+/// Returns the steps of a run in plan order, followed by the instances in items and iterations. Also returns how many
+/// instances are left out.
+pub(crate) fn steps(plan: &Plan, run: &LoadedRun) -> (Vec<v1::StepState>, u32) {
     let view = StepsView { plan, run, items: count_items(run) };
     let of_plan = plan.steps.iter().filter(|step| !view.is_repeated(step)).map(|step| view.step(&step.id, step));
     let mut steps: Vec<_> = of_plan.collect();
@@ -27,10 +28,11 @@ pub(crate) fn steps(plan: &Plan, run: &LoadedRun) -> Vec<v1::StepState> {
     };
     let mut instances: Vec<_> = run.steps.iter().filter(|(id, state)| shown(id, state)).map(|(id, _)| id).collect();
     instances.sort_by_cached_key(|id| natural(id));
+    let left_out = u32::try_from(instances.len().saturating_sub(INSTANCES_MAX)).unwrap_or(u32::MAX);
     instances.truncate(INSTANCES_MAX);
     steps.extend(instances.into_iter().filter_map(|id| view.instance(id)));
     captions::add_to_steps(plan, run, &mut steps);
-    steps
+    (steps, left_out)
 }
 
 /// Returns the steps after `shown`, the last step of an earlier page. That step may be missing now,

@@ -197,3 +197,23 @@ async fn a_run_gets_its_defaults_and_people_read_names_and_questions() {
     let causes: Vec<_> = why.run_reasons.iter().filter(|reason| reason.starts_with("step ")).collect();
     assert!(causes.len() == 1 && causes[0].starts_with("step ask failed"), "the tolerated item is no cause: {causes:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_say_how_many_waiting_items_they_leave_out() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let workflow = "api_version: quorus/v1
+kind: Workflow
+metadata: {name: sleepers}
+spec: {steps: [{id: all, for_each: {in: '${range(510)}', max_parallel: 510, steps: [{id: sleep, wait: {for: 1h}}]}}]}
+";
+    start(&client, "sleepers", "r", apply(&client, workflow).await).await;
+    // Each item has its own entry and that of its step.
+    eventually("the run counts the entries beyond 1,000", || async {
+        let run = client.get_run(v1::GetRunRequest { run_id: "r".into(), ..Default::default() }).await.ok()?;
+        (run.item_steps_left_out == 20).then_some(())
+    })
+    .await;
+    let why = client.explain_run(v1::ExplainRunRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
+    assert_eq!((why.waiting.len(), why.waiting_left_out), (1_000, 21));
+}
