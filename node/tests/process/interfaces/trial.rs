@@ -91,3 +91,16 @@ fn nothing_is_left_after_a_kill() {
     // A process that has ended has no command line, even before somebody has waited for it.
     until("the command's child is left", || fs::read(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default().is_empty());
 }
+
+#[test]
+fn ctrl_c_undoes_the_steps_of_the_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let steps = "steps: [{id: make, task: {type: exec}, with: {command: 'true'}, compensate: {task: {type: exec}, with: {command: 'touch undone'}}}, \
+                 {id: sleep, needs: [make],";
+    let mut child = quorus_try(folder.path(), &ENDLESS.replace("steps: [{id: sleep,", steps)).stderr(Stdio::null()).spawn().unwrap();
+    until("the command did not begin", || folder.path().join("pid").exists());
+    assert!(Command::new("sh").args(["-c", &format!("kill -INT {}", child.id())]).status().unwrap().success());
+    assert_eq!(child.wait().unwrap().code(), Some(130));
+    assert!(folder.path().join("undone").exists());
+    assert_eq!(temporary_files(folder.path()), 0);
+}

@@ -170,3 +170,28 @@ spec:
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redriven_item_does_not_read_cut_output_either() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let workflow = "api_version: quorus/v1
+kind: Workflow
+metadata: {name: cut}
+spec:
+  steps:
+    - {id: list, task: {type: exec}}
+    - {id: hosts, needs: [list], for_each: {in: [a], max_failures: 1, steps: [{id: read, set: '${steps.list.output.stdout}'}]}}
+  output: '${steps.hosts.output}'
+";
+    let cut = |_| async { Ok(json!({"stdout": "1", "stdout_truncated": true, "stdout_bytes": 3_000_000, "incomplete": ["stdout"]})) };
+    let worker = quorus_client::Worker::builder(cluster.endpoints()).register("exec", cut).build().unwrap();
+    let worker = tokio::spawn(worker.run(std::future::pending()));
+    start(&client, "cut", "r", apply(&client, workflow).await).await;
+    assert_eq!(output(&end(&client, "r").await)["failed"], 1);
+    let redrive = v1::RedriveDeadLetterRequest { run_id: "r".into(), step: "hosts[0]".into(), ..Default::default() };
+    let again = eventually("the item is redriven", || async { client.redrive_dead_letter(redrive.clone()).await.ok() }).await;
+    let failure = end(&client, &again.run_id).await.failure.unwrap();
+    assert!(failure.message.contains("`stdout` was cut"), "{failure:?}");
+    worker.abort();
+}

@@ -171,6 +171,15 @@ async fn a_role_allows_what_the_manual_says_and_nothing_else() {
         assert_eq!(seen.input.unwrap().data.as_ref(), b"\"[redacted]\"");
         assert_eq!(author.get_run(get("shop", &run.run_id)).await.unwrap().input.unwrap().data.as_ref(), b"{\"card\":4711}");
     }
+    // The names of items are data, too.
+    let each = WORKFLOW
+        .replace("name: wait", "name: each")
+        .replace("signal: {name: go}", "for_each: {in: [db-1], steps: [{id: a, wait: {for: 1h}}]}");
+    start(&author, "each", "items", apply(&author, &each).await).await;
+    for (client, name) in [(&author, "db-1"), (&viewer, "")] {
+        let item = || async { client.get_run(get("shop", "items")).await.ok()?.steps.into_iter().find(|step| step.step == "go[0]") };
+        assert_eq!(eventually("the item has begun", item).await.item_name, name);
+    }
     let cancel = v1::CancelRunRequest { namespace: "shop".into(), run_id: "r0".into(), ..Default::default() };
     let (code, reason, message) = refusal(viewer.cancel_run(cancel).await);
     assert_eq!((code, reason.as_str()), (Code::PermissionDenied, "PERMISSION_DENIED"));
