@@ -62,7 +62,7 @@ done
 
 status=0
 if cargo nextest --version >/dev/null 2>&1; then
-    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((2 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((3 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
     # nextest can't run documentation tests, and `--doc` would ignore `doctest = false`. Only their names contain "(line".
     if [[ -z $quick && $# -eq 0 ]]; then
         scripts/cargo test --workspace --locked -- '(line' | sed '/^running 0 tests$/d; /ok\. 0 passed/d; /^$/d' || status=$?
