@@ -186,7 +186,9 @@ fn flip_bit(database: &Path, shards: u8, unreadable: usize, parts: usize) -> Pat
 /// Writes to a closed database until it merges its files. That fails, because one of them is damaged.
 fn fail_to_merge(database: &Path, damaged: &Path) {
     let disk = RocksDisk::open(database, &RocksOptions::default()).unwrap();
-    let error = (0..40).find_map(|_| {
+    // Merges have a low priority, so on a busy machine they begin late. RocksDB stops the writes, and waits for the merge, before
+    // there are this many files.
+    let error = (0..1_000).find_map(|_| {
         let mut batch = Batch::new();
         // Nothing has these keys. They are at both ends of the table, so that every file overlaps with the others.
         batch.delete(Table::State, vec![0; 4]);
