@@ -179,10 +179,14 @@ fn groups_match_the_record(cluster: &mut Cluster, nodes: &[u64]) {
 /// again.
 async fn dies_in_a_move(place: &str) {
     let marker = tempfile::tempdir().unwrap();
-    let wanted = format!("{place}@{}", marker.path().join("died").display());
+    let marker = marker.path().join("died");
+    // No node crashes while this file exists. The leader of a new group may set its voters, too.
+    std::fs::write(&marker, "").unwrap();
+    let wanted = format!("{place}@{}", marker.display());
     let mut cluster = Cluster::start_with(4, &[("QUORUS_CRASH_AT", &wanted), ("QUORUS_SHARDS", "4")]).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
     start_runs(&cluster, revision, runs("before")).await;
+    std::fs::remove_file(&marker).unwrap();
     let client = cluster.client();
     assert!(change(&client, 2, NodeChange::Remove).await.unwrap());
     let died = cluster.crashed().await;
