@@ -108,13 +108,15 @@ impl DamagedFiles {
     /// Reports the replicas that can't be read. Returns when everything can be read that the other replicas need.
     async fn not_needed(&self, disk: &dyn Disk, host: &Host, fitness: &Fitness, check: &Check) {
         let shards = || host.groups().into_iter().map(|group| group.id()).filter(|shard| *shard != SYSTEM_GROUP);
-        for shard in shards() {
+        let at_start: Vec<_> = shards().collect();
+        for &shard in &at_start {
             if let Err(error) = fitness::read_state(disk, shard).await {
                 fitness.lost(shard, error.to_string(), None);
             }
         }
         loop {
-            while shards().any(|shard| fitness.is_unreadable(shard)) {
+            // The host drops a group before it deletes the replica. Until then, its rows still count as needed.
+            while shards().chain(at_start.iter().copied()).any(|shard| fitness.is_unreadable(shard)) {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
             let mut unreadable = None;
