@@ -260,7 +260,7 @@ impl Cluster {
         self.node(id).child.take().unwrap().wait().unwrap().code()
     }
 
-    /// Sends a signal to the process of a node.
+    /// Sends a signal to the process of a node. After SIGSTOP, waits until all of its threads have stopped.
     pub fn signal(&mut self, id: u64, signal: i32) {
         let pid = self.node(id).child.as_ref().unwrap().id();
         // SAFETY: `kill` takes no pointers, and the child was not waited for yet, so its process id
@@ -268,6 +268,13 @@ impl Cluster {
         #[expect(unsafe_code, reason = "there is no safe way to send a signal")]
         unsafe {
             libc::kill(i32::try_from(pid).unwrap(), signal);
+        }
+        if signal == libc::SIGSTOP {
+            let mut info = std::mem::MaybeUninit::uninit();
+            // SAFETY: `info` has room for what `waitid` writes. With WNOWAIT, `Child` can still wait for the process.
+            #[expect(unsafe_code, reason = "there is no safe way to wait for a stop")]
+            let result = unsafe { libc::waitid(libc::P_PID, pid, info.as_mut_ptr(), libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT) };
+            assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
         }
     }
 
