@@ -97,7 +97,11 @@ impl Error {
             Self::Join(error) => matches!(error, JoinError::OtherCluster { .. }),
             Self::Restore(error) => matches!(
                 error,
-                RestoreError::Format(_) | RestoreError::Time { .. } | RestoreError::Gap { .. } | RestoreError::Interrupted(_)
+                RestoreError::Format(_)
+                    | RestoreError::Time { .. }
+                    | RestoreError::Gap { .. }
+                    | RestoreError::Interrupted(_)
+                    | RestoreError::Trust(_)
             ),
             _ => false,
         };

@@ -51,7 +51,7 @@ impl Node {
         ready.wait_for("a leader of group 0");
         let bootstrap = Bootstrap { config, nodes, peers, support: &member.support, trust };
         let cluster = bootstrap::register(&bootstrap, &member.identity, &member.cluster_id, &group, system, clock).await?;
-        if cluster.shard_count != config.shards && config.join.is_empty() {
+        if config.shards_are_given && cluster.shard_count != config.shards && config.join.is_empty() {
             tracing::warn!(configured = config.shards, actual = cluster.shard_count, "the number of shards was fixed at bootstrap");
         }
         Ok(())

@@ -1,9 +1,13 @@
 //! The service for a cluster that was restored from a backup.
 
 use quorus_engine::Timestamp;
+use quorus_node_access::{Permission, Where, decide};
 use quorus_node_automation::schedules::skip_paused;
 use quorus_node_cluster::backup::successor;
-use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_request::{
+    caller,
+    wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
+};
 use quorus_node_state::{
     archive::SupersededFile,
     store::StoreError,
@@ -45,7 +49,12 @@ impl RestoreService for Api {
         let schedules_count = schedules.len() as u64;
         schedules.truncate(LISTED_MAX);
         let was_restored = report.is_some();
-        let report = report.unwrap_or_default();
+        let mut report = report.unwrap_or_default();
+        // Only administrators may read the access rules and the audit log.
+        if caller::serving(|serving| decide(&serving.caller, Permission::ClusterAdmin, Where::All).is_err()).unwrap_or(false) {
+            report.withdrawn.clear();
+            report.undone.clear();
+        }
         let time = |ms: i64| was_restored.then(|| to_proto::time(Timestamp(ms)));
         Ok(Response::new(v1::GetRestoreReportResponse {
             source: report.source,
@@ -59,6 +68,14 @@ impl RestoreService for Api {
             awaiting: report.awaiting.into_iter().map(step).collect(),
             schedules_count,
             schedules,
+            open_run_counts: report.open_run_counts,
+            open_runs: report.open_runs.into_iter().map(run).collect(),
+            known_until: time(report.known_until_ms).filter(|_| report.known_until_ms > 0),
+            withdrawn_count: report.withdrawn_count,
+            withdrawn: report.withdrawn.into_iter().map(|log::Withdrawal { name, what }| v1::Withdrawal { name, what }).collect(),
+            undone_count: report.undone_count,
+            undone: report.undone.into_iter().map(change).collect(),
+            warnings: report.warnings,
         }))
     }
 
@@ -109,6 +126,16 @@ impl Api {
 fn step(step: log::DoubtfulStep) -> v1::DoubtfulStep {
     let log::DoubtfulStep { namespace, run_id, step, attempt, worker } = step;
     v1::DoubtfulStep { namespace, run_id, step, attempt, worker }
+}
+
+fn run(run: log::DoubtfulRun) -> v1::DoubtfulRun {
+    let log::DoubtfulRun { namespace, run_id, workflow } = run;
+    v1::DoubtfulRun { namespace, run_id, workflow }
+}
+
+fn change(change: log::UndoneChange) -> v1::UndoneChange {
+    let log::UndoneChange { time_ms, what, namespace, name, subject } = change;
+    v1::UndoneChange { time: Some(to_proto::time(Timestamp(time_ms))), what, namespace, name, subject }
 }
 
 /// The schedules with times that have come and are not decided yet. Paused ones are left out, and those whose

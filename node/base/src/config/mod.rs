@@ -72,6 +72,8 @@ pub struct Config {
     pub allow_unverified_approvals: bool,
     /// Number of shards beside group 0. Fixed when the cluster is made.
     pub shards: u32,
+    /// True if a setting gives `shards`. Otherwise it is the default, which an existing cluster need not have.
+    pub shards_are_given: bool,
     /// Replicas per shard. If the cluster begins with fewer than 3 nodes, and each of them has a replica of every
     /// shard, shards get 3 replicas as soon as there are 3 nodes.
     pub replication_factor: usize,
@@ -123,6 +125,8 @@ pub struct Restore {
     pub at: Option<Timestamp>,
     /// True if the old cluster continues, because the new one is only a test.
     pub rehearsal: bool,
+    /// The file with the key of the old cluster's root. Without it, the new cluster gets a new root.
+    pub root_key: Option<PathBuf>,
 }
 
 /// The id and the data folder of a node.
@@ -243,6 +247,7 @@ impl Config {
             restore: None,
             allow_unverified_approvals: false,
             shards: 16,
+            shards_are_given: false,
             replication_factor: 1,
             lease: Duration::from_secs(30),
             cancel_grace: Duration::from_secs(10),

@@ -155,6 +155,7 @@ impl Reader {
             restore: self.restore(init),
             allow_unverified_approvals: self.value("unverified_approvals", |text| choice("unverified_approvals", text)) == "allow",
             shards: self.integer("shards") as u32,
+            shards_are_given: self.given.contains_key("shards"),
             replication_factor,
             lease: self.value("lease", |text| duration("lease", text)),
             cancel_grace: self.value("cancel_grace", |text| duration("cancel_grace", text)),
@@ -264,7 +265,16 @@ impl Reader {
             let origin = self.origin("restore_at");
             self.problem(origin, "restore_at needs restore: where is the backup?");
         }
-        url.map(|url| Restore { url, at, rehearsal })
+        let root_key = self.folder("restore_root_key");
+        if root_key.is_some() {
+            let origin = self.origin("restore_root_key");
+            if url.is_none() {
+                self.problem(origin, "restore_root_key needs restore: where is the backup?");
+            } else if self.given.get("tls.cert").is_some_and(|cert| !cert.text.is_empty()) {
+                self.problem(origin, "with tls.cert, the cluster has no root of its own: leave restore_root_key out");
+            }
+        }
+        url.map(|url| Restore { url, at, rehearsal, root_key })
     }
 
     fn otlp(&mut self) -> Option<Otlp> {

@@ -188,6 +188,13 @@ pub static SETTINGS: &[Setting] = &[
         Some("false"),
         "With restore: leave the old cluster running, because the new one is only a test",
     ),
+    setting(
+        "restore_root_key",
+        "restore-root-key",
+        Kind::File,
+        Some(""),
+        "With restore: the file with the key of the old cluster's root, ca.key. Without it, clients need a new ca.pem",
+    ),
     setting("peers", "peers", Kind::Peers, None, "All first nodes of a cluster, this one included, as an alternative to init and join"),
     setting(
         "bootstrap_expect",

@@ -60,6 +60,7 @@ fn flags_win_over_the_environment_and_that_over_the_file() {
     let resolved = resolve([file, env, flags], problems).unwrap();
     let config = &resolved.config;
     assert_eq!((config.node.id, config.lease, config.shards), (2, Duration::from_secs(120), 4));
+    assert!(config.shards_are_given);
     assert_eq!(config.advertise, "b.example.org:7401", "its own entry in peers");
     assert_eq!(config.replication_factor, 3);
     assert_eq!(config.raft.election_max, Duration::from_secs(3), "the profile sets what is not set");
@@ -128,9 +129,12 @@ fn a_backup_is_restored_into_a_new_cluster() {
     assert!(problems_of([from_flags(&[("restore-at", "2027-01-31T12:00:00Z")])]).contains("where is the backup?"));
     assert!(problems_of([from_flags(&[("restore", "/mnt/backup"), ("init", "true")])]).contains("write for example file:///mnt/backup"));
     assert!(problems_of([from_flags(&[backup, ("init", "true"), ("restore-at", "noon")])]).contains("is not a time"));
+    let root_key = ("restore-root-key", "ca.key");
+    assert!(problems_of([from_flags(&[root_key])]).contains("restore_root_key needs restore"));
+    assert!(problems_of([from_flags(&[backup, root_key, ("tls-cert", "node.pem")])]).contains("no root of its own"));
     for (time, at) in [("1970-01-01T01:00:07+01:00", 7_999), ("1970-01-01T00:00:07.5Z", 7_500)] {
         let resolved = resolve([from_flags(&[backup, ("init", "true"), ("restore-at", time)])], Vec::new()).unwrap();
-        let restore = Restore { url: backup.1.to_owned(), at: Some(Timestamp(at)), rehearsal: false };
+        let restore = Restore { url: backup.1.to_owned(), at: Some(Timestamp(at)), rehearsal: false, root_key: None };
         assert_eq!(resolved.config.restore, Some(restore), "{time}");
     }
 }

@@ -285,7 +285,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn found(store: &Store, security: Security, now: Timestamp) -> Result<(), Error> {
+pub(super) fn found(store: &Store, security: Security, now: Timestamp) -> Result<(), Error> {
     let root = Authority::root(now)?;
     let issuer = root.issuer(1, now)?;
     store.write("ca.key", &root.key_pem())?;

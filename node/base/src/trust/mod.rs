@@ -16,6 +16,7 @@ mod authority;
 mod dial;
 mod files;
 mod keys;
+mod restored;
 mod roots;
 mod store;
 mod token;
@@ -34,6 +35,7 @@ pub use files::Files;
 pub use keys::{SharedIssuer, copy, found_in};
 use parking_lot::Mutex;
 use quorus_tls::{KeyHash, Protocol};
+pub use restored::KeptRoot;
 pub use roots::{NextRoot, Roots};
 use rustls::{RootCertStore, ServerConfig};
 pub use token::{JoinToken, TOKEN_VARIABLE, hash_of_secret};
@@ -126,6 +128,12 @@ pub enum Error {
     /// This node does not have the key of the root certificate.
     #[error("the key of the root is not on this node: copy it to {0} for the time of the change")]
     NoRootKey(PathBuf),
+    /// The key that a restore was given is not that of the newest root in the backup.
+    #[error(
+        "{0} is not the key of the newest root that the backup has. Give the file ca.key of that root, or leave --restore-root-key out to \
+         get a new root"
+    )]
+    OtherRootKey(PathBuf),
     /// Several nodes make a secure cluster together, and have no common root certificate.
     #[error(
         "nodes that make a secure cluster with --peers need certificates before: give tls.cert, tls.key and tls.ca, or begin with --init \

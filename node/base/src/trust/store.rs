@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `ca.pem` | the certificate of the root, which clients need; while a root is replaced, also that of the old one |
 //! | `ca.key` | its key, only where the cluster was made; it can be moved away |
+//! | `former-ca-TIME.key` | a `ca.key` that was in the folder when a restore made a new root |
 //! | `link.pem` | while a root is replaced: the new one's key, signed by the old one |
 //! | `next-ca.pem`, `next-ca.key` | a new root that group 0 has not recorded yet |
 //! | `issuer-N.pem`, `issuer-N.key` | the issuers, by number |

@@ -6,12 +6,12 @@ use quorus_engine::{Principal, Timestamp};
 use quorus_node_base::{causes::with_causes, folder::identity::Identity};
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
-    archive::{Archive, Mark, files::read_rows, layout::time_of},
+    archive::{Archive, CopyFile, CopyName, Mark, files::read_rows, layout::time_of},
     codec::CodecError,
     formats::Format,
     replica::{NoSink, ShardReplica},
     system::{
-        ClusterInfo, NodeInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP, Switch, SystemReplica, SystemStore, TrustInfo, write_restored,
+        ClusterInfo, NodeInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP, Switch, SystemReplica, SystemStore, withdrawals, write_restored,
     },
 };
 use quorus_raft::{
@@ -23,7 +23,7 @@ use quorus_raft::{
 use super::{
     RestoreError, Restoring,
     choose::{self, Files},
-    doubt,
+    doubt, protection,
     read::{self, Source},
 };
 
@@ -38,19 +38,28 @@ pub(super) struct Loading<'a> {
 }
 
 impl Restoring<'_> {
-    /// Writes all groups. Returns what has to be written at once to make them a cluster.
+    /// Writes all groups, and the certificates. Returns what has to be written at once to make them a cluster.
     pub(super) async fn load(&self, mark: Mark, sources: &BTreeMap<GroupId, Source>, identity: &Identity) -> Result<Batch, RestoreError> {
         let Loading { archive, disk, tell, .. } = self.loading;
+        let latest = self.loading.latest(sources.get(&SYSTEM_GROUP).map_or(0, |source| source.last)).await?;
+        // A wrong key is refused before the shards are read, which takes long.
+        let root = self.trust.kept_root(latest.cluster.trust.sent_roots(), self.restore.root_key.as_deref())?;
         let loaders = self.loading.load(sources).await?;
         tell("looks for what is in doubt".to_owned());
-        let old = SystemStore::open(disk.clone())?.cluster();
-        let old = old.ok_or_else(|| RestoreError::Group { group: SYSTEM_GROUP, reason: "it knows no cluster".to_owned() })?;
-        let reason = format!("it was restored from {} as it was at {}", archive.url(), rfc3339(time_of(mark)));
-        let held = Switch { since: time_of(mark), by: Principal::default(), reason };
-        let cluster = renewed(&old, identity, &self.config.advertise, held);
-        let mut report = doubt::report(disk, cluster.shards().map(|(shard, _)| shard))?;
+        let system = SystemStore::open(disk.clone())?;
+        let old = system.cluster().ok_or_else(|| RestoreError::Group { group: SYSTEM_GROUP, reason: "it knows no cluster".to_owned() })?;
+        let mut report = doubt::report(disk, old.shards().map(|(shard, _)| shard))?;
         report.source = archive.url().to_owned();
         (report.mark, report.mark_time_ms, report.restored_at_ms) = (mark, time_of(mark).0, self.clock.now().0);
+
+        let reason = format!("it was restored from {} as it was at {}", archive.url(), rfc3339(time_of(mark)));
+        let held = Switch { since: time_of(mark), by: Principal::default(), reason };
+        let mut cluster = renewed(&old, identity, &self.config.advertise, held);
+        // Nodes that joined after the mark may have certificates of the operator. Their numbers count as removed.
+        cluster.last_node = cluster.last_node.max(latest.cluster.last_node);
+        cluster.trust = self.certificates(old.trust.security, &latest.cluster.trust, root, &mut report.warnings)?;
+        let withdrawn = withdrawals(&system.access(), &latest.access);
+        protection::report(&latest, &withdrawn, cluster.trust.security, &mut report);
 
         let mut batch = Batch::new();
         for (group, loader) in loaders {
@@ -58,7 +67,7 @@ impl Restoring<'_> {
             let replica = cluster.replica_on(group, identity.node_id).map_or(identity.node_id, |(replica, _)| replica);
             loader.finish(replica, identity.node_id, &mut batch)?;
         }
-        write_restored(&cluster, &report, &mut batch);
+        write_restored(&cluster, report, &withdrawn, &mut batch);
         Ok(batch)
     }
 }
@@ -93,15 +102,21 @@ impl<'a> Loading<'a> {
         Ok(loaders)
     }
 
-    async fn load_group(&self, group: GroupId, source: &Source) -> Result<Loader<'a>, RestoreError> {
-        let Source { copy, done, logs, last, .. } = source;
+    /// Writes the rows of a backup copy, in place of those that the disk has of the group.
+    pub(super) async fn load_copy(&self, group: GroupId, copy: CopyName, done: &CopyFile) -> Result<Loader<'a>, RestoreError> {
         let disk: &'a dyn Disk = &**self.disk;
         let mut loader = Loader::begin(disk, group, (done.term, done.index))?;
         for number in 0..done.parts.len() {
-            let part = self.archive.part(group, *copy, done, number).await?;
+            let part = self.archive.part(group, copy, done, number).await?;
             read_rows(part, |key, value| loader.row(&key, value).map_err(RestoreError::from))?;
         }
         loader.write_rows()?;
+        Ok(loader)
+    }
+
+    async fn load_group(&self, group: GroupId, source: &Source) -> Result<Loader<'a>, RestoreError> {
+        let Source { copy, done, logs, last, .. } = source;
+        let mut loader = self.load_copy(group, *copy, done).await?;
         let mut machine: Box<dyn StateMachine> = if group == SYSTEM_GROUP {
             Box::new(SystemReplica::new(SystemStore::open(self.disk.clone())?))
         } else {
@@ -137,8 +152,6 @@ fn renewed(old: &ClusterInfo, identity: &Identity, address: &str, held: Switch) 
         last_replica,
         era: old.era + 1,
         held: Some(held),
-        // The new cluster has its own certificates.
-        trust: TrustInfo::default(),
         ..old.clone()
     }
 }

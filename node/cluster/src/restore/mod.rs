@@ -5,6 +5,7 @@
 //! 3. [`load`] writes each group: a copy of its state, and the records after it, applied by the same state
 //!    machines as in a cluster. This node gets the only replica of each group; other nodes join afterwards.
 //! 4. [`doubt`] notes what may have happened after the mark.
+//! 5. [`protection`] makes the certificates, and keeps what was revoked after the mark, which [`latest`] has read.
 //!
 //! [`mod@verify`] does the first three, to check whether a backup can be restored.
 //!
@@ -18,10 +19,15 @@
 //! So an interrupted restore starts from the beginning, and is never taken for a cluster.
 //!
 //! Invariant: the new cluster executes nothing until an operator releases it.
+//!
+//! Invariant: from its first request on, the new cluster lets nobody in whom the old one refused, at the mark or at the end
+//! of the backup.
 
 mod choose;
 mod doubt;
+mod latest;
 mod load;
+mod protection;
 mod read;
 mod superseded;
 mod verify;
@@ -37,6 +43,7 @@ use quorus_node_base::{
         identity::{Identity, IdentityError},
     },
     observe::Readiness,
+    trust::{self, Trust},
 };
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
@@ -112,6 +119,9 @@ pub enum RestoreError {
     /// The data folder can't be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The key of the old root can't be used, or the certificates of the new cluster can't be made.
+    #[error("can't make the certificates of the restored cluster")]
+    Trust(#[from] trust::Error),
     /// The data folder can't be written.
     #[error("can't write to the data folder")]
     Disk(#[from] DiskError),
@@ -124,7 +134,13 @@ pub enum RestoreError {
 ///
 /// # Errors
 /// Why the backup can't be restored. Then the folder has no cluster.
-pub async fn into_new_folder(disk: &Arc<dyn Disk>, clock: &dyn Clock, config: &Config, readiness: &Readiness) -> Result<(), RestoreError> {
+pub async fn into_new_folder(
+    disk: &Arc<dyn Disk>,
+    clock: &dyn Clock,
+    trust: &Trust,
+    config: &Config,
+    readiness: &Readiness,
+) -> Result<(), RestoreError> {
     let interrupted = identity::text(&**disk, &identity::key(RESTORING))?;
     let Some(restore) = &config.restore else { return interrupted.map_or(Ok(()), |url| Err(RestoreError::Interrupted(url))) };
     if interrupted.is_none() && !identity::is_empty(&**disk)? {
@@ -141,7 +157,7 @@ pub async fn into_new_folder(disk: &Arc<dyn Disk>, clock: &dyn Clock, config: &C
         ready.wait_for(text);
     };
     let loading = Loading { archive: &archive, disk, at: restore.at, tell: &tell };
-    Restoring { loading, clock, config, restore }.run().await?;
+    Restoring { loading, clock, trust, config, restore }.run().await?;
     ready.pass();
     Ok(())
 }
@@ -149,6 +165,7 @@ pub async fn into_new_folder(disk: &Arc<dyn Disk>, clock: &dyn Clock, config: &C
 struct Restoring<'a> {
     loading: Loading<'a>,
     clock: &'a dyn Clock,
+    trust: &'a Trust,
     config: &'a Config,
     restore: &'a Restore,
 }
@@ -176,7 +193,8 @@ impl Restoring<'_> {
         // The old cluster must stop working once this one exists.
         self.supersede(&identity).await?;
         disk.write(batch, Durability::Synced)?;
-        tell(format!("the cluster is restored as it was at {time}, and held until `quorus restore release`"));
+        let security = self.trust.security();
+        tell(format!("the cluster is restored as it was at {time}, in the mode `{security}`, and held until `quorus restore release`"));
         Ok(())
     }
 

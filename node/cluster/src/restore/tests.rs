@@ -19,6 +19,8 @@ use sha2::{Digest, Sha256};
 use super::*;
 use crate::bootstrap::first_cluster;
 
+mod protected;
+
 /// Writes an empty backup copy of a group, and its records from index 1 on. `mark` is the highest one in them.
 pub(super) async fn write(archive: &Archive, group: GroupId, records: Vec<Bytes>, mark: Mark) {
     let copy = CopyName { index: 0, mark: 0 };
@@ -62,7 +64,7 @@ fn started(uid: u128, run_id: &str, mark: Mark) -> Bytes {
 /// one, and another one between them.
 async fn backup(archive: &Archive) {
     let nodes = [1, 2, 3].map(|node| (node, NodeInfo::default()));
-    let cluster = ClusterInfo { format: Format::V3, ..first_cluster("old", nodes.into(), 1, 3) };
+    let cluster = ClusterInfo { format: Format::V4, ..first_cluster("old", nodes.into(), 1, 3) };
     let settings = Some(BackupSettings { to: archive.url().to_owned(), copy_every_ms: 1, keep_ms: 1 });
     let commands = [
         SystemCommand::RegisterCluster(cluster),
@@ -80,9 +82,9 @@ async fn backup(archive: &Archive) {
 }
 
 async fn restore(disk: &Arc<dyn Disk>, url: &str, at: Option<i64>) -> Result<(), RestoreError> {
-    let restore = Restore { url: url.to_owned(), at: at.map(Timestamp), rehearsal: false };
+    let restore = Restore { url: url.to_owned(), at: at.map(Timestamp), rehearsal: false, root_key: None };
     let config = Config { restore: Some(restore), ..Config::alone(1, "") };
-    into_new_folder(disk, &SystemClock, &config, &Readiness::default()).await
+    into_new_folder(disk, &SystemClock, &Trust::default(), &config, &Readiness::default()).await
 }
 
 #[tokio::test]
@@ -106,6 +108,8 @@ async fn a_new_folder_gets_the_cluster_as_it_was_at_the_mark() {
         let report = system.restore_report().unwrap().unwrap();
         assert_eq!(report.leased_count, runs.iter().filter(|run| **run).count() as u64);
         assert_eq!(report.leased[0].run_id, "first");
+        assert_eq!((report.open_run_counts["default"], report.open_runs.len() as u64), (report.leased_count, report.leased_count));
+        assert!(report.open_runs.iter().any(|run| run.run_id == "first") && report.warnings.is_empty(), "{report:?}");
         assert_eq!((verified.mark, verified.shards.len()), (report.mark, 1), "the check takes the same mark");
 
         restore(&disk, "file:///no/such/folder", None).await.unwrap();
@@ -156,7 +160,7 @@ async fn an_interrupted_restore_begins_anew_and_is_no_cluster() {
     batch.put(Table::Meta, identity::key(RESTORING), url.clone());
     batch.put(Table::State, vec![0, 0, 0, 1, 0], "left over");
     disk.write(batch, Durability::Synced).unwrap();
-    let started = into_new_folder(&disk, &SystemClock, &Config::alone(1, ""), &Readiness::default()).await;
+    let started = into_new_folder(&disk, &SystemClock, &Trust::default(), &Config::alone(1, ""), &Readiness::default()).await;
     assert!(matches!(started, Err(RestoreError::Interrupted(_))));
     restore(&disk, &url, None).await.unwrap();
     assert!(Identity::stored(&*disk).unwrap().is_some());

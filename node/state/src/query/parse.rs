@@ -58,6 +58,14 @@ pub fn parse(namespace: &str, text: &str, now: Timestamp) -> Result<RunFilter, F
     }
 }
 
+impl RunFilter {
+    /// The filter `status=open`: the runs of a namespace that have not ended.
+    pub fn open(namespace: &str) -> Self {
+        let any = known_statuses().filter(|status| !status.is_final()).collect();
+        Self { namespace: namespace.to_owned(), conditions: vec![Condition::Status { negated: false, any }] }
+    }
+}
+
 struct Reader<'a> {
     text: &'a str,
     /// Position of the parser in `text`, in bytes.

@@ -61,7 +61,7 @@ pub fn revoked_entry(credential: &str) -> String {
     format!("{REVOKED}{credential}")
 }
 
-fn key(name: &str) -> Bytes {
+pub(super) fn key(name: &str) -> Bytes {
     KeyWriter::new(SYSTEM_GROUP, Family::Access, name.len()).last(name.as_bytes()).finish()
 }
 

@@ -63,6 +63,7 @@ pub use backup::{
     marks::Marks,
     restored::write_restored,
     timer_shifts::{ShiftedRange, TimerShift, TimerShifts},
+    withdrawals::{Withdrawal, withdrawals},
 };
 pub use cluster::{
     ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements,

@@ -18,7 +18,7 @@ use quorus_proto::{
     v1::{self, RunStatus, task_outcome::Result as Ending, worker_service_client::WorkerServiceClient},
 };
 use quorus_raft::disk::{RocksDisk, RocksOptions};
-use tonic::{Request, transport::Endpoint};
+use tonic::{Code, Request, transport::Endpoint};
 
 use crate::{
     automation::schedules::firings,
@@ -83,6 +83,9 @@ async fn a_cluster_goes_on_from_an_earlier_moment_once_it_is_released() {
     assert_eq!(end(&new, "ended").await.status(), RunStatus::Succeeded);
     let report = new.restore_report().await.unwrap();
     assert!(report.held.is_some() && report.leased_count == 1 && report.leased[0].run_id == "waiting", "{report:#?}");
+    let mut open: Vec<_> = report.open_runs.iter().map(|run| run.run_id.as_str()).collect();
+    open.sort_unstable();
+    assert_eq!(open, ["queued", "waiting"], "the old cluster has executed the queued step, too");
     let beat = "api_version: quorus/v1\nkind: Schedule\nmetadata: {name: beat}\nspec: {every: 1s, run: {workflow: chain}}\n";
     let schedule = Some(quorus_spec::read_resource(beat, "beat.yaml", "Schedule").unwrap());
     new.apply_schedule(v1::ApplyScheduleRequest { schedule, ..Default::default() }).await.unwrap();
@@ -136,6 +139,44 @@ async fn a_cluster_goes_on_from_an_earlier_moment_once_it_is_released() {
     let to = format!("file://{}", elsewhere.path().display());
     client.start_backup(v1::StartBackupRequest { to, ..Default::default() }).await.unwrap();
     assert!(release().await.unwrap().changed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secure_cluster_comes_back_with_its_root_and_lets_neither_strangers_nor_revoked_keys_in() {
+    let backup = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", backup.path().display());
+    let (mut old, _) = Cluster::start_secure(1).await;
+    let admin = old.secure_client();
+    let leaked = key(&admin, "00000000000000a1", |key| key.roles = vec!["owner".to_owned()]).await;
+    let viewer = key(&admin, "00000000000000a2", |key| key.roles = vec!["cluster-viewer".to_owned()]).await;
+    let operator = key(&admin, "00000000000000a3", |key| key.roles = vec!["cluster-admin".to_owned()]).await;
+    admin.start_backup(v1::StartBackupRequest { to: url.clone(), ..Default::default() }).await.unwrap();
+    let at = archived(&admin).await;
+    admin.revoke_credential(v1::RevokeCredentialRequest { credential: "00000000000000a1".to_owned(), ..Default::default() }).await.unwrap();
+    archived(&admin).await;
+    old.kill(1);
+
+    let root_key = old.data(1).join("trust/ca.key").display().to_string();
+    let mut restored = Cluster::start_restored(&url, &at, &[("QUORUS_RESTORE_ROOT_KEY", root_key.as_str())]).await;
+    // These clients have the file `ca.pem` of the old cluster.
+    let endpoints = restored.secure_endpoints();
+    let with = |key: Option<String>| old.secure_client_with(endpoints.clone(), key);
+    let runs = v1::ListRunsRequest::default;
+    assert_eq!(restored.client().list_runs(runs()).await.unwrap_err().reason(), "TLS_REQUIRED");
+    for key in [None, Some(leaked)] {
+        assert_eq!(with(key).list_runs(runs()).await.unwrap_err().api().unwrap().code, Code::Unauthenticated);
+    }
+    let operator = with(Some(operator));
+    let report = operator.restore_report().await.unwrap();
+    assert!(report.warnings.is_empty() && report.withdrawn[0].name == "key/00000000000000a1", "{report:#?}");
+    let report = with(Some(viewer)).restore_report().await.unwrap();
+    assert_eq!((report.withdrawn_count, report.withdrawn.len()), (1, 0), "only administrators see access rules");
+
+    assert!(operator.release_cluster(v1::ReleaseClusterRequest::default()).await.unwrap().changed);
+    let token = operator.create_join_token(v1::CreateJoinTokenRequest::default()).await.unwrap().token;
+    restored.set("QUORUS_JOIN_TOKEN", &token);
+    restored.join(2).await;
+    assert_eq!(operator.trust().await.unwrap().issuers, [2], "the nodes of the old cluster have certificates of issuer 1");
 }
 
 /// The digest of each shard's state in a backup, from `quorusd backup verify`.

@@ -4,6 +4,7 @@ pub(super) mod hold;
 pub(super) mod marks;
 pub(super) mod restored;
 pub(super) mod timer_shifts;
+pub(super) mod withdrawals;
 
 use std::time::Duration;
 

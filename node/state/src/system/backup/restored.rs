@@ -1,4 +1,4 @@
-//! The report of a restore: the backup from which the cluster was restored, and the steps that are in doubt.
+//! The report of a restore: the backup from which the cluster was restored, and what is in doubt.
 //! It is written once, together with the restored state, and never changes.
 
 use bytes::Bytes;
@@ -8,12 +8,13 @@ use quorus_raft::disk::{Batch, Table};
 
 use crate::{
     codec,
+    formats::Format,
     store::{
         StoreError,
         key::{Family, KeyWriter},
         reader::Reader,
     },
-    system::{ClusterInfo, SYSTEM_GROUP, SystemStore, audit, backup, cluster, cluster::encoding},
+    system::{ClusterInfo, SYSTEM_GROUP, SystemStore, Withdrawal, access, audit, backup, cluster, cluster::encoding},
 };
 
 fn key() -> Bytes {
@@ -31,14 +32,26 @@ impl SystemStore {
 }
 
 /// Adds to a batch what group 0 knows of a restored cluster, in place of what it knew of the old one.
-pub fn write_restored(cluster: &ClusterInfo, report: &RestoreReport, batch: &mut Batch) {
+pub fn write_restored(cluster: &ClusterInfo, report: RestoreReport, withdrawals: &[Withdrawal], batch: &mut Batch) {
     batch.put(Table::State, cluster::key(), encoding::encode_cluster(cluster));
+    let report = if cluster.format >= Format::V4 { report } else { in_format_3(report) };
     batch.put(Table::State, key(), report.encode_to_vec());
+    for Withdrawal { name, left, .. } in withdrawals {
+        match left {
+            Some(left) => batch.put(Table::State, access::key(name), left.encode_to_vec()),
+            None => batch.delete(Table::State, access::key(name)),
+        }
+    }
     // The archive belongs to the old cluster, so the new one has no backup yet.
     batch.delete(Table::State, backup::key());
     // The hashes are those of the old cluster's audit logs. The nodes of the new cluster begin new logs.
     let (from, to) = audit::hashes();
     batch.delete_range(Table::State, from, to);
+}
+
+fn in_format_3(report: RestoreReport) -> RestoreReport {
+    let RestoreReport { source, mark, mark_time_ms, restored_at_ms, leased_count, leased, awaiting_count, awaiting, .. } = report;
+    RestoreReport { source, mark, mark_time_ms, restored_at_ms, leased_count, leased, awaiting_count, awaiting, ..RestoreReport::default() }
 }
 
 #[cfg(test)]
@@ -56,7 +69,8 @@ mod tests {
         let cluster = ClusterInfo { era: 3, held: Some(held.clone()), ..ClusterInfo::default() };
         let report = RestoreReport { mark: 7, mark_time_ms: 7, restored_at_ms: 9, ..RestoreReport::default() };
         let mut batch = Batch::new();
-        write_restored(&cluster, &report, &mut batch);
+        // The cluster has an older format, which can't store this field.
+        write_restored(&cluster, RestoreReport { known_until_ms: 8, ..report.clone() }, &[], &mut batch);
         disk.write(batch, Durability::Synced).unwrap();
         let store = SystemStore::open(disk).unwrap();
         assert_eq!((store.era(), store.restore_report().unwrap()), (3, Some(report)));
