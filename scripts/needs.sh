@@ -26,6 +26,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
+    vault) has vault || echo "scripts/vault.sh" ;;
     wfinstances) [[ -n ${QUORUS_WFINSTANCES:-} ]] || echo "set QUORUS_WFINSTANCES to a folder with the six recorded instances of WfCommons" ;;
     *)
         echo "needs: $1 is unknown" >&2
@@ -50,6 +51,7 @@ install() {
     scripts/oidc.sh
     scripts/axe.sh
     has weed || scripts/seaweedfs.sh >/dev/null
+    has vault || scripts/vault.sh >/dev/null
 }
 
 case ${1:-} in

@@ -40,7 +40,7 @@ pub struct Unavailable {
 impl Secrets {
     /// Looks for secrets in the environment, and in Vault if the environment has its settings.
     pub fn from_environment() -> Self {
-        Self { vault: Vault::from_environment().map(|vault| vault.map(Arc::new)).transpose(), ..Self::default() }
+        Self { vault: Vault::from_environment().transpose(), ..Self::default() }
     }
 
     /// Like [`Secrets::from_environment`], and then looks in this folder.

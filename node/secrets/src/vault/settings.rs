@@ -1,11 +1,13 @@
 //! The settings of Vault. They are environment variables, and the same for nodes and workers.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use reqwest::Url;
 
+use crate::read_file;
+
 /// Where Vault is, and how to log in.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
     /// The URL of the server, without a slash at its end.
     pub(crate) address: String,
@@ -21,7 +23,7 @@ pub(crate) struct Settings {
 }
 
 /// How to log in.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Access {
     /// A token, which somebody else renews.
     Token(Credential),
@@ -37,10 +39,30 @@ pub(crate) enum Access {
 }
 
 /// A credential, or the file that has it. The file is read for each use, because agents replace it.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Credential {
     Text(String),
     File(PathBuf),
+}
+
+impl Credential {
+    /// The current value.
+    pub(super) async fn read(&self) -> Result<String, String> {
+        let file = match self {
+            Self::Text(text) => return Ok(text.clone()),
+            Self::File(file) => file.clone(),
+        };
+        let read = tokio::task::spawn_blocking(move || read_text(&file)).await;
+        read.map_err(|_| "a credential for Vault can't be read".to_owned())?
+    }
+}
+
+fn read_text(file: &Path) -> Result<String, String> {
+    let unusable = |why: &str| format!("{} can't be used to log in to Vault: {why}", file.display());
+    let bytes = read_file(file, None).map_err(|error| unusable(&error.to_string()))?;
+    let text = String::from_utf8(bytes).map_err(|_| unusable("it is not text"))?;
+    let text = text.trim();
+    if text.is_empty() { Err(unusable("it is empty")) } else { Ok(text.to_owned()) }
 }
 
 impl Settings {

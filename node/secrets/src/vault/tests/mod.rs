@@ -1,8 +1,12 @@
 //! Tests against a server that answers as the documentation of KV version 2 says.
 
+mod real;
+mod role;
+
 use std::{collections::VecDeque, path::PathBuf};
 
-use axum::{Router, extract::Request};
+use axum::{Router, extract::Request, response::IntoResponse};
+use serde_json::json;
 
 use super::*;
 use crate::SecretLocation;
@@ -31,12 +35,13 @@ impl Stub {
         (stub, address)
     }
 
-    fn answer(&self, request: &Request) -> (StatusCode, String) {
+    fn answer(&self, request: &Request) -> axum::response::Response {
         let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
         let seen = (request.method().to_string(), request.uri().path().to_owned(), header("x-vault-token"), header("x-vault-namespace"));
         self.requests.lock().push(seen);
         let (status, body) = self.answers.lock().pop_front().unwrap_or((500, json!({"errors": ["the test has no answer left"]})));
-        (StatusCode::from_u16(status).unwrap(), body.to_string())
+        // Tests advance the clock, which could close an idle connection just when it is used again.
+        (StatusCode::from_u16(status).unwrap(), [("connection", "close")], body.to_string()).into_response()
     }
 
     fn requests(&self) -> Vec<Seen> {
@@ -57,6 +62,26 @@ fn vault(address: &str, access: Access, keep: Duration) -> Vault {
 
 fn with_token(address: &str, keep: Duration) -> Vault {
     vault(address, Access::Token(Credential::Text("t0ken".to_owned())), keep)
+}
+
+fn as_role(secret: Credential) -> Access {
+    Access::Role { mount: "approle".to_owned(), id: "role".to_owned(), secret: Some(secret) }
+}
+
+/// Advances the clock of the client. No request may be under way, because it would reach its time limit.
+async fn pass_minutes(minutes: u64) {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(60 * minutes)).await;
+    tokio::time::resume();
+}
+
+/// Advances the clock, and waits until the token of the role was renewed.
+async fn renewal_after_minutes(vault: &Vault, minutes: u64) {
+    let Tokens::Role(role) = &vault.tokens else { panic!("the client has no role") };
+    let mut ends = role.token_ends().await.unwrap();
+    ends.mark_unchanged();
+    pass_minutes(minutes).await;
+    tokio::time::timeout(Duration::from_secs(60), ends.changed()).await.expect("the token is renewed").unwrap();
 }
 
 fn entry(text: &str) -> VaultEntry {
@@ -117,24 +142,6 @@ async fn a_server_that_is_down_is_an_error() {
     let vault = with_token(&format!("http://{}", socket.local_addr().unwrap()), KEEP);
     let error = vault.read(&entry("a")).await.unwrap_err();
     assert!(error.contains("can't be reached") && error.contains("QUORUS_VAULT_ADDR"), "{error}");
-}
-
-#[tokio::test]
-async fn a_role_logs_in_again_when_its_token_is_refused() {
-    let login = |token: &str| (200, json!({"auth": {"client_token": token, "lease_duration": 1200, "renewable": true}}));
-    let refused = (403, json!({"errors": ["permission denied"]}));
-    let value = || found(&json!({"value": "s3cret"}));
-    let (stub, address) = Stub::start([login("one"), value(), refused, login("two"), value()]).await;
-    let access =
-        Access::Role { mount: "approle".to_owned(), id: "role".to_owned(), secret: Some(Credential::Text("secret-id".to_owned())) };
-    let vault = vault(&address, access, Duration::ZERO);
-    for _ in 0..2 {
-        assert_eq!(vault.read(&entry("a")).await.unwrap(), "s3cret");
-    }
-    let seen = stub.requests();
-    let tokens: Vec<_> = seen.iter().map(|(method, _, token, _)| format!("{method} {token}")).collect();
-    assert_eq!(tokens, ["POST ", "GET one", "GET one", "POST ", "GET two"]);
-    assert_eq!(seen[0].1, "/v1/auth/approle/login");
 }
 
 #[tokio::test]
