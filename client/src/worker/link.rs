@@ -22,11 +22,15 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::{Request, Status, Streaming};
+use tonic::{
+    Code, Request, Status, Streaming,
+    metadata::{AsciiMetadataValue, MetadataMap},
+};
 
 use crate::{
     ApiError, MESSAGE_BYTES_MAX,
     backoff::{Backoff, Rotation},
+    credential::CREDENTIAL_METADATA,
     endpoint::Node,
     nodes::{Nodes, View},
 };
@@ -59,6 +63,8 @@ struct Opened {
     requests: UnboundedSender<WorkRequest>,
     responses: Streaming<WorkResponse>,
     registered: WorkerRegistered,
+    /// The credential that the stream was opened with.
+    credential: Option<AsciiMetadataValue>,
     at: Instant,
 }
 
@@ -189,11 +195,24 @@ impl Link {
                         // The message is of a kind that this version does not know.
                         Ok(Some(WorkResponse { message: None })) => {}
                         Ok(None) => return self.closed(Status::unavailable("the node closed the stream")),
-                        Err(status) => return self.closed(status),
+                        Err(status) => {
+                            let used = open.credential.take();
+                            if status.code() == Code::Unauthenticated && self.credential() != used {
+                                return self.closed(Status::unavailable("the key of the stream has ended, and the worker has a new one"));
+                            }
+                            return self.closed(status);
+                        }
                     }
                 }
             }
         }
+    }
+
+    /// The credential that a new stream would have.
+    fn credential(&self) -> Option<AsciiMetadataValue> {
+        let mut metadata = MetadataMap::new();
+        self.node().identify(&mut metadata).ok()?;
+        metadata.get(CREDENTIAL_METADATA).cloned()
     }
 
     fn closed(&mut self, status: Status) -> LinkEvent {
@@ -219,12 +238,13 @@ async fn open(node: &Node, register: RegisterWorker) -> Result<Opened, Status> {
     let _ = requests.send(first);
     let mut request = Request::new(UnboundedReceiverStream::new(receiver));
     node.identify(request.metadata_mut())?;
+    let credential = request.metadata().get(CREDENTIAL_METADATA).cloned();
     let response = service.work(request).await?;
     node.learn_cluster(response.metadata());
     let mut responses = response.into_inner();
     match responses.message().await? {
         Some(WorkResponse { message: Some(Message::Registered(registered)) }) => {
-            Ok(Opened { requests, responses, registered, at: Instant::now() })
+            Ok(Opened { requests, responses, registered, credential, at: Instant::now() })
         }
         Some(_) => Err(Status::internal("the node answered `register` with something else")),
         None => Err(Status::unavailable("the node closed the stream")),

@@ -100,6 +100,22 @@ async fn a_worker_that_is_told_to_stop_lets_its_command_end() {
 }
 
 #[tokio::test]
+async fn a_worker_outlives_its_key_if_the_file_has_a_new_one() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "quorus_old").unwrap();
+    let node = FakeNode::start(Script::default());
+    let worker = Guard(worker_command(&node, &[]).env_remove("QUORUS_KEY").env("QUORUS_KEY_FILE", file.path()).spawn().unwrap());
+    // After the second stream, the file has no other key.
+    for _ in 0..2 {
+        let session = tokio::time::timeout(std::time::Duration::from_secs(60), node.session()).await.expect("the worker opens a stream");
+        session.registered(30_000);
+        std::fs::write(file.path(), "quorus_new").unwrap();
+        session.refuse(tonic::Status::unauthenticated("this credential was revoked"));
+    }
+    assert_eq!(worker.wait().await.code(), Some(4));
+}
+
+#[tokio::test]
 async fn a_worker_without_time_gives_its_command_back() {
     let (_node, worker, mut session, lines) = running(&["--shutdown-grace", "0s"], "exec 3> $PIPE; echo ready >&3; exec sleep 1000").await;
     worker.signal("-INT");
