@@ -53,6 +53,15 @@ impl Failure {
         self
     }
 
+    /// For the failure of a wait. If it has lost its access to the cluster, adds that `what` goes on.
+    pub(crate) fn of_wait(mut self, what: &str, remedy: &str) -> Self {
+        if matches!(self.code, exit_code::DENIED | exit_code::UNAVAILABLE) {
+            let before = if self.hint.is_empty() { "" } else { "\n" };
+            self.hint.push_str(&format!("{before}this ends only the wait, not {what}; {remedy}"));
+        }
+        self
+    }
+
     /// Message and hint as one text.
     pub(crate) fn text(&self) -> String {
         if self.hint.is_empty() { self.message.clone() } else { format!("{}; {}", self.message, self.hint) }
@@ -125,13 +134,13 @@ impl From<Error> for Failure {
         // If the node's message already names a command, a hint would only repeat it.
         let is_told = error.api().is_some_and(|api| !api.from_transport && api.message.contains("`quorus"));
         let hint = if is_told { "" } else { hint(&error) };
-        Self::new(error.exit_code(), message).hint(unsent_credential(error.reason()).unwrap_or_else(|| hint.to_owned()))
+        Self::new(error.exit_code(), message).hint(unusable_credential(error.reason()).unwrap_or_else(|| hint.to_owned()))
     }
 }
 
-/// Why the cluster got no credential although the environment names one.
-pub(crate) fn unsent_credential(reason: &str) -> Option<String> {
-    if reason == "NOT_LOGGED_IN" { credential_problem() } else { None }
+/// Why the credential that the environment names was not sent, or is not valid any more.
+pub(crate) fn unusable_credential(reason: &str) -> Option<String> {
+    if reason == "NOT_LOGGED_IN" { credential_problem().or_else(super::login::expired_token) } else { None }
 }
 
 fn hint(error: &Error) -> &'static str {

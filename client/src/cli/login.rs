@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 use self::{
     issuer::Problem,
-    stored::{Login, Logins, claims},
+    stored::{Login, Logins, claims, expiry},
 };
 use super::{args::Globals, auth, client, failure::Failure, term, text::shell_word};
 
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     /// Name of the issuer, if the cluster accepts several
     #[arg(long, value_name = "NAME")]
     issuer: Option<String>,
-    /// Forget the login at this cluster
+    /// Forget the login at this cluster, and revoke it at the issuer
     #[arg(long, conflicts_with = "issuer")]
     out: bool,
 }
@@ -66,12 +66,32 @@ impl Session {
     }
 
     /// Renews the token each time before it expires, until the login can't be renewed any further.
-    async fn keep_renewed(self, cluster: String, mut login: Login) {
-        while let Some(pause) = login.renewed_in(SystemTime::now()) {
+    async fn keep_renewed(self, mut renewer: Renewer) {
+        while let Some(pause) = renewer.login.renewed_in(SystemTime::now()) {
             sleep(pause.max(TRY_EVERY)).await;
-            login = renewed(&cluster, login).await;
-            self.0.lock().clone_from(&login.token);
+            renewer.renew().await;
+            self.0.lock().clone_from(&renewer.login.token);
         }
+    }
+}
+
+/// Renews the login of a command, and warns if that fails.
+struct Renewer {
+    cluster: String,
+    login: Login,
+    quiet: bool,
+    /// Why the last try failed. The same cause is not printed again.
+    failure: Option<String>,
+}
+
+impl Renewer {
+    /// Renews the login if its token is about to expire. After a failure, the command goes on with the old token.
+    async fn renew(&mut self) {
+        let failure = renew(&self.cluster, &mut self.login).await.err().map(|failure| failure.text());
+        if let Some(why) = failure.as_ref().filter(|_| !self.quiet && failure != self.failure) {
+            term::note(&format!("warning: the login was not renewed: {why}\n"));
+        }
+        self.failure = failure;
     }
 }
 
@@ -82,9 +102,11 @@ pub(crate) async fn session(globals: &Globals) -> Option<Session> {
         return None;
     }
     let cluster = cluster(globals);
-    let login = renewed(&cluster, stored::read(&cluster)?).await;
-    let session = Session(Arc::new(Mutex::new(login.token.clone())));
-    tokio::spawn(session.clone().keep_renewed(cluster, login));
+    let login = stored::read(&cluster)?;
+    let mut renewer = Renewer { cluster, login, quiet: globals.quiet, failure: None };
+    renewer.renew().await;
+    let session = Session(Arc::new(Mutex::new(renewer.login.token.clone())));
+    tokio::spawn(session.clone().keep_renewed(renewer));
     Some(session)
 }
 
@@ -93,43 +115,73 @@ fn key_variable() -> Option<&'static str> {
     ["QUORUS_KEY", "QUORUS_KEY_FILE"].into_iter().find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
 
+/// What to do if the environment sets a token that has expired. A login would not help, because that token takes
+/// precedence.
+pub(crate) fn expired_token() -> Option<String> {
+    let variable = key_variable()?;
+    let value = std::env::var(variable).ok()?;
+    let (token, place, remedy) = if variable == "QUORUS_KEY" {
+        (value, variable.to_owned(), "if a command outlasts its token, name a file with the token in QUORUS_KEY_FILE, and replace it")
+    } else {
+        (std::fs::read_to_string(&value).ok()?, value, "replace the file")
+    };
+    (expiry(&token)? <= SystemTime::now()).then(|| format!("the token in {place} has expired: {remedy} before each token expires"))
+}
+
 /// The name under which the login for a cluster is stored.
 fn cluster(globals: &Globals) -> String {
     globals.endpoints.join(",")
 }
 
-/// Renews a login if its token is about to expire. If that fails, returns the login unchanged: the cluster's error
-/// then says that the token has expired.
-async fn renewed(cluster: &str, login: Login) -> Login {
+/// Renews a login if its token is about to expire, and stores the result. If another process has already renewed the
+/// stored login, takes that one.
+async fn renew(cluster: &str, login: &mut Login) -> Result<(), Failure> {
     if !login.is_due(SystemTime::now()) {
-        return login;
+        return Ok(());
     }
-    renew(cluster).await.ok().flatten().unwrap_or(login)
-}
-
-/// Renews the stored login, unless another process has already done so. `None` if the login was deleted by a logout.
-async fn renew(cluster: &str) -> Result<Option<Login>, Failure> {
     // Many issuers accept a refresh token only once, and end the login if it is used again. So only one process may
     // renew at a time.
     let mut logins = Logins::lock().await?;
-    let Some(login) = logins.get(cluster).cloned() else { return Ok(None) };
-    let Some(renewal) = login.renewal.as_ref().filter(|_| login.is_due(SystemTime::now())) else { return Ok(Some(login)) };
-    let next = match issuer::renew(renewal).await {
-        Ok(next) => next,
-        // The refresh token is useless from here on: the user has to log in again.
-        Err(Problem::Refused { .. }) => Login { renewal: None, ..login },
-        Err(silent @ Problem::Silent(_)) => return Err(silent.into()),
-    };
-    logins.set(cluster, Some(next.clone()))?;
-    Ok(Some(next))
+    // A logout may have deleted the login.
+    let Some(stored) = logins.get(cluster) else { return Ok(()) };
+    login.clone_from(stored);
+    let Some(renewal) = login.renewal.clone().filter(|_| login.is_due(SystemTime::now())) else { return Ok(()) };
+    match issuer::renew(&renewal).await {
+        Ok(next) => {
+            *login = next;
+            logins.set(cluster, Some(login.clone()))
+        }
+        // The refresh token is useless from here on.
+        Err(refused @ Problem::Refused { .. }) => {
+            login.renewal = None;
+            logins.set(cluster, Some(login.clone()))?;
+            Err(Failure::from(refused).hint("run `quorus login` again"))
+        }
+        Err(silent @ Problem::Silent(_)) => Err(Failure::from(silent).hint("it is tried again later")),
+    }
+}
+
+/// Deletes the login, and then revokes its refresh token. So the logout also works while the issuer is down.
+async fn log_out(cluster: &str, globals: &Globals) -> Result<(), Failure> {
+    let mut logins = Logins::lock().await?;
+    let login = logins.get(cluster).cloned();
+    logins.set(cluster, None)?;
+    drop(logins);
+    if let Some(Login { token, renewal: Some(renewal) }) = login {
+        let url = claims(&token)["iss"].as_str().unwrap_or_default().to_owned();
+        if let Err(why) = issuer::revoke(&url, &renewal).await {
+            // A copy of the file could still be used, so `--quiet` does not hide this.
+            term::note(&format!("warning: the refresh token is deleted here, but not revoked: {why}; end the session at the issuer\n"));
+        }
+    }
+    term::remark(globals, "logged out");
+    Ok(())
 }
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let cluster = cluster(globals);
     if args.out {
-        Logins::lock().await?.set(&cluster, None)?;
-        term::remark(globals, "logged out");
-        return Ok(());
+        return log_out(&cluster, globals).await;
     }
     let issuers = client::connect(globals)?.login_issuers().await?.issuers;
     let issuer = choose(issuers, args.issuer.as_deref())?;

@@ -24,6 +24,7 @@ const STILL_AFTER: Duration = Duration::from_secs(60);
 /// change. `what` names the change, for example `the removal of node 2`.
 pub(crate) async fn until<T>(globals: &Globals, what: &str, change: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let timeout = globals.timeout.unwrap_or(Duration::MAX);
+    let change = async { change.await.map_err(|failure| failure.of_wait(what, "see `quorus cluster status`")) };
     tokio::select! {
         ended = tokio::time::timeout(timeout, change) => ended.unwrap_or_else(|_| {
             let message = format!("{what} has not ended after {}", span(timeout));

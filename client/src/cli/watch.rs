@@ -62,7 +62,10 @@ pub(crate) async fn follow(
         ended
     };
     tokio::select! {
-        result = bounded => result,
+        result = bounded => {
+            let again = format!("wait again with `quorus runs wait {run_id}{place}`");
+            result.map_err(|failure| failure.of_wait(&format!("run {run_id}"), &again))
+        }
         _ = tokio::signal::ctrl_c() => {
             term::remark(globals, &format!("\ndetached; run {run_id} continues. Watch it again with `quorus runs watch {run_id}{place}`"));
             Err(Failure::silent(INTERRUPTED))

@@ -14,7 +14,7 @@ use tracing_subscriber::EnvFilter;
 use super::{
     args::{Globals, duration, host_name, key_value},
     client,
-    failure::{Failure, INTERRUPTED, unsent_credential},
+    failure::{Failure, INTERRUPTED, unusable_credential},
     term,
 };
 
@@ -213,7 +213,7 @@ impl From<WorkerError> for Failure {
             WorkerError::Endpoint(error) => error.into(),
             WorkerError::Refused(error) => {
                 let failure = Self::new(error.exit_code(), format!("the node refused the worker: {error}"));
-                failure.hint(unsent_credential(&error.reason).unwrap_or_default())
+                failure.hint(unusable_credential(&error.reason).unwrap_or_default())
             }
         }
     }

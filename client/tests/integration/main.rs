@@ -10,6 +10,7 @@ mod exec;
 mod export;
 mod fake;
 mod init;
+mod login;
 mod near;
 mod nodes;
 mod objectives;

@@ -1,10 +1,14 @@
-//! Requests to an OIDC issuer: logins with the device flow (RFC 8628), and the renewal of tokens.
+//! Requests to an OIDC issuer: logins with the device flow (RFC 8628) and PKCE (RFC 7636), the renewal of tokens,
+//! and their revocation (RFC 7009).
 
 use std::{error::Error as _, time::Duration};
 
+use bytes::Bytes;
+use data_encoding::BASE64URL_NOPAD;
 use quorus_client::{exit_code, v1::LoginIssuer};
-use reqwest::{Client, RequestBuilder, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{Client, RequestBuilder, StatusCode, header::CONTENT_TYPE, redirect::Policy};
 use serde::{Deserialize, de::DeserializeOwned};
+use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 
 use super::stored::{ClientId, Login, Renewal};
@@ -21,6 +25,7 @@ struct Description {
     issuer: String,
     device_authorization_endpoint: Option<String>,
     token_endpoint: String,
+    revocation_endpoint: Option<String>,
     #[serde(default)]
     scopes_supported: Vec<String>,
 }
@@ -44,10 +49,18 @@ struct Tokens {
 
 /// Why a request to an issuer failed.
 pub(super) enum Problem {
-    /// The issuer sent no answer, or one that can't be read. The next try may succeed.
+    /// The issuer is busy, or sent no answer that can be read. The next try may succeed.
     Silent(String),
     /// The issuer refused the request, with a code for programs and a text for people (RFC 6749, section 5.2).
     Refused { code: String, why: String },
+}
+
+impl Problem {
+    /// The text for people.
+    fn why(self) -> String {
+        let (Self::Silent(why) | Self::Refused { why, .. }) = self;
+        why
+    }
 }
 
 impl From<Problem> for Failure {
@@ -69,7 +82,11 @@ pub(super) async fn log_in(issuer: &LoginIssuer) -> Result<Login, Failure> {
     };
     let client = ClientId { id: issuer.client_id.clone(), secret: issuer.client_secret.clone() };
     let scope = quorus_spec::login_scopes(&issuer.scopes, &description.scopes_supported);
-    let device: Device = post(&http, begin, &client, &[("scope", scope.as_str())]).await.map_err(|problem| {
+    // Keycloak can require PKCE in the device flow. Issuers that don't know these fields must ignore them (RFC 6749).
+    let verifier = BASE64URL_NOPAD.encode(&rand::random::<[u8; 32]>());
+    let challenge = BASE64URL_NOPAD.encode(&Sha256::digest(verifier.as_bytes()));
+    let fields = [("scope", scope.as_str()), ("code_challenge", challenge.as_str()), ("code_challenge_method", "S256")];
+    let device: Device = post(&http, begin, &client, &fields).await.map_err(|problem| {
         let is_refused = matches!(problem, Problem::Refused { .. });
         let hint = format!(
             "the issuer has to allow the client `{}` the device flow and these scopes: {scope}. The access rules `{}` can name others",
@@ -80,27 +97,59 @@ pub(super) async fn log_in(issuer: &LoginIssuer) -> Result<Login, Failure> {
     let page = device.verification_uri_complete.as_ref().unwrap_or(&device.verification_uri);
     // The login can't continue without this line, so `--quiet` does not hide it.
     term::note(&format!("open {page} and check that it shows the code {}\n", device.user_code));
-    let tokens = wait(&http, &description.token_endpoint, &client, &device).await?;
+    let tokens = wait(&http, &description.token_endpoint, &client, &device, &verifier).await?;
     let Some(token) = tokens.id_token else { return Err(Failure::error("the issuer sent no `id_token`")) };
-    let renewal =
-        tokens.refresh_token.map(|refresh_token| Renewal { refresh_token, token_endpoint: description.token_endpoint.clone(), client });
+    let token_endpoint = description.token_endpoint.clone();
+    let renewal = tokens.refresh_token.map(|refresh_token| Renewal { refresh_token, token_endpoint, client, scope });
     Ok(Login { token, renewal })
 }
 
 /// Gets the next token of a login.
 pub(super) async fn renew(renewal: &Renewal) -> Result<Login, Problem> {
     let http = http().map_err(|failure| Problem::Silent(failure.text()))?;
-    let fields = [("grant_type", "refresh_token"), ("refresh_token", renewal.refresh_token.as_str())];
-    let tokens: Tokens = post(&http, &renewal.token_endpoint, &renewal.client, &fields).await?;
+    let mut renewal = renewal.clone();
+    let mut answer = refresh(&http, &renewal).await;
+    if !renewal.scope.is_empty() && matches!(&answer, Err(Problem::Refused { code, .. }) if code == "invalid_scope") {
+        // The issuer has granted only some of the scopes. A request without any stands for those.
+        renewal.scope.clear();
+        answer = refresh(&http, &renewal).await;
+    }
+    let tokens = answer?;
     let missing = || Problem::Refused { code: String::new(), why: "it sent no `id_token`".to_owned() };
     let token = tokens.id_token.ok_or_else(missing)?;
     // Some issuers replace the refresh token with each renewal. Others send none, and the old one stays valid.
-    let refresh_token = tokens.refresh_token.unwrap_or_else(|| renewal.refresh_token.clone());
-    Ok(Login { token, renewal: Some(Renewal { refresh_token, ..renewal.clone() }) })
+    if let Some(next) = tokens.refresh_token {
+        renewal.refresh_token = next;
+    }
+    Ok(Login { token, renewal: Some(renewal) })
+}
+
+async fn refresh(http: &Client, renewal: &Renewal) -> Result<Tokens, Problem> {
+    let mut fields = vec![("grant_type", "refresh_token"), ("refresh_token", renewal.refresh_token.as_str())];
+    // Some issuers send an ID token only if the request has the scope `openid`.
+    if !renewal.scope.is_empty() {
+        fields.push(("scope", renewal.scope.as_str()));
+    }
+    post(http, &renewal.token_endpoint, &renewal.client, &fields).await
+}
+
+/// Revokes a refresh token at the issuer with this URL. The error says why it stays valid.
+pub(super) async fn revoke(url: &str, renewal: &Renewal) -> Result<(), String> {
+    let http = http().map_err(|failure| failure.text())?;
+    let address = description_address(url);
+    let description: Description = read(http.get(&address), &address).await.map_err(Problem::why)?;
+    let address = description.revocation_endpoint.ok_or_else(|| format!("{url} does not support revocation (RFC 7009)"))?;
+    let fields = [("token", renewal.refresh_token.as_str()), ("token_type_hint", "refresh_token")];
+    send(form_request(&http, &address, &renewal.client, &fields), &address).await.map_err(Problem::why)?;
+    Ok(())
+}
+
+fn description_address(url: &str) -> String {
+    format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'))
 }
 
 async fn describe(http: &Client, issuer: &LoginIssuer) -> Result<Description, Failure> {
-    let address = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
+    let address = description_address(&issuer.url);
     let within = |problem: Problem| Failure::from(problem).within(&format!("the issuer {}", issuer.name));
     let description: Description = read(http.get(&address), &address).await.map_err(within)?;
     if description.issuer == issuer.url {
@@ -112,13 +161,14 @@ async fn describe(http: &Client, issuer: &LoginIssuer) -> Result<Description, Fa
 }
 
 /// Asks the issuer for the tokens until the user has logged in.
-async fn wait(http: &Client, address: &str, client: &ClientId, device: &Device) -> Result<Tokens, Failure> {
+async fn wait(http: &Client, address: &str, client: &ClientId, device: &Device, verifier: &str) -> Result<Tokens, Failure> {
+    let fields = [("grant_type", DEVICE_GRANT), ("device_code", device.device_code.as_str()), ("code_verifier", verifier)];
     let until = Instant::now() + Duration::from_secs(device.expires_in);
     let mut pause = Duration::from_secs(device.interval.unwrap_or(ASK_EVERY));
     let mut silence = None;
     while Instant::now() < until {
         sleep(pause).await;
-        match post(http, address, client, &[("grant_type", DEVICE_GRANT), ("device_code", device.device_code.as_str())]).await {
+        match post(http, address, client, &fields).await {
             Ok(tokens) => return Ok(tokens),
             Err(Problem::Refused { code, .. }) if code == "authorization_pending" => silence = None,
             Err(Problem::Refused { code, .. }) if code == "slow_down" => pause += Duration::from_secs(ASK_EVERY),
@@ -139,14 +189,25 @@ fn http() -> Result<Client, Failure> {
     built.map_err(|error| Failure::error(format!("can't call issuers: {error}")))
 }
 
-/// Posts a form to the issuer. It consists of `fields` and the client's id.
+/// Posts a form to the issuer, and reads the answer.
 async fn post<T: DeserializeOwned>(http: &Client, address: &str, client: &ClientId, fields: &[(&str, &str)]) -> Result<T, Problem> {
+    read(form_request(http, address, client, fields), address).await
+}
+
+/// A request with a form. It consists of `fields` and the client's id.
+fn form_request(http: &Client, address: &str, client: &ClientId, fields: &[(&str, &str)]) -> RequestBuilder {
     let secret = Some(("client_secret", client.secret.as_str())).filter(|(_, secret)| !secret.is_empty());
     let fields: Vec<_> = fields.iter().copied().chain([("client_id", client.id.as_str())]).chain(secret).collect();
-    read(http.post(address).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form(&fields)), address).await
+    http.post(address).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form(&fields))
 }
 
 async fn read<T: DeserializeOwned>(request: RequestBuilder, address: &str) -> Result<T, Problem> {
+    let body = send(request, address).await?;
+    serde_json::from_slice(&body).map_err(|error| Problem::Silent(format!("{address} sent something unexpected: {error}")))
+}
+
+/// Sends a request, and returns the body of a successful answer.
+async fn send(request: RequestBuilder, address: &str) -> Result<Bytes, Problem> {
     #[derive(Deserialize)]
     struct Refused {
         error: String,
@@ -156,16 +217,17 @@ async fn read<T: DeserializeOwned>(request: RequestBuilder, address: &str) -> Re
     let answer = request.send().await.map_err(silent)?;
     let status = answer.status();
     let body = answer.bytes().await.map_err(silent)?;
-    // With a status such as 503, the next try may succeed, whatever the body says.
-    if !status.is_server_error()
-        && let Ok(Refused { error: code, error_description }) = serde_json::from_slice(&body)
-    {
-        return Err(Problem::Refused { why: error_description.unwrap_or_else(|| code.clone()), code });
+    // With these statuses, the next try may succeed, whatever the body says.
+    let may_pass = status.is_server_error() || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+    if !may_pass && let Ok(Refused { error: code, error_description }) = serde_json::from_slice(&body) {
+        let why = error_description.unwrap_or_else(|| code.clone());
+        let is_busy = matches!(code.as_str(), "temporarily_unavailable" | "server_error");
+        return Err(if is_busy { Problem::Silent(format!("{address}: {why}")) } else { Problem::Refused { code, why } });
     }
     if !status.is_success() {
         return Err(Problem::Silent(format!("{address} answers {status}")));
     }
-    serde_json::from_slice(&body).map_err(|error| Problem::Silent(format!("{address} sent something unexpected: {error}")))
+    Ok(body)
 }
 
 /// The innermost cause of an error, such as `Connection refused`. The error itself only says that the request failed.

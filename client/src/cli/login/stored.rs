@@ -35,6 +35,9 @@ pub(super) struct Renewal {
     pub(super) refresh_token: String,
     pub(super) token_endpoint: String,
     pub(super) client: ClientId,
+    /// The scopes that a renewal asks for, separated by spaces. If empty, it names none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) scope: String,
 }
 
 /// `quorus login` as a client of an issuer.
@@ -50,8 +53,7 @@ impl Login {
     /// How long the token can be used before it has to be renewed. `None` if it can't be renewed.
     pub(super) fn renewed_in(&self, now: SystemTime) -> Option<Duration> {
         self.renewal.as_ref()?;
-        let expires = UNIX_EPOCH.checked_add(Duration::from_secs(claims(&self.token)["exp"].as_u64()?))?;
-        Some(expires.duration_since(now).unwrap_or_default().saturating_sub(RENEW_BEFORE))
+        Some(expiry(&self.token)?.duration_since(now).unwrap_or_default().saturating_sub(RENEW_BEFORE))
     }
 
     /// True if the token has to be renewed now.
@@ -64,6 +66,11 @@ impl Login {
 pub(super) fn claims(token: &str) -> Value {
     let payload = token.split('.').nth(1).and_then(|payload| BASE64URL_NOPAD.decode(payload.as_bytes()).ok());
     payload.and_then(|payload| serde_json::from_slice::<Map<_, _>>(&payload).ok()).map_or(Value::Null, Value::Object)
+}
+
+/// When a token expires. `None` if the text is no token, or names no such time.
+pub(super) fn expiry(token: &str) -> Option<SystemTime> {
+    UNIX_EPOCH.checked_add(Duration::from_secs(claims(token)["exp"].as_u64()?))
 }
 
 /// The login for a cluster. `cluster` is the text of its endpoints.
@@ -137,7 +144,8 @@ mod tests {
     fn a_token_is_renewed_before_it_expires() {
         let now = UNIX_EPOCH + Duration::from_secs(1_000_000);
         let client = ClientId { id: "cli".into(), secret: String::new() };
-        let renewal = Some(Renewal { refresh_token: "r".into(), token_endpoint: "https://id.test/token".into(), client });
+        let renewal =
+            Some(Renewal { refresh_token: "r".into(), token_endpoint: "https://id.test/token".into(), client, scope: String::new() });
         let login = |exp: u64| {
             let payload = BASE64URL_NOPAD.encode(json!({"exp": exp}).to_string().as_bytes());
             Login { token: format!("head.{payload}.signature"), renewal: renewal.clone() }

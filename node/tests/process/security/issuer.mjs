@@ -6,7 +6,7 @@
 // FOLDER has the package in `node_modules`; scripts/oidc.sh installs it. KEYS is the file with the signing keys,
 // which is created if it does not exist. The server's clock is SECONDS behind. With a large value, its tokens have
 // already expired when they are issued.
-import { generateKeyPairSync } from 'node:crypto';
+import { createHash, generateKeyPairSync } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
 
@@ -41,7 +41,7 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   // Puts the groups and the email address into the ID token. By default, they are only available from another
   // endpoint.
   conformIdTokenClaims: false,
-  features: { deviceFlow: { enabled: true } },
+  features: { deviceFlow: { enabled: true }, revocation: { enabled: true } },
   // Issues a refresh token without asking for consent each time, as most issuers do.
   issueRefreshToken: (context, client) => client.grantTypeAllowed('refresh_token'),
   // The first token is about to expire, so that the next command renews it.
@@ -62,6 +62,22 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
 provider.use(async (context, next) => {
   await next();
   if (context.oidc?.route === 'device_authorization' && context.status === 200) context.body.interval = 1;
+});
+
+// The device flow needs PKCE, as at a Keycloak that enforces it. This server would ignore the fields.
+const challenges = new Map();
+provider.use(async (context, next) => {
+  await next();
+  if (context.status !== 200) return;
+  const form = context.oidc?.body ?? {};
+  if (context.oidc?.route === 'device_authorization' && form.code_challenge_method === 'S256') {
+    challenges.set(context.body.device_code, form.code_challenge);
+  }
+  const proof = createHash('sha256').update(form.code_verifier ?? '').digest('base64url');
+  if (context.oidc?.route === 'token' && form.device_code && challenges.get(form.device_code) !== proof) {
+    context.status = 400;
+    context.body = { error: 'invalid_grant', error_description: 'PKCE verification failed' };
+  }
 });
 
 // The nodes of tests have random ports, so every port is accepted.

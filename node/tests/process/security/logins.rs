@@ -161,6 +161,17 @@ async fn a_login_at_a_real_issuer_counts_and_other_tokens_do_not() {
     assert_eq!(known["who"], "corp:ada@example.org");
     assert_eq!(known["roles"]["default"]["roles"], json!(["approver", "managers", "viewer"]), "{known}");
 
+    // After a logout, a copy of the login can't be renewed.
+    let bob = person("bob");
+    assert_eq!(bob.log_in().await.0, Some(0));
+    let file = bob.home.join("logins.json");
+    let copy = std::fs::read(&file).unwrap();
+    let stderr_of = |arguments: &[&str]| String::from_utf8(bob.quorus(arguments).stderr(Stdio::piped()).output().unwrap().stderr).unwrap();
+    assert_eq!(stderr_of(&["login", "--out"]), "logged out\n");
+    std::fs::write(&file, copy).unwrap();
+    let told = stderr_of(&["auth", "whoami"]);
+    assert!(told.starts_with("warning: the login was not renewed: the issuer refuses"), "{told}");
+
     accept(&admin, port, "other-program").await;
     eve.gets_no_login("the token is for another program").await;
     accept(&admin, port, "quorus-cli").await;
