@@ -242,7 +242,9 @@ impl Resource {
 /// The warnings that depend on the state of the cluster. The other ones were already shown, with
 /// their places in the text.
 pub(crate) fn cluster_warnings(warnings: &[v1::Problem]) -> Vec<String> {
-    let of_cluster = warnings.iter().filter(|warning| matches!(warning.code.as_str(), "nobody-can-approve" | "starts-itself-indirectly"));
+    let of_cluster = warnings
+        .iter()
+        .filter(|warning| matches!(warning.code.as_str(), "nobody-can-approve" | "starts-itself-indirectly" | "reserved-label"));
     of_cluster.map(|warning| format!("{}; {}", warning.message, warning.hint)).collect()
 }
 

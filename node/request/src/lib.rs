@@ -3,6 +3,7 @@
 //! - [`wire`]: messages and errors of the API, and their conversion to engine types.
 //! - [`definitions`]: checks and compiles schedules, triggers, calendars and notifiers.
 //! - [`caller`], [`origin`]: who sent the request.
+//! - [`labels`]: the labels of runs that only nodes may set.
 //! - [`admission`]: permits, so that overload causes refusals.
 //! - [`routing`]: the shard of a run, and the way to its leader.
 //! - [`audit`]: the log of who asked for what.
@@ -13,6 +14,7 @@ pub mod admission;
 pub mod audit;
 pub mod caller;
 pub mod definitions;
+pub mod labels;
 pub mod origin;
 pub mod routing;
 pub mod wire;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorus_node_request::{
     definitions::resource,
-    origin,
+    labels, origin,
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, from_proto, limits, to_proto},
 };
 use quorus_node_service::{
@@ -61,6 +61,7 @@ impl WorkflowService for Api {
         change::check_format(&self.context, quorus_spec::needed_format(&checked.workflow)).await?;
         checked.warnings.extend(vouching::warning(&self.context, &checked.plan));
         checked.warnings.extend(recursion::warnings(&self.context, &checked.plan));
+        checked.warnings.extend(labels::warnings(&checked.plan.labels));
         let group = self.context.system_group()?;
         let answer = |mut answer: v1::ApplyWorkflowResponse| {
             answer.workflow.iter_mut().for_each(|version| size_limit.half().version(version));

@@ -1,7 +1,10 @@
 //! The service that changes active or failed runs, and explains what they wait for.
 
 use quorus_engine::{Command, StepId};
-use quorus_node_request::wire::{RequestContext, SizeLimit, from_proto, limits};
+use quorus_node_request::{
+    labels,
+    wire::{RequestContext, SizeLimit, from_proto, limits},
+};
 use quorus_node_service::{
     Answered, Change, ChangeRun, Differences, LeaderCall, Migration, Signal, SignalWithStart, SignalledRun, prepare_migration,
     read_barrier, route::other_nodes, signal_with_start, system::change::require_format,
@@ -37,6 +40,7 @@ impl LifecycleService for Api {
         let v1::SignalWithStartRunRequest { start, name, signal_id, payload } = request.into_inner();
         let signal = Signal { name, id: signal_id, payload: payload.map(from_proto::payload) };
         let mut request = SignalWithStart { start: start.unwrap_or_default().into(), signal };
+        labels::check_start(&request.start.labels, &request_context)?;
         let SignalledRun { shard, existing } = match signal_with_start(&self.context, &request_context, &mut request).await? {
             Answered::Here(signalled) => signalled,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),

@@ -4,7 +4,10 @@
 use std::pin::Pin;
 
 use futures::Stream;
-use quorus_node_request::wire::{RequestContext, errors, from_proto, limits};
+use quorus_node_request::{
+    labels,
+    wire::{RequestContext, errors, from_proto, limits},
+};
 use quorus_node_service::{
     Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, read_barrier, read_fresh, route::other_nodes, start_run,
     uid_of,
@@ -21,6 +24,7 @@ impl RunService for Api {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
         let mut start = StartRun::from(request.into_inner());
+        labels::check_start(&start.labels, &request_context)?;
         let StartedRun { shard, uid, existing, run } = match start_run(&self.context, &request_context, &mut start).await? {
             Answered::Here(started) => started,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),

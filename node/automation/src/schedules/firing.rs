@@ -8,6 +8,7 @@ use quorus_node_base::observe::names;
 use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::{
     definitions::{schedule::Definition, timing::rfc3339},
+    labels,
     wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
 };
 use quorus_node_service::{Change, ChangeRun, Owned, ServiceContext, StartRun, change_run, has_ended, start_run};
@@ -28,10 +29,6 @@ use super::{
     decide::{MESSAGE_CHARS_MAX, starter},
 };
 
-/// This label has the name of the schedule that started a run.
-const LABEL: &str = "quorus.schedule";
-/// This label has the id of the backfill that started a run.
-const BACKFILL_LABEL: &str = "quorus.backfill";
 /// How many runs of one schedule are queried or started at a time.
 pub(super) const SIDE_BY_SIDE: usize = 8;
 /// Time limit for starting, ending or reading a run. All are repeated later, and other firings are handled in the
@@ -145,8 +142,8 @@ pub(crate) fn comes_back(status: &Status) -> bool {
 fn request(key: &ScheduleKey, definition: &Definition, state: &StoredSchedule, firing: &Firing) -> Result<StartRun, Status> {
     let input = input(key, definition, firing).map_err(|error| errors::invalid(vec![("spec.run.input".into(), error)]))?;
     let mut labels = definition.run.labels.clone();
-    labels.insert(LABEL.to_owned(), key.name.clone());
-    labels.extend(backfill::of_run(&key.name, &firing.run_id).map(|id| (BACKFILL_LABEL.to_owned(), id.to_owned())));
+    labels.insert(labels::SCHEDULE.to_owned(), key.name.clone());
+    labels.extend(backfill::of_run(&key.name, &firing.run_id).map(|id| (labels::BACKFILL.to_owned(), id.to_owned())));
     Ok(StartRun {
         namespace: key.namespace.clone(),
         workflow: definition.run.workflow.clone(),

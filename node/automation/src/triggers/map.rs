@@ -4,10 +4,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::FormulaTemplate;
-use quorus_node_leader::actors::{ALERT_LABEL, alert_time};
-use quorus_node_request::definitions::{
-    resource::short_hash,
-    trigger::{Definition, Start},
+use quorus_node_leader::actors::alert_time;
+use quorus_node_request::{
+    definitions::{
+        resource::short_hash,
+        trigger::{Definition, Start},
+    },
+    labels,
 };
 use quorus_proto::v1::{EventFormat, Payload, Principal, SignalRunRequest, StartRunRequest};
 use quorus_spec::text::cut;
@@ -15,8 +18,6 @@ use serde_json::Value;
 
 use super::event::Event;
 
-/// This label has the name of the trigger that started a run.
-const LABEL: &str = "quorus.trigger";
 /// Maximum number of characters of an event id in messages. Request ids contain a hash of the whole id.
 const EVENT_ID_CHARS_MAX: usize = 500;
 
@@ -106,8 +107,8 @@ fn start_of(
         Some(template) => labels(template.render(documents).map_err(|error| format!("start.labels: {error}"))?),
         None => BTreeMap::new(),
     };
-    labels.insert(LABEL.to_owned(), owner.name.to_owned());
-    labels.extend(alert_started(definition, &event.document).map(|started| (ALERT_LABEL.to_owned(), started)));
+    labels.insert(labels::TRIGGER.to_owned(), owner.name.to_owned());
+    labels.extend(alert_started(definition, &event.document).map(|started| (labels::ALERT.to_owned(), started)));
     Ok(StartRunRequest {
         namespace: owner.namespace.to_owned(),
         workflow: start.run.workflow.clone(),
@@ -206,7 +207,10 @@ spec:
         let start = mapped(&definition, &alert("firing")).unwrap().start.unwrap();
         assert_eq!((start.run_id.as_str(), start.workflow.as_str()), ("incident-f1", "incident"));
         assert_eq!(start.input.unwrap().data.as_ref(), br#"{"alert":"Down","severity":"page"}"#);
-        assert_eq!(start.labels.into_iter().collect::<Vec<_>>(), [("alert".into(), "Down".into()), (LABEL.into(), "alerts".to_owned())]);
+        assert_eq!(
+            start.labels.into_iter().collect::<Vec<_>>(),
+            [("alert".into(), "Down".into()), (labels::TRIGGER.into(), "alerts".to_owned())]
+        );
         assert_eq!(start.principal.unwrap().subject, "ada");
         assert_eq!(mapped(&definition, &alert("resolved")).unwrap().start, None);
     }

@@ -34,7 +34,7 @@ pub use dead_letter::DeadLetter;
 pub use export::Exporter;
 pub(crate) use outbox::{OutboxEntry, OutboxSender};
 pub use plans::{PlanCache, PlanError};
-pub use results::{ALERT_LABEL, alert_time};
+pub use results::alert_time;
 pub use retention::{RemoveError, Retention};
 pub use run_messages::RunMessages;
 pub use secrets::places as secret_places;

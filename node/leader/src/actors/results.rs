@@ -8,14 +8,12 @@
 
 use quorus_engine::{Event, EventKind, Millis, RunHead, RunInfo, RunStatus, Timestamp};
 use quorus_node_base::observe::names;
+use quorus_node_request::labels;
 use quorus_node_state::{
     limits::Meter,
     slo::{RunResult, is_change},
     system::SloBook,
 };
-
-/// The label of a run with the begin of the alert that started the run.
-pub const ALERT_LABEL: &str = "quorus.alert_started_at";
 
 /// How long after its end a change can fail because of an incident.
 const INCIDENT_WITHIN: Millis = Millis(24 * 60 * 60 * 1000);
@@ -85,7 +83,7 @@ impl FirstEnd {
             meters.push((key.meter(&slo.objective, result, ended), 1.0));
             slos.push((key.label(), result));
         }
-        let alerted = info.labels.get(ALERT_LABEL).filter(|_| result == RunResult::Good).and_then(|text| alert_time(text));
+        let alerted = info.labels.get(labels::ALERT).filter(|_| result == RunResult::Good).and_then(|text| alert_time(text));
         Self {
             result,
             took,
@@ -191,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_run_remedies_the_alert_that_started_it() {
-        let info = RunInfo { labels: [(ALERT_LABEL.to_owned(), "1970-01-01T01:00:01+01:00".to_owned())].into(), ..RunInfo::default() };
+        let info = RunInfo { labels: [(labels::ALERT.to_owned(), "1970-01-01T01:00:01+01:00".to_owned())].into(), ..RunInfo::default() };
         let before = RunHead { started_at: Timestamp(31_000), ..RunHead::default() };
         let end = |result| FirstEnd::of(&info, &before, (result, Timestamp(61_000)), &SloBook::default(), &mut Vec::new());
         let good = end(RunResult::Good);

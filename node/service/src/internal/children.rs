@@ -10,6 +10,7 @@ use quorus_engine::{
 };
 use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 use quorus_node_request::{
+    labels,
     routing::RunKey,
     wire::{RequestContext, errors, from_proto, to_proto},
 };
@@ -318,7 +319,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         version: version.version,
         digest: version.digest,
         input,
-        labels: plan.labels.clone(),
+        labels: labels::inherited(&plan.labels),
         principal: principal(context, child.principal.clone()),
         request_id: uid.to_string(),
         traceparent: child.traceparent.clone(),

@@ -17,6 +17,7 @@ use quorus_engine::{Payload, RunInfo, RunUid};
 use quorus_node_base::observe::names;
 use quorus_node_leader::mailboxes::{Ask, LedShard, StartAsk, StartedSlot};
 use quorus_node_request::{
+    labels,
     routing::RunKey,
     wire::{RequestContext, errors},
 };
@@ -93,7 +94,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     }
     check_quota(context, led, start).await?;
     let now = context.clock.now();
-    let mut labels = plan.labels.clone();
+    let mut labels = labels::inherited(&plan.labels);
     labels.extend(start.labels.clone());
     let info = RunInfo {
         namespace: start.namespace.clone(),

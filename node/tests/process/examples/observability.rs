@@ -19,7 +19,7 @@ use quorus_proto::v1;
 use serde_json::{Value, json};
 
 use crate::{
-    automation::objectives,
+    automation::{objectives, schedules},
     examples::scenarios::{Running, examples, prometheus},
     harness::*,
 };
@@ -32,6 +32,15 @@ spec:
   steps:
     - {id: build, task: {type: work}, retry: {initial_interval: 50ms}}
     - {id: check, needs: [build], set: "${input.ok}"}
+"#;
+
+const ALERTS: &str = r#"api_version: quorus/v1
+kind: Trigger
+metadata: {name: alerts}
+spec:
+  format: alertmanager
+  auth: {unsigned: true}
+  start: {workflow: release, run_id: "${event.alert.fingerprint}", input: "${event.alert.labels}"}
 "#;
 
 /// The title and the query of each panel.
@@ -50,21 +59,17 @@ fn queries() -> Vec<(String, String)> {
     queries
 }
 
-/// Executes a run that succeeds and one that fails. Both have the label of a run that an alert has started.
-async fn play(client: &Client, round: usize, revision: u64) {
-    for (name, input) in [("good", json!({"ok": true})), ("bad", json!({}))] {
+/// Executes a run that succeeds and one that fails. Alerts start both. A client starts a third one.
+async fn play(cluster: &Cluster, client: &Client, round: usize) {
+    for (name, labels) in [("good", json!({"ok": "yes"})), ("bad", json!({}))] {
         let run_id = format!("{name}-{round}");
-        let request = v1::StartRunRequest {
-            workflow: "release".into(),
-            run_id: run_id.clone(),
-            input: Some(v1::Payload { data: input.to_string().into(), encoding: String::new() }),
-            labels: [("quorus.alert_started_at".to_owned(), "2026-01-01T00:00:00Z".to_owned())].into(),
-            min_revision: revision,
-            ..Default::default()
-        };
-        client.start_run(request).await.unwrap();
+        let alert = json!({"status": "firing", "labels": labels, "startsAt": "2026-01-01T00:00:00Z", "fingerprint": run_id});
+        let body = json!({"alerts": [alert]}).to_string();
+        let answer = schedules::post(&cluster.http_address(1), "/hooks/default/alerts", &[], &body).await;
+        assert_eq!(answer.status, 202, "{}", answer.body);
         end(client, &run_id).await;
     }
+    start(client, "release", &format!("by-hand-{round}"), 0).await;
 }
 
 /// True if a query returns at least one number. An error in the query fails the test.
@@ -85,7 +90,9 @@ async fn every_panel_has_data_after_a_few_runs() {
     let client = cluster.client();
     let folder = examples().join("observability");
     apply(&client, RELEASE).await;
-    let revision = objectives::apply_slo(&client, &objectives::SLO.replace("hold_changes", "alert")).await;
+    objectives::apply_slo(&client, &objectives::SLO.replace("hold_changes", "alert")).await;
+    let trigger = Some(quorus_spec::read_resource(ALERTS, "alerts.yaml", "Trigger").unwrap());
+    client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.unwrap();
     let _worker = work(&cluster, "w", 2, &Record::default(), |context: TaskContext| async move {
         if context.task().attempt == 1 { Err(TaskError::failed("Flaky", "try again")) } else { Ok(Output::from(json!(1))) }
     });
@@ -112,7 +119,7 @@ async fn every_panel_has_data_after_a_few_runs() {
                 return Some(());
             }
             // Counters have to rise between two scrapes, or else their rates are 0.
-            play(&client, round.fetch_add(1, Ordering::Relaxed), revision).await;
+            play(&cluster, &client, round.fetch_add(1, Ordering::Relaxed)).await;
             None
         })
         .await;
