@@ -13,7 +13,7 @@ use rustls::{
     server::ParsedCertificate,
 };
 
-use crate::{KeyHash, key_hash, names, node_of, provider};
+use crate::{KeyHash, key_hash, names, node_of, provider, trust_domain};
 
 /// Who may sign the certificate of a server.
 #[derive(Clone, Debug)]
@@ -38,13 +38,21 @@ pub enum Expected {
 pub struct Verifier {
     anchors: Anchors,
     expected: Expected,
+    /// The trust domain that nodes must have. `None` accepts each.
+    domain: Option<String>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
     /// Creates the check.
     pub fn new(anchors: Anchors, expected: Expected) -> Self {
-        Self { anchors, expected, algorithms: provider().signature_verification_algorithms }
+        Self { anchors, expected, domain: None, algorithms: provider().signature_verification_algorithms }
+    }
+
+    /// Refuses nodes of other trust domains. An authority may sign the certificates of several clusters.
+    #[must_use]
+    pub fn within(self, domain: Option<String>) -> Self {
+        Self { domain, ..self }
     }
 
     /// The authorities that count for this server.
@@ -65,6 +73,11 @@ impl Verifier {
 
     fn check_names(&self, certificate: &CertificateDer<'_>, dialled: &ServerName<'_>) -> Result<(), Error> {
         let found = names(certificate).map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        if let Some(own) = self.domain.as_deref()
+            && let Some(name) = found.iter().find(|name| node_of(name).is_some() && trust_domain(name) != Some(own))
+        {
+            return Err(Error::General(format!("the server belongs to another cluster: it is {name}, and this cluster is spiffe://{own}")));
+        }
         let mut nodes = found.iter().filter_map(|name| node_of(name));
         match self.expected {
             Expected::Node(node) if nodes.any(|found| found == node) => Ok(()),

@@ -33,6 +33,7 @@ impl Trust {
             (None, None) => return Err(Error::NoIssuer),
         };
         let expected = node.map_or(Expected::AnyNode, Expected::Node);
-        Ok(Arc::new(quorus_tls::client(Verifier::new(anchors, expected), identity)?))
+        let domain = state.own.as_ref().and_then(|own| own.domain.clone());
+        Ok(Arc::new(quorus_tls::client(Verifier::new(anchors, expected).within(domain), identity)?))
     }
 }

@@ -132,7 +132,7 @@ fn only_certificates_of_the_own_cluster_name_its_nodes() {
 }
 
 /// Dials a server, and returns the first byte that it echoes.
-async fn echo(server: &Trust, anchors: Anchors, expected: Expected) -> Result<u8, String> {
+async fn echo(server: &Trust, verifier: Verifier) -> Result<u8, String> {
     let port = StdListener::bind("127.0.0.1:0").unwrap();
     let uri = format!("https://{}", port.local_addr().unwrap()).parse().unwrap();
     let mut incoming = SecureListener::new(port, server.clone()).incoming().unwrap();
@@ -144,7 +144,7 @@ async fn echo(server: &Trust, anchors: Anchors, expected: Expected) -> Result<u8
         }
     };
     let ask = async {
-        let config = quorus_tls::client(Verifier::new(anchors, expected), None).unwrap();
+        let config = quorus_tls::client(verifier, None).unwrap();
         let stream = quorus_tls::connect(uri, Arc::new(config), None).await.map_err(|error| error.to_string())?;
         let mut stream = stream.into_inner();
         stream.write_u8(7).await.unwrap();
@@ -166,12 +166,21 @@ async fn only_the_right_node_of_the_right_cluster_is_spoken_to() {
         cluster.certify(3, None, now()).unwrap();
     }
     let pinned = |trust: &Trust| Anchors::Pinned(trust.root().unwrap());
-    assert_eq!(echo(&server, pinned(&server), Expected::AnyNode).await, Ok(7));
-    assert_eq!(echo(&server, pinned(&server), Expected::Node(3)).await, Ok(7));
-    let wrong = echo(&server, pinned(&server), Expected::Node(2)).await.unwrap_err();
+    assert_eq!(echo(&server, Verifier::new(pinned(&server), Expected::AnyNode)).await, Ok(7));
+    assert_eq!(echo(&server, Verifier::new(pinned(&server), Expected::Node(3))).await, Ok(7));
+    let wrong = echo(&server, Verifier::new(pinned(&server), Expected::Node(2))).await.unwrap_err();
     assert!(wrong.contains("this is the address of node 2"), "{wrong}");
-    let wrong = echo(&server, pinned(&other), Expected::AnyNode).await.unwrap_err();
+    let wrong = echo(&server, Verifier::new(pinned(&other), Expected::AnyNode)).await.unwrap_err();
     assert!(wrong.contains("another cluster"), "{wrong}");
+
+    // Clusters that share an authority differ only in their trust domains.
+    let domain = |trust: &Trust| trust.0.state.lock().own.as_ref().unwrap().domain.clone();
+    for expected in [Expected::Node(3), Expected::AnyNode] {
+        let from = |trust: &Trust| Verifier::new(pinned(&server), expected).within(domain(trust));
+        assert_eq!(echo(&server, from(&server)).await, Ok(7));
+        let wrong = echo(&server, from(&other)).await.unwrap_err();
+        assert!(wrong.contains("another cluster: it is spiffe://"), "{wrong}");
+    }
 }
 
 #[tokio::test]
