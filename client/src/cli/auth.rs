@@ -132,24 +132,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let header = ["ID", "OWNER", "ROLES", "NAMESPACES", "QUEUES", "EXPIRES"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.keys.iter().map(key_row)))
         }
-        Command::Keys(KeyCommand::Revoke { ids, reason }) => {
-            let client = client::connect(globals)?;
-            let known = client.list_keys().await?;
-            for id in ids {
-                let credential = credential_id(&id).to_owned();
-                let is_key = known.left_out > 0 || known.keys.iter().any(|key| key.id == credential);
-                let request = v1::RevokeCredentialRequest { credential: credential.clone(), reason: reason.clone(), principal: None };
-                client.revoke_credential(request).await?;
-                let note = if is_key {
-                    ""
-                } else {
-                    ". No key has this id: it was revoked before, or it is that of a token or certificate. To take a node out, use \
-                     `quorus trust revoke NODE`"
-                };
-                term::remark(globals, &format!("{credential} is refused from now on{note}"));
-            }
-            Ok(())
-        }
+        Command::Keys(KeyCommand::Revoke { ids, reason }) => revoke(&ids, &reason, globals).await,
         Command::Grant(grant) => {
             let access = Some(access(&grant, globals));
             let client = client::connect(globals)?;
@@ -265,6 +248,46 @@ async fn create_key(create: Create, globals: &Globals) -> Result<(), Failure> {
     term::print_as(globals, value, || format!("{key}\n"))
 }
 
+/// Revokes all ids. Fails afterwards if nothing is known of one, because the credential that was meant still works.
+async fn revoke(ids: &[String], reason: &str, globals: &Globals) -> Result<(), Failure> {
+    let client = client::connect(globals)?;
+    let mut unknown = Vec::new();
+    for id in ids.iter().map(|id| credential_id(id)) {
+        let request = v1::RevokeCredentialRequest { credential: id.to_owned(), reason: reason.to_owned(), principal: None };
+        if client.revoke_credential(request).await?.unknown && !is_in_audit_log(&client, id).await? {
+            unknown.push(id);
+        } else {
+            term::remark(globals, &format!("{id} is refused from now on"));
+        }
+    }
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let message = format!("no key or token has the id {}, and no certificate in the audit log", unknown.join(" or "));
+    let hint = "`quorus auth keys list` shows the ids of keys, and `quorus trust revoke NODE` takes a node out. \
+                If the id is that of a certificate, it is refused from now on";
+    Err(Failure::new(exit_code::NOT_FOUND, message).hint(hint))
+}
+
+/// True if a key with this id was created once, or if a caller has shown a credential with this id.
+async fn is_in_audit_log(client: &Client, id: &str) -> Result<bool, Failure> {
+    let created = v1::ListAuditEntriesRequest { changes: true, object: id.to_owned(), ..Default::default() };
+    let shown = v1::ListAuditEntriesRequest { who: id.to_owned(), ..Default::default() };
+    for mut request in [created, shown] {
+        loop {
+            let page = client.list_audit_entries(request.clone()).await?;
+            if page.entries.iter().any(|entry| entry.method == "CreateKey" || entry.credential == id) {
+                return Ok(true);
+            }
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+    Ok(false)
+}
+
 /// A note if the cluster knows nobody with this name yet, because that may be a typing mistake.
 async fn unknown(client: &Client, who: &str) -> Result<Option<String>, Failure> {
     let (issuer, subject) = who.split_once(':').unwrap_or((who, ""));
@@ -361,6 +384,9 @@ fn identity(answer: &v1::WhoAmIResponse) -> String {
         let place = if namespace == ALL { "all namespaces" } else { namespace };
         text.push_str(&format!("{place}: {}\n", roles.roles.join(", ")));
     }
+    for note in &answer.notes {
+        text.push_str(&format!("note: {}\n", super::escape::first_line(note)));
+    }
     text
 }
 
@@ -403,6 +429,7 @@ mod tests {
         let roles = [(ALL.to_owned(), v1::RoleList { roles: vec!["viewer".into()] })].into();
         let answer = v1::WhoAmIResponse { kind: "person".into(), who: "corp:ada".into(), enforced: true, roles, ..Default::default() };
         assert_eq!(identity(&answer), "corp:ada (person)\nall namespaces: viewer\n");
+        assert!(identity(&v1::WhoAmIResponse { notes: vec!["no groups".into()], ..answer }).ends_with("viewer\nnote: no groups\n"));
         assert!(identity(&v1::WhoAmIResponse::default()).contains("enforces no rules"));
     }
 }

@@ -85,7 +85,7 @@ impl Access {
         };
         // Services don't need the credential, and can't pass it on by mistake.
         let credential = request.headers_mut().remove("authorization");
-        let Identity { caller, worker, .. } = identity;
+        let Identity { caller, worker, notes, .. } = identity;
         let decided = decide_about(&caller, needs, request).await;
         let (mut request, target) = decided.map_err(|status| Refused { status, caller: Some(caller.clone()) })?;
         let shows_data = || decide(&caller, Permission::Data, Where::Namespace(&target.namespace)).is_ok();
@@ -102,7 +102,7 @@ impl Access {
             };
             Opened { peer, headers: with_credential(credential), method, needs, target: target.clone(), origin }
         });
-        let serving = Arc::new(Serving { caller, namespace: target.namespace, hides_data, worker });
+        let serving = Arc::new(Serving { caller, namespace: target.namespace, hides_data, worker, notes });
         Ok(Admitted { request, serving, opened })
     }
 }

@@ -13,7 +13,6 @@ use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBoun
 use quorus_node_state::system::ClusterInfo;
 use quorus_proto::log::ApiKey;
 use quorus_raft::NodeId;
-use sha2::{Digest, Sha256};
 use tonic::{
     Status,
     body::Body,
@@ -42,6 +41,8 @@ pub(super) struct Identity {
     pub(super) expires: Option<Timestamp>,
     /// The names and queues that a worker with this credential may have.
     pub(super) worker: WorkerBounds,
+    /// Why the caller may have fewer roles than expected.
+    pub(super) notes: Vec<String>,
 }
 
 impl Access {
@@ -117,7 +118,7 @@ impl Access {
                 roles: [(ALL_NAMESPACES.to_owned(), ["cluster-admin".to_owned()].into())].into(),
                 address: None,
             };
-            return Ok(Identity { caller: caller.into(), expires: Some(admin.expires()), worker: WorkerBounds::default() });
+            return Ok(Identity { caller: caller.into(), expires: Some(admin.expires()), ..Identity::default() });
         }
         let rules = self.rules();
         let unknown = "this cluster does not know the key (it was revoked, or `quorusd trust admin` made it for another node)";
@@ -140,23 +141,24 @@ impl Access {
         };
         let namespaces = if is_worker { known.namespaces.clone() } else { Vec::new() };
         let worker = WorkerBounds { queues: known.queues.clone(), namespaces, name_prefix: known.name_prefix.clone() };
-        Ok(Identity { caller: caller.into(), expires: Some(expires), worker })
+        Ok(Identity { caller: caller.into(), expires: Some(expires), worker, notes: Vec::new() })
     }
 
     async fn by_token(&self, shown: &str) -> Result<Identity, Status> {
         let rules = self.rules();
-        let verified = token::verify(shown, &rules, &self.inner.keys).await.map_err(not_accepted)?;
+        let verified =
+            token::verify(shown, &rules, &self.inner.keys, self.now(), self.inner.system.format()).await.map_err(not_accepted)?;
         let issuer = verified.issuer;
         let mut caller = Caller {
             kind: if issuer.spec.programs { CallerKind::Service } else { CallerKind::Person },
             subject: verified.subject,
             issuer: issuer.name.clone(),
-            credential: credential_id(&Sha256::digest(shown.as_bytes())),
+            credential: verified.id,
             ..Caller::default()
         };
         issuer.add_roles(&verified.claims, &mut caller.roles);
         rules.add_grants(&caller.who(), &mut caller.roles);
-        Ok(Identity { caller: caller.into(), expires: Some(verified.expires), worker: WorkerBounds::default() })
+        Ok(Identity { caller: caller.into(), expires: Some(verified.expires), notes: verified.notes, ..Identity::default() })
     }
 
     /// A person or program with the roles from grants and keys, without those from the claims of a token.
@@ -205,7 +207,7 @@ fn brings_record(method: &str) -> bool {
     BRING_RECORD.iter().any(|service| method.starts_with(service))
 }
 
-/// The id of a token or certificate: the beginning of its SHA-256.
+/// The id of a certificate: the beginning of its SHA-256.
 pub fn credential_id(hash: &[u8]) -> String {
     HEXLOWER.encode(&hash[..ID_BYTES])
 }

@@ -9,7 +9,7 @@ use quorus_node_base::{
     net::{http_client, http_url},
 };
 use quorus_proto::v1::LoginIssuer;
-use reqwest::{Client, RequestBuilder, Url, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{Client, RequestBuilder, StatusCode, Url, header::CONTENT_TYPE, redirect::Policy};
 use serde::{Deserialize, de::DeserializeOwned};
 
 /// Time limit for a request to an OIDC issuer.
@@ -93,6 +93,18 @@ impl IssuerApi {
         read(request.body(form(login, grant)), address.as_str()).await
     }
 
+    /// Exchanges a refresh token for new tokens.
+    pub async fn renew(&self, login: &LoginIssuer, refresh_token: &str) -> Result<Tokens, IssuerProblem> {
+        let scopes = self.scopes(login);
+        // Some issuers return an ID token only if the scopes are named again.
+        let grant = [("grant_type", "refresh_token"), ("refresh_token", refresh_token), ("scope", scopes.as_str())];
+        match self.tokens(login, &grant).await {
+            // The login may have got fewer scopes than it requested. A request without scopes means those that it got.
+            Err(IssuerProblem::Refused(_)) => self.tokens(login, &grant[..2]).await,
+            answer => answer,
+        }
+    }
+
     /// Checks an address from the OIDC issuer's configuration. `what` is its purpose, for errors.
     fn place(&self, address: Option<&str>, what: &str) -> Result<Url, IssuerProblem> {
         let issuer = &self.description.issuer;
@@ -133,8 +145,9 @@ async fn read<T: DeserializeOwned>(request: RequestBuilder, address: &str) -> Re
         }
         body.extend_from_slice(&part);
     }
-    // With a status such as 503, the next try may succeed, whatever the body says.
+    // With a status such as 429 or 503, the next try may succeed, whatever the body says.
     if status.is_client_error()
+        && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
         && let Ok(Refused { error, error_description }) = serde_json::from_slice(&body)
     {
         return Err(IssuerProblem::Refused(error_description.unwrap_or(error)));
@@ -146,8 +159,51 @@ async fn read<T: DeserializeOwned>(request: RequestBuilder, address: &str) -> Re
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use axum::{
+        Router,
+        routing::{get, post},
+    };
+    use serde_json::json;
+
     use super::*;
+
+    /// Starts an issuer with the routes `/keys` or `/token`. Returns its URL.
+    pub(crate) async fn serve(routes: Router) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let description = json!({"issuer": url, "jwks_uri": format!("{url}/keys"), "token_endpoint": format!("{url}/token")}).to_string();
+        let routes = routes.route("/.well-known/openid-configuration", get(move || async move { description }));
+        tokio::spawn(async move { axum::serve(listener, routes).await.unwrap() });
+        url
+    }
+
+    /// Renews a login at an issuer that answers each form with a status and a body. Returns the ID token.
+    async fn renewed(answer: fn(&str) -> (u16, &'static str)) -> Result<String, IssuerProblem> {
+        let token = move |form: String| async move {
+            let (status, body) = answer(&form);
+            (StatusCode::from_u16(status).unwrap(), body)
+        };
+        let issuer = IssuerApi::find(&serve(Router::new().route("/token", post(token))).await).await.unwrap();
+        issuer.renew(&LoginIssuer::default(), "r").await.map(|tokens| tokens.id_token)
+    }
+
+    #[tokio::test]
+    async fn a_renewal_names_the_scopes_unless_the_issuer_refuses_them() {
+        const NEW: (u16, &str) = (200, r#"{"id_token": "new"}"#);
+        let wants_scopes = renewed(|form| if form.contains("scope=openid+email+profile") { NEW } else { (200, "{}") }).await;
+        assert_eq!(wants_scopes.as_deref(), Ok("new"));
+        let granted_fewer = renewed(|form| if form.contains("scope=") { (400, r#"{"error": "invalid_scope"}"#) } else { NEW }).await;
+        assert_eq!(granted_fewer.as_deref(), Ok("new"));
+    }
+
+    #[tokio::test]
+    async fn a_busy_issuer_does_not_end_a_login() {
+        const ERROR: &str = r#"{"error": "no"}"#;
+        assert!(matches!(renewed(|_| (429, ERROR)).await, Err(IssuerProblem::Silent(_))));
+        assert!(matches!(renewed(|_| (408, ERROR)).await, Err(IssuerProblem::Silent(_))));
+        assert_eq!(renewed(|_| (400, ERROR)).await, Err(IssuerProblem::Refused("no".to_owned())));
+    }
 
     #[test]
     fn an_encrypted_issuer_must_not_name_unencrypted_addresses() {

@@ -8,6 +8,7 @@
 //! - `opened.rs`: decides again about streams that are open while the rules change.
 //! - `owner.rs`: checks the permissions of schedules and triggers, which act without a request.
 //! - `issuer.rs`: requests to OIDC issuers, for their keys and for logins. `issuer_keys.rs` caches the keys.
+//! - `definition.rs`: checks the definition of an OIDC issuer, and lists the logins of the console.
 //! - `http_port.rs`: identifies the callers of the HTTP port.
 //! - `rules.rs`: the access rules of group 0, in the form in which requests need them.
 //!
@@ -19,6 +20,7 @@
 mod admit;
 mod authentication;
 mod decision;
+mod definition;
 mod http_port;
 mod issuer;
 mod issuer_keys;
@@ -48,12 +50,14 @@ pub use self::{
     admit::{Admitted, Refused},
     authentication::credential_id,
     decision::{Where, decide},
+    definition::fixed_keys,
     http_port::HttpGuard,
     issuer::{IssuerApi, IssuerProblem, Tokens},
     local_admin::{LIFE_MAX, create as create_local_admin},
     methods::{Needs, Place, is_stream, methods, needs_of},
     opened::Opened,
     permission::{Permission, ROLES},
+    token::{TOKEN_BYTES_MAX, is_token_id},
 };
 use self::{issuer_keys::IssuerKeys, rules::Rules};
 

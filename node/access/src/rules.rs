@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use jsonwebtoken::jwk::JwkSet;
 use quorus_engine::Formula;
 use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind};
 use quorus_node_state::system::AccessBook;
@@ -15,12 +16,17 @@ use quorus_proto::{
 use quorus_spec::CLAIMS;
 use serde_json::Value;
 
+use crate::definition::fixed_keys;
+
 /// The issuer of API keys, in the names of callers.
 pub(super) const KEY_ISSUER: &str = "key";
 /// The issuer of certificates, in the names of callers.
 pub(super) const CERTIFICATE_ISSUER: &str = "certificate";
 /// The issuer in the names of callers whose key an administrator created on the machine of a node.
 pub(super) const LOCAL_ISSUER: &str = "local";
+
+/// Claims with lists. Some issuers send a text in place of a list with one entry.
+const LISTS: [&str; 2] = ["groups", "roles"];
 
 /// Names of roles by namespace.
 pub(super) type Roles = BTreeMap<String, BTreeSet<String>>;
@@ -45,19 +51,66 @@ pub(super) struct Issuer {
     pub(super) name: String,
     /// The definition of the OIDC issuer.
     pub(super) spec: TokenIssuer,
+    /// The public keys in the definition. `None` if they are fetched.
+    pub(super) keys: Option<Arc<JwkSet>>,
     rules: Vec<(Formula, ClaimRule)>,
 }
 
 impl Issuer {
+    pub(super) fn new(name: &str, spec: TokenIssuer) -> Self {
+        // Nodes check a definition before they store it. So a newer version has written what can't be read.
+        let compile = |rule: &ClaimRule| match Formula::compile(&rule.when, &[CLAIMS]) {
+            Ok(condition) => Some((condition, rule.clone())),
+            Err(_) => {
+                tracing::error!(issuer = %name, condition = %rule.when, "an access rule can't be read, and gives nothing");
+                None
+            }
+        };
+        let rules = spec.rules.iter().filter_map(compile).collect();
+        let keys = fixed_keys(&spec.keys).unwrap_or_else(|error| {
+            tracing::error!(issuer = %name, %error, "the keys of an issuer can't be read, so its tokens are refused");
+            Some(JwkSet::default())
+        });
+        Self { name: name.to_owned(), spec, keys: keys.map(Arc::new), rules }
+    }
+
+    /// The values of `aud` that are accepted.
+    pub(super) fn audiences(&self) -> impl Iterator<Item = &str> {
+        let all = [&self.spec.audience, &self.spec.console_client_id].into_iter().chain(&self.spec.other_audiences);
+        all.map(String::as_str).filter(|audience| !audience.is_empty())
+    }
+
+    /// True if the `aud` in the claims of a token is accepted.
+    pub(super) fn is_meant_by(&self, claims: &Value) -> bool {
+        let named = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+        self.audiences().any(|audience| named.iter().any(|named| named.as_str() == Some(audience)))
+    }
+
     /// Adds the roles that follow from the claims of a token.
     pub(super) fn add_roles(&self, claims: &Arc<Value>, roles: &mut Roles) {
         for (condition, rule) in &self.rules {
-            // A condition without a value gives nothing: for example, the token lacks a claim.
-            if condition.holds(std::slice::from_ref(claims)).unwrap_or(false) {
+            let holds = |claims: &Arc<Value>| condition.holds(std::slice::from_ref(claims)).ok();
+            // A condition without a value gives nothing: for example, the token lacks a claim. The claims as they were
+            // sent come first, because a condition may expect a text.
+            if holds(claims).or_else(|| holds(&with_lists(claims)?)).unwrap_or(false) {
                 add(roles, &rule.roles, &rule.namespaces);
             }
         }
     }
+}
+
+/// The claims with a list in place of each text in [`LISTS`]. `None` if there is no such text.
+fn with_lists(claims: &Value) -> Option<Arc<Value>> {
+    let mut changed = None;
+    for name in LISTS.into_iter().filter(|name| claims[*name].is_string()) {
+        changed.get_or_insert_with(|| claims.clone())[name] = Value::Array(vec![claims[name].clone()]);
+    }
+    changed.map(Arc::new)
+}
+
+/// The claim that names the subjects of an issuer.
+pub(super) fn subject_claim(spec: &TokenIssuer) -> &str {
+    if spec.subject_claim.is_empty() { "sub" } else { &spec.subject_claim }
 }
 
 /// Adds roles in the given namespaces, or in all if there are none.
@@ -90,16 +143,7 @@ impl Rules {
                 }
             }
             if let Some(issuer) = spec.issuer {
-                let compile = |rule: &ClaimRule| match Formula::compile(&rule.when, &[CLAIMS]) {
-                    Ok(condition) => Some((condition, rule.clone())),
-                    Err(_) => {
-                        // Nodes check a condition before they store it, so a newer version has written this one.
-                        tracing::error!(issuer = %name, condition = %rule.when, "an access rule can't be read, and gives nothing");
-                        None
-                    }
-                };
-                let compiled = issuer.rules.iter().filter_map(compile).collect();
-                let issuer = Arc::new(Issuer { name: name.clone(), spec: issuer, rules: compiled });
+                let issuer = Arc::new(Issuer::new(name, issuer));
                 rules.issuers.entry(issuer.spec.url.clone()).or_default().push(issuer);
             }
         }
@@ -115,11 +159,7 @@ impl Rules {
     /// The OIDC issuer that the claims of a token name. The token need not be verified yet.
     pub(super) fn issuer(&self, claims: &Value) -> Option<&Arc<Issuer>> {
         let issuers = self.issuers.get(claims["iss"].as_str()?)?;
-        let is_meant = |issuer: &&Arc<Issuer>| match &claims["aud"] {
-            Value::Array(audiences) => audiences.iter().any(|audience| *audience == issuer.spec.audience),
-            audience => *audience == issuer.spec.audience,
-        };
-        issuers.iter().find(is_meant).or(issuers.first())
+        issuers.iter().find(|issuer| issuer.is_meant_by(claims)).or(issuers.first())
     }
 
     /// All OIDC issuers.
@@ -140,7 +180,12 @@ impl Rules {
         let names_issuer = |issuer: &Arc<Issuer>| issuer.name == caller.issuer;
         // The issuer of a person's token may have been deleted.
         let is_trusted = caller.kind != CallerKind::Person || self.issuers().any(names_issuer) || caller.issuer == LOCAL_ISSUER;
-        is_known && is_trusted && !self.book.revoked.contains_key(&caller.credential)
+        is_known && is_trusted && !self.is_revoked(&caller.credential)
+    }
+
+    /// True if a revocation names this id.
+    pub(super) fn is_revoked(&self, credential: &str) -> bool {
+        self.book.revoked.contains_key(credential)
     }
 }
 

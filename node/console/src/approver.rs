@@ -34,6 +34,8 @@ struct Known {
     /// The approver's name in grants: `ISSUER:SUBJECT`.
     who: String,
     roles: BTreeSet<String>,
+    /// The other access rules with the approver's issuer. The same subject is the same person there.
+    other_issuers: Vec<String>,
 }
 
 impl Approver {
@@ -51,7 +53,8 @@ impl Approver {
         }
         let here = [ALL_NAMESPACES, params.namespace()];
         let roles = here.into_iter().filter_map(|namespace| roles.get(namespace)).flat_map(|list| list.roles.iter().cloned()).collect();
-        Ok(Self { known: enforced.then_some(Known { who, roles }), refusal, in_namespace: in_namespace(params) })
+        let other_issuers = visitor.api.rules.other_names(who.split(':').next().unwrap_or_default());
+        Ok(Self { known: enforced.then_some(Known { who, roles, other_issuers }), refusal, in_namespace: in_namespace(params) })
     }
 
     /// True if the form has to ask for the visitor's name and role.
@@ -64,10 +67,13 @@ impl Approver {
         if self.refusal.is_some() {
             return self.refusal.clone();
         }
-        let Known { who, roles } = self.known.as_ref()?;
+        let Known { who, roles, other_issuers } = self.known.as_ref()?;
         let (issuer, subject) = who.split_once(':').unwrap_or(("", who.as_str()));
         let visitor = Principal { subject: subject.to_owned(), issuer: issuer.to_owned(), verified: true, ..Principal::default() };
-        let is_visitor = |other: &v1::Principal| visitor.may_be(&from_proto::principal_of_node(other.clone()));
+        let is_visitor = |other: &v1::Principal| {
+            visitor.may_be(&from_proto::principal_of_node(other.clone()))
+                || (other.subject == subject && other_issuers.contains(&other.issuer))
+        };
         if !approval.approvers.iter().any(|role| roles.contains(role)) {
             let role = approval.approvers.first().map(String::as_str).unwrap_or_default();
             return Some(format!(
@@ -95,13 +101,15 @@ mod tests {
 
     #[test]
     fn only_permitted_approvers_can_decide() {
-        let known = Known { who: "corp:ada".into(), roles: ["managers".to_owned()].into() };
+        let known = Known { who: "corp:ada".into(), roles: ["managers".to_owned()].into(), other_issuers: vec!["web".into()] };
         let ada = Approver { known: Some(known), in_namespace: " -n shop".into(), ..Approver::default() };
         let of = |role: &str| v1::ApprovalState { approvers: vec![role.into()], exclude_starter: true, ..Default::default() };
         assert_eq!(ada.why_not(&of("managers"), Some(&person("bob"))), None);
         let refused = ada.why_not(&of("owners"), None).unwrap();
         assert!(refused.contains("`quorus auth grant corp:ada owners -n shop`"), "{refused}");
         assert!(ada.why_not(&of("managers"), Some(&person("ada"))).is_some_and(|why| why.contains("started the run")));
+        let from = |issuer: &str| ada.why_not(&of("managers"), Some(&v1::Principal { issuer: issuer.into(), ..person("ada") }));
+        assert!(from("web").is_some() && from("partner").is_none());
         let decision = v1::Decision { principal: Some(person("ada")), approved: true, ..v1::Decision::default() };
         let decided = v1::ApprovalState { decisions: vec![decision], ..of("managers") };
         assert!(ada.why_not(&decided, None).is_some_and(|why| why.contains("already decided")));

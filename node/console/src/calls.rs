@@ -10,6 +10,7 @@ use std::{
 
 use axum::http::{HeaderValue, header::AUTHORIZATION};
 use futures::future::BoxFuture;
+use quorus_node_access::Access;
 use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1::{
     access_service_client::AccessServiceClient, audit_log_service_client::AuditLogServiceClient,
@@ -32,6 +33,8 @@ pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallibl
 #[derive(Clone)]
 pub(super) struct Calls {
     pub(super) services: Services,
+    /// The definitions of issuers. The API does not show them to visitors.
+    pub(super) rules: Access,
     /// The connection on which the browser requested the page.
     pub(super) peer: ConnectedPeer,
     /// The credential that came with the request, such as `Bearer ...`.

@@ -48,6 +48,7 @@ mod visitor;
 use std::sync::{Arc, OnceLock};
 
 use axum::{Router, http::StatusCode, middleware::map_response, response::Redirect, routing::get};
+use quorus_node_access::Access;
 use quorus_node_base::config::ConsoleMode;
 
 use self::answer::Refusal;
@@ -58,7 +59,7 @@ pub use self::calls::Services;
 #[derive(Clone, Default)]
 pub struct Console {
     mode: ConsoleMode,
-    services: Arc<OnceLock<Services>>,
+    services: Arc<OnceLock<(Services, Access)>>,
 }
 
 impl Console {
@@ -68,9 +69,9 @@ impl Console {
     }
 
     /// Begins to serve pages. Until then, the node's API does not exist.
-    pub fn open(&self, services: Services) {
+    pub fn open(&self, services: Services, rules: Access) {
         // If the services are already set, they stay. They are the same, because a process has one node.
-        drop(self.services.set(services));
+        drop(self.services.set((services, rules)));
     }
 
     /// The routes for the HTTP port.

@@ -86,9 +86,9 @@ fn foreign() -> Refusal {
 /// API clients with the credential of a request, which is not verified yet.
 pub(super) fn api(parts: &Parts, console: &Console) -> Result<Calls, Refusal> {
     let starting = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "The node is starting, and does not know its cluster yet.");
-    let services = console.services.get().cloned().ok_or_else(starting)?;
+    let (services, rules) = console.services.get().cloned().ok_or_else(starting)?;
     let peer = parts.extensions.get::<ConnectedPeer>().cloned().unwrap_or_default();
-    Ok(Calls { services, peer, credential: session::credential(&parts.headers) })
+    Ok(Calls { services, rules, peer, credential: session::credential(&parts.headers) })
 }
 
 /// Identifies the visitor from the connection and the headers of a request.

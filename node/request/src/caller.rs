@@ -26,8 +26,8 @@ pub struct Caller {
     /// What proves the name: the name of an issuer in the access rules, `key` or `certificate`. Empty for callers
     /// without a credential.
     pub issuer: String,
-    /// Which credential the caller has shown: the id of an API key, or the beginning of the SHA-256 of a token or
-    /// certificate in hexadecimal digits. Never the credential itself.
+    /// Which credential the caller has shown: the id of an API key, a token or a certificate. Never the credential
+    /// itself.
     pub credential: String,
     /// The caller's roles by namespace. Those under [`ALL_NAMESPACES`] apply everywhere.
     pub roles: BTreeMap<String, BTreeSet<String>>,
@@ -115,6 +115,8 @@ pub struct Serving {
     pub hides_data: bool,
     /// The limits that the caller's API key sets for workers.
     pub worker: WorkerBounds,
+    /// Why the caller may have fewer roles than expected. Only the node that has checked the credential knows this.
+    pub notes: Vec<String>,
 }
 
 /// The limits that an API key sets for workers.

@@ -35,7 +35,7 @@ impl Node {
     pub(super) async fn start_server(&self, listener: Arc<dyn Listen>, http: &HttpParts) -> Result<Running, Error> {
         let api = self.context.clone();
         http.guard.open(api.access.clone(), api.audit.clone());
-        http.console.open(server::in_process(&api));
+        http.console.open(server::in_process(&api), api.access.clone());
         let (prober, cluster_id) = (self.member.prober.clone(), self.member.cluster_id.clone());
         let server = Server { api, prober, times: self.times, draining: self.draining.clone(), cluster_id };
         Ok(server.start(&*listener, &self.stop).await?)

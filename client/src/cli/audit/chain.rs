@@ -98,6 +98,15 @@ impl Chains {
         self.last.remove(&node);
     }
 
+    /// The nodes of which the cluster has noted lines, but that are no longer among its `members`. Each comes with the
+    /// number of its last noted line.
+    pub(super) fn gone(&self, members: &[u64]) -> BTreeMap<u64, u64> {
+        // The keys are sorted, so the highest number of each node remains.
+        let mut gone = BTreeMap::new();
+        gone.extend(self.noted.keys().copied().filter(|(node, _)| !members.contains(node)));
+        gone
+    }
+
     /// Checks that no log ends before a line that the cluster has noted. `nodes` are those whose logs should be there
     /// in any case.
     pub(super) fn finish(&self, nodes: impl IntoIterator<Item = u64>) -> Result<(), Wrong> {
@@ -164,6 +173,13 @@ mod tests {
         assert_eq!(verify(Vec::new(), &without(2)).unwrap_err().0, 3);
         assert!(verify(noted(&lines[4], 5), &without(4)).unwrap_err().1.contains("ends here with line 4"));
         assert_eq!(verify(Vec::new(), &without(0)), Ok(0), "old files are removed");
+    }
+
+    #[test]
+    fn the_log_of_a_node_that_has_left_is_missed() {
+        let chains = Chains::new([noted("a", 45), noted("b", 7)].concat());
+        assert_eq!(chains.gone(&[2, 3]), BTreeMap::from([(1, 45)]));
+        assert!(chains.gone(&[1, 2]).is_empty());
     }
 
     #[test]

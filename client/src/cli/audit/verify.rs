@@ -1,6 +1,7 @@
 //! `quorus audit verify`: checks the logs of all nodes, or copies of their files.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
@@ -37,10 +38,11 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let noted = if args.chain_only { Vec::new() } else { client::connect(globals)?.audit_hashes().await? };
     let has_noted = !noted.is_empty();
     let mut chains = Chains::new(noted);
-    let (mut wrong, mut silent) = (None, Vec::new());
+    let (mut wrong, mut silent, mut gone) = (None, Vec::new(), BTreeMap::new());
     if args.files.is_empty() {
         let client = client::connect(globals)?;
         let mut nodes: Vec<u64> = client.cluster_status().await?.nodes.into_iter().map(|node| node.node_id).collect();
+        gone = chains.gone(&nodes);
         let read = each_line(&client, None, |node, line, text| {
             if wrong.is_none() {
                 let place = Place { source: format!("node {node}").into(), line };
@@ -58,7 +60,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         }
         wrong = wrong.or_else(|| chains.finish([]).err());
     }
-    tell(globals, &chains, wrong.as_ref(), has_noted)?;
+    tell(globals, &chains, wrong.as_ref(), has_noted, &gone)?;
     complete(&silent)
 }
 
@@ -97,10 +99,24 @@ fn check_file(path: &Path, chains: &mut Chains) -> Result<Option<Wrong>, Failure
     Ok(None)
 }
 
-fn tell(globals: &Globals, chains: &Chains, wrong: Option<&Wrong>, has_noted: bool) -> Result<(), Failure> {
+fn tell(globals: &Globals, chains: &Chains, wrong: Option<&Wrong>, has_noted: bool, gone: &BTreeMap<u64, u64>) -> Result<(), Failure> {
+    for (node, line) in gone {
+        let copy = "`quorus audit verify FILES` checks a copy";
+        term::remark(
+            globals,
+            &format!("warning: node {node} has left the cluster, so its log is missing, up to line {line} at least; {copy}"),
+        );
+    }
     if globals.output != Format::Table {
         let problem = wrong.map(|wrong| json!({"place": wrong.place.to_string(), "what": wrong.what}));
-        let result = json!({"valid": wrong.is_none(), "lines": chains.lines, "compared_hashes": chains.compared, "problem": problem});
+        let gone: Vec<_> = gone.iter().map(|(node, line)| json!({"node_id": node, "last_noted_line": line})).collect();
+        let result = json!({
+            "valid": wrong.is_none(),
+            "lines": chains.lines,
+            "compared_hashes": chains.compared,
+            "problem": problem,
+            "missing_logs": gone,
+        });
         term::print_as(globals, || result, String::new)?;
         return if wrong.is_none() { Ok(()) } else { Err(Failure::silent(exit_code::ERROR)) };
     }

@@ -148,7 +148,7 @@ pub(super) async fn apply(client: &Client, name: &Name, read: &ReadResource, set
                 return Ok(Applied { changed: true, version: 0, value: Value::Null, warnings: Vec::new() });
             }
             let answer = client.apply_access(v1::ApplyAccessRequest { access, principal: None }).await?;
-            Ok(Applied { changed: answer.changed, version: 0, value: render::value(&answer), warnings: Vec::new() })
+            Ok(Applied { changed: answer.changed, version: 0, value: render::value(&answer), warnings: answer.warnings })
         }
         "slo" => {
             let slo = Some(slo(name, read, set)?);

@@ -1,19 +1,21 @@
 //! The service for access rules: grants, issuers, keys, and questions about them.
 
+use futures::FutureExt as _;
 use prost::Message;
 use quorus_engine::{Formula, Timestamp};
-use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide};
+use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide, fixed_keys, is_token_id};
 use quorus_node_base::api_key;
 use quorus_node_request::{
     caller,
     caller::Caller,
+    origin,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
 use quorus_node_service::system::change::{check_extension, require_format};
 use quorus_node_state::{
     codec,
     formats::Format,
-    system::{Entered, SystemAnswer, SystemCommand, key_entry, revoked_entry, rules_entry},
+    system::{Entered, SystemAnswer, SystemCommand, key_details, key_entry, revoked_entry, rules_entry},
 };
 use quorus_proto::{
     log::{AccessEntry, ApiKey, ChangeAccess, Revocation, access_entry::Entry},
@@ -38,21 +40,28 @@ impl AccessService for Api {
         let v1::ApplyAccessRequest { access, principal } = request.into_inner();
         let _permit = self.context.admission.change()?;
         let access = access.ok_or_else(|| errors::invalid(vec![("access".into(), "is required".into())]))?;
-        let problems = quorus_spec::access_problems(&access);
+        let issuer = access.spec.as_ref().and_then(|spec| spec.issuer.as_ref());
+        let mut problems = quorus_spec::access_problems(&access);
+        problems.extend(issuer.into_iter().flat_map(issuer_problems));
         if !problems.is_empty() {
             return Err(errors::invalid(problems));
         }
-        let extension = access
-            .spec
-            .iter()
-            .flat_map(|spec| &spec.issuer)
+        let extension = issuer
+            .into_iter()
             .flat_map(|issuer| &issuer.rules)
             .find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension());
         check_extension(&self.context, extension).await?;
-        let name = rules_entry(&access.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default());
+        if let Some(field) = issuer.and_then(field_of_format_4) {
+            require_format(&self.context, Format::V4, &format!("the field `{field}` can be used")).await?;
+        }
+        let name = access.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default();
         let entry = Some(Entry::Access(access.encode_to_vec().into()));
-        let (changed, revision) = self.change_access(&request_context, name, entry, principal).await?;
-        Ok(Response::new(v1::ApplyAccessResponse { changed, revision }))
+        let (changed, revision) = self.change_access(&request_context, rules_entry(&name), entry, principal).await?;
+        let warnings = match issuer {
+            Some(issuer) => self.context.access.try_issuer(&name, issuer).boxed().await,
+            None => Vec::new(),
+        };
+        Ok(Response::new(v1::ApplyAccessResponse { changed, revision, warnings }))
     }
 
     async fn delete_access(&self, request: Request<v1::DeleteAccessRequest>) -> Result<Response<v1::DeleteAccessResponse>, Status> {
@@ -104,7 +113,7 @@ impl AccessService for Api {
         if known.is_some_and(|known| known != hash) {
             return Err(errors::status(Code::AlreadyExists, reason::REQUEST_ID_REUSED, "another key has this id; make a new key"));
         }
-        let entry = Entry::Key(ApiKey {
+        let stored = ApiKey {
             hash,
             owner: key.owner.clone(),
             expires_ms: expires,
@@ -112,9 +121,10 @@ impl AccessService for Api {
             namespaces: key.namespaces.clone(),
             queues: key.queues.clone(),
             name_prefix: key.name_prefix.clone(),
-        });
+        };
+        tell_audit(&stored);
         key.created_by = Some(to_proto::principal(&from_proto::principal(principal.clone())));
-        self.change_access(&request_context, key_entry(&key.id), Some(entry), principal).await?;
+        self.change_access(&request_context, key_entry(&key.id), Some(Entry::Key(stored)), principal).await?;
         Ok(Response::new(v1::CreateKeyResponse { key: Some(key) }))
     }
 
@@ -142,13 +152,17 @@ impl AccessService for Api {
         }
         // A read barrier comes first, because the key may have been made on another node a moment ago.
         self.context.port.read_barrier().await?;
-        let (name, entry) = if self.context.system.access().keys.contains_key(&credential) {
+        let book = self.context.system.access();
+        let key = book.keys.get(&credential);
+        let unknown = key.is_none() && !is_token_id(&credential);
+        let (name, entry) = if let Some(key) = key {
+            tell_audit(&key.entry);
             (key_entry(&credential), None)
         } else {
             (revoked_entry(&credential), Some(Entry::Revocation(Revocation { reason })))
         };
         let (changed, _) = self.change_access(&request_context, name, entry, principal).await?;
-        Ok(Response::new(v1::RevokeCredentialResponse { changed }))
+        Ok(Response::new(v1::RevokeCredentialResponse { changed, unknown }))
     }
 
     async fn check_access(&self, request: Request<v1::CheckAccessRequest>) -> Result<Response<v1::CheckAccessResponse>, Status> {
@@ -177,17 +191,17 @@ impl AccessService for Api {
     }
 
     async fn who_am_i(&self, _: Request<v1::WhoAmIRequest>) -> Result<Response<v1::WhoAmIResponse>, Status> {
-        let (caller, name_prefix) =
-            caller::serving(|serving| (serving.caller.clone(), serving.worker.name_prefix.clone())).unwrap_or_default();
-        let Caller { kind, credential, roles, .. } = &*caller;
+        let serving = caller::serving(std::sync::Arc::clone).unwrap_or_default();
+        let Caller { kind, credential, roles, .. } = &*serving.caller;
         let list = |roles: &std::collections::BTreeSet<String>| v1::RoleList { roles: roles.iter().cloned().collect() };
         Ok(Response::new(v1::WhoAmIResponse {
             kind: kind.name().to_owned(),
-            who: caller.who(),
+            who: serving.caller.who(),
             credential: credential.clone(),
             roles: roles.iter().map(|(namespace, roles)| (namespace.clone(), list(roles))).collect(),
             enforced: self.context.access.is_secure(),
-            name_prefix,
+            name_prefix: serving.worker.name_prefix.clone(),
+            notes: serving.notes.clone(),
         }))
     }
 
@@ -231,6 +245,35 @@ impl Api {
             _ => Err(errors::outcome_unknown()),
         }
     }
+}
+
+/// Adds what a key allows to the audit line of the current call.
+fn tell_audit(key: &ApiKey) {
+    if let Some(call) = origin::current() {
+        call.tell(|told| told.object.extend(key_details(key)));
+    }
+}
+
+/// The mistakes in the keys and further clients of an issuer, each with the name of its field.
+fn issuer_problems(issuer: &v1::TokenIssuer) -> Vec<(String, String)> {
+    let lacks_client = issuer.console_client_id.is_empty() && !issuer.console_client_secret.is_empty();
+    let problems = [
+        ("keys", fixed_keys(&issuer.keys).err()),
+        ("console_client_secret", lacks_client.then(|| "needs `console_client_id`".to_owned())),
+        ("other_audiences", issuer.other_audiences.iter().any(String::is_empty).then(|| "an entry is empty".to_owned())),
+    ];
+    problems.into_iter().filter_map(|(field, what)| Some((format!("spec.issuer.{field}"), what?))).collect()
+}
+
+/// A field of an issuer that is set, and that older programs would ignore.
+fn field_of_format_4(issuer: &v1::TokenIssuer) -> Option<&'static str> {
+    let fields = [
+        ("console_client_id", !issuer.console_client_id.is_empty()),
+        ("other_audiences", !issuer.other_audiences.is_empty()),
+        ("trust_email", issuer.trust_email),
+        ("keys", !issuer.keys.is_empty()),
+    ];
+    fields.into_iter().find_map(|(field, is_set)| is_set.then_some(field))
 }
 
 /// Refuses the definition of an API key if it has mistakes.

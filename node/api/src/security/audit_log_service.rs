@@ -156,7 +156,7 @@ fn kept_changes(context: &ServiceContext, query: &Query, limit: usize) -> Result
             if time >= query.since
                 && query.until.is_none_or(|until| time < until)
                 && query.is_by(&origin.subject, &origin.credential)
-                && query.is_about([change.namespace.as_str(), &change.name].into_iter())
+                && query.is_about([&change.namespace, &change.name].into_iter().chain(change.details.values()).map(String::as_str))
                 && query.is_judged(Verdict::Ok)
             {
                 entries.push(entry_of_change(number, change));
@@ -237,7 +237,7 @@ fn entry_of_change(number: u64, change: StoredChange) -> v1::AuditEntry {
     let origin = change.origin.unwrap_or_default();
     let object = [("namespace", change.namespace), ("name", change.name)];
     let object: BTreeMap<_, _> =
-        object.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name.to_owned(), text)).collect();
+        object.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name.to_owned(), text)).chain(change.details).collect();
     v1::AuditEntry {
         time: Some(to_proto::time(Timestamp(change.time_ms))),
         node_id: origin.node_id,

@@ -9,7 +9,7 @@ mod routes;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use quorus_node_access::CheckAccess;
+use quorus_node_access::{CheckAccess, TOKEN_BYTES_MAX};
 use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
 use quorus_node_leader::dispatch::{LinkService, Times};
 use quorus_node_request::{
@@ -42,6 +42,8 @@ use crate::{
 /// not block the other streams.
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
+/// The most metadata of a request, in bytes. A token that is somewhat too long fits, so that its refusal can name the cause.
+const METADATA_BYTES_MAX: u32 = 2 * TOKEN_BYTES_MAX as u32;
 /// How long open calls may take after the server was told to stop.
 const STOP_WITHIN: Duration = Duration::from_millis(500);
 /// The services whose health is reported. The empty name stands for the whole node.
@@ -128,7 +130,10 @@ pub fn serve_probes(listener: &dyn Listen, prober: Prober, trust: &Trust, stop: 
     let incoming = listener.incoming()?;
     let later = || async { errors::no_leader(0).into_http::<Body>() };
     let routes = Routes::new(NodeServiceServer::new(prober)).into_axum_router().fallback(later);
-    let router = tonic::transport::Server::builder().layer(RequireTls(trust.clone())).add_routes(routes.into());
+    let router = tonic::transport::Server::builder()
+        .http2_max_header_list_size(METADATA_BYTES_MAX)
+        .layer(RequireTls(trust.clone()))
+        .add_routes(routes.into());
     let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
     Ok(Running { stop, task, health: Health(None) })
 }
@@ -173,6 +178,7 @@ impl Server {
         let router = tonic::transport::Server::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            .http2_max_header_list_size(METADATA_BYTES_MAX)
             .http2_keepalive_interval(Some(Duration::from_secs(20)))
             .http2_keepalive_timeout(Some(Duration::from_secs(10)))
             .layer(MeasureRpcs)

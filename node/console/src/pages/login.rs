@@ -49,7 +49,7 @@ pub(crate) async fn page(State(console): State<Console>, parts: Parts, params: P
     if !enforced || !who.is_empty() {
         return Ok(Redirect::to(&next).into_response());
     }
-    if params.get("issuer").is_empty() { Err(ask(&api, &next, None).await) } else { leave(&api, &parts, params.get("issuer"), &next).await }
+    if params.get("issuer").is_empty() { Err(ask(&api, &next, None)) } else { leave(&api, &parts, params.get("issuer"), &next).await }
 }
 
 /// Handles POST requests of the form and the script: log in with a key, renew a login, or log out.
@@ -78,17 +78,12 @@ pub(crate) async fn wanted(api: &Calls, parts: &Parts) -> Refusal {
         Some(_) => reason(api).await,
         None => None,
     };
-    ask(api, &next, why.as_deref()).await
+    ask(api, &next, why.as_deref())
 }
 
 /// Shows the ways to log in. `why` explains a failed or expired login.
-async fn ask(api: &Calls, next: &str, why: Option<&str>) -> Refusal {
-    let issuers = match api.access().get_login(v1::GetLoginRequest {}).await {
-        Ok(answer) => answer.into_inner().issuers,
-        // If the OIDC issuers can't be listed, the form for a key is still there.
-        Err(_) => Vec::new(),
-    };
-    Refusal::page(StatusCode::UNAUTHORIZED, Page::new("Log in", body(&issuers, next, why)))
+fn ask(api: &Calls, next: &str, why: Option<&str>) -> Refusal {
+    Refusal::page(StatusCode::UNAUTHORIZED, Page::new("Log in", body(&api.rules.console_logins(), next, why)))
 }
 
 fn body(issuers: &[LoginIssuer], next: &str, why: Option<&str>) -> Markup {
@@ -124,11 +119,11 @@ async fn reason(api: &Calls) -> Option<String> {
 
 /// Redirects the browser to an OIDC issuer.
 async fn leave(api: &Calls, parts: &Parts, issuer: &str, next: &str) -> Result<Response, Refusal> {
-    let login = issuer_of(api, issuer).await?;
+    let login = issuer_of(api, issuer)?;
     let found = IssuerApi::find(&login.url).await.and_then(|issuer| Ok((issuer.login_page()?, issuer.scopes(&login))));
     let (mut url, scopes) = match found {
         Ok(found) => found,
-        Err(problem) => return Err(ask(api, next, Some(&problem.to_string())).await),
+        Err(problem) => return Err(ask(api, next, Some(&problem.to_string()))),
     };
     let ([state, verifier], address) = ([random(), random()], own_address(parts));
     url.query_pairs_mut().extend_pairs([
@@ -151,13 +146,13 @@ async fn come_back(api: Calls, parts: &Parts, params: &Params) -> Result<Respons
     let next = own_page(attempt.get("next"));
     if attempt.get("state") != params.get("state") {
         let why = "This login took too long, or another one was begun in the same browser. Log in again.";
-        return Err(ask(&api, &next, Some(why)).await);
+        return Err(ask(&api, &next, Some(why)));
     }
     if params.get("code").is_empty() {
         let why = [params.get("error_description"), params.get("error")].into_iter().find(|why| !why.is_empty());
-        return Err(ask(&api, &next, Some(&format!("The issuer refuses the login: {}", why.unwrap_or("it does not say why")))).await);
+        return Err(ask(&api, &next, Some(&format!("The issuer refuses the login: {}", why.unwrap_or("it does not say why")))));
     }
-    let login = issuer_of(&api, attempt.get("issuer")).await?;
+    let login = issuer_of(&api, attempt.get("issuer"))?;
     let grant = [
         ("grant_type", "authorization_code"),
         ("code", params.get("code")),
@@ -166,7 +161,7 @@ async fn come_back(api: Calls, parts: &Parts, params: &Params) -> Result<Respons
     ];
     match tokens(&login, &grant).await {
         Ok(tokens) => enter(api, &tokens.id_token, session::begin_at(&login.name, &tokens, None), &next).await,
-        Err(problem) => Err(ask(&api, &next, Some(&problem.to_string())).await),
+        Err(problem) => Err(ask(&api, &next, Some(&problem.to_string()))),
     }
 }
 
@@ -179,11 +174,11 @@ async fn enter(api: Calls, credential: &str, cookies: Option<Cookies>, next: &st
     }
     if who.is_empty() {
         let why = reason(&api).await;
-        return Err(ask(&api, next, why.as_deref()).await);
+        return Err(ask(&api, next, why.as_deref()));
     }
     let Some(cookies) = cookies else {
         let why = "Your token is too long for the cookies of a browser. The issuer has to put fewer groups or other claims into it.";
-        return Err(ask(&api, next, Some(why)).await);
+        return Err(ask(&api, next, Some(why)));
     };
     Ok((AppendHeaders(cookies), Redirect::to(next)).into_response())
 }
@@ -192,8 +187,9 @@ async fn enter(api: Calls, credential: &str, cookies: Option<Cookies>, next: &st
 async fn renew(api: &Calls, parts: &Parts) -> Result<Response, Refusal> {
     let over = || (StatusCode::UNAUTHORIZED, AppendHeaders(session::end_renewal())).into_response();
     let Some((issuer, token)) = session::renewal(&parts.headers) else { return Ok(over()) };
-    let login = issuer_of(api, &issuer).await?;
-    match tokens(&login, &[("grant_type", "refresh_token"), ("refresh_token", &token)]).await {
+    let login = issuer_of(api, &issuer)?;
+    let renewed = async { IssuerApi::find(&login.url).await?.renew(&login, &token).await };
+    match renewed.await {
         Ok(tokens) => Ok(match session::begin_at(&issuer, &tokens, Some(&token)) {
             Some(cookies) => (StatusCode::NO_CONTENT, AppendHeaders(cookies)).into_response(),
             None => over(),
@@ -208,10 +204,9 @@ async fn tokens(login: &LoginIssuer, grant: &[(&str, &str)]) -> Result<Tokens, I
 }
 
 /// Finds the OIDC issuer with this name, if people can log in there.
-async fn issuer_of(api: &Calls, name: &str) -> Result<LoginIssuer, Refusal> {
-    let issuers = api.access().get_login(v1::GetLoginRequest {}).await?.into_inner().issuers;
+fn issuer_of(api: &Calls, name: &str) -> Result<LoginIssuer, Refusal> {
     let unknown = || Refusal::new(StatusCode::NOT_FOUND, format!("This cluster has no logins at an issuer {name}."));
-    issuers.into_iter().find(|issuer| issuer.name == name).ok_or_else(unknown)
+    api.rules.console_logins().into_iter().find(|issuer| issuer.name == name).ok_or_else(unknown)
 }
 
 /// The address of this page in the browser. Behind a proxy, host and path can differ from those of the request. Only

@@ -5,8 +5,8 @@
 //! (replicates decisions), [`timers`] (fires timers), [`retention`] (removes ended runs), [`shard`] (binds all of
 //! them to one term), [`export`], [`dead_letter`], [`effects`], [`outbox`], [`courier`] and [`run_messages`] (deliver
 //! the outbox of runs), [`meters`] (usage of budgets that runs share), [`results`] (the results of runs, for
-//! indicators and objectives), [`notices`] (messages for the receivers of notifiers), [`plans`], [`task`] and
-//! [`secrets`].
+//! indicators and objectives), [`notices`] (messages for the receivers of notifiers), [`people`] (who counts as one
+//! approver), [`plans`], [`task`] and [`secrets`].
 //!
 //! Invariant: nothing exists only in an actor's memory.
 
@@ -19,6 +19,7 @@ mod meters;
 mod notices;
 mod outbox;
 mod pauses;
+mod people;
 mod plans;
 mod proposer;
 mod results;

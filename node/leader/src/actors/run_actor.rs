@@ -42,6 +42,7 @@ use super::{
     meters::{self, MeterSender},
     notices::Told,
     pauses::Pauses,
+    people,
     proposer::Proposer,
     results::{FirstEnd, fails_change, first_result},
     shard::LeaderContext,
@@ -256,6 +257,8 @@ impl RunState {
             _ => false,
         };
         let context = &self.with.context;
+        let known = people::as_known(command, run, &context.system);
+        let command = known.as_ref().unwrap_or(command);
         let now = context.clock.now();
         let shared = run.plan().budget.as_ref().and_then(|budget| Meter::of_workflow(run.info(), budget, now));
         let used_by_all =

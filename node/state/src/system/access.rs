@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 
 use bytes::Bytes;
 use prost::Message;
+use quorus_engine::Timestamp;
 use quorus_proto::{
     log::{AccessChanged, ApiKey, ChangeAccess, StoredAccess, access_entry::Entry},
-    v1::Access,
+    v1::{Access, AccessGrant},
 };
 
 use super::{SYSTEM_GROUP, overlay::Overlay, replica::AppliedAt};
@@ -26,6 +27,9 @@ const KEY: &str = "key/";
 const ACCESS: &str = "access/";
 const REVOKED: &str = "revoked/";
 
+/// What an entry of the access rules allows, as texts by their names.
+pub(super) type Details = BTreeMap<&'static str, String>;
+
 /// All access rules.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AccessBook {
@@ -35,6 +39,15 @@ pub struct AccessBook {
     pub rules: BTreeMap<String, Entered<Access>>,
     /// Ids of credentials that are refused although they have not expired.
     pub revoked: BTreeMap<String, Entered<String>>,
+}
+
+impl AccessBook {
+    /// The names of the other access rules whose issuer has the same URL as that of the rules `name`.
+    pub fn other_names(&self, name: &str) -> Vec<String> {
+        let url = |name: &str| Some(&self.rules.get(name)?.entry.spec.as_ref()?.issuer.as_ref()?.url);
+        let Some(own) = url(name) else { return Vec::new() };
+        self.rules.keys().filter(|other| *other != name && url(other.as_str()) == Some(own)).cloned().collect()
+    }
 }
 
 /// An entry of the access rules, and its last change.
@@ -95,6 +108,50 @@ pub(super) fn audited_call(command: &ChangeAccess) -> (&'static str, &str) {
         _ => "RevokeCredential",
     };
     (what, id)
+}
+
+/// What the entry that a change sets or deletes allows. It has to be called before the change is applied.
+pub(super) fn audited_details(overlay: &Overlay<'_>, command: &ChangeAccess) -> Result<Details, StoreError> {
+    let known = overlay.get(&key(&command.name))?.map(|bytes| codec::decode::<StoredAccess>("access rule", bytes)).transpose()?;
+    Ok(match command.entry.clone().or(known.and_then(|known| known.entry)).and_then(|entry| entry.entry) {
+        Some(Entry::Key(key)) => key_details(&key),
+        Some(Entry::Access(access)) => rules_details(codec::decode("access rule", access)?),
+        Some(Entry::Revocation(_)) | None => Details::new(),
+    })
+}
+
+/// What audits record of a key. It has nothing secret.
+pub fn key_details(key: &ApiKey) -> BTreeMap<&'static str, String> {
+    without_empty([
+        ("owner", key.owner.clone()),
+        ("roles", key.roles.join(",")),
+        ("namespaces", list_or_all(&key.namespaces)),
+        ("queues", key.queues.join(",")),
+        ("name_prefix", key.name_prefix.clone()),
+        ("expires_at", Timestamp(key.expires_ms).to_string()),
+    ])
+}
+
+/// What audits record of grants and of an issuer.
+fn rules_details(access: Access) -> Details {
+    let spec = access.spec.unwrap_or_default();
+    let issuer = spec.issuer.unwrap_or_default();
+    let given = |to: &str, roles: &[String], namespaces: &[String]| format!("{to}: {} in {}", roles.join(","), list_or_all(namespaces));
+    let grants = spec.grants.iter().map(|AccessGrant { who, roles, namespaces }| given(&who.join(","), roles, namespaces));
+    let rules = issuer.rules.iter().map(|rule| given(&rule.when, &rule.roles, &rule.namespaces));
+    without_empty([
+        ("grants", grants.collect::<Vec<_>>().join("; ")),
+        ("rules", rules.collect::<Vec<_>>().join("; ")),
+        ("url", issuer.url.clone()),
+    ])
+}
+
+fn without_empty(details: impl IntoIterator<Item = (&'static str, String)>) -> Details {
+    details.into_iter().filter(|(_, text)| !text.is_empty()).collect()
+}
+
+fn list_or_all(namespaces: &[String]) -> String {
+    if namespaces.is_empty() { "*".to_owned() } else { namespaces.join(",") }
 }
 
 /// Reads all access rules.

@@ -43,6 +43,7 @@ pub(super) struct Change {
     name: String,
     by: log::Principal,
     reason: String,
+    details: access::Details,
 }
 
 /// Identifies a recorded hash: the hour in which it was recorded, and the node.
@@ -68,7 +69,7 @@ impl Change {
     pub(super) fn of(command: &SystemCommand) -> Option<Self> {
         let by = codec::principal_to_proto;
         let named = |what: &'static str, namespace: &str, name: &str, by: log::Principal| {
-            Some(Self { what, namespace: namespace.to_owned(), name: name.to_owned(), by, reason: String::new() })
+            Some(Self { what, namespace: namespace.to_owned(), name: name.to_owned(), by, ..Self::default() })
         };
         match command {
             SystemCommand::ApplyWorkflow { namespace, name, principal, .. } => named("ApplyWorkflow", namespace, name, by(principal)),
@@ -130,6 +131,16 @@ impl Change {
         }
     }
 
+    /// Adds what a changed entry of the access rules allows. It has to be called before the command is applied.
+    pub(super) fn with_details(self, command: &SystemCommand, overlay: &Overlay<'_>, at: AppliedAt) -> Result<Self, StoreError> {
+        match command {
+            SystemCommand::ChangeAccess(command) if at.format >= Format::V4 => {
+                Ok(Self { details: access::audited_details(overlay, command)?, ..self })
+            }
+            _ => Ok(self),
+        }
+    }
+
     fn of_trust(change: &TrustChange) -> Option<Self> {
         let (what, name) = match change {
             TrustChange::SetSecurity(security) => ("SetSecurity", security.to_string()),
@@ -185,6 +196,7 @@ impl Change {
             name: cut(&self.name),
             origin: Some(origin),
             revision: at.index,
+            details: self.details.iter().map(|(name, text)| ((*name).to_owned(), cut(text))).collect(),
         };
         let mut kept = kept(overlay)?;
         overlay.put(change_key(kept.next), change.encode_to_vec().into());

@@ -72,7 +72,7 @@ impl StateMachine for SystemReplica {
                 ApplyError::with_source(format!("group 0: record {} can't be applied", entry.index), error)
             })?;
             let at = AppliedAt { index: entry.index, time, format };
-            let change = Change::of(&command);
+            let change = Change::of(&command).map(|change| change.with_details(&command, &overlay, at)).transpose()?;
             let answer = match command {
                 SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal } => {
                     let applied = apply_workflow(&mut overlay, at, &namespace, &name, workflow, digest, principal)?;

@@ -38,8 +38,12 @@ async fn apply_with_new_function(client: &Client, base: &str) -> [Option<Error>;
     let trigger = read!("Trigger", r#"{auth: {unsigned: true}, start: {workflow: trims, run_id: "${event.id.trim()}"}}"#);
     let schedule = read!("Schedule", r#"{every: 30d, run: {workflow: trims, input: "${schedule.name.trim()}"}}"#);
     let notifier = read!("Notifier", r#"{on: [failed], match: "run.id.trim() == 'none'", to: [{http: {url: "BASE"}}]}"#);
-    let access =
-        read!("Access", r#"{issuer: {url: "BASE", audience: quorus, rules: [{when: "claims.team.trim() == 'a'", roles: [viewer]}]}}"#);
+    // With `keys`, the node does not wait for the issuer.
+    let access = read!(
+        "Access",
+        r#"{issuer: {url: "BASE", audience: quorus, rules: [{when: "claims.team.trim() == 'a'", roles: [viewer]}],
+          keys: '{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}'}}"#
+    );
     [
         client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err(),
         client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.err(),
@@ -74,6 +78,11 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     for error in apply_with_new_function(&client, &base).await.map(Option::unwrap) {
         assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the function `trim`"), "{error}");
     }
+    let issuer = Some(v1::TokenIssuer { url: base.clone(), audience: "quorus".into(), trust_email: true, ..Default::default() });
+    let metadata = Some(v1::Metadata { name: "corp".into(), ..Default::default() });
+    let access = Some(v1::Access { metadata, spec: Some(v1::AccessSpec { issuer, grants: Vec::new() }), ..Default::default() });
+    let error = client.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.unwrap_err();
+    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `trust_email`"), "{error}");
 
     // Node 3 restarts with the new program but does not answer. Finalizing the format must not
     // count that as consent.

@@ -63,4 +63,16 @@ spec: {grants: [{who: ['key:deployer'], roles: [author], namespaces: [shop]}]}
     let (code, _, told) = quorus_as(&cluster, deployer, &["runs", "list", "-n", "shop"]);
     assert_eq!(code, exit_code::DENIED, "{told}");
     assert!(!does(&["auth", "keys", "list"]).contains("deployer"));
+    does(&["auth", "keys", "revoke", deployer]);
+    let (code, _, told) = quorus_as(&cluster, &admin, &["auth", "keys", "revoke", "0123456789abcdef"]);
+    assert!(code == exit_code::NOT_FOUND && told.contains("no key or token has the id 0123456789abcdef"), "{told}");
+
+    // The cluster's changes and the node's lines still say what the key allowed.
+    for source in [&["--changes"][..], &[]] {
+        let entries = does(&[&["audit", "list", "--object", "deployer"][..], source].concat());
+        for method in ["CreateKey", "RevokeCredential"] {
+            let entry = entries.lines().find(|line| line.contains(method)).unwrap_or_else(|| panic!("{entries}"));
+            assert!(entry.contains("expires_at=") && entry.contains("namespaces=shop owner=deployer roles=starter"), "{entry}");
+        }
+    }
 }

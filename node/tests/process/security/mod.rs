@@ -4,6 +4,7 @@ mod access;
 mod audit_log;
 mod auth;
 mod http_port;
+mod issuers;
 pub mod logins;
 mod matrix;
 mod modes;

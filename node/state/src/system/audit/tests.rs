@@ -55,6 +55,7 @@ fn records_and_rows_keep_their_bytes() {
         name: "deploy".into(),
         origin: Some(origin()),
         revision: 9,
+        ..StoredChange::default()
     };
     golden::check("system_kept_change_v1", &change.encode_to_vec());
 }
@@ -83,6 +84,38 @@ fn changes_are_kept_with_who_made_them_until_they_are_old() {
     });
     let numbers: Vec<_> = store.kept_changes(0, 10).unwrap().into_iter().map(|(number, _)| number).collect();
     assert_eq!(numbers, [2, 3], "only the first one is older than 400 days");
+}
+
+#[test]
+fn changes_of_access_are_kept_with_what_they_allow() {
+    use log::access_entry::Entry;
+
+    let key = log::ApiKey { owner: "ci".into(), roles: vec!["cluster-admin".into()], expires_ms: 86_400_000, ..log::ApiKey::default() };
+    let grant =
+        quorus_proto::v1::AccessGrant { who: vec!["corp:ada".into()], roles: vec!["author".into()], namespaces: vec!["shop".into()] };
+    let spec = Some(quorus_proto::v1::AccessSpec { grants: vec![grant], issuer: None });
+    let grants = quorus_proto::v1::Access { spec, ..Default::default() }.encode_to_vec();
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let store = applied(&disk, |overlay| {
+        for (format, name, entry) in [
+            (Format::V3, "key/old", Some(Entry::Key(key.clone()))),
+            (Format::V4, "key/new", Some(Entry::Key(key.clone()))),
+            (Format::V4, "key/old", None),
+            (Format::V4, "access/authors", Some(Entry::Access(grants.into()))),
+        ] {
+            let at = AppliedAt { format, ..at(1, 1000) };
+            let entry = entry.map(|entry| log::AccessEntry { entry: Some(entry) });
+            let change = log::ChangeAccess { name: name.into(), entry, principal: None };
+            let command = SystemCommand::ChangeAccess(change.clone());
+            let kept = Change::of(&command).unwrap().with_details(&command, overlay, at).unwrap();
+            access::change(overlay, at, change).unwrap();
+            kept.keep(overlay, at, None).unwrap();
+        }
+    });
+    let shown = |(_, change): &(u64, StoredChange)| change.details.iter().map(|(name, text)| format!("{name}={text} ")).collect::<String>();
+    let of_key = format!("expires_at={} namespaces=* owner=ci roles=cluster-admin ", Timestamp(86_400_000));
+    let kept: Vec<_> = store.kept_changes(0, 10).unwrap().iter().map(shown).collect();
+    assert_eq!(kept, ["", of_key.as_str(), of_key.as_str(), "grants=corp:ada: author in shop "]);
 }
 
 #[test]
