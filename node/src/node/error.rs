@@ -11,7 +11,7 @@ use quorus_node_base::{
 };
 use quorus_node_cluster::{bootstrap::BootstrapError, damaged_files::Removable, members::join::JoinError, restore::RestoreError};
 use quorus_node_leader::traces;
-use quorus_node_state::{codec::CodecError, store::StoreError};
+use quorus_node_state::{archive::ArchiveError, codec::CodecError, store::StoreError};
 use quorus_raft::disk::DiskError;
 
 use crate::platform;
@@ -95,6 +95,7 @@ impl Error {
             Self::Identity(error) => matches!(error, IdentityError::OtherNode { .. } | IdentityError::WithoutCluster { .. }),
             Self::Folder(error) => matches!(error, FolderError::OldCopy { .. } | FolderError::OtherCluster { .. }),
             Self::Join(error) => matches!(error, JoinError::OtherCluster { .. }),
+            Self::Restore(RestoreError::Archive(ArchiveError::Mixed { .. })) => true,
             Self::Restore(error) => matches!(
                 error,
                 RestoreError::Format(_)

@@ -7,7 +7,7 @@ use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
     archive::{
         Archive, GroupFiles, Mark, MarkRange,
-        layout::{RestorePlan, by_group, mark_at, restorable, restorable_times, time_of},
+        layout::{RestorePlan, by_group, mark_at, restorable, restorable_times, shown, time_of},
     },
     system::SYSTEM_GROUP,
 };
@@ -41,26 +41,29 @@ impl Files {
 pub(super) async fn mark(archive: &Archive, files: &Files, wanted: Option<Timestamp>) -> Result<Mark, RestoreError> {
     let no_mark = || RestoreError::Time {
         wanted: wanted.map_or_else(|| "the latest time".to_owned(), rfc3339),
-        possible: restorable_times(&files.ranges()),
+        possible: restorable_times(&shown(&files.0)),
     };
-    let range = range(&files.ranges(), wanted.map(mark_at)).ok_or_else(no_mark)?;
-    let plan = files.0.get(&SYSTEM_GROUP).and_then(|files| files.plan(range.last)).ok_or_else(no_mark)?;
-    // Files are named after the last backup mark in them, and can have others before it.
-    let marks = read::marks(archive, &plan).await?;
-    let latest = marks.into_iter().filter(|mark| *mark <= range.last).max();
-    let mark = latest.filter(|mark| *mark >= range.first).ok_or_else(no_mark)?;
+    let mut found: Option<Mark> = None;
+    for range in candidates(&files.ranges(), wanted.map(mark_at)) {
+        let plan = files.0.get(&SYSTEM_GROUP).and_then(|files| files.plan(range.last)).ok_or_else(no_mark)?;
+        // Files are named after the last backup mark in them, and can have others before it.
+        let marks = read::marks(archive, &plan).await?;
+        found = found.max(marks.into_iter().filter(|mark| (range.first..=range.last).contains(mark)).max());
+    }
+    let mark = found.ok_or_else(no_mark)?;
     match files.0.iter().find_map(|(group, files)| Some((*group, files.gap()?))) {
         Some((group, (first, last))) if wanted.is_none() => Err(RestoreError::Gap { group, first, last, until: rfc3339(time_of(mark)) }),
         _ => Ok(mark),
     }
 }
 
-/// The range of backup marks that contains the wanted time, cut off at this time. `None` if the time can't be restored.
-/// Without a wanted time, the latest range.
-fn range(ranges: &[MarkRange], wanted: Option<Mark>) -> Option<MarkRange> {
-    let Some(wanted) = wanted else { return ranges.last().copied() };
-    let range = ranges.iter().find(|range| (range.first..=range.last).contains(&wanted))?;
-    Some(MarkRange { first: range.first, last: wanted })
+/// The ranges of backup marks that contain the wanted time, cut off at this time. Without a wanted time, the latest range.
+///
+/// Times are shown in whole seconds, so a range contains all of its last second. The next range may begin in that second.
+fn candidates(ranges: &[MarkRange], wanted: Option<Mark>) -> Vec<MarkRange> {
+    let Some(wanted) = wanted else { return ranges.last().copied().into_iter().collect() };
+    let containing = ranges.iter().filter(|range| range.first <= wanted && wanted / 1_000 <= range.last / 1_000);
+    containing.map(|range| MarkRange { first: range.first, last: range.last.min(wanted) }).collect()
 }
 
 #[cfg(test)]
@@ -94,9 +97,11 @@ mod tests {
     #[test]
     fn a_time_belongs_to_its_range_or_the_range_is_told() {
         let ranges = [MarkRange { first: 1, last: 1_000 }, MarkRange { first: 5_000, last: 9_000 }];
-        assert_eq!(range(&ranges, Some(700)), Some(MarkRange { first: 1, last: 700 }));
-        assert_eq!(range(&ranges, None), Some(ranges[1]));
-        assert_eq!(range(&ranges, Some(4_000)), None, "between two backups");
+        assert_eq!(candidates(&ranges, Some(700)), [MarkRange { first: 1, last: 700 }]);
+        assert_eq!(candidates(&ranges, None), [ranges[1]]);
+        assert_eq!(candidates(&ranges, Some(9_999)), [ranges[1]], "the last second, as it is shown");
+        assert!(candidates(&ranges, Some(10_000)).is_empty());
+        assert!(candidates(&ranges, Some(4_000)).is_empty(), "between two backups");
         let told = restorable_times(&ranges);
         assert!(told.contains("from 1970-01-01T00:00:05Z to 1970-01-01T00:00:09Z"), "{told}");
         assert!(restorable_times(&files(&[]).ranges()).contains("not complete"));

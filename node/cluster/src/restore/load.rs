@@ -82,6 +82,7 @@ impl<'a> Loading<'a> {
         if format > Format::NEWEST {
             return Err(RestoreError::Format(CodecError::NewerFormat { format }));
         }
+        archive.check_unmixed(&cluster).await?;
         let files = Files::of(cluster.shards, &archive.list("", None).await?);
         let mark = choose::mark(archive, &files, self.at).await?;
         let mut sources = BTreeMap::new();

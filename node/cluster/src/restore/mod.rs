@@ -47,7 +47,7 @@ use quorus_node_base::{
 };
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
-    archive::{Archive, ArchiveError, Damaged, SupersededFile, files::encode_json, layout, layout::time_of},
+    archive::{Archive, ArchiveError, Damaged, SupersededFile, layout, layout::time_of},
     codec::CodecError,
     store::StoreError,
 };
@@ -206,7 +206,7 @@ impl Restoring<'_> {
         let by = identity.cluster_id.clone().unwrap_or_default();
         let file = SupersededFile { by, time_ms: self.clock.now().0 };
         let archive = self.loading.archive;
-        if !archive.create(layout::SUPERSEDED, encode_json(&file)).await? {
+        if !archive.supersede(&file).await? {
             tracing::warn!(
                 backup = archive.url(),
                 "this backup was restored before: make sure that the cluster of that time is stopped, see {}",

@@ -5,7 +5,7 @@ use quorus_node_base::{causes::with_causes, clock::SystemClock};
 use quorus_node_state::{
     archive::{
         ClusterFile, CopyFile, CopyName, LogName, Mark, PartFile,
-        files::{encode_log, hex},
+        files::{encode_json, encode_log, hex},
     },
     codec,
     formats::Format,
@@ -133,6 +133,23 @@ async fn nothing_is_written_if_something_is_missing() {
     assert!(matches!(restore(&disk, &url, None).await, Err(RestoreError::Archive(ArchiveError::Damaged { .. }))));
     assert!(identity::is_empty(&*disk).unwrap());
     assert_eq!(archive.find(layout::SUPERSEDED).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn both_ends_of_the_listed_times_can_be_restored() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = Archive::open(&format!("file://{}", folder.path().display())).unwrap();
+    backup(&archive).await;
+    let listed = layout::shown(&layout::by_group(1, &archive.list("", None).await.unwrap()));
+    assert_eq!(listed.len(), 1);
+    for mark in [listed[0].first, listed[0].last] {
+        // The command line prints whole seconds, and JSON has the milliseconds.
+        for text in [format!("1970-01-01 00:00:{:02}Z", mark / 1_000), rfc3339(time_of(mark))] {
+            let at = quorus_node_base::config::value::time(&text).unwrap();
+            let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+            assert_eq!(verify(&archive, at, &disk, &|_| {}).await.unwrap().mark, mark, "{text}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -24,10 +24,14 @@ pub fn mark_at(time: Timestamp) -> Mark {
     Mark::try_from(time.0).unwrap_or(0)
 }
 
+/// The id of group 0. [`crate::system`] depends on this module, so its constant can't be used here.
+pub(super) const SYSTEM_GROUP: GroupId = 0;
 /// Names the cluster that the archive belongs to: see [`super::ClusterFile`].
 pub const CLUSTER: &str = "cluster.json";
 /// This file is written by a restore into another cluster: see [`super::SupersededFile`].
 pub const SUPERSEDED: &str = "superseded.json";
+/// The folder with a file of each cluster that is beginning its backup: see [`super::Archive::begin`].
+pub const CLAIMS: &str = "claims";
 /// The last file of a backup copy. Without it, the copy does not count.
 const DONE: &str = "done.json";
 
@@ -196,6 +200,13 @@ impl GroupFiles {
         }
         ranges
     }
+
+    /// Lets a range begin with a backup mark that is in the name of a file. The times between a copy and the next mark can't
+    /// be restored, so only such a range may be shown to people.
+    pub fn shown(&self, range: MarkRange) -> MarkRange {
+        let marks = self.logs.iter().map(|log| log.mark).filter(|mark| *mark >= range.first);
+        MarkRange { first: marks.fold(range.last, Mark::min), ..range }
+    }
 }
 
 /// Sorts the names of an archive's files by Raft group: group 0, and each shard.
@@ -214,6 +225,12 @@ pub fn by_group(shards: u32, names: &[String]) -> BTreeMap<GroupId, GroupFiles> 
 /// The ranges of backup marks to which all groups can be restored, lowest first.
 pub fn restorable(groups: &BTreeMap<GroupId, GroupFiles>) -> Vec<MarkRange> {
     common(groups.values().map(GroupFiles::restorable))
+}
+
+/// The same ranges for people: each time in them can be restored.
+pub fn shown(groups: &BTreeMap<GroupId, GroupFiles>) -> Vec<MarkRange> {
+    let Some(system) = groups.get(&SYSTEM_GROUP) else { return Vec::new() };
+    restorable(groups).into_iter().map(|range| system.shown(range)).collect()
 }
 
 /// Tells an operator which times can be restored.

@@ -4,13 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::{
-    ObjectStore, ObjectStoreExt, PutMode, PutOptions, RetryConfig,
-    aws::{AmazonS3Builder, AmazonS3ConfigKey},
-    local::LocalFileSystem,
-    path::Path,
-};
-use quorus_node_base::net::http_client;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, local::LocalFileSystem, path::Path};
 use quorus_raft::{Entry, GroupId};
 use serde::de::DeserializeOwned;
 
@@ -18,22 +12,13 @@ use super::{
     ClusterFile, CopyFile, CopyName, Damaged, LogName, SupersededFile,
     files::{decode_json, decode_log, encode_json, hex},
     layout::{CLUSTER, SUPERSEDED},
+    s3,
 };
 
-/// How often a request to an object storage is repeated after an error that may pass. Callers that
-/// can wait try again later.
-const RETRIES: usize = 2;
-/// Time limit for a request with its repetitions.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
-
-/// The settings that give access to S3. One line is enough, but all of its settings are needed.
-const CREDENTIALS: [&[AmazonS3ConfigKey]; 5] = [
-    &[AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::SecretAccessKey],
-    &[AmazonS3ConfigKey::WebIdentityTokenFile, AmazonS3ConfigKey::RoleArn],
-    &[AmazonS3ConfigKey::ContainerCredentialsRelativeUri],
-    &[AmazonS3ConfigKey::ContainerCredentialsFullUri, AmazonS3ConfigKey::ContainerAuthorizationTokenFile],
-    &[AmazonS3ConfigKey::MetadataEndpoint],
-];
+/// How often a file is sent to a storage that reports a conflict, but does not have the file.
+const WRITES: u32 = 3;
+/// Pause between two such writes.
+const WRITE_AGAIN: Duration = Duration::from_millis(200);
 
 /// Why an archive can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +61,36 @@ pub enum ArchiveError {
         /// The URL of the archive.
         url: String,
     },
+    /// The storage does not list a file that it has just taken.
+    #[error("{url} does not list {name}, which was just written: use a storage that lists new files at once")]
+    NotListed {
+        /// The name of the file.
+        name: String,
+        /// The URL of the archive.
+        url: String,
+    },
+    /// Another cluster is about to begin its backup in the archive.
+    #[error(
+        "another cluster is beginning its backup in {url}: choose an empty folder or prefix. If it was interrupted, delete {name} there"
+    )]
+    Claimed {
+        /// The name of the other cluster's claim.
+        name: String,
+        /// The URL of the archive.
+        url: String,
+    },
+    /// The archive has files of a cluster that it does not belong to.
+    #[error(
+        "{url} has files of cluster {other}, so it is no backup of cluster {owner} that can be restored: begin a backup in an empty folder or prefix"
+    )]
+    Mixed {
+        /// The URL of the archive.
+        url: String,
+        /// The id of the cluster that the archive is meant for.
+        owner: String,
+        /// The id of the other cluster.
+        other: String,
+    },
 }
 
 /// The files of an archive. Cheap to clone.
@@ -116,20 +131,11 @@ impl Archive {
             return Err(unusable("the name of the bucket is missing".to_owned()));
         }
         let prefix = Path::parse(prefix).map_err(|error| unusable(error.to_string()))?;
-        let builder = AmazonS3Builder::from_env();
-        // Without credentials, the client would ask the metadata service of a cloud for them, wherever
-        // this machine is.
-        if !has_credentials(&builder) {
-            let key = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for each node";
-            return Err(unusable(format!("no credentials: {key}, or AWS_METADATA_ENDPOINT to use the role of a machine")));
-        }
-        http_client::choose_cryptography();
-        let retry = RetryConfig { max_retries: RETRIES, retry_timeout: ANSWERS_WITHIN, ..RetryConfig::default() };
-        let store = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| unusable(error.to_string()))?;
+        let store = s3::from_env(bucket).map_err(unusable)?;
         Ok(Self::new(Arc::new(store), prefix, url))
     }
 
-    fn new(store: Arc<dyn ObjectStore>, prefix: Path, url: &str) -> Self {
+    pub(super) fn new(store: Arc<dyn ObjectStore>, prefix: Path, url: &str) -> Self {
         Self { store, prefix, url: url.trim_end_matches('/').into() }
     }
 
@@ -138,16 +144,28 @@ impl Archive {
         &self.url
     }
 
-    /// Writes a new file. Returns false if there is one with this name, which stays as it is.
+    /// Writes a new file. Returns true if the file has this content now, and false if there is one with this name and another
+    /// content. That one stays as it is, unless the storage ignores the condition of the write.
     ///
     /// # Errors
     /// [`ArchiveError::Store`].
     pub async fn create(&self, name: &str, content: Bytes) -> Result<bool, ArchiveError> {
-        let options = PutOptions::from(PutMode::Create);
-        match self.store.put_opts(&self.path(name), content.into(), options).await {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            Err(source) => Err(self.error("write", name, source)),
+        let mut writes = 0;
+        loop {
+            let conflict = match self.store.put_opts(&self.path(name), content.clone().into(), PutOptions::from(PutMode::Create)).await {
+                Ok(_) => return Ok(true),
+                Err(conflict @ object_store::Error::AlreadyExists { .. }) => conflict,
+                Err(source) => return Err(self.error("write", name, source)),
+            };
+            // The status 409 arrives as this error, too. It only says that another request was under way.
+            if let Some(found) = self.find(name).await? {
+                return Ok(found == content);
+            }
+            writes += 1;
+            if writes == WRITES {
+                return Err(self.error("write", name, conflict));
+            }
+            tokio::time::sleep(WRITE_AGAIN).await;
         }
     }
 
@@ -169,8 +187,7 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError::Store`] and [`ArchiveError::Missing`].
     pub async fn read(&self, name: &str) -> Result<Bytes, ArchiveError> {
-        let missing = || ArchiveError::Missing { name: name.to_owned(), url: self.url().to_owned() };
-        self.find(name).await?.ok_or_else(missing)
+        self.find(name).await?.ok_or_else(|| self.missing(name))
     }
 
     /// Removes a file, if it is there.
@@ -252,16 +269,12 @@ impl Archive {
         decode_log(self.read(&name).await?).map_err(|reason| self.damaged(&name, reason))
     }
 
-    /// Assigns a new archive to a cluster. Returns the cluster that the archive belongs to, which is another one if
-    /// the archive is not new.
+    /// Records that a cluster was restored from the archive. Returns false if another one was before. Its file stays.
     ///
     /// # Errors
-    /// [`ArchiveError::Store`] and [`ArchiveError::Damaged`].
-    pub async fn begin(&self, cluster: ClusterFile) -> Result<ClusterFile, ArchiveError> {
-        if self.create(CLUSTER, encode_json(&cluster)).await? {
-            return Ok(cluster);
-        }
-        Ok(self.cluster().await?.unwrap_or(cluster))
+    /// [`ArchiveError::Store`].
+    pub async fn supersede(&self, file: &SupersededFile) -> Result<bool, ArchiveError> {
+        Ok(self.find(SUPERSEDED).await?.is_none() && self.create(SUPERSEDED, encode_json(file)).await?)
     }
 
     /// Checks that files can be written, read and deleted. The name of the test file contains `unique`.
@@ -282,6 +295,10 @@ impl Archive {
         ArchiveError::Damaged { name: name.to_owned(), url: self.url().to_owned(), reason }
     }
 
+    pub(super) fn missing(&self, name: &str) -> ArchiveError {
+        ArchiveError::Missing { name: name.to_owned(), url: self.url().to_owned() }
+    }
+
     async fn find_json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ArchiveError> {
         let Some(content) = self.find(name).await? else { return Ok(None) };
         decode_json(&content).map(Some).map_err(|reason| self.damaged(name, reason))
@@ -295,12 +312,6 @@ impl Archive {
     fn path(&self, name: &str) -> Path {
         name.split('/').filter(|part| !part.is_empty()).fold(self.prefix.clone(), |path, part| path.join(part))
     }
-}
-
-fn has_credentials(builder: &AmazonS3Builder) -> bool {
-    let is_set = |key: &AmazonS3ConfigKey| builder.get_config_value(key).is_some_and(|value| !value.is_empty());
-    let is_public = builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).as_deref() == Some("true");
-    is_public || CREDENTIALS.iter().any(|keys| keys.iter().all(is_set))
 }
 
 #[cfg(test)]
@@ -357,13 +368,5 @@ mod tests {
         for url in ["/mnt/backup", "file://mnt/backup", "file:///no/such/folder", "s3:///prefix", "ftp://host/folder"] {
             assert!(matches!(Archive::open(url), Err(ArchiveError::Url { .. })), "{url}");
         }
-    }
-
-    #[test]
-    fn credentials_are_needed() {
-        let builder = AmazonS3Builder::new();
-        assert!(!has_credentials(&builder));
-        assert!(!has_credentials(&builder.clone().with_access_key_id("id")));
-        assert!(has_credentials(&builder.with_access_key_id("id").with_secret_access_key("secret")));
     }
 }
