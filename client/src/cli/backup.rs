@@ -86,17 +86,22 @@ fn length(duration: Option<prost_types::Duration>) -> String {
 }
 
 fn describe(status: &GetBackupStatusResponse) -> String {
+    let failing = status.shards.iter().filter(|shard| !shard.error.is_empty()).count();
     let restorable = match (&status.restorable_since, &status.restorable_until) {
         (Some(since), Some(until)) => format!("{} to {}", time(Some(since)), time(Some(until))),
         _ if !status.missing_nodes.is_empty() => "unknown while nodes are silent; see `quorus backup list`".to_owned(),
+        _ if failing > 0 => "unknown while shards fail; see `quorus backup list`".to_owned(),
         _ => "nothing yet".to_owned(),
     };
+    let newest = status.restorable_until.as_ref().map(|until| format!("{}; a restore loses all later changes", time(Some(until))));
     let missing = status.missing_nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let head = facts([
         ("To", status.to.clone()),
         ("Since", time(status.since.as_ref())),
         ("Restorable", restorable),
-        ("Behind", length(status.lag)),
+        ("Newest restorable", newest.unwrap_or_default()),
+        ("Behind", length(status.restorable_age)),
+        ("Failing shards", if failing > 0 { failing.to_string() } else { String::new() }),
         ("Copy every", length(status.copy_every)),
         ("Keep", length(status.keep)),
         ("No answer from nodes", missing),
@@ -109,6 +114,7 @@ fn row(shard: &ShardBackup) -> [String; 6] {
     let state = match shard {
         ShardBackup { error, .. } if !error.is_empty() => error.clone(),
         ShardBackup { copying: true, .. } => "copies the state".to_owned(),
+        ShardBackup { restorable_until: None, .. } => "can't be restored yet".to_owned(),
         _ => "ok".to_owned(),
     };
     let (since, until) = (time(shard.restorable_since.as_ref()), time(shard.restorable_until.as_ref()));
@@ -139,12 +145,19 @@ mod tests {
         let broken = ShardBackup { shard: 3, node_id: 2, error: "no permission".to_owned(), ..ShardBackup::default() };
         let mut status = GetBackupStatusResponse { to: "s3://b/p".to_owned(), shards: vec![broken], ..GetBackupStatusResponse::default() };
         let text = describe(&status);
-        assert!(text.contains("nothing yet") && text.contains("no permission"), "{text}");
+        assert!(text.contains("Failing shards: 1") && text.contains("no permission"), "{text}");
+        status.shards[0].error.clear();
+        let text = describe(&status);
+        assert!(text.contains("nothing yet") && text.contains("can't be restored yet"), "{text}");
         status.missing_nodes = vec![3];
         let text = describe(&status);
         assert!(text.contains("quorus backup list") && !text.contains("nothing yet"), "{text}");
         (status.restorable_since, status.restorable_until) = (at(0), at(3600));
+        let seconds = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
+        (status.lag, status.restorable_age) = (seconds(2), seconds(31));
         let text = describe(&status);
         assert!(text.contains("1970-01-01 00:00:00Z to 1970-01-01 01:00:00Z"), "{text}");
+        let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim();
+        assert!(line("Newest restorable:").starts_with("1970-01-01 01:00:00Z") && line("Behind:").starts_with("31"), "{text}");
     }
 }

@@ -22,6 +22,7 @@ pub mod server;
 mod services;
 
 pub use cluster::{
+    last_mark::add_last_mark,
     node_service::{Prober, Running},
     replica_export::{ExportError, Progress, ReplicaExport, export_replica},
 };

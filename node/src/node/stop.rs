@@ -1,11 +1,11 @@
 //! The end of a node.
 //!
-//! Order of a stop: no new leases; leaderships move to other nodes; workers are sent to other nodes; then the actors,
-//! the server and the replication stop.
+//! Order of a stop: a last mark for the backup; no new leases; leaderships move to other nodes; workers are sent to other
+//! nodes; then the actors, the server and the replication stop.
 
 use std::time::Duration;
 
-use quorus_node_api::server::Running;
+use quorus_node_api::{add_last_mark, server::Running};
 use quorus_node_cluster::balance::Balancer;
 use quorus_node_leader::{dispatch::Dispatcher, supervisor::NodeMessage};
 use quorus_node_workers::gateway::Gateway;
@@ -38,6 +38,10 @@ impl Node {
         let balancer = self.context.balancer();
         self.ready.wait_for("the node stops");
         server.health().set(false).await;
+        // A node that has left the cluster stops without a request, and the others go on.
+        if self.shutdown.is_cancelled() {
+            add_last_mark(&self.context).await;
+        }
         self.draining.cancel();
         self.member.prober.drain();
         balancer.wait_for_takers().await;

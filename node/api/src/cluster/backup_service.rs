@@ -6,10 +6,11 @@ use std::{collections::BTreeMap, time::Duration};
 use quorus_engine::Timestamp;
 use quorus_node_cluster::backup::{GroupProgress, data_folder_at};
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     archive::{
         Archive, ArchiveError, ClusterFile, Mark,
-        layout::{by_group, restorable, time_of},
+        layout::{by_group, shown, time_of},
     },
     codec,
     formats::Format,
@@ -21,6 +22,7 @@ use quorus_proto::{
 };
 use tonic::{Code, Request, Response, Status};
 
+use super::last_mark::add_last_mark;
 use crate::{Api, fan_out};
 
 /// Time between two backup copies, if the request names none.
@@ -62,7 +64,13 @@ impl BackupService for Api {
             shards: cluster.shard_count,
             began: self.context.clock.now().0,
         };
-        let found = archive.begin(own).await.map_err(unusable)?;
+        let of_another = |error: ArchiveError| match error {
+            ArchiveError::Claimed { .. } | ArchiveError::Mixed { .. } => {
+                errors::status(Code::FailedPrecondition, reason::BACKUP_OF_ANOTHER, error.to_string())
+            }
+            error => unusable(error),
+        };
+        let found = archive.begin(own).await.map_err(of_another)?;
         if found.cluster_id != cluster.cluster_id {
             let message = format!(
                 "{to} has the backup of cluster {}, and this one is {}: choose an empty folder or prefix",
@@ -70,6 +78,7 @@ impl BackupService for Api {
             );
             return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_OF_ANOTHER, message));
         }
+        archive.check_unmixed(&found).await.map_err(of_another)?;
         if let Some(found) = archive.superseded().await.map_err(unusable)? {
             let message =
                 format!("cluster {} was restored from {to}, so this backup has ended: choose an empty folder or prefix", found.by);
@@ -83,6 +92,7 @@ impl BackupService for Api {
     async fn stop_backup(&self, request: Request<v1::StopBackupRequest>) -> Result<Response<v1::StopBackupResponse>, Status> {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.change()?;
+        add_last_mark(&self.context).await;
         let changed = self.set_backup(&request_context, None, request.into_inner().principal).await?;
         Ok(Response::new(v1::StopBackupResponse { changed }))
     }
@@ -94,17 +104,9 @@ impl BackupService for Api {
         let request_context = RequestContext::of(&request);
         let _permit = self.context.admission.read()?;
         let Some(backup) = self.context.system.backup() else { return Ok(Response::new(v1::GetBackupStatusResponse::default())) };
-        let now = self.context.clock.now();
-        let own = self.context.backups.groups().into_iter().map(|(group, progress)| shard(group, self.context.node_id, progress, now));
-        let mut shards: BTreeMap<u32, v1::ShardBackup> = own.map(|shard| (shard.shard, shard)).collect();
-        let (answers, missing_nodes) = fan_out::ask_others(&self.context, &request_context, |channel| {
-            let request = request_context.forward(v1::GetBackupStatusRequest {});
-            async move { BackupServiceClient::new(channel).get_backup_status(request).await }
-        })
-        .await;
-        shards.extend(answers.into_iter().flat_map(|answer| answer.shards).map(|shard| (shard.shard, shard)));
+        let (shards, missing_nodes) = all_shards(&self.context, &request_context).await;
         let count = self.context.shards()? as usize + 1;
-        Ok(Response::new(status(backup, shards.into_values().collect(), missing_nodes, count)))
+        Ok(Response::new(status(backup, shards, missing_nodes, count, self.context.clock.now())))
     }
 
     async fn list_backups(&self, request: Request<v1::ListBackupsRequest>) -> Result<Response<v1::ListBackupsResponse>, Status> {
@@ -124,8 +126,9 @@ impl BackupService for Api {
         let Some(cluster) = archive.cluster().await.map_err(unusable)? else {
             return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_UNUSABLE, format!("{url} has no backup")));
         };
+        archive.check_unmixed(&cluster).await.map_err(unusable)?;
         let groups = by_group(cluster.shards, &archive.list("", None).await.map_err(unusable)?);
-        let ranges = restorable(&groups);
+        let ranges = shown(&groups);
         let copies = groups.iter().flat_map(|(group, files)| files.copies.iter().map(move |copy| (copy.mark, *group, copy.index)));
         let mut copies: Vec<_> = copies.collect();
         copies.sort_unstable();
@@ -155,6 +158,20 @@ impl Api {
     }
 }
 
+/// The backups of the groups by number, as their leaders report them, and the nodes that did not answer.
+pub(super) async fn all_shards(context: &ServiceContext, request_context: &RequestContext) -> (Vec<v1::ShardBackup>, Vec<u64>) {
+    let now = context.clock.now();
+    let own = context.backups.groups().into_iter().map(|(group, progress)| shard(group, context.node_id, progress, now));
+    let mut shards: BTreeMap<u32, v1::ShardBackup> = own.map(|shard| (shard.shard, shard)).collect();
+    let (answers, missing_nodes) = fan_out::ask_others(context, request_context, |channel| {
+        let request = request_context.forward(v1::GetBackupStatusRequest {});
+        async move { BackupServiceClient::new(channel).get_backup_status(request).await }
+    })
+    .await;
+    shards.extend(answers.into_iter().flat_map(|answer| answer.shards).map(|shard| (shard.shard, shard)));
+    (shards.into_values().collect(), missing_nodes)
+}
+
 /// Reads a duration of a request.
 fn duration(given: Option<prost_types::Duration>, default: Duration, field: &str) -> Result<Duration, Status> {
     let Some(given) = given else { return Ok(default) };
@@ -171,7 +188,7 @@ fn unusable(node: u64, error: &ArchiveError) -> Status {
 }
 
 /// The time at which a mark of the backup was set.
-fn time(mark: Mark) -> Option<prost_types::Timestamp> {
+pub(super) fn time(mark: Mark) -> Option<prost_types::Timestamp> {
     Some(to_proto::time(time_of(mark)))
 }
 
@@ -181,7 +198,7 @@ fn shard(shard: u32, node_id: u64, progress: GroupProgress, now: Timestamp) -> v
         shard,
         node_id,
         restorable_since: progress.first.and_then(time),
-        restorable_until: progress.first.filter(|first| progress.last > *first).and_then(|_| time(progress.last)),
+        restorable_until: progress.first.and_then(|_| time(progress.last)),
         lag: lag.and_then(|lag| lag.try_into().ok()),
         copying: progress.copying,
         error: progress.error.unwrap_or_default(),
@@ -189,14 +206,22 @@ fn shard(shard: u32, node_id: u64, progress: GroupProgress, now: Timestamp) -> v
 }
 
 /// Puts the status of the cluster together from that of its groups, of which there are `count`.
-fn status(backup: Backup, shards: Vec<v1::ShardBackup>, missing_nodes: Vec<u64>, count: usize) -> v1::GetBackupStatusResponse {
+fn status(
+    backup: Backup,
+    shards: Vec<v1::ShardBackup>,
+    missing_nodes: Vec<u64>,
+    count: usize,
+    now: Timestamp,
+) -> v1::GetBackupStatusResponse {
     let order = |time: &prost_types::Timestamp| (time.seconds, time.nanos);
     let all = |times: Vec<prost_types::Timestamp>| Some(times).filter(|times| times.len() == count);
     let since = all(shards.iter().filter_map(|shard| shard.restorable_since).collect());
     let until = all(shards.iter().filter_map(|shard| shard.restorable_until).collect());
     let since = since.and_then(|times| times.into_iter().max_by_key(order));
     let until = until.and_then(|times| times.into_iter().min_by_key(order));
-    let restorable = since.zip(until).filter(|(since, until)| order(since) < order(until));
+    let restorable = since.zip(until).filter(|(since, until)| order(since) <= order(until));
+    let age = |time: prost_types::Timestamp| now.0.saturating_sub(time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000);
+    let age = restorable.map(|(_, until)| Duration::from_millis(u64::try_from(age(until)).unwrap_or(0)));
     let lag = shards.iter().filter_map(|shard| shard.lag).max_by_key(|lag| (lag.seconds, lag.nanos));
     v1::GetBackupStatusResponse {
         to: backup.to,
@@ -206,6 +231,7 @@ fn status(backup: Backup, shards: Vec<v1::ShardBackup>, missing_nodes: Vec<u64>,
         by: Some(to_proto::principal(&backup.by)),
         restorable_since: restorable.map(|(since, _)| since),
         restorable_until: restorable.map(|(_, until)| until),
+        restorable_age: age.and_then(|age| age.try_into().ok()),
         lag,
         shards,
         missing_nodes,
@@ -222,10 +248,11 @@ mod tests {
         let now = Timestamp(9_000);
         let one = shard(0, 1, progress(1_000, 5_000), now);
         let two = shard(1, 2, progress(2_000, 4_000), now);
-        let both = status(Backup::default(), vec![one.clone(), two], Vec::new(), 2);
+        let both = status(Backup::default(), vec![one.clone(), two], Vec::new(), 2, now);
         let seconds = |time: Option<prost_types::Timestamp>| time.map(|time| time.seconds);
         assert_eq!((seconds(both.restorable_since), seconds(both.restorable_until)), (Some(2), Some(4)));
-        let incomplete = status(Backup::default(), vec![one], vec![2], 2);
+        assert_eq!(both.restorable_age.map(|age| age.seconds), Some(5));
+        let incomplete = status(Backup::default(), vec![one], vec![2], 2, now);
         assert_eq!((incomplete.restorable_since, incomplete.restorable_until), (None, None));
     }
 }

@@ -5,15 +5,15 @@ use std::{sync::Arc, time::Duration};
 
 use quorus_node_base::observe::names;
 use quorus_node_state::{
-    archive::{Archive, CopyName, GroupFiles, LogName, Mark, files::encode_log, layout, layout::mark_at},
+    archive::{Archive, ClusterFile, CopyName, LogName, Mark, files::encode_log, layout::mark_at},
     store::mark,
-    system::Backup,
+    system::{Backup, SYSTEM_GROUP},
 };
 use quorus_raft::{Entry, Group, History, Index};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{BackupError, Parts, copy, expiry, mark_of};
+use super::{BackupError, Parts, copy, expiry, mark_of, resume, resume::Found};
 
 /// How often the archiver looks for new records.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -22,6 +22,10 @@ const WRITE_EVERY: Duration = Duration::from_secs(5);
 /// New records are written at once when they have this many bytes. This is also the approximate size limit of
 /// a file.
 const FILE_BYTES: usize = 4 << 20;
+/// The archive is listed again after this time for each request that the last list took.
+const LIST_EVERY: Duration = Duration::from_secs(60);
+/// How many names an object storage lists in one answer.
+const NAMES_PER_REQUEST: usize = 1_000;
 /// Pause after a failure. It doubles after each further one, up to the maximum.
 const AGAIN_MIN: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
@@ -37,18 +41,21 @@ pub(super) struct Archiver {
 }
 
 /// The progress of the group's backup.
-#[derive(Default)]
 struct Place {
     /// The first index that is not archived. `None` if the archive needs a new copy of the state first.
     next: Option<Index>,
     /// The highest backup mark that is archived.
     mark: Mark,
+    /// The backup mark of a complete copy after which all records until `next` are archived. Later marks can be restored.
+    base: Option<Mark>,
     /// The latest backup copy that is complete or being written.
     copy: Option<CopyName>,
     /// The task that writes a backup copy, or removes expired files.
     job: Option<Job>,
     /// When log records were last written to the archive.
     written: Option<Instant>,
+    /// When all of this is read from the archive again.
+    list_again: Instant,
 }
 
 enum Job {
@@ -79,13 +86,19 @@ impl Archiver {
     /// archive. After others it tries again.
     async fn work(&mut self) -> Result<(), BackupError> {
         let archive = Archive::open(&self.backup.to)?;
-        self.check(&archive).await?;
-        let mut place = self.find_place(&archive).await?;
-        self.succeeded();
+        if self.group.id() == SYSTEM_GROUP {
+            archive.check_unmixed(&self.owner(&archive).await?).await?;
+        }
         loop {
-            match self.go_on(&archive, &mut place).await {
-                Ok(()) => tokio::time::sleep(LOOK_EVERY).await,
-                Err(error) => self.failed(&error).await,
+            let mut place = self.find_place(&archive).await?;
+            self.succeeded();
+            // Files may get lost. The archiver then continues before the gap, and so writes them again.
+            while place.job.is_some() || Instant::now() < place.list_again {
+                match self.go_on(&archive, &mut place).await {
+                    Ok(()) => tokio::time::sleep(LOOK_EVERY).await,
+                    Err(error) if error.is_wrong_archive() => return Err(error),
+                    Err(error) => self.failed(&error).await,
+                }
             }
         }
     }
@@ -94,7 +107,12 @@ impl Archiver {
         let group = self.group.id();
         tracing::warn!(group, %error, again_in = ?self.pause, "this group can't be backed up now; trying again");
         metrics::counter!(names::BACKUP_FAILURES).increment(1);
-        self.parts.progress.change(group, |progress| progress.error = Some(error.to_string()));
+        self.parts.progress.change(group, |progress| {
+            progress.error = Some(error.to_string());
+            if error.is_wrong_archive() {
+                progress.first = None;
+            }
+        });
         self.show_lag();
         tokio::time::sleep(self.pause).await;
         self.pause = (self.pause * 2).min(AGAIN_MAX);
@@ -107,67 +125,37 @@ impl Archiver {
 
     /// Checks that the archive is the one of this cluster. If it is empty, this node may see another folder than the
     /// others, for example because a disk is not mounted.
-    async fn check(&self, archive: &Archive) -> Result<(), BackupError> {
+    async fn owner(&self, archive: &Archive) -> Result<ClusterFile, BackupError> {
         let url = || archive.url().to_owned();
         let Some(cluster) = self.parts.system.cluster() else { return Err(BackupError::NoQuorum) };
         let Some(found) = archive.cluster().await? else { return Err(BackupError::Empty { url: url() }) };
         if found.cluster_id != cluster.cluster_id {
             return Err(BackupError::OtherCluster { url: url(), found });
         }
-        if let Some(by) = archive.superseded().await? {
-            return Err(BackupError::Superseded { url: url(), by });
-        }
-        Ok(())
+        Ok(found)
     }
 
-    /// Finds out how far an earlier leader has archived the group.
+    /// Finds out from the archive how far the group is archived.
     async fn find_place(&self, archive: &Archive) -> Result<Place, BackupError> {
-        let group = self.group.id();
-        // After a read barrier, this replica has applied everything that an earlier leader could archive.
-        self.group.read_barrier().await.map_err(|_| BackupError::NoQuorum)?;
-        let folder = layout::folder(group);
-        let mut names = archive.list(&format!("{folder}/copy"), None).await?;
-        let copies = GroupFiles::of(group, names.iter().map(String::as_str)).copies;
-        let since = mark_at(self.backup.since);
-        // A backup copy from before this backup began can't be continued: records since then may have no marks.
-        let Some(copy) = copies.last().copied().filter(|copy| copy.mark > since) else { return Ok(Place::default()) };
-        // The first file after a backup copy may begin before it, but not before the previous copy.
-        let previous = copies.iter().rev().nth(1).copied();
-        let from = copies.iter().rev().nth(2).map(|copy| format!("{folder}/log/{:020}", copy.index));
-        names.extend(archive.list(&format!("{folder}/log"), from.as_deref()).await?);
-        let files = GroupFiles::of(group, names.iter().map(String::as_str));
-        // An earlier leader may have made the backup copy before it wrote the records that lead to it.
-        let before_copy = || Some(files.after(previous?).last()?).filter(|log| self.has_records_after(*log));
-        let last = files.after(copy).last().or_else(before_copy);
-        if let Some(last) = last {
-            self.must_continue(archive, last).await?;
+        self.owner(archive).await?;
+        if let Some(by) = archive.superseded().await? {
+            return Err(BackupError::Superseded { url: archive.url().to_owned(), by });
         }
-        let (next, mark) = last.map_or((copy.index + 1, copy.mark), |last| (last.last + 1, last.mark));
-        self.parts.progress.change(group, |progress| {
-            progress.first = copies.first().map(|copy| copy.mark);
-            progress.last = mark;
+        let Found { end, restorable, names } = resume::find(archive, &self.group, mark_at(self.backup.since)).await?;
+        self.parts.progress.change(self.group.id(), |progress| {
+            progress.first = restorable.map(|range| range.first);
+            progress.last = restorable.map_or(0, |range| range.last);
         });
-        Ok(Place { next: Some(next), mark, copy: Some(copy), ..Place::default() })
-    }
-
-    /// True if the records after a file have not been purged.
-    fn has_records_after(&self, log: LogName) -> bool {
-        matches!(self.group.history(log.last + 1, 1), Ok(History::Records { .. }))
-    }
-
-    /// Returns an error if the log of the group has other records than a file, or ends before it.
-    async fn must_continue(&self, archive: &Archive, log: LogName) -> Result<(), BackupError> {
-        let lost = || BackupError::LostRecords { url: archive.url().to_owned() };
-        if log.last > *self.group.applied().borrow() {
-            return Err(lost());
-        }
-        let records = archive.log(self.group.id(), log).await?;
-        let Some(archived) = records.last() else { return Ok(()) };
-        // If the log entry was purged, nothing can be compared.
-        match self.group.history(archived.index, 1)? {
-            History::Records { records, .. } if records.first() != Some(archived) => Err(lost()),
-            _ => Ok(()),
-        }
+        let pages = u32::try_from(names / NAMES_PER_REQUEST + 1).unwrap_or(u32::MAX);
+        Ok(Place {
+            next: end.map(|end| end.next),
+            mark: end.map_or(0, |end| end.mark),
+            base: end.map(|end| end.base),
+            copy: end.map(|end| end.copy),
+            job: None,
+            written: None,
+            list_again: Instant::now() + LIST_EVERY * pages,
+        })
     }
 
     /// Writes the log records and backup copies that are due.
@@ -188,7 +176,11 @@ impl Archiver {
         };
         match place.job.take_if(has_ended) {
             None => return Ok(()),
-            Some(Job::Expiry(task)) => task.await??,
+            Some(Job::Expiry(task)) => {
+                // The oldest time that can be restored has changed.
+                place.list_again = Instant::now();
+                task.await??;
+            }
             Some(Job::Copy(copy, task)) => {
                 let group = self.group.id();
                 let copied = task.await.map_err(BackupError::from).flatten();
@@ -198,9 +190,7 @@ impl Archiver {
                     place.copy = None;
                     return Err(error);
                 }
-                self.parts.progress.change(group, |progress| {
-                    progress.first.get_or_insert(copy.mark);
-                });
+                place.base.get_or_insert(copy.mark);
                 let kept = u64::try_from(self.backup.keep.as_millis()).unwrap_or(u64::MAX);
                 let oldest = self.now().saturating_sub(kept);
                 let archive = archive.clone();
@@ -250,14 +240,16 @@ impl Archiver {
     async fn write_records(&mut self, archive: &Archive, place: &mut Place) -> Result<bool, BackupError> {
         let Some(first) = place.next else { return Ok(false) };
         let is_full = self.group.log_bytes_since(first) >= FILE_BYTES as u64;
-        if !is_full && place.written.is_some_and(|written| written.elapsed() < WRITE_EVERY) {
+        // A new mark can be restored once it is archived, and a node that stops waits for that.
+        let lacks_mark = self.parts.system.marks().highest() > place.mark;
+        if !is_full && !lacks_mark && place.written.is_some_and(|written| written.elapsed() < WRITE_EVERY) {
             return Ok(false);
         }
         let (records, next) = match self.group.history(first, FILE_BYTES)? {
             History::Records { records, next } => (records, next),
             History::Purged => {
                 tracing::warn!(group = self.group.id(), "records were purged before they were archived; a new copy follows");
-                (place.next, place.copy, place.job) = (None, None, None);
+                (place.next, place.base, place.copy, place.job) = (None, None, None, None);
                 self.parts.progress.change(self.group.id(), |progress| progress.copying = false);
                 return Ok(false);
             }
@@ -266,17 +258,25 @@ impl Archiver {
         let group = self.group.id();
         if !records.is_empty() {
             let mark = self.highest_mark(&records)?.max(place.mark);
+            if mark > place.mark {
+                // A disk may have been unmounted, or an older version may have given the archive to another cluster.
+                self.owner(archive).await?;
+            }
             let file = encode_log(&records);
             metrics::counter!(names::BACKUP_BYTES).increment(file.len() as u64);
-            // An earlier leader may have written the same file.
-            archive.create(&LogName { first, last: next - 1, mark }.path(group), file).await?;
+            copy::write(archive, &LogName { first, last: next - 1, mark }.path(group), file).await?;
             (place.next, place.mark) = (Some(next), mark);
             self.succeeded();
         }
         let is_complete = next > *self.group.applied().borrow();
         let now = self.parts.clock.now();
         self.parts.progress.change(group, |progress| {
-            progress.last = place.mark;
+            // Records that follow no complete copy can't be restored.
+            let Some(base) = place.base else { return };
+            if place.mark > base {
+                progress.first.get_or_insert(place.mark);
+                progress.last = place.mark;
+            }
             if is_complete {
                 progress.complete_at = Some(now);
             }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorus_engine::Timestamp;
 use quorus_node_state::archive::{
-    Archive, CopyFile, CopyName, PartFile,
+    Archive, CopyFile, CopyName, Damaged, PartFile,
     files::{encode_json, hex},
 };
 use quorus_raft::{GroupId, StateCopy};
@@ -39,9 +39,9 @@ pub(super) async fn upload(
             // A backup copy of the same entry has the same parts, so one that another leader has begun is continued.
             // Another release may have made other parts.
             let part = name.part(group, parts.len());
-            if !archive.create(&part, content.clone()).await? && archive.find(&part).await?.as_ref() != Some(&content) {
+            if !archive.create(&part, content.clone()).await? {
                 archive.delete(&part).await?;
-                archive.create(&part, content.clone()).await?;
+                write(archive, &part, content.clone()).await?;
             }
             parts.push(PartFile::of(&content));
             tokio::time::sleep(Duration::from_secs_f64(content.len() as f64 / BYTES_PER_SECOND)).await;
@@ -53,6 +53,15 @@ pub(super) async fn upload(
     }
     let (term, index, time_ms, rows_sha256) = (copy.term(), copy.index(), time.0, hex(&rows.finalize()));
     let done = CopyFile { term, index, mark: name.mark, time_ms, parts, rows_sha256 };
+    // The file of another leader differs in its time.
     archive.create(&name.done(group), encode_json(&done)).await?;
     Ok(())
+}
+
+/// Writes a file that another leader may have written, too. Fails if that one has another content.
+pub(super) async fn write(archive: &Archive, name: &str, content: Bytes) -> Result<(), BackupError> {
+    if archive.create(name, content).await? {
+        return Ok(());
+    }
+    Err(archive.damaged(name, Damaged("it exists with another content than this node writes".to_owned())).into())
 }

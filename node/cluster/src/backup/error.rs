@@ -58,3 +58,10 @@ pub enum BackupError {
     #[error("a task of the backup has failed: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
+
+impl BackupError {
+    /// True if this node does not see an archive from which this cluster can be restored.
+    pub(super) fn is_wrong_archive(&self) -> bool {
+        matches!(self, Self::Empty { .. } | Self::OtherCluster { .. } | Self::Archive(ArchiveError::Mixed { .. }))
+    }
+}

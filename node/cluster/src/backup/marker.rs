@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use quorus_engine::Timestamp;
 use quorus_node_base::clock::Clock;
 use quorus_node_state::{
-    archive::Mark,
+    archive::{Mark, layout::mark_at},
     system::{Backup, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::Host;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// Pause between two checks whether a backup mark is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time between two marks of the backup.
-const MARK_EVERY: Duration = Duration::from_secs(60);
+pub(super) const MARK_EVERY: Duration = Duration::from_secs(60);
 /// Time between the first marks. It is short, so that a new backup can soon be restored.
 const MARK_FIRST_EVERY: Duration = Duration::from_secs(5);
 /// Between the two limits, the time between marks is the age of the backup divided by this.
@@ -39,15 +39,18 @@ pub(super) async fn run(host: Host, system: SystemStore, port: SystemPort, clock
     }
 }
 
-/// The mark to commit now; `None` if none is due. Every mark is later than the beginning of the backup. `age` is for
-/// how long the last mark has been known. It is not computed from the time of the last mark, because the clock may
-/// have been ahead when that mark was made.
+/// The mark to commit now; `None` if none is due. `age` is for how long the last mark has been known. It is not
+/// computed from the time of the last mark, because the clock may have been ahead when that mark was made.
 fn next_mark(backup: &Backup, last: Mark, age: Duration, now: Timestamp) -> Option<Mark> {
-    let now = Mark::try_from(now.0).ok()?;
-    let since = Mark::try_from(backup.since.0).ok()?;
-    let pause = (Duration::from_millis(now.saturating_sub(since)) / PART_OF_AGE).clamp(MARK_FIRST_EVERY, MARK_EVERY);
+    let since = mark_at(backup.since);
+    let pause = (Duration::from_millis(mark_at(now).saturating_sub(since)) / PART_OF_AGE).clamp(MARK_FIRST_EVERY, MARK_EVERY);
     let is_due = last <= since || age >= pause;
-    is_due.then(|| now.max(last + 1).max(since + 1))
+    is_due.then(|| mark_after(backup, last, now))
+}
+
+/// The number of a mark that is committed now. It is higher than the last one, and later than the beginning of the backup.
+pub fn mark_after(backup: &Backup, last: Mark, now: Timestamp) -> Mark {
+    mark_at(now).max(last + 1).max(mark_at(backup.since) + 1)
 }
 
 #[cfg(test)]

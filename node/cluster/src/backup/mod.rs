@@ -2,7 +2,7 @@
 //! copies of its state to an archive ([`quorus_node_state::archive`]), and the leader of group 0 commits the marks to
 //! which the cluster can be restored. `docs/design/backup.md` explains how they fit together.
 //!
-//! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`copy`], [`expiry`],
+//! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`resume`], [`copy`], [`expiry`],
 //! [`marker`], [`progress`] (what operators see). [`place`] says where a backup must not be. [`crate::restore`] reads an archive, and [`mod@successor`] tells the
 //! old cluster of it.
 //!
@@ -17,10 +17,12 @@ mod marker;
 mod place;
 mod progress;
 mod record_mark;
+mod resume;
 mod successor;
 mod tasks;
 
 pub use error::BackupError;
+pub use marker::mark_after;
 pub use place::data_folder_at;
 pub use progress::{GroupProgress, Progress};
 pub use record_mark::{cut_at, mark_of};

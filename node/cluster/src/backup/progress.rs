@@ -11,9 +11,9 @@ use quorus_raft::GroupId;
 /// The progress of the backup of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupProgress {
-    /// The backup mark of the oldest complete backup copy. The group can be restored to later marks.
+    /// The oldest time to which the group can be restored. `None` if there is none.
     pub first: Option<Mark>,
-    /// The highest backup mark in the archive.
+    /// The highest backup mark to which the group can be restored, if there is a first one.
     pub last: Mark,
     /// When all records of the group were last known to be in the archive.
     pub complete_at: Option<Timestamp>,

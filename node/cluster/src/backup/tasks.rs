@@ -14,8 +14,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{Progress, archiver::Archiver, marker};
 
-/// Pause between two checks which groups this node leads.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Pause between two checks which groups this node leads. A node that stops waits for the archivers of new leaders.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The dependencies of the tasks that write backups. Cheap to clone.
 #[derive(Clone)]

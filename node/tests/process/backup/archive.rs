@@ -110,6 +110,14 @@ async fn a_node_writes_nothing_into_a_folder_that_is_not_mounted() {
     fs::remove_dir(backup.path()).unwrap();
     fs::rename(&away, backup.path()).unwrap();
     eventually("the backup goes on", || async { errors().await?.iter().all(String::is_empty).then_some(()) }).await;
+
+    // On a storage that ignores conditions, an older version of another cluster replaces this file while the backup runs.
+    fs::write(backup.path().join("cluster.json"), r#"{"cluster_id":"another","format":3,"shards":16,"began":1}"#).unwrap();
+    eventually("the node notices it", || async {
+        let status = client.backup_status().await.ok()?;
+        (status.restorable_until.is_none() && status.shards.iter().any(|shard| shard.error.contains("cluster another"))).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -202,12 +202,13 @@ async fn histories(client: &Client) -> BTreeMap<String, Vec<v1::HistoryEvent>> {
 async fn a_backup_of_three_nodes_is_restored_to_one_and_to_five() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());
-    let cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "4")]).await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "4")]).await;
     let client = cluster.client();
     client.start_backup(v1::StartBackupRequest { to: url.clone(), ..Default::default() }).await.unwrap();
     apply(&client, &chain("chain", 1)).await;
     let revision = apply(&client, PARENT).await;
     let _worker = work(&cluster, "w", 4, &Record::default(), |_| async { Ok(Output::from(serde_json::json!(1))) });
+    eventually("the first times can be restored", || async { client.backup_status().await.ok()?.restorable_until }).await;
     for run in 0..8 {
         let run_id = format!("r{run}");
         start(&client, "parent", &run_id, revision).await;
@@ -218,8 +219,10 @@ async fn a_backup_of_three_nodes_is_restored_to_one_and_to_five() {
         (found.len() == 24).then_some(found)
     })
     .await;
-    let at = archived(&client).await;
+    // The runs have ended after the latest regular mark. The nodes add a last one when they stop.
+    assert!(cluster.stop(1) && cluster.stop(2));
     drop(cluster);
+    let at = "latest".to_owned();
     let expected = digests(&url, &at);
     assert_eq!(expected.len(), 4);
 

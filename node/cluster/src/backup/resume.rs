@@ -1,0 +1,132 @@
+//! Finds out from the archive how far a group is archived, and which of its times can be restored.
+
+use quorus_node_state::archive::{Archive, ArchiveError, CopyName, GroupFiles, LogName, Mark, MarkRange, layout};
+use quorus_raft::{Group, History, Index};
+
+use super::{BackupError, marker::MARK_EVERY};
+
+/// What the archive has of a group.
+pub(super) struct Found {
+    /// Where to continue. `None` if the archive needs a new copy of the state first.
+    pub(super) end: Option<End>,
+    /// The oldest and the newest time that can be restored. There may be gaps between them.
+    pub(super) restorable: Option<MarkRange>,
+    /// How many names were listed.
+    pub(super) names: usize,
+}
+
+/// The end of the records that follow a complete copy without a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct End {
+    /// The first index that is not archived.
+    pub(super) next: Index,
+    /// The highest backup mark before it.
+    pub(super) mark: Mark,
+    /// The backup mark of the copy that the records follow.
+    pub(super) base: Mark,
+    /// The latest complete copy.
+    pub(super) copy: CopyName,
+    /// The file with the last records.
+    file: Option<LogName>,
+}
+
+/// Reads the names of the latest files of a group that this node leads. `since` is the beginning of the backup.
+pub(super) async fn find(archive: &Archive, group: &Group, since: Mark) -> Result<Found, BackupError> {
+    // After a read barrier, this replica has applied everything that an earlier leader could archive.
+    group.read_barrier().await.map_err(|_| BackupError::NoQuorum)?;
+    let folder = layout::folder(group.id());
+    let mut names = archive.list(&format!("{folder}/copy"), None).await?;
+    let copies = GroupFiles::of(group.id(), names.iter().map(String::as_str)).copies;
+    // The first file after a backup copy may begin before it, but not before the previous copy.
+    let from = copies.iter().rev().nth(2).map(|copy| format!("{folder}/log/{:020}", copy.index));
+    names.extend(archive.list(&format!("{folder}/log"), from.as_deref()).await?);
+    let files = GroupFiles::of(group.id(), names.iter().map(String::as_str));
+    let is_in_log = |index| matches!(group.history(index, 1), Ok(History::Records { .. }));
+    let found = Found { end: end(&files, since, is_in_log), restorable: restorable(&files, from.is_none()), names: names.len() };
+    let Some(last) = found.end else { return Ok(found) };
+    match must_continue(archive, group, last).await {
+        Err(BackupError::Archive(error @ ArchiveError::Damaged { .. })) => {
+            tracing::warn!(group = group.id(), %error, "the last file of the backup is damaged; the backup continues with a copy after it");
+            let at_copy = end(&files, since, |_| false).filter(|end| end.file.is_none());
+            Ok(Found { end: at_copy, restorable: None, ..found })
+        }
+        checked => checked.map(|()| found),
+    }
+}
+
+/// Where to continue. `is_in_log` tells whether the group still has the records from an index on.
+fn end(files: &GroupFiles, since: Mark, is_in_log: impl Fn(Index) -> bool) -> Option<End> {
+    let mut copies = files.copies.iter().rev().copied();
+    // A backup copy from before this backup began can't be continued: records since then may have no marks.
+    let copy = copies.next().filter(|copy| copy.mark > since)?;
+    let after = |base: CopyName| {
+        let file = files.after(base).last()?;
+        Some(End { next: file.last + 1, mark: file.mark, base: base.mark, copy, file: Some(file) })
+    };
+    // An earlier leader may have made the backup copy before it wrote the records that lead to it.
+    let before_copy = || after(copies.next()?).filter(|end| is_in_log(end.next));
+    Some(after(copy).or_else(before_copy).unwrap_or(End { next: copy.index + 1, mark: copy.mark, base: copy.mark, copy, file: None }))
+}
+
+/// The oldest and the newest time that can be restored. `has_all` is false if only the latest log files were listed.
+fn restorable(files: &GroupFiles, has_all: bool) -> Option<MarkRange> {
+    let ranges = files.restorable();
+    let (listed, last) = (files.shown(*ranges.first()?).first, ranges.last()?.last);
+    if has_all {
+        return Some(MarkRange { first: listed, last });
+    }
+    // The first mark after the oldest copy is not known, only by when it was due.
+    let due = files.copies.first()?.mark + 2 * 1_000 * MARK_EVERY.as_secs();
+    Some(MarkRange { first: listed.min(due), last })
+}
+
+/// Returns an error if the log of the group has other records than the archive, or ends before it.
+async fn must_continue(archive: &Archive, group: &Group, end: End) -> Result<(), BackupError> {
+    let lost = || BackupError::LostRecords { url: archive.url().to_owned() };
+    if end.copy.index.max(end.next - 1) > *group.applied().borrow() {
+        return Err(lost());
+    }
+    let Some(file) = end.file else { return Ok(()) };
+    let records = archive.log(group.id(), file).await?;
+    let Some(archived) = records.last() else { return Ok(()) };
+    // If the log entry was purged, nothing can be compared.
+    match group.history(archived.index, 1)? {
+        History::Records { records, .. } if records.first() != Some(archived) => Err(lost()),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(copies: &[(Index, Mark)], logs: &[(Index, Index, Mark)]) -> GroupFiles {
+        GroupFiles {
+            copies: copies.iter().map(|&(index, mark)| CopyName { index, mark }).collect(),
+            logs: logs.iter().map(|&(first, last, mark)| LogName { first, last, mark }).collect(),
+            ..GroupFiles::default()
+        }
+    }
+
+    #[test]
+    fn a_lost_file_is_written_again_and_later_times_are_not_promised() {
+        let files = files(&[(10, 100)], &[(11, 12, 100), (13, 15, 200), (16, 20, 300), (31, 40, 500)]);
+        assert_eq!(end(&files, 0, |_| true).map(|end| (end.next, end.mark, end.base)), Some((21, 300, 100)));
+        assert_eq!(restorable(&files, true), Some(MarkRange { first: 200, last: 300 }));
+        assert_eq!(end(&files, 100, |_| true), None, "the copy is older than this backup");
+    }
+
+    #[test]
+    fn the_mark_of_a_copy_needs_the_records_that_lead_to_it() {
+        let files = files(&[(10, 100), (30, 400)], &[(11, 20, 200)]);
+        assert_eq!(restorable(&files, true), Some(MarkRange { first: 200, last: 200 }));
+        let place = |is_in_log: bool| end(&files, 0, |_| is_in_log).map(|end| (end.next, end.base));
+        assert_eq!([place(true), place(false)], [Some((21, 100)), Some((31, 400))]);
+    }
+
+    #[test]
+    fn old_copies_count_although_their_records_are_not_listed() {
+        let files = files(&[(10, 1_000), (20, 1_000_000), (30, 2_000_000)], &[(19, 35, 2_060_000)]);
+        assert_eq!(restorable(&files, false), Some(MarkRange { first: 121_000, last: 2_060_000 }));
+    }
+}
