@@ -5,7 +5,6 @@
 //! are killed, and an error message names the runs that may still wait.
 
 use std::{
-    fs,
     io::{self, Write as _},
     path::Path,
 };
@@ -124,7 +123,7 @@ fn repeated(configuration: Configuration) -> anyhow::Result<Configuration> {
     }
     let Work::Repeat { result } = &configuration.options.work else { return Ok(configuration) };
     let read = |path: &Path| {
-        let text = fs::read_to_string(path)?;
+        let text = quorus_secrets::read_text(path)?;
         anyhow::Ok(serde_json::from_str::<Result>(&text)?.configuration)
     };
     let earlier =

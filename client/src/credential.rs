@@ -60,7 +60,7 @@ impl Credential {
             Self::Value(value) => Some(value.clone()),
             // If the file can't be read, the request has no credential. The cluster then refuses it and names the
             // remedy.
-            Self::File(path) => std::fs::read_to_string(path).ok().and_then(|text| metadata(&text)),
+            Self::File(path) => quorus_secrets::read_text(path).ok().and_then(|text| metadata(&text)),
             Self::Source(source) => metadata(&source()),
         };
         if let Some(value) = value {
@@ -73,7 +73,7 @@ impl Credential {
 pub fn credential_problem() -> Option<String> {
     match (std::env::var(KEY), std::env::var_os(KEY_FILE)) {
         (Ok(key), _) if !key.trim().is_empty() => no_credential(KEY, &key),
-        (_, Some(path)) if !path.is_empty() => match std::fs::read_to_string(&path) {
+        (_, Some(path)) if !path.is_empty() => match quorus_secrets::read_text(path.as_ref()) {
             Ok(text) => no_credential(&path.to_string_lossy(), &text),
             Err(error) => Some(format!("{KEY_FILE} names {}, which can't be read: {error}", path.to_string_lossy())),
         },
@@ -87,7 +87,8 @@ fn no_credential(place: &str, text: &str) -> Option<String> {
 }
 
 fn metadata(credential: &str) -> Option<AsciiMetadataValue> {
-    let mut value: AsciiMetadataValue = format!("Bearer {}", credential.trim()).parse().ok()?;
+    // A variable that was filled from a file has the byte-order mark of that file.
+    let mut value: AsciiMetadataValue = format!("Bearer {}", credential.trim_start_matches('\u{feff}').trim()).parse().ok()?;
     // Logs leave such values out, and connections don't compress them.
     value.set_sensitive(true);
     Some(value)
@@ -111,6 +112,18 @@ mod tests {
         assert_eq!(no_credential("QUORUS_KEY", "quorus_ab_cd\n"), None);
         for text in ["", "key ab of ada:\nquorus_ab_cd"] {
             assert!(no_credential("QUORUS_KEY", text).unwrap().starts_with("QUORUS_KEY has no key"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_key_may_be_saved_as_windows_does_it() {
+        let text = "\u{feff}quorus_ab_cd\r\n";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
+        for credential in [Credential::new(Some(text)), Credential::File(file.path().to_owned())] {
+            let mut request = MetadataMap::new();
+            credential.add_to(&mut request);
+            assert_eq!(request.get("authorization").unwrap(), "Bearer quorus_ab_cd");
         }
     }
 }

@@ -55,7 +55,7 @@ impl Keys {
     pub(super) fn parse(text: &str) -> Result<Self, EncryptionError> {
         let (mut first, mut keys) = (None, BTreeMap::new());
         for (index, line) in text.lines().enumerate() {
-            let line = line.trim();
+            let line = line.trim_start_matches('\u{feff}').trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }

@@ -8,6 +8,7 @@
 //!
 //! - [`Secrets`] finds the values in the environment of the process, in files, or in Vault.
 //! - [`read_file`] reads these files, and those that triggers name.
+//! - [`read_text`] and [`read_pem`] read the files with tokens, keys and settings that a program is started with.
 //! - [`Resolved`] has the values of one attempt. It inserts them at the markers in the task's
 //!   input, and masks them in all reports of the attempt.
 //!
@@ -26,6 +27,7 @@ mod mask;
 mod place;
 mod provider;
 mod resolved;
+mod text_file;
 mod vault;
 
 pub use definition::secret_problems;
@@ -34,6 +36,7 @@ pub use mask::{Cut, MASK};
 pub use place::{SecretLocation, is_secret_variable};
 pub use provider::{Secrets, Unavailable};
 pub use resolved::Resolved;
+pub use text_file::{read_pem, read_text};
 
 /// The marker that stands for a secret in a rendered template.
 pub fn marker(name: &str) -> String {

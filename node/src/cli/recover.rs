@@ -89,6 +89,6 @@ pub(super) fn run(command: RecoverCommand) -> anyhow::Result<()> {
 
 /// Reads a file that another step has written.
 fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<T> {
-    let text = fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
+    let text = quorus_secrets::read_text(file).with_context(|| format!("reading {}", file.display()))?;
     serde_json::from_str(&text).with_context(|| format!("{} is not what `quorusd recover` writes for this step", file.display()))
 }

@@ -1,9 +1,6 @@
 //! Reads the settings from a TOML file, each with its line.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use toml::{
     Spanned,
@@ -19,7 +16,7 @@ use super::{
 /// Reads a file. Mistakes are added to `problems`. Settings without a mistake are returned in any case, so that later
 /// checks can use them.
 pub fn read(path: &Path, problems: &mut Vec<Problem>) -> Layer {
-    match fs::read_to_string(path) {
+    match quorus_secrets::read_text(path) {
         Ok(text) => parse(path, &text, problems),
         Err(error) => {
             problems.push(Problem::new(Origin::File(path.to_owned(), 1), format!("can't be read: {error}")));

@@ -23,7 +23,7 @@ impl Files {
     /// Reads the files. Fails while they are being replaced one by one, because then the key does not belong to the
     /// certificate.
     pub(super) fn read(&self) -> Result<(Identity, Vec<CertificateDer<'static>>), Error> {
-        let read = |path: &Path| std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source });
+        let read = |path: &Path| quorus_secrets::read_pem(path).map_err(|source| Error::File { path: path.to_owned(), source });
         let identity = Identity { chain: certificates(&read(&self.cert)?)?, key: private_key(&read(&self.key)?)? };
         Ok((identity, certificates(&read(&self.ca)?)?))
     }

@@ -119,6 +119,15 @@ pub enum Error {
     /// The clock is far away from any year in which a certificate could be valid.
     #[error("can't make a certificate: the clock is wrong")]
     Clock,
+    /// The file with the join token can't be read.
+    #[error("can't read {path}, the file with the join token")]
+    TokenFile {
+        /// The path of the file.
+        path: PathBuf,
+        /// The error of the operating system.
+        #[source]
+        source: std::io::Error,
+    },
     /// The text of a join token is malformed.
     #[error("this is not a join token, or not a whole one: it begins with quorus-join-, and `quorus nodes token` prints one")]
     Token,

@@ -39,7 +39,8 @@ impl Store {
     /// Reads a file; `None` if there is none.
     pub(super) fn read(&self, name: &str) -> Result<Option<String>, Error> {
         let path = self.path(name);
-        match fs::read_to_string(&path) {
+        // People move the key of the root away, and bring it back.
+        match quorus_secrets::read_text(&path) {
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(Error::File { path, source }),

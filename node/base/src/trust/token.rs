@@ -50,7 +50,7 @@ impl JoinToken {
     /// If the file can't be read, or the text is not a token.
     pub fn given(file: Option<&Path>) -> Result<Option<Self>, Error> {
         let text = match file {
-            Some(path) => std::fs::read_to_string(path).map_err(|source| Error::File { path: path.to_owned(), source })?,
+            Some(path) => quorus_secrets::read_text(path).map_err(|source| Error::TokenFile { path: path.to_owned(), source })?,
             None => match std::env::var(TOKEN_VARIABLE) {
                 Ok(text) if !text.trim().is_empty() => text,
                 _ => return Ok(None),
@@ -69,7 +69,8 @@ impl FromStr for JoinToken {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let encoded = text.trim().strip_prefix(PREFIX).ok_or(Error::Token)?;
+        // A variable that was filled from a file has the byte-order mark of that file.
+        let encoded = text.trim_start_matches('\u{feff}').trim().strip_prefix(PREFIX).ok_or(Error::Token)?;
         let bytes = BASE64URL_NOPAD.decode(encoded.as_bytes()).map_err(|_| Error::Token)?;
         let (root, secret) = bytes.split_at_checked(32).ok_or(Error::Token)?;
         Ok(Self { root: KeyHash(root.try_into().map_err(|_| Error::Token)?), secret: secret.try_into().map_err(|_| Error::Token)? })
@@ -99,6 +100,18 @@ mod tests {
         let text = JoinToken::new(KeyHash([7; 32])).text();
         for wrong in ["", "quorus-join-", "abc", &text[..text.len() - 4], &format!("{text}AAAA")] {
             assert!(wrong.parse::<JoinToken>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_token_may_be_saved_as_windows_does_it() {
+        let token = JoinToken::new(KeyHash([7; 32]));
+        let text = format!("\u{feff}{}\r\n", token.text());
+        assert_eq!(text.parse::<JoinToken>().unwrap(), token);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [text.clone().into_bytes(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(JoinToken::given(Some(file.path())).unwrap().as_ref(), Some(&token));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Sends spans to a receiver by OTLP over HTTP, encoded as protobuf.
 
-use std::{env, fs, path::Path, time::Duration};
+use std::{env, path::Path, time::Duration};
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::{
@@ -141,7 +141,7 @@ fn given_headers(file: Option<&Path>) -> Result<HeaderMap, Error> {
     let (text, origin) = match file {
         Some(file) => {
             let path = file.display().to_string();
-            (fs::read_to_string(file).map_err(|source| Error::File { path: path.clone(), source })?, path)
+            (quorus_secrets::read_text(file).map_err(|source| Error::File { path: path.clone(), source })?, path)
         }
         None => (env::var(HEADERS_VARIABLE).unwrap_or_default(), HEADERS_VARIABLE.to_owned()),
     };
