@@ -170,7 +170,7 @@ impl ServiceContext {
         loop {
             let (node, channel) = self.holder(shard, request_context)?;
             if let Some(answer) = self.liveness.while_answering(node, ask(channel)).await {
-                return answer.map_err(|status| maybe_executed.record(status));
+                return answer.map_err(|status| maybe_executed.record(errors::of_other_node(status)));
             }
             maybe_executed.record(errors::outcome_unknown());
         }

@@ -137,7 +137,7 @@ async fn of_other_node(
     if let Ok(shard) = cursor.shard.to_string().parse() {
         forwarded.metadata_mut().insert(SHARD, shard);
     }
-    let answer = other_nodes::lifecycle(channel).list_approvals(forwarded).await?.into_inner();
+    let answer = other_nodes::lifecycle(channel).list_approvals(forwarded).await.map_err(errors::of_other_node)?.into_inner();
     approvals.extend(answer.approvals);
     Ok(if answer.next_page_token.is_empty() { None } else { Cursor::from_token(&answer.next_page_token) })
 }

@@ -83,7 +83,8 @@ async fn gather(
                 let page_token = place.as_ref().map(|place| token(shard, place)).unwrap_or_default();
                 let page_size = u32::try_from(left).unwrap_or(u32::MAX);
                 let forwarded = v1::ListDeadLettersRequest { page_token, page_size, ..message.clone() };
-                index_service::client(channel).list_dead_letters(Spread::forward(request_context, &[shard], forwarded)).await?.into_inner()
+                let forwarded = Spread::forward(request_context, &[shard], forwarded);
+                index_service::client(channel).list_dead_letters(forwarded).await.map_err(errors::of_other_node)?.into_inner()
             }
         };
         page.dead_letters.extend(part.dead_letters);

@@ -53,7 +53,7 @@ impl IndexService for Api {
             }
             let channel = self.context.peers.channel(node).map_err(|error| errors::internal(&error))?;
             let forwarded = Spread::forward(&request_context, &shards, v1::CountRunsRequest { max, ..message.clone() });
-            let answer = client(channel).count_runs(forwarded).await?.into_inner();
+            let answer = client(channel).count_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
             for part in answer.by_status {
                 counted.add(part.status, part.count);
             }

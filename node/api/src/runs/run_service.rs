@@ -3,7 +3,7 @@
 
 use std::pin::Pin;
 
-use futures::Stream;
+use futures::{Stream, TryStreamExt as _};
 use quorus_node_request::{
     labels,
     wire::{RequestContext, errors, from_proto, limits},
@@ -111,7 +111,7 @@ impl RunService for Api {
                 async { other_nodes::runs(channel).watch_run(forwarded).await }
             };
             let stream = self.context.ask_holder(shard, &request_context, ask).await?.into_inner();
-            return Ok(Response::new(Box::pin(stream)));
+            return Ok(Response::new(Box::pin(stream.map_err(errors::of_other_node))));
         };
         let as_of = read_fresh(&self.context, &group, &request_context, message.max_staleness).await?;
         let stream = watch::watch(self.context.clone(), shard, message, as_of, size_limit, permit)?;

@@ -6,6 +6,7 @@ pub(crate) mod misdirected;
 pub(crate) mod tls_required;
 
 mod routes;
+mod transport;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -175,7 +176,7 @@ impl Server {
         let workers =
             WorkerServiceServer::new(workers).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let links = DispatchServiceServer::new(LinkService::new(api.dispatcher.clone(), api.system.marks().clone()));
-        let router = tonic::transport::Server::builder()
+        let router = transport::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_max_header_list_size(METADATA_BYTES_MAX)

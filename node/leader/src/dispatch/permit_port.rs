@@ -222,7 +222,8 @@ impl PermitPort {
             Some(node) => {
                 let channel = self.inner.peers.channel(node).map_err(|error| errors::internal(&error))?;
                 // A limit can have many keys, which make a long answer.
-                Ok(there(PermitServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)).await?.into_inner())
+                let client = PermitServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+                Ok(there(client).await.map_err(errors::of_other_node)?.into_inner())
             }
             None => Err(errors::no_leader(SYSTEM_GROUP)),
         }

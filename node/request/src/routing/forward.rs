@@ -18,7 +18,7 @@ use std::{
 use futures::FutureExt as _;
 use quorus_raft::{Group, GroupId, Leadership, NodeId, Peers};
 use tokio::{sync::watch, time::Instant};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use crate::{
     admission::{Admission, Permit},
@@ -117,7 +117,11 @@ where
         tries.ask_here(pin!(here().map(|answered| answer = answered))).await?;
         if answer.is_none() {
             match tries.next_hop()? {
-                Some((node, channel)) => tries.ask_leader(node, pin!(there(channel).map(|answered| answer = Some(answered)))).await,
+                Some((node, channel)) => {
+                    tries
+                        .ask_leader(node, pin!(there(channel).map(|answered| answer = Some(answered.map_err(errors::of_other_node)))))
+                        .await;
+                }
                 None => answer = Some(Err(errors::no_leader(tries.route.group.id()))),
             }
         }
@@ -278,9 +282,7 @@ fn may_repeat(status: &Status, idempotent: bool) -> bool {
     match errors::reason_of(status).as_deref() {
         Some(reason::NO_LEADER | reason::DRAINING) => true,
         Some(reason::OUTCOME_UNKNOWN) => idempotent,
-        Some(_) => false,
-        // The status has no reason, so no node sent it: the connection broke.
-        None => idempotent && matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::Unknown),
+        _ => false,
     }
 }
 
@@ -350,7 +352,21 @@ mod tests {
         assert!(may_repeat(&errors::no_leader(1), false), "it was not carried out");
         assert!(!may_repeat(&errors::outcome_unknown(), false));
         assert!(may_repeat(&errors::outcome_unknown(), true));
-        assert!(may_repeat(&Status::unavailable("connection refused"), true));
         assert!(!may_repeat(&errors::run_not_found("n", "r"), true));
+    }
+
+    #[test]
+    fn a_broken_connection_is_an_unknown_outcome_whatever_its_code() {
+        let mut closed = Status::permission_denied("h2 protocol error");
+        closed.set_source(std::sync::Arc::new(std::io::Error::other("connection closed")));
+        let without_source = [Status::resource_exhausted("h2 protocol error"), Status::internal("Missing response message.")];
+        for broken in without_source.into_iter().chain([closed, Status::unavailable("connection refused")]) {
+            let status = errors::of_other_node(broken);
+            assert_eq!(errors::reason_of(&status).as_deref(), Some(reason::OUTCOME_UNKNOWN));
+            assert!(may_repeat(&status, true) && !may_repeat(&status, false));
+        }
+        for answer in [errors::overloaded("requests"), errors::no_leader(1), Status::unimplemented("an older node")] {
+            assert_eq!(errors::of_other_node(answer.clone()).message(), answer.message());
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Errors of the API. Each has a gRPC code, a reason from a fixed list, and says what to do.
 //! `docs/errors.md` has the table.
 
-use std::time::Duration;
+use std::{error::Error as _, time::Duration};
 
 use quorus_proto::v1;
 use tonic::{Code, Status};
@@ -249,6 +249,19 @@ pub fn outcome_unknown() -> Status {
     let message =
         "the shard's leader was lost or did not answer, so the request may have been carried out; repeat it with the same request id";
     retry_later(Code::Unavailable, reason::OUTCOME_UNKNOWN, message, Duration::from_millis(200))
+}
+
+/// The error to pass on after a call to another node has failed. The answer of that node stays as it is. A broken
+/// connection becomes OUTCOME_UNKNOWN: the transport reports it with any code, which callers would take for a refusal.
+pub fn of_other_node(status: Status) -> Status {
+    // A status without a source may be of the transport, too: the answer ended early, or an older node passed it on.
+    let may_be_transport =
+        matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::Unknown | Code::Internal | Code::ResourceExhausted);
+    if status.source().is_some() || (may_be_transport && reason_of(&status).is_none()) {
+        tracing::debug!(cause = quorus_node_base::causes::of_call(&status), "another node did not answer a call");
+        return outcome_unknown();
+    }
+    status
 }
 
 /// Builds the error for a request above the limit of its kind; `what` names the kind.

@@ -44,7 +44,7 @@ pub async fn list_runs(
     for (node, shards) in elsewhere {
         let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
         let forwarded = Spread::forward(request_context, &shards, message.clone());
-        let answer = other_nodes::runs(channel).list_runs(forwarded).await?.into_inner();
+        let answer = other_nodes::runs(channel).list_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
         runs.extend(answer.runs);
         times.push(answer.as_of);
         horizon = nearer(horizon, RunCursor::from_token(&answer.next_page_token));

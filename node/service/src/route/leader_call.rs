@@ -85,7 +85,7 @@ impl<'a, M: Clone + Send + Sync> LeaderCall<'a, M> {
         let answer = if self.is_idempotent {
             context.ask_holder(shard, request_context, ask).await?
         } else {
-            ask(context.holder(shard, request_context)?.1).await?
+            ask(context.holder(shard, request_context)?.1).await.map_err(errors::of_other_node)?
         };
         request_context.led_as_in(&answer);
         Ok(answer)
