@@ -120,7 +120,7 @@ pub(crate) async fn run(configuration: &Configuration, failover: &Failover, targ
     }
     bar.finish_and_clear();
     let done = events.iter().map(|event| event.done).sum::<usize>();
-    let outcome = Outcome { elapsed, latencies };
+    let outcome = Outcome { elapsed, latencies, refused: Default::default() };
     // Every run has the same number of steps, so any numbers give the right sum.
     let measured = ready.end(target, &begin, &outcome, 0..done).await?;
     if let Some(ready) = Arc::into_inner(ready) {

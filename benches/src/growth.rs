@@ -198,7 +198,10 @@ async fn measure(
     let mut rounds = Vec::new();
     for _ in 0..growth.rounds {
         let phase = Phase { name: "growth", workload: workload.clone(), pace: Pace::Closed(growth.concurrency), runs };
-        rounds.push(phase.measure(&configuration, target).await.with_context(|| format!("the load at {at}"))?);
+        let round = phase.measure(&configuration, target).await.with_context(|| format!("the load at {at}"))?;
+        // The points of a curve can be compared only if they have the same load.
+        anyhow::ensure!(round.refused.is_empty(), "the cluster did not accept all of the load at {at}: {:?}", round.refused);
+        rounds.push(round);
     }
     Ok(Point::of(at, rounds))
 }

@@ -7,10 +7,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use quorus_client::Client;
-use quorus_proto::v1::{Payload, RunStatus, StartRunRequest, WatchRunRequest};
+use quorus_client::{Client, Error};
+use quorus_proto::v1::{Payload, Run, RunStatus, StartRunRequest, WatchRunRequest};
 
-use crate::{clients::Clients, pace::Turn, workload::Applied};
+use crate::{
+    clients::Clients,
+    pace::{Refused, Turn},
+    workload::Applied,
+};
 
 /// Everything that is needed to execute the runs of a load.
 #[derive(Debug)]
@@ -33,7 +37,8 @@ impl Load {
         format!("{}{number}", self.prefix)
     }
 
-    /// Executes a run. Fails if the run fails or takes longer than `patience`.
+    /// Executes a run. Fails if the run fails or takes longer than `patience`. The error has a [`Refused`] if the
+    /// cluster did not accept the start.
     pub(crate) async fn run(&self, turn: Turn) -> anyhow::Result<()> {
         let run_id = self.run_id(turn.number);
         let run = tokio::time::timeout(self.patience, self.start(self.clients.of(turn.client), turn.number, &run_id)).await;
@@ -51,24 +56,66 @@ impl Load {
             min_revision: workflow.revision,
             ..Default::default()
         };
-        let started = client.start_run(request).await.context("starting the run")?;
+        let started = client.start_run(request).await.map_err(|error| match refusal(&error) {
+            Some(refused) => anyhow::Error::new(error).context(refused),
+            None => anyhow::Error::new(error).context("starting the run"),
+        })?;
         let Some(run) = started.run.filter(|_| self.wait) else { return Ok(()) };
-        let mut watch = client.watch_run(WatchRunRequest {
-            run_id: run_id.to_owned(),
-            run_uid: run.run_uid,
-            from_sequence: u64::MAX,
-            ..Default::default()
-        });
-        let mut last = None;
-        while let Some(item) = watch.next().await.context("waiting for the end of the run")? {
-            last = item.run.or(last);
-        }
-        let last = last.context("the watch stream ended without the run")?;
+        let last = loop {
+            match end_of(client, run_id, &run.run_uid).await {
+                // The run was accepted, so it is waited for until the patience ends.
+                Err(error @ (Error::Unavailable { .. } | Error::TimedOut { .. })) if !error.is_unsent() => {}
+                ended => break ended.context("waiting for the end of the run")?.context("the watch stream ended without the run")?,
+            }
+        };
         if last.status() == RunStatus::Succeeded {
             return Ok(());
         }
         let status = last.status();
         let failure = client.whole_run(last).await.failure.map(|failure| format!(": {} ({})", failure.message, failure.r#type));
         bail!("it ended as {}{}", status.as_str_name(), failure.unwrap_or_default())
+    }
+}
+
+/// Watches a run until it has ended.
+async fn end_of(client: &Client, run_id: &str, run_uid: &str) -> Result<Option<Run>, Error> {
+    let (run_id, run_uid) = (run_id.to_owned(), run_uid.to_owned());
+    let mut watch = client.watch_run(WatchRunRequest { run_id, run_uid, from_sequence: u64::MAX, ..Default::default() });
+    let mut last = None;
+    while let Some(item) = watch.next().await? {
+        last = item.run.or(last);
+    }
+    Ok(last)
+}
+
+/// The refusal, if a start failed because the cluster had no room or no time for it. `None` for a mistake in the request,
+/// and if no node can be reached.
+fn refusal(error: &Error) -> Option<Refused> {
+    let is_refusal = match error {
+        Error::Unavailable { .. } | Error::TimedOut { .. } => !error.is_unsent(),
+        _ => matches!(error.reason(), "QUOTA_EXCEEDED" | "DISK_FULL"),
+    };
+    let reason = if error.reason().is_empty() { "NO_ANSWER" } else { error.reason() };
+    is_refusal.then(|| Refused(reason.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorus_client::ApiError;
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn overload_is_a_refusal_and_a_mistake_or_a_dead_cluster_is_not() {
+        let answer = |reason: &str| Box::new(ApiError { reason: reason.to_owned(), ..Status::unknown("").into() });
+        let gave_up = |last| Error::Unavailable { endpoints: String::new(), tries: 9, last };
+        let reason = |error: Error| refusal(&error).map(|refused| refused.0);
+        assert_eq!(reason(gave_up(answer("OVERLOADED"))).as_deref(), Some("OVERLOADED"));
+        assert_eq!(reason(Error::Api(answer("QUOTA_EXCEEDED"))).as_deref(), Some("QUOTA_EXCEEDED"));
+        assert_eq!(reason(Error::TimedOut { endpoints: String::new(), after: Duration::ZERO }).as_deref(), Some("NO_ANSWER"));
+        assert_eq!(reason(Error::Api(answer("WORKFLOW_NOT_FOUND"))), None);
+        let dead = Status::from_error(Box::new(tonic::ConnectError("connection refused".into())));
+        assert_eq!(reason(gave_up(Box::new(dead.into()))), None);
     }
 }

@@ -17,7 +17,7 @@
 //!   of the nodes; `report.rs` prints them.
 //!
 //! Invariant: every run in a figure succeeded. A run that fails ends the program with an error,
-//! except in `failover`, which counts failures.
+//! except in `failover`, which counts failures. Starts that the cluster refuses are counted apart.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

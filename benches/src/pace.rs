@@ -7,6 +7,8 @@
 //! that were open (no coordinated omission).
 
 use std::{
+    collections::BTreeMap,
+    fmt,
     ops::Range,
     sync::{
         Arc,
@@ -15,10 +17,10 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use indicatif::ProgressBar;
 use tokio::{
-    task::JoinSet,
+    task::{JoinError, JoinSet},
     time::{Instant, sleep_until},
 };
 
@@ -84,28 +86,70 @@ pub(crate) struct Turn {
     pub(crate) number: usize,
 }
 
+/// The context of an error if the cluster did not accept the start of a run. It has the reason.
+#[derive(Debug)]
+pub(crate) struct Refused(pub(crate) String);
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the cluster did not accept the start")
+    }
+}
+
 /// The result of several runs.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) elapsed: Duration,
+    /// Of the runs that succeeded.
     pub(crate) latencies: Latencies,
+    /// The reason for each run that was refused, by its number.
+    pub(crate) refused: BTreeMap<usize, String>,
 }
 
-/// Executes the runs with these numbers. Stops at the first error.
+impl Outcome {
+    fn new() -> anyhow::Result<Self> {
+        Ok(Self { elapsed: Duration::ZERO, latencies: Latencies::new()?, refused: BTreeMap::new() })
+    }
+
+    /// Records the latency or the refusal of a run. Returns any other error.
+    fn record(&mut self, number: usize, ended: anyhow::Result<Duration>) -> anyhow::Result<()> {
+        match ended {
+            Ok(latency) => self.latencies.record(latency),
+            Err(error) => {
+                let Some(Refused(reason)) = error.downcast_ref::<Refused>() else { return Err(error) };
+                self.refused.insert(number, reason.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// How many runs were refused, by reason.
+    pub(crate) fn refusals(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for reason in self.refused.values() {
+            *counts.entry(reason.clone()).or_default() += 1;
+        }
+        counts
+    }
+}
+
+/// Executes the runs with these numbers, and counts those that are refused. Stops at any other error. Fails, too, if all
+/// runs were refused, because then there is nothing to measure.
 pub(crate) async fn drive<R, F>(pace: Pace, numbers: Range<usize>, bar: &ProgressBar, run: R) -> anyhow::Result<Outcome>
 where
     R: Fn(Turn) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
-    let began = Instant::now();
-    let latencies = match pace {
+    let (began, runs) = (Instant::now(), numbers.len());
+    let outcome = match pace {
         Pace::Closed(clients) => closed(clients, numbers, bar, run).await?,
         Pace::Open(rate) => open(rate, numbers, bar, run).await?,
     };
-    Ok(Outcome { elapsed: began.elapsed(), latencies })
+    ensure!(runs == 0 || outcome.refused.len() < runs, "the cluster accepted no start: {:?}", outcome.refusals());
+    Ok(Outcome { elapsed: began.elapsed(), ..outcome })
 }
 
-async fn closed<R, F>(clients: usize, numbers: Range<usize>, bar: &ProgressBar, run: R) -> anyhow::Result<Latencies>
+async fn closed<R, F>(clients: usize, numbers: Range<usize>, bar: &ProgressBar, run: R) -> anyhow::Result<Outcome>
 where
     R: Fn(Turn) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
@@ -115,36 +159,39 @@ where
     for client in 0..clients.min(numbers.len()) {
         let (next, bar, run, end) = (next.clone(), bar.clone(), run.clone(), numbers.end);
         loops.spawn(async move {
-            let mut latencies = Latencies::new()?;
+            let mut outcome = Outcome::new()?;
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= end {
-                    return anyhow::Ok(latencies);
+                    return anyhow::Ok(outcome);
                 }
                 let began = Instant::now();
-                run(Turn { client, number }).await?;
-                latencies.record(began.elapsed());
+                let ended = run(Turn { client, number }).await;
+                outcome.record(number, ended.map(|()| began.elapsed()))?;
                 bar.inc(1);
             }
         });
     }
-    let mut latencies = Latencies::new()?;
+    let mut outcome = Outcome::new()?;
     while let Some(one) = loops.join_next().await {
-        latencies.add(&one.context("a client panicked")??);
+        let one = one.context("a client panicked")??;
+        outcome.latencies.add(&one.latencies);
+        outcome.refused.extend(one.refused);
     }
-    Ok(latencies)
+    Ok(outcome)
 }
 
-async fn open<R, F>(rate: f64, numbers: Range<usize>, bar: &ProgressBar, run: R) -> anyhow::Result<Latencies>
+async fn open<R, F>(rate: f64, numbers: Range<usize>, bar: &ProgressBar, run: R) -> anyhow::Result<Outcome>
 where
     R: Fn(Turn) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     let schedule = Schedule::begin(rate);
-    let mut latencies = Latencies::new()?;
+    let mut outcome = Outcome::new()?;
     let mut runs = JoinSet::new();
-    let ended = |one: Result<anyhow::Result<Duration>, _>, latencies: &mut Latencies| {
-        latencies.record(one.context("a run panicked")??);
+    let ended = |one: Result<(usize, anyhow::Result<Duration>), JoinError>, outcome: &mut Outcome| {
+        let (number, latency) = one.context("a run panicked")?;
+        outcome.record(number, latency)?;
         bar.inc(1);
         anyhow::Ok(())
     };
@@ -155,19 +202,16 @@ where
                 // A run that is due starts first, even if many other runs have ended.
                 biased;
                 () = sleep_until(due) => break,
-                Some(one) = runs.join_next() => ended(one, &mut latencies)?,
+                Some(one) = runs.join_next() => ended(one, &mut outcome)?,
             }
         }
         let run = run.clone();
-        runs.spawn(async move {
-            run(Turn { client: index, number }).await?;
-            anyhow::Ok(due.elapsed())
-        });
+        runs.spawn(async move { (number, run(Turn { client: index, number }).await.map(|()| due.elapsed())) });
     }
     while let Some(one) = runs.join_next().await {
-        ended(one, &mut latencies)?;
+        ended(one, &mut outcome)?;
     }
-    Ok(latencies)
+    Ok(outcome)
 }
 
 #[cfg(test)]
@@ -245,5 +289,22 @@ mod tests {
         let first = schedule.due(0);
         assert_eq!((schedule.due(3_000_000) - first).as_secs(), 1_000_000);
         assert_eq!((schedule.shifted(0.5).due(0) - first).as_millis(), 166);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_are_counted_and_the_load_goes_on() {
+        let run = |turn: Turn| async move {
+            if turn.number.is_multiple_of(4) {
+                return Err(anyhow::anyhow!("busy").context(Refused("OVERLOADED".to_owned())).context("run r"));
+            }
+            Ok(())
+        };
+        for pace in [Pace::Closed(2), Pace::Open(10.0)] {
+            let outcome = drive(pace, 0..100, &ProgressBar::hidden(), run).await.unwrap();
+            assert_eq!(outcome.refusals(), BTreeMap::from([("OVERLOADED".to_owned(), 25)]));
+            assert_eq!(outcome.latencies.summary().unwrap().count, 75);
+            let error = drive(pace, 4..5, &ProgressBar::hidden(), run).await.unwrap_err();
+            assert!(error.to_string().contains("accepted no start"), "{error}");
+        }
     }
 }

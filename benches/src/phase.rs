@@ -40,6 +40,8 @@ pub(crate) struct Measured {
     pub(crate) steps_per_second: f64,
     pub(crate) run_latency_ms: Option<Summary>,
     pub(crate) step_latency_ms: Option<Summary>,
+    /// How many starts the cluster did not accept, by reason. These runs are in no other figure.
+    pub(crate) refused: BTreeMap<String, u64>,
     /// How often calls were repeated, by reason.
     pub(crate) retries: BTreeMap<String, u64>,
     /// The CPU time of this process: of the clients, and of the worker unless that runs elsewhere.
@@ -117,7 +119,8 @@ impl Ready {
         let own = nodes::own_cpu_seconds();
         let nodes = nodes::look(&target.sources()).await?;
         let nodes = nodes.into_iter().enumerate().map(|(index, node)| node.since(begin.nodes.get(index)));
-        let (runs, steps) = (numbers.len(), numbers.map(|number| self.workload.tasks_of(number)).sum());
+        let numbers = numbers.filter(|number| !outcome.refused.contains_key(number));
+        let (runs, steps) = (numbers.clone().count(), numbers.map(|number| self.workload.tasks_of(number)).sum());
         let seconds = outcome.elapsed.as_secs_f64();
         Ok(Measured {
             runs,
@@ -127,6 +130,7 @@ impl Ready {
             steps_per_second: steps as f64 / seconds,
             run_latency_ms: outcome.latencies.summary(),
             step_latency_ms: self.clock.latencies().summary(),
+            refused: outcome.refusals(),
             retries: self.load.clients.retries(),
             client_cpu_seconds: own.zip(begin.own).map(|(after, before)| after - before),
             nodes: nodes.collect(),

@@ -186,6 +186,9 @@ fn measured(measured: &Measured, out: &mut impl Write) -> io::Result<()> {
             row(out, name, summary(latencies))?;
         }
     }
+    for (reason, count) in &measured.refused {
+        row(out, "refused starts", format_args!("{count} because of {reason}"))?;
+    }
     for (reason, count) in &measured.retries {
         row(out, "repeated calls", format_args!("{count} because of {reason}"))?;
     }

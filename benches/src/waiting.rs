@@ -89,7 +89,8 @@ impl Parking {
         let Waiting { parked: runs, waits_for, parking, .. } = self.waiting;
         let bar = phase::progress(configuration, "parking", runs);
         let began = Instant::now();
-        self.ready.drive(Pace::Closed(parking), 0..runs, &bar).await.context("starting the runs that wait")?;
+        let outcome = self.ready.drive(Pace::Closed(parking), 0..runs, &bar).await.context("starting the runs that wait")?;
+        anyhow::ensure!(outcome.refused.is_empty(), "the cluster did not accept all runs that are to wait: {:?}", outcome.refusals());
         let seconds = began.elapsed().as_secs_f64();
         bar.finish_and_clear();
         let idle_after_seconds = until_idle(target, runs).await?;

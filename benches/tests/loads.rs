@@ -65,7 +65,7 @@ fn a_chain_counts_its_runs_its_steps_and_the_times_between_them() {
     assert!(result["steps_per_second"].as_f64().unwrap() > 0.0 && result["runs_per_second"].as_f64().unwrap() > 0.0);
     assert_eq!(count(&result["run_latency_ms"]), 6);
     assert_eq!(count(&result["step_latency_ms"]), 6 * 3, "none before the first step of a run");
-    assert_eq!(result["gap_ms"], Value::Null);
+    assert_eq!((&result["gap_ms"], &result["refused"]), (&Value::Null, &json!({})));
     assert_nodes(&result["nodes"], 1);
     let cluster = &result["cluster"];
     assert_eq!((&cluster["nodes"], &cluster["shards"], &cluster["own"]), (&json!(1), &json!(2), &json!(true)));

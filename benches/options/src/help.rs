@@ -26,6 +26,7 @@ What the figures mean:
   step_latency_ms   at the worker, from the moment it has executed the last step that a step needs to the moment it begins that step:
                     outcome sent, committed, next step decided, leased, committed, received. Only for `chain`, `mixed` and `waiting`,
                     and only with the worker in this process
+  refused           starts that the cluster did not accept, by reason. The load goes on without these runs
   gap_ms            `failover`: for each client and event, the longest time from one answered run to the next
   closed loop       each client waits for the end of its run before it starts the next one. Under overload such clients wait in
                     place of sending more, so the latencies hold for this concurrency and for no rate
