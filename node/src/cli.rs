@@ -241,7 +241,7 @@ fn reach(address: IpAddr, allowed: Vec<Cidr>) -> anyhow::Result<String> {
 
 /// Resolves the configuration. Writes warnings to standard error.
 fn load(settings: &SettingArgs) -> Result<quorus_node_base::config::Resolved, Invalid> {
-    let (resolved, warnings) = settings.resolve(std::env::vars())?;
+    let (resolved, warnings) = settings.resolve(settings::variables(std::env::vars_os())?)?;
     for warning in warnings {
         anstream::eprintln!("warning: {warning}");
     }
@@ -312,5 +312,13 @@ mod tests {
         let cli = Cli::try_parse_from(["quorusd", "dev", "--nodes", "3", "--", "--lease", "5s"]).unwrap();
         let Command::Dev(args) = cli.command else { panic!("not dev: {cli:?}") };
         assert_eq!((args.nodes, args.flags), (3, vec!["--lease".to_owned(), "5s".to_owned()]));
+    }
+
+    #[test]
+    fn a_variable_that_is_no_text_is_a_mistake_only_if_it_is_a_setting() {
+        use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
+        let latin_1 = |name: &str| settings::variables([(OsString::from(name), OsString::from_vec(b"K\xf6ln".to_vec()))]);
+        assert!(latin_1("OTEL_SERVICE_NAME").unwrap().is_empty());
+        assert!(latin_1("QUORUS_DATA_DIR").unwrap_err().to_string().contains("env QUORUS_DATA_DIR: is no text in UTF-8"));
     }
 }

@@ -1,10 +1,10 @@
 //! The flags for all settings, which are built from their table, and `--config`.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, ffi::OsString, path::PathBuf};
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, builder::NonEmptyStringValueParser, value_parser};
 use quorus_node_base::config::{
-    Invalid, Problem, Resolved, file, layers,
+    Invalid, Origin, Problem, Resolved, file, layers,
     layers::Layer,
     resolve,
     setting::{Kind, SETTINGS, Setting},
@@ -30,6 +30,21 @@ impl SettingArgs {
         let from_flags = layers::flags(|flag| self.given.get(flag).cloned());
         Ok((resolve([from_file, from_env, from_flags], problems)?, warnings))
     }
+}
+
+/// The variables that are text. Others are left out, unless they are settings: they belong to other programs.
+pub(super) fn variables(all: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Vec<(String, String)>, Invalid> {
+    let mut variables = Vec::new();
+    for (name, text) in all {
+        match (name.into_string(), text.into_string()) {
+            (Ok(name), Ok(text)) => variables.push((name, text)),
+            (Ok(name), Err(_)) if SETTINGS.iter().any(|setting| setting.env() == name) => {
+                return Err(Invalid(vec![Problem::new(Origin::Env(name), "is no text in UTF-8")]));
+            }
+            _ => {}
+        }
+    }
+    Ok(variables)
 }
 
 impl FromArgMatches for SettingArgs {

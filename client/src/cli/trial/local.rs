@@ -43,8 +43,8 @@ impl Local {
         let mut local = Self { endpoint: String::new(), console: String::new(), children: Vec::new(), log };
         let mut node = local.command(&programs::beside(NODE), args)?;
         node.args(["dev", "--attached", "--port", "0", "--http-port", "0", "--", "--shards", "1", "--log-level", "warn"]);
-        // With this variable, the node would send traces to the user's collector.
-        node.env_remove("OTEL_EXPORTER_OTLP_ENDPOINT");
+        // With these variables, the node would send traces to the user's collector.
+        node.env_remove("OTEL_EXPORTER_OTLP_ENDPOINT").env_remove("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
         let mut node = node.args(&args.node_flags).stdout(Stdio::piped()).spawn().map_err(|error| not_started(&error))?;
         let mut card = String::new();
         if let Some(stdout) = node.stdout.take() {

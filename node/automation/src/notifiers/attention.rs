@@ -32,18 +32,19 @@ pub(super) fn start(url: Url, api: Arc<ServiceContext>, stop: CancellationToken)
         loop {
             tokio::time::sleep(pause).await;
             let began = Instant::now();
-            told = look(&client, &url, &api, &told).await;
-            pause = pause_after(began, LOOK_EVERY);
+            let (known, asked_for) = look(&client, &url, &api, &told).await;
+            told = known;
+            pause = pause_after(began, LOOK_EVERY).max(asked_for.unwrap_or_default());
         }
     };
     tokio::spawn(async move { stop.run_until_cancelled(tell).await });
 }
 
 /// Posts the events whose ids are not in `told`. Returns the ids of all posted events whose runs
-/// still wait.
-async fn look(client: &OperatorClient, url: &Url, api: &ServiceContext, told: &BTreeSet<String>) -> BTreeSet<String> {
+/// still wait, and the pause that the receiver asks for.
+async fn look(client: &OperatorClient, url: &Url, api: &ServiceContext, told: &BTreeSet<String>) -> (BTreeSet<String>, Option<Duration>) {
     let mut known = BTreeSet::new();
-    let mut answers = true;
+    let (mut answers, mut asked_for) = (true, None);
     for (shard, _) in api.led.terms() {
         let events = waiting(api, shard).unwrap_or_else(|error| {
             tracing::error!(shard, %error, "runs that need attention can't be read");
@@ -55,8 +56,9 @@ async fn look(client: &OperatorClient, url: &Url, api: &ServiceContext, told: &B
                     continue;
                 }
                 if let Err(error) = client.post_event(url, &event).await {
-                    // If the URL does not answer, the other events would fail, too.
-                    answers = matches!(error, NotTaken::Refused { .. });
+                    // If the URL does not answer, or asks for a pause, the other events would fail, too.
+                    asked_for = error.retry_after();
+                    answers = matches!(error, NotTaken::Refused { .. }) && asked_for.is_none();
                     tracing::warn!(run = event.source, %error, "can't tell `attention_url` that a run needs attention");
                     continue;
                 }
@@ -66,7 +68,7 @@ async fn look(client: &OperatorClient, url: &Url, api: &ServiceContext, told: &B
             known.insert(event.id);
         }
     }
-    known
+    (known, asked_for)
 }
 
 /// An event for each run of a shard that needs attention.

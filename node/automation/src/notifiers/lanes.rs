@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     message::Message,
+    pace::Pace,
     sender::{NotSent, Sender},
 };
 
@@ -52,11 +53,11 @@ pub(super) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
         if resources.wait_for(|book| !book.notifiers.is_empty()).await.is_err() {
             return;
         }
-        let sender = Sender::new(&api);
+        let (sender, pace) = (Sender::new(&api), Pace::default());
         let mut lanes = BTreeMap::new();
         loop {
             let began = Instant::now();
-            look(&api, &sender, &mut lanes, &stop).await;
+            look(&api, &sender, &pace, &mut lanes, &stop).await;
             let pause = pause_after(began, LOOK_EVERY);
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -80,22 +81,29 @@ pub(super) fn pause_after(began: Instant, shortest: Duration) -> Duration {
 /// The state of sending to one receiver.
 #[derive(Default)]
 struct Lane {
-    /// The task that sends messages. It returns false if the receiver accepted none.
-    work: Option<JoinHandle<bool>>,
+    /// The task that sends messages.
+    work: Option<JoinHandle<Result<(), Pause>>>,
     failures: u32,
     /// No message is sent before this time.
     again_at: Option<Instant>,
+}
+
+/// A lane has to pause, because its receiver accepted no message, or has asked for a pause.
+struct Pause {
+    /// The time that the receiver has asked for, or zero.
+    at_least: Duration,
 }
 
 impl Lane {
     /// If the task has ended, computes when to send again.
     async fn settle(&mut self) {
         let Some(work) = self.work.take_if(|work| work.is_finished()) else { return };
-        if work.await.unwrap_or(false) {
-            (self.failures, self.again_at) = (0, None);
-        } else {
-            let pause = (AGAIN_AFTER * 2_u32.pow(self.failures.min(10))).min(AGAIN_AFTER_MAX);
-            (self.failures, self.again_at) = (self.failures + 1, Some(Instant::now() + pause));
+        match work.await.unwrap_or(Err(Pause { at_least: Duration::ZERO })) {
+            Ok(()) => (self.failures, self.again_at) = (0, None),
+            Err(Pause { at_least }) => {
+                let pause = (AGAIN_AFTER * 2_u32.pow(self.failures.min(10))).min(AGAIN_AFTER_MAX).max(at_least);
+                (self.failures, self.again_at) = (self.failures + 1, Some(Instant::now() + pause));
+            }
         }
     }
 
@@ -108,7 +116,7 @@ impl Lane {
 type Lanes = BTreeMap<ReceiverKey, Lane>;
 
 /// Finds the notices of all receivers, and gives each free lane its messages.
-async fn look(api: &Arc<ServiceContext>, sender: &Sender, lanes: &mut Lanes, stop: &CancellationToken) {
+async fn look(api: &Arc<ServiceContext>, sender: &Sender, pace: &Pace, lanes: &mut Lanes, stop: &CancellationToken) {
     for lane in lanes.values_mut() {
         lane.settle().await;
     }
@@ -131,8 +139,8 @@ async fn look(api: &Arc<ServiceContext>, sender: &Sender, lanes: &mut Lanes, sto
     for (receiver, owed) in found.0 {
         let mut owed: Vec<Owed> = owed.into_values().collect();
         owed.sort_by_key(|owed| owed.last.time_ms);
-        let (api, sender, stop) = (api.clone(), sender.clone(), stop.clone());
-        let work = async move { stop.run_until_cancelled(send_all(&api, &sender, owed)).await.unwrap_or(true) };
+        let (api, sender, pace, stop) = (api.clone(), sender.clone(), pace.clone(), stop.clone());
+        let work = async move { stop.run_until_cancelled(send_all(&api, &sender, &pace, owed)).await.unwrap_or(Ok(())) };
         lanes.entry(receiver).or_default().work = Some(tokio::spawn(work));
     }
 }
@@ -204,11 +212,11 @@ impl Found {
     }
 }
 
-/// Sends messages to one receiver. Returns false if it accepted none.
-async fn send_all(api: &ServiceContext, sender: &Sender, all: Vec<Owed>) -> bool {
+/// Sends messages to one receiver.
+async fn send_all(api: &ServiceContext, sender: &Sender, pace: &Pace, all: Vec<Owed>) -> Result<(), Pause> {
     let (mut any_sent, mut any_failed) = (false, false);
     for owed in all {
-        let Err(error) = owed.send(api, sender).await else {
+        let Err(error) = owed.send(api, sender, pace).await else {
             any_sent = true;
             continue;
         };
@@ -216,21 +224,28 @@ async fn send_all(api: &ServiceContext, sender: &Sender, all: Vec<Owed>) -> bool
         metrics::counter!(names::NOTIFICATIONS, "result" => "failed").increment(1);
         let Notice { notifier, receiver, .. } = &owed.last;
         tracing::warn!(notifier, receiver, %error, "a receiver did not accept a message, which is sent again later");
+        if let Some(at_least) = error.retry_after {
+            return Err(Pause { at_least });
+        }
         if error.for_all {
             break;
         }
     }
-    any_sent || !any_failed
+    if any_sent || !any_failed { Ok(()) } else { Err(Pause { at_least: Duration::ZERO }) }
 }
 
 impl Owed {
     /// Sends the message, and removes its notices.
-    async fn send(&self, api: &ServiceContext, sender: &Sender) -> Result<(), NotSent> {
+    async fn send(&self, api: &ServiceContext, sender: &Sender, pace: &Pace) -> Result<(), NotSent> {
         // If this node was replaced as leader without noticing it, its notices may be outdated.
         if !self.is_led(api).await {
             return Ok(());
         }
         let message = self.message(api).map_err(|error| NotSent::for_all(error.to_string()))?;
+        if let Some((receiver, _)) = &message {
+            let nodes = api.system.cluster().map_or(1, |cluster| cluster.nodes.len());
+            pace.turn(receiver, nodes).await;
+        }
         let result = match message {
             None => {
                 let Notice { notifier, receiver, .. } = &self.last;
@@ -341,11 +356,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pause_grows_while_a_receiver_accepts_no_messages() {
+    async fn the_pause_grows_while_a_receiver_accepts_no_messages_and_is_at_least_what_it_asks_for() {
         let mut lane = Lane::default();
         let mut pauses = Vec::new();
-        for _ in 0..9 {
-            let work = tokio::spawn(async { false });
+        for asked_for in [0, 30, 1, 0, 0, 0, 0, 300, 0] {
+            let work = tokio::spawn(async move { Err(Pause { at_least: Duration::from_secs(asked_for) }) });
             while !work.is_finished() {
                 tokio::task::yield_now().await;
             }
@@ -357,6 +372,6 @@ mod tests {
             tokio::time::advance(pause).await;
             assert!(lane.is_free());
         }
-        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
+        assert_eq!(pauses, [1, 30, 4, 8, 16, 32, 60, 300, 60]);
     }
 }

@@ -15,6 +15,7 @@
 //! - [`mod@format`]: the requests for each kind of receiver.
 //! - [`sender`]: replaces secrets by their values, and posts a message.
 //! - [`lanes`]: finds the notices of the groups that this node leads, and sends them.
+//! - [`pace`]: spaces out the messages to Slack.
 //! - [`alarm`]: creates notices about schedules and objectives.
 //! - [`objectives`]: raises an alarm when the error budget of an objective is spent.
 //! - [`attention`]: the receiver that needs no notifier, only a setting.
@@ -25,6 +26,7 @@ pub mod format;
 mod lanes;
 pub mod message;
 mod objectives;
+mod pace;
 pub mod sender;
 
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Puts the values of secrets into a receiver, and posts a message to it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorus_engine::{UrlPart, UrlValue, build_url};
 use quorus_node_base::net::http_url;
@@ -40,12 +42,14 @@ pub struct NotSent {
     why: String,
     /// True if other messages to this receiver would fail, too.
     pub for_all: bool,
+    /// The pause that the receiver asks for.
+    pub retry_after: Option<Duration>,
 }
 
 impl NotSent {
     /// Creates an error that affects all messages to the receiver.
     pub fn for_all(why: impl Into<String>) -> Self {
-        Self { why: why.into(), for_all: true }
+        Self { why: why.into(), for_all: true, retry_after: None }
     }
 }
 
@@ -137,7 +141,8 @@ fn refused(error: &NotTaken, resolved: &Resolved) -> NotSent {
         said = format!("{} [{} more bytes]", &said[..end], said.len() - end);
     }
     let why = if said.trim().is_empty() { error.to_string() } else { format!("{error}: {}", said.trim()) };
-    NotSent { why: resolved.mask_text(&why).into_owned(), for_all }
+    let retry_after = error.retry_after();
+    NotSent { why: resolved.mask_text(&why).into_owned(), for_all: for_all || retry_after.is_some(), retry_after }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
+    inherited,
     problem::{Origin, Problem, did_you_mean},
     setting::{SETTINGS, Setting},
 };
@@ -25,19 +26,30 @@ const OTHER_NAMES: &[&str] = &["QUORUS_CONFIG", "QUORUS_ENDPOINTS", "QUORUS_GAME
 /// Collects the settings from the environment. A variable that almost has the name of a setting
 /// causes a warning, not an error, because platforms add variables of their own.
 pub fn environment(variables: impl IntoIterator<Item = (String, String)>, warnings: &mut Vec<Problem>) -> Layer {
-    let variables: BTreeMap<String, String> = variables.into_iter().collect();
+    // Shells set an empty variable to say "not set".
+    let variables: BTreeMap<String, String> = variables.into_iter().filter(|(_, text)| !text.is_empty()).collect();
     let names: Vec<String> = SETTINGS.iter().map(Setting::env).collect();
     let mut layer = Layer::new();
-    for setting in SETTINGS {
+    match inherited::sampling(&variables) {
+        Some(Ok(text)) => layer.extend([("otlp_sampling", text)]),
+        Some(Err(warning)) => warnings.push(warning),
+        None => {}
+    }
+    let off = inherited::switched_off(&variables);
+    for setting in SETTINGS.iter().filter(|setting| !off.contains_key(setting.key)) {
         let own = setting.env();
-        let found = std::iter::once(own.as_str()).chain(setting.env_fallback.iter().copied()).find_map(|name| {
-            // Shells set an empty variable to say "not set".
-            variables.get(name).filter(|text| !text.is_empty()).map(|text| (name, text))
-        });
-        if let Some((name, text)) = found {
-            layer.insert(setting.key, Text { text: text.clone(), origin: Origin::Env(name.to_owned()) });
+        for name in std::iter::once(own.as_str()).chain(setting.env_fallback.iter().copied()) {
+            let Some(text) = variables.get(name) else { continue };
+            let origin = Origin::Env(name.to_owned());
+            if let Some(why) = inherited::why_ignored(name, &variables) {
+                warnings.push(Problem::new(origin, format!("is ignored: {why}")));
+                continue;
+            }
+            layer.insert(setting.key, Text { text: text.clone(), origin });
+            break;
         }
     }
+    layer.extend(off);
     for name in variables.keys().filter(|name| name.starts_with("QUORUS_")) {
         if !names.contains(name) && !OTHER_NAMES.contains(&name.as_str()) {
             let hint = did_you_mean(name, names.iter().map(String::as_str));

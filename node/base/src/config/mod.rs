@@ -10,6 +10,7 @@
 //! Invariant: a [`Config`] that exists is valid, so no other code has to check it.
 
 pub mod file;
+mod inherited;
 pub mod layers;
 pub mod print;
 pub mod problem;
@@ -185,8 +186,8 @@ pub enum ConsoleMode {
 /// Where and how traces of runs are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Otlp {
-    /// The base URL of the OTLP receiver. `/v1/traces` is added to it.
-    pub endpoint: Url,
+    /// The address to which spans are posted, with its whole path.
+    pub url: Url,
     /// The file with headers for the receiver. `None` if they come from the environment.
     pub headers_file: Option<PathBuf>,
     /// How many of a million traces are sent. Callers who send a trace context decide that for their runs themselves.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Display, path::PathBuf, time::Duration};
 
 use super::{
-    Config, ConsoleMode, Invalid, Limits, Log, LogFormat, Node, Origin, Otlp, Problem, Raft, Restore,
+    Config, ConsoleMode, Invalid, Limits, Log, LogFormat, Node, Origin, Otlp, Problem, Raft, Restore, inherited,
     layers::Layer,
     problem::did_you_mean,
     setting::{Kind, SETTINGS, Setting},
@@ -280,7 +280,8 @@ impl Reader {
     fn otlp(&mut self) -> Option<Otlp> {
         let endpoint = self.value("otlp_endpoint", value::url);
         let (headers_file, sampling) = (self.folder("otlp_headers_file"), self.value("otlp_sampling", value::ratio));
-        endpoint.map(|endpoint| Otlp { endpoint, headers_file, sampling })
+        let is_whole = matches!(self.origin("otlp_endpoint"), Origin::Env(name) if name == inherited::TRACES_ENDPOINT);
+        endpoint.map(|url| Otlp { url: if is_whole { url } else { value::url_of_traces(url) }, headers_file, sampling })
     }
 
     fn raft(&mut self) -> Raft {
@@ -326,10 +327,7 @@ impl Reader {
             "json" => LogFormat::Json,
             _ => LogFormat::Auto,
         };
-        let level = self.value("log.level", |text| {
-            let filter = tracing_subscriber::EnvFilter::builder().parse(text);
-            filter.map(|_| text.to_owned()).map_err(|error| format!("'{text}' is not a log level: {error}; write for example info"))
-        });
+        let level = self.value("log.level", value::log_filter);
         Log { format, level, steps: self.value("log.steps", value::switch) }
     }
 

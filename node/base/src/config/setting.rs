@@ -265,7 +265,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "otlp_endpoint",
         flag: "otlp-endpoint",
-        env_fallback: &["OTEL_EXPORTER_OTLP_ENDPOINT"],
+        env_fallback: &[super::inherited::TRACES_ENDPOINT, super::inherited::ENDPOINT],
         kind: Kind::Url,
         default: Some(""),
         about: "Address to which traces of runs are sent by OTLP over HTTP, such as http://localhost:4318. Empty: no traces",

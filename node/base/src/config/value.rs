@@ -43,6 +43,20 @@ pub fn url(text: &str) -> Result<Option<Url>, String> {
     http_url::parse(text).map(Some).map_err(wrong)
 }
 
+/// The address for traces below the address of a receiver of OTLP. An address that has this path already stays as it is.
+pub fn url_of_traces(mut url: Url) -> Url {
+    const PATH: &str = "/v1/traces";
+    let path = format!("{}{PATH}", url.path().trim_end_matches('/').trim_end_matches(PATH));
+    url.set_path(&path);
+    url
+}
+
+/// Checks that a text is a log level, or directives for the log filter.
+pub fn log_filter(text: &str) -> Result<String, String> {
+    let filter = tracing_subscriber::EnvFilter::builder().parse(text);
+    filter.map(|_| text.to_owned()).map_err(|error| format!("'{text}' is not a log level: {error}; write for example info"))
+}
+
 /// Parses the URL of an archive of backups. An empty text is `None`. Only its beginning is checked here.
 pub fn archive(text: &str) -> Result<Option<String>, String> {
     match text {

@@ -1,6 +1,6 @@
 //! The TCP addresses of the nodes.
 //!
-//! [`http_client`], [`http_url`] and [`addresses`] are for calls to other services. [`compression`] and
+//! [`http_client`], [`http_url`], [`addresses`] and [`retry_after`] are for calls to other services. [`compression`] and
 //! [`charset`] read the bodies that other services send.
 
 pub mod addresses;
@@ -8,6 +8,7 @@ pub mod charset;
 pub mod compression;
 pub mod http_client;
 pub mod http_url;
+pub mod retry_after;
 
 use std::collections::BTreeMap;
 

@@ -1,27 +1,29 @@
 //! Sends spans to a receiver by OTLP over HTTP, encoded as protobuf.
 
-use std::{env, path::Path, time::Duration};
+use std::{env, time::Duration};
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::{
-    collector::trace::v1::ExportTraceServiceRequest,
+    collector::trace::v1::{ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse},
     common::v1::InstrumentationScope,
     resource::v1::Resource,
     trace::v1::{ResourceSpans, ScopeSpans, Span},
 };
-use percent_encoding::percent_decode_str;
 use prost::Message as _;
-use quorus_node_base::{causes::with_causes, config::Otlp, net::http_client, observe::names};
+use quorus_node_base::{
+    causes::with_causes,
+    config::Otlp,
+    net::{http_client, retry_after},
+    observe::names,
+};
 use reqwest::{
-    Client, Url,
-    header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
+    Client, Response, Url,
+    header::{CONTENT_TYPE, HeaderMap, HeaderValue},
     redirect::Policy,
 };
 
-use super::span;
+use super::given;
 
-/// The standard environment variable for the headers of OTLP requests.
-const HEADERS_VARIABLE: &str = "OTEL_EXPORTER_OTLP_HEADERS";
 /// The media type of the messages.
 const PROTOBUF: &str = "application/x-protobuf";
 /// Time limit for a request to the receiver.
@@ -29,6 +31,10 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 /// Pause before spans are posted again. It doubles after each failure, up to the maximum.
 const AGAIN_MIN: Duration = Duration::from_millis(500);
 const AGAIN_MAX: Duration = Duration::from_secs(30);
+/// A longer answer is not read to its end. An answer of OTLP has only a number and a sentence.
+const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// A longer text of the receiver is cut in the log, in characters.
+const SAID_CHARS_MAX: usize = 500;
 
 /// Why the settings for traces can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -43,10 +49,10 @@ pub enum Error {
         source: std::io::Error,
     },
     /// A header has a mistake. The text is not repeated, because it may be a secret.
-    #[error("{origin}: header {position} is malformed; write for example x-api-key=SECRET, and commas or line breaks between several")]
+    #[error("{path}: header {position} is malformed; write for example x-api-key=SECRET, and commas or line breaks between several")]
     Header {
-        /// The file or variable that has the headers.
-        origin: String,
+        /// The file that has the headers.
+        path: String,
         /// Position of the header, from 1.
         position: usize,
     },
@@ -58,9 +64,9 @@ pub enum Error {
 /// Why a request with spans failed.
 #[derive(Debug, thiserror::Error)]
 enum PostError {
-    /// The same request may succeed later.
-    #[error("{0}")]
-    Later(String),
+    /// The same request may succeed later. `at_least` is the pause that the receiver asks for, or zero.
+    #[error("{why}")]
+    Later { why: String, at_least: Duration },
     /// The receiver refuses these spans for ever.
     #[error("it answered {0}")]
     Refused(u16),
@@ -72,125 +78,146 @@ pub(super) struct Collector {
     client: Client,
     url: Url,
     headers: HeaderMap,
+    resource: Resource,
 }
 
 impl Collector {
     pub(super) fn new(settings: &Otlp) -> Result<Self, Error> {
         let client = http_client::builder().timeout(ANSWERED_WITHIN).redirect(Policy::none()).build();
         let client = client.map_err(|error| Error::Client(with_causes(&error)))?;
-        let mut headers = given_headers(settings.headers_file.as_deref())?;
+        let variable = |name: &str| env::var(name).ok().filter(|text| !text.is_empty());
+        let mut headers = given::headers(settings.headers_file.as_deref(), variable)?;
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROTOBUF));
-        Ok(Self { client, url: url_of_traces(&settings.endpoint), headers })
+        Ok(Self { client, url: settings.url.clone(), headers, resource: given::resource(variable) })
     }
 
     /// Sends spans, and repeats that until the receiver has accepted or refused them.
     pub(super) async fn deliver(&self, spans: Vec<Span>) {
         let number = spans.len() as u64;
-        let body = Bytes::from(request(spans).encode_to_vec());
-        let mut pause = AGAIN_MIN;
-        loop {
-            match self.post(body.clone()).await {
-                Ok(()) => {
-                    metrics::counter!(names::SPANS_SENT).increment(number);
-                    return;
-                }
-                Err(error @ PostError::Refused(_)) => {
-                    tracing::warn!(%error, spans = number, "the receiver of traces refuses spans, which are lost");
-                    metrics::counter!(names::SPANS_LOST).increment(number);
-                    return;
-                }
-                Err(error @ PostError::Later(_)) if pause == AGAIN_MIN => {
-                    tracing::warn!(%error, "the receiver of traces does not accept spans; they are sent again, and dropped if there are too many");
-                }
-                Err(error) => tracing::debug!(%error, "the receiver of traces still does not accept spans"),
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(AGAIN_MAX);
-        }
+        let body = Bytes::from(request(self.resource.clone(), spans).encode_to_vec());
+        let lost = until_answered(number, || self.post(body.clone())).await;
+        metrics::counter!(names::SPANS_SENT).increment(number - lost);
+        metrics::counter!(names::SPANS_LOST).increment(lost);
     }
 
-    async fn post(&self, body: Bytes) -> Result<(), PostError> {
+    /// Posts a request. Returns what the receiver says about spans that it has rejected.
+    async fn post(&self, body: Bytes) -> Result<ExportTracePartialSuccess, PostError> {
         let sent = self.client.post(self.url.clone()).headers(self.headers.clone()).body(body).send().await;
         // The address is removed from the error, because it may contain a secret.
-        let answer = sent.map_err(|error| PostError::Later(with_causes(&error.without_url())))?;
+        let answer = sent.map_err(|error| PostError::Later { why: with_causes(&error.without_url()), at_least: Duration::ZERO })?;
         match answer.status().as_u16() {
-            200..=299 => Ok(()),
+            200..=299 => Ok(partial_success(answer).await.unwrap_or_default()),
             // The statuses after which a client should try again, according to the specification of OTLP.
-            status @ (429 | 502 | 503 | 504) => Err(PostError::Later(format!("it answered {status}"))),
+            status @ (429 | 502 | 503 | 504) => {
+                let at_least = retry_after::read(answer.headers(), retry_after::OF_RECEIVER_MAX).unwrap_or_default();
+                Err(PostError::Later { why: format!("it answered {status}"), at_least })
+            }
             status => Err(PostError::Refused(status)),
         }
     }
 }
 
-/// The address for traces, derived from the base URL for all signals.
-fn url_of_traces(endpoint: &Url) -> Url {
-    let mut url = endpoint.clone();
-    url.set_path(&format!("{}/v1/traces", endpoint.path().trim_end_matches('/')));
-    url
+/// Posts `number` spans until the receiver has accepted or refused them. Returns how many of them are lost.
+async fn until_answered<F>(number: u64, post: impl Fn() -> F) -> u64
+where
+    F: Future<Output = Result<ExportTracePartialSuccess, PostError>>,
+{
+    let mut pause = AGAIN_MIN;
+    loop {
+        let (why, at_least) = match post().await {
+            // The specification of OTLP forbids sending rejected spans again.
+            Ok(ExportTracePartialSuccess { rejected_spans, error_message }) => {
+                let lost = u64::try_from(rejected_spans).unwrap_or(0).min(number);
+                let said = quorus_spec::text::cut(&error_message, SAID_CHARS_MAX);
+                if lost > 0 {
+                    tracing::warn!(error = said, spans = lost, "the receiver of traces refuses spans, which are lost");
+                } else if !said.is_empty() {
+                    tracing::warn!(warning = said, "the receiver of traces accepts spans with a warning");
+                }
+                return lost;
+            }
+            Err(error @ PostError::Refused(_)) => {
+                tracing::warn!(%error, spans = number, "the receiver of traces refuses spans, which are lost");
+                return number;
+            }
+            Err(PostError::Later { why, at_least }) => (why, at_least),
+        };
+        if pause == AGAIN_MIN {
+            tracing::warn!(
+                error = why,
+                "the receiver of traces does not accept spans; they are sent again, and dropped if there are too many"
+            );
+        } else {
+            tracing::debug!(error = why, "the receiver of traces still does not accept spans");
+        }
+        tokio::time::sleep(pause.max(at_least)).await;
+        pause = (pause * 2).min(AGAIN_MAX);
+    }
 }
 
-/// All nodes use the same resource attributes. So a span is identical if two nodes send it.
-fn request(spans: Vec<Span>) -> ExportTraceServiceRequest {
-    let resource = Resource { attributes: vec![span::text("service.name", "quorus")], ..Resource::default() };
+/// What the body of an answer says about rejected spans. `None` if it says nothing, or is no answer of OTLP.
+async fn partial_success(mut answer: Response) -> Option<ExportTracePartialSuccess> {
+    let mut body = Vec::new();
+    while body.len() <= ANSWER_BYTES_MAX
+        && let Some(part) = answer.chunk().await.ok()?
+    {
+        body.extend_from_slice(&part);
+    }
+    ExportTraceServiceResponse::decode(body.as_slice()).ok()?.partial_success
+}
+
+/// The resource has nothing that differs between nodes, unless their environments do. So a span is identical if two nodes send it.
+fn request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
     let scope = InstrumentationScope { name: "quorus".to_owned(), ..InstrumentationScope::default() };
     let scope_spans = vec![ScopeSpans { scope: Some(scope), spans, ..ScopeSpans::default() }];
     ExportTraceServiceRequest { resource_spans: vec![ResourceSpans { resource: Some(resource), scope_spans, ..ResourceSpans::default() }] }
 }
 
-fn given_headers(file: Option<&Path>) -> Result<HeaderMap, Error> {
-    let (text, origin) = match file {
-        Some(file) => {
-            let path = file.display().to_string();
-            (quorus_secrets::read_text(file).map_err(|source| Error::File { path: path.clone(), source })?, path)
-        }
-        None => (env::var(HEADERS_VARIABLE).unwrap_or_default(), HEADERS_VARIABLE.to_owned()),
-    };
-    parse_headers(&text).map_err(|position| Error::Header { origin, position })
-}
-
-/// Parses headers such as `x-api-key=secret,x-team=a%2Cb`. Returns the position of the first one that has a
-/// mistake.
-fn parse_headers(text: &str) -> Result<HeaderMap, usize> {
-    let mut headers = HeaderMap::new();
-    let given = text.split([',', '\n']).map(str::trim).filter(|header| !header.is_empty());
-    for (position, header) in (1_usize..).zip(given) {
-        let (name, value) = header.split_once('=').ok_or(position)?;
-        let name: HeaderName = name.trim().parse().map_err(|_| position)?;
-        let value = percent_decode_str(value.trim()).decode_utf8().map_err(|_| position)?;
-        let mut value = HeaderValue::from_str(&value).map_err(|_| position)?;
-        value.set_sensitive(true);
-        headers.insert(name, value);
-    }
-    Ok(headers)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use axum::{Router, http::StatusCode, routing::post};
+    use parking_lot::Mutex;
+    use tokio::{net::TcpListener, time::Instant};
+
     use super::*;
 
-    #[test]
-    fn headers_are_written_as_for_other_programs() {
-        let headers = parse_headers("Authorization=Basic%20YTpi, x-team = a%2Cb\nx-key=k=1,\n").unwrap();
-        let value = |name: &str| headers[name].to_str().unwrap().to_owned();
-        assert_eq!(
-            (headers.len(), value("authorization"), value("x-team"), value("x-key")),
-            (3, "Basic YTpi".into(), "a,b".into(), "k=1".into())
-        );
-        assert_eq!(parse_headers("").unwrap().len(), 0);
-        for wrong in ["x-key", "a=1,b c=2", "a=%0a", "a=%ff"] {
-            assert!(parse_headers(wrong).is_err(), "{wrong}");
+    #[tokio::test]
+    async fn rejected_spans_and_the_wish_for_a_pause_are_read_from_the_answer() {
+        let rejected = ExportTracePartialSuccess { rejected_spans: 2, error_message: "too old".to_owned() };
+        let partly = ExportTraceServiceResponse { partial_success: Some(rejected) }.encode_to_vec();
+        let router = Router::new()
+            .route("/partly", post(move || ready(partly.clone())))
+            .route("/text", post(|| ready("OK")))
+            .route("/busy", post(|| ready((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "30")]))));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move { axum::serve(listener, router).await });
+        let at = |path: &str| {
+            Collector::new(&Otlp { url: format!("http://{address}/{path}").parse().unwrap(), headers_file: None, sampling: 0 }).unwrap()
+        };
+        for (collector, lost) in [(at("partly"), 2), (at("text"), 0), (at("unknown"), 5)] {
+            assert_eq!(until_answered(5, || collector.post(Bytes::new())).await, lost, "{}", collector.url);
         }
-        assert_eq!(parse_headers("a=1,secret").unwrap_err(), 2);
+        let busy = at("busy").post(Bytes::new()).await;
+        assert!(matches!(&busy, Err(PostError::Later { at_least, .. }) if at_least.as_secs() == 30), "{busy:?}");
     }
 
-    #[test]
-    fn the_address_of_traces_is_below_the_endpoint() {
-        for (endpoint, traces) in [
-            ("http://localhost:4318", "http://localhost:4318/v1/traces"),
-            ("https://example.org/otlp/", "https://example.org/otlp/v1/traces"),
-            ("https://example.org/otlp?key=1", "https://example.org/otlp/v1/traces?key=1"),
-        ] {
-            assert_eq!(url_of_traces(&endpoint.parse().unwrap()).as_str(), traces);
-        }
+    #[tokio::test(start_paused = true)]
+    async fn spans_are_not_sent_again_before_the_receiver_wants_them() {
+        let (began, tries) = (Instant::now(), Mutex::new(Vec::new()));
+        let post = || {
+            let mut tries = tries.lock();
+            tries.push(began.elapsed().as_secs());
+            let later = |seconds| Err(PostError::Later { why: String::new(), at_least: Duration::from_secs(seconds) });
+            ready(match tries.len() {
+                1 => later(45),
+                2 => later(0),
+                _ => Ok(ExportTracePartialSuccess::default()),
+            })
+        };
+        assert_eq!(until_answered(5, post).await, 0);
+        assert_eq!(tries.into_inner(), [0, 45, 46]);
     }
 }

@@ -9,12 +9,13 @@
 //! - [`shard`]: decides which spans the leader of a shard sends, and which ones it repeats after an election.
 //! - [`repeat`]: creates the spans of a run again from its history.
 //! - [`queue`]: the bounded queues of spans that wait to be sent.
-//! - [`collector`]: sends spans to the receiver.
+//! - [`collector`]: sends spans to the receiver, with the headers and the resource of [`given`].
 //!
 //! Invariant: a span depends only on the history of its run.
 
 mod collector;
 mod context;
+mod given;
 mod queue;
 mod repeat;
 mod shard;

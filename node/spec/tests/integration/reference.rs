@@ -80,6 +80,7 @@ fn each_limit_of_the_manual_is_that_of_the_code() {
         let unit = match limit.next() {
             Some("KiB") => 1 << 10,
             Some("MiB") => 1 << 20,
+            Some("minutes") => 60_000,
             Some("hours") => 3_600_000,
             Some("days") => 24 * 3_600_000,
             _ => 1,

@@ -187,3 +187,16 @@ async fn two_alerts_of_one_workflow_make_one_message_with_the_runbooks() {
     })
     .await;
 }
+
+#[test]
+fn prometheus_keeps_its_data_for_as_long_as_the_rules_look_back() {
+    let read = |name: &str| fs::read_to_string(examples().join("observability").join(name)).unwrap();
+    let numbers = |text: &str, before: &str, unit: char| -> Vec<u32> {
+        text.split(before).skip(1).filter_map(|rest| rest.split(unit).next()?.parse().ok()).collect()
+    };
+    let weeks = numbers(&read("quorus.rules"), " offset ", 'w').into_iter().max().unwrap();
+    for page in ["README.md", "prometheus.conf"] {
+        let days = numbers(&read(page), "--storage.tsdb.retention.time=", 'd');
+        assert!(matches!(days[..], [days] if days > 7 * weeks), "{page}: {days:?}");
+    }
+}

@@ -25,10 +25,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use quorus_node_base::net::charset;
+use quorus_node_base::net::{charset, retry_after};
 use reqwest::{
     Method,
-    header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER},
+    header::{CONTENT_TYPE, HeaderMap},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -256,10 +256,10 @@ fn verdict(request: &HttpRequest, asked: &reqwest::Url, answer: &Answer, attempt
 pub(super) fn refused(fault: Fault, answer: &Answer, attempt: &Attempt) -> Fault {
     let refusal = |fault: Fault| if answer.of_result { fault } else { fault.nothing_done() };
     match answer.status {
-        status if RETRY_LATER.contains(&status) => refusal(fault).retry_after(retry_after(&answer.headers)),
-        409 if attempt.task().in_doubt => fault.retry_after(retry_after(&answer.headers)),
+        status if RETRY_LATER.contains(&status) => refusal(fault).retry_after(retry_after::read(&answer.headers, RETRY_AFTER_MAX)),
+        409 if attempt.task().in_doubt => fault.retry_after(retry_after::read(&answer.headers, RETRY_AFTER_MAX)),
         400..=499 => refusal(fault).non_retryable(),
-        500..=599 => fault.retry_after(retry_after(&answer.headers)),
+        500..=599 => fault.retry_after(retry_after::read(&answer.headers, RETRY_AFTER_MAX)),
         _ => fault.non_retryable(),
     }
 }
@@ -283,19 +283,6 @@ fn is_expected(expect: &[Value], status: u16) -> Result<bool, Fault> {
         }
     }
     Ok(false)
-}
-
-/// Reads the `Retry-After` header, which has seconds or a date.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let after = match text.parse::<u64>() {
-        Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => {
-            let date = chrono::DateTime::parse_from_rfc2822(text).ok()?;
-            (date.to_utc() - chrono::Utc::now()).to_std().unwrap_or_default()
-        }
-    };
-    Some(after.min(RETRY_AFTER_MAX))
 }
 
 #[cfg(test)]
@@ -405,16 +392,6 @@ mod tests {
         let bench = Bench::new(TASK_TYPE, &json!({"url": stub.base(), "allow_private": true}));
         stub.script(&[(200, "", "{\"id\": 123456789012345678901, \"n\": 18446744073709551615}")]);
         assert_eq!(bench.output().await["body"], json!({"id": "123456789012345678901", "n": u64::MAX}));
-    }
-
-    #[tokio::test]
-    async fn a_date_in_retry_after_is_understood() {
-        let mut headers = HeaderMap::new();
-        let date = (chrono::Utc::now() + chrono::TimeDelta::seconds(100)).format("%a, %d %b %Y %H:%M:%S GMT").to_string();
-        headers.insert(RETRY_AFTER, date.parse().unwrap());
-        assert!((90..=100).contains(&retry_after(&headers).unwrap().as_secs()));
-        headers.insert(RETRY_AFTER, "99999999999".parse().unwrap());
-        assert_eq!(retry_after(&headers), Some(RETRY_AFTER_MAX));
     }
 
     #[tokio::test]

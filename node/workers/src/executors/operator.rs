@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorus_node_base::net::retry_after;
 use reqwest::{
     Method, Url,
     header::{CONTENT_TYPE, HeaderMap, HeaderValue},
@@ -35,7 +36,17 @@ pub enum NotTaken {
     Unanswered(String),
     /// The status of the answer is not 2xx.
     #[error("it answered {status}{hint}")]
-    Refused { status: u16, hint: &'static str, body: Bytes },
+    Refused { status: u16, hint: &'static str, body: Bytes, retry_after: Option<Duration> },
+}
+
+impl NotTaken {
+    /// The pause that the receiver asks for before it gets anything else.
+    pub fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Unanswered(_) => None,
+            Self::Refused { retry_after, .. } => *retry_after,
+        }
+    }
 }
 
 impl Default for OperatorClient {
@@ -64,10 +75,11 @@ impl OperatorClient {
         let answer = self.0.send(call).await.map_err(|error| NotTaken::Unanswered(error.to_string()))?;
         let hint =
             if answer.leads_elsewhere() { ", a redirect, which events don't follow: configure the address that it leads to" } else { "" };
+        let retry_after = retry_after::read(&answer.headers, retry_after::OF_RECEIVER_MAX);
         let body = answer.body.unwrap_or_else(|why| format!("(the body of the answer {why})").into());
         match answer.status {
             200..=299 => Ok(body),
-            status => Err(NotTaken::Refused { status, hint, body }),
+            status => Err(NotTaken::Refused { status, hint, body, retry_after }),
         }
     }
 
@@ -135,5 +147,12 @@ mod tests {
         let unanswered = post(&format!("http://{free}/hooks/s3cr3t?token=s3cr3t")).await.unwrap_err();
         assert!(matches!(unanswered, NotTaken::Unanswered(_)), "{unanswered:?}");
         assert!(unanswered.to_string().contains("no connection") && !unanswered.to_string().contains("s3cr3t"), "{unanswered}");
+    }
+
+    #[tokio::test]
+    async fn a_refusal_has_the_pause_that_the_receiver_asks_for() {
+        let stub = Stub::start().await;
+        stub.script(&[(429, "retry-after: 30", "")]);
+        assert_eq!(post(&stub.base()).await.unwrap_err().retry_after(), Some(Duration::from_secs(30)));
     }
 }
