@@ -36,6 +36,9 @@ pub(crate) const NOT_GRPC: &str = "NOT_GRPC";
 /// Reason of an [`ApiError`] that this library creates if it does not trust the certificate of a node.
 pub(crate) const NOT_TRUSTED: &str = "NOT_TRUSTED";
 
+/// Reason of an [`ApiError`] that this library creates if the endpoints belong to different clusters.
+const TWO_CLUSTERS: &str = "TWO_CLUSTERS";
+
 /// Reason of an [`ApiError`] if a request or a value in it is too large.
 const PAYLOAD_TOO_LARGE: &str = "PAYLOAD_TOO_LARGE";
 
@@ -239,6 +242,15 @@ impl ApiError {
              store the data elsewhere, and pass a reference to it"
         );
         Self { code: Code::InvalidArgument, from_transport: false, ..Self::lasting(PAYLOAD_TOO_LARGE, message) }
+    }
+
+    /// The refusal to use endpoints of different clusters. `which` says which endpoint belongs to which cluster.
+    pub(crate) fn two_clusters(which: &str) -> Self {
+        let message = format!(
+            "the endpoints belong to different clusters, so nothing was sent: {which}. Correct the endpoints. If a node was started on an \
+             empty data folder without --join, it has made a cluster of its own: stop it"
+        );
+        Self { code: Code::FailedPrecondition, from_transport: false, ..Self::lasting(TWO_CLUSTERS, message) }
     }
 
     fn lasting(reason: &str, message: String) -> Self {

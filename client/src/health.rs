@@ -1,8 +1,9 @@
-//! Asks a node whether it serves.
+//! Asks a node whether it serves, and to which cluster it belongs.
 
-use std::sync::Arc;
+use std::{error::Error as _, sync::Arc};
 
-use tonic::{Code, Request};
+use quorus_proto::CLUSTER_METADATA;
+use tonic::{Code, Request, metadata::MetadataMap};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
 use crate::{ApiError, endpoint::Node};
@@ -37,4 +38,15 @@ pub(crate) async fn health(node: Arc<Node>) -> Health {
         node.note_answer();
     }
     health
+}
+
+/// The id of a node's cluster. It is empty if the node names none, for example because it has not joined yet. `None` if the
+/// node can't be reached.
+pub(crate) async fn cluster_of(node: Arc<Node>) -> Option<String> {
+    let named = |answer: &MetadataMap| answer.get(CLUSTER_METADATA).and_then(|id| id.to_str().ok()).unwrap_or_default().to_owned();
+    // This request names no cluster, so that a node of any cluster answers it.
+    match HealthClient::new(node.channel()).check(HealthCheckRequest::default()).await {
+        Ok(answer) => Some(named(answer.metadata())),
+        Err(status) => status.source().is_none().then(|| named(status.metadata())),
+    }
 }

@@ -50,6 +50,7 @@ pub mod executors;
 mod health;
 mod ledger;
 mod nodes;
+mod one_cluster;
 mod tls;
 mod worker;
 

@@ -31,6 +31,7 @@ use crate::{
     credential::Credential,
     endpoint::Node,
     health::{Health, health},
+    one_cluster::OneCluster,
     tls,
 };
 
@@ -51,6 +52,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Nodes {
     configured: Vec<Arc<Node>>,
+    one_cluster: OneCluster,
     region: Option<String>,
     view: watch::Sender<Arc<View>>,
     /// Random, so that the clients of a region spread over its nodes.
@@ -126,6 +128,7 @@ impl Nodes {
             view: watch::Sender::new(Arc::new(View::new(Vec::new(), configured.iter().cloned()))),
             spread: if region.is_some() { rand::random() } else { 0 },
             configured,
+            one_cluster: OneCluster::default(),
             region,
             remembered: Mutex::default(),
             learned: Mutex::default(),
@@ -167,6 +170,11 @@ impl Nodes {
     pub(crate) fn note_failure(&self, node: &Node) {
         node.note_failure();
         self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails if the configured endpoints belong to different clusters.
+    pub(crate) async fn check_cluster(&self) -> Result<(), Error> {
+        self.one_cluster.check(&self.configured).await
     }
 
     /// Before the first request: learns which nodes are in the region. Returns at once if there is no

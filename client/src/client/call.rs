@@ -100,7 +100,9 @@ impl Client {
         let begin = Instant::now();
         let deadline = begin + self.inner.options.timeout;
         // If no node answers here, the loop below reports that.
-        let _first = timeout_at(deadline, self.choose_first_node()).await;
+        if let Ok(Err(error)) = timeout_at(deadline, self.choose_first_node()).await {
+            return Answer { result: Err(error), repeated: false, leader: None };
+        }
         let view = self.inner.nodes.view();
         let mut rotation = self.rotation(&view);
         let leader = run.as_ref().and_then(|run| self.inner.leaders.of(run, &view));

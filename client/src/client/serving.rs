@@ -16,6 +16,7 @@ use tokio::{
 
 use super::Client;
 use crate::{
+    Error,
     health::{Health, health},
     nodes::View,
 };
@@ -33,19 +34,20 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 impl Client {
     /// Chooses the first node of a client: one of its region, or else one that serves. Returns false if
     /// there was nothing to choose, because a node has answered already, or there is only one, or no
-    /// health check succeeds in time.
-    pub(super) async fn choose_first_node(&self) -> bool {
+    /// health check succeeds in time. Fails if the endpoints belong to different clusters.
+    pub(super) async fn choose_first_node(&self) -> Result<bool, Error> {
         let nodes = &self.inner.nodes;
+        nodes.check_cluster().await?;
         nodes.learn_first().await;
         nodes.learn_if_due();
         let view = nodes.view();
         if view.nodes.len() < 2 || self.inner.answered.load(Ordering::Relaxed) || view.has_near() {
-            return false;
+            return Ok(false);
         }
         let first = first_serving_of(&view, self.first_in(&view), HEAD_START);
-        let Ok(Some(node)) = timeout(FIRST_CHECK_TIMEOUT, first).await else { return false };
+        let Ok(Some(node)) = timeout(FIRST_CHECK_TIMEOUT, first).await else { return Ok(false) };
         self.note_answer_of(&view, node);
-        true
+        Ok(true)
     }
 
     /// Waits for a node's answer to a request. If the node does not answer while another node

@@ -142,7 +142,7 @@ impl RunWatch {
 
     async fn open(&mut self) -> Result<(), Error> {
         let bound = self.client.options().try_timeout.min(self.patience);
-        let is_chosen = timeout(bound, self.client.choose_first_node()).await.unwrap_or(false);
+        let is_chosen = timeout(bound, self.client.choose_first_node()).await.unwrap_or(Ok(false))?;
         let view = self.client.inner.nodes.view();
         if !Arc::ptr_eq(&view, &self.view) {
             (self.rotation, self.view) = (self.client.rotation(&view), view);

@@ -28,8 +28,8 @@ pub enum WorkerError {
     /// The configuration is not valid.
     #[error("{0}")]
     Invalid(String),
-    /// The address of a node is malformed, or the worker has just started and does not trust the certificate of any
-    /// node.
+    /// The address of a node is malformed. Or the worker has just started, and its endpoints belong to different clusters, or
+    /// it does not trust the certificate of any node.
     #[error(transparent)]
     Endpoint(#[from] Error),
     /// The first node that answered refused the worker, and would refuse it again.
@@ -94,6 +94,7 @@ impl Worker {
     /// running attempts finish for the time of the shutdown grace. After that it releases the
     /// remaining tasks and returns.
     pub async fn run(self, shutdown: impl Future<Output = ()> + Send + 'static) -> Result<(), WorkerError> {
+        self.nodes.check_cluster().await?;
         self.nodes.learn_first().await;
         let view = self.nodes.view();
         // Begin with a random node, so that workers that start together spread over all nodes. Those of

@@ -116,9 +116,9 @@ async fn a_node_without_a_configured_number_is_the_one_of_its_data_folder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_with_endpoints_of_two_clusters_stays_with_the_first_that_answered() {
+async fn a_client_with_endpoints_of_two_clusters_refuses_to_go_on_and_never_changes_its_cluster() {
     let mut own = Cluster::start(1).await;
-    let other = Cluster::start(1).await;
+    let mut other = Cluster::start(1).await;
     for cluster in [&own, &other] {
         apply(&cluster.client(), &chain("chain", 1)).await;
     }
@@ -128,8 +128,18 @@ async fn a_client_with_endpoints_of_two_clusters_stays_with_the_first_that_answe
     let on_retry: OnRetry = Arc::new(move |retrying: &Retrying<'_>| noted.lock().push(retrying.error.message.clone()));
     let options = Options { endpoints, timeout: Duration::from_secs(3), on_retry: Some(on_retry), ..Options::default() };
     let client = Client::new(options).unwrap();
+    // On a busy machine, the second node may answer too late for the first call.
+    let refused = eventually("the client refuses", || async { client.cluster_status().await.err() }).await;
+    assert_eq!(refused.reason(), "TWO_CLUSTERS", "{refused}");
+    let names = format!("{} to cluster {}", other.endpoint_of(1), cluster_id(&other.client()).await);
+    assert!(refused.to_string().contains(&names), "{refused}");
+
+    other.kill(1);
+    let client = Client::new(client.options().clone()).unwrap();
     start(&client, "chain", "before", 0).await;
-    own.stop(1);
+    own.kill(1);
+    other.restart(1);
+    other.ready().await;
     let request = v1::StartRunRequest { workflow: "chain".into(), run_id: "after".into(), ..Default::default() };
     client.start_run(request).await.unwrap_err();
     assert!(refusals.lock().iter().any(|refusal| refusal.contains("its endpoints are of two clusters")), "{refusals:?}");
