@@ -2,7 +2,7 @@
 //!
 //! The flags for settings are built from the table of settings, so that none can be missing: see
 //! [`settings`]. The exit codes are the same in the whole project: 0 ok, 1 error, 2 usage. 2 also
-//! stands for a wrong configuration, and for a data folder of a newer format. `quorusd serve` adds 3
+//! stands for a wrong configuration, and for other errors that a restart can't mend. `quorusd serve` adds 3
 //! for a node that the cluster has removed.
 
 mod admin;

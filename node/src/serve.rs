@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::node;
 
-/// Exit code for a command line, configuration or data folder that is wrong or damaged.
+/// Exit code for errors that a restart can't mend: the command line, a setting, a token or the data folder is wrong or damaged.
 pub(crate) const USAGE: u8 = 2;
 /// Exit code of a node that the cluster has removed. Starting it again does not help.
 const REMOVED: i32 = 3;
@@ -18,6 +18,9 @@ const REMOVED: i32 = 3;
 const DAMAGED: &str = "Data in the data folder are damaged, so a restart does not help. Check the disk. Then let this machine join as a new node: \
                        start it with an empty data folder and --join. If it is the only node, restore a backup. Keep the damaged folder until \
                        `quorus cluster status` shows that all shards are healthy";
+/// What to do if the operating system does not let the node use something.
+const FORBIDDEN: &str = "A restart does not help. Check the path, and that the user of the node may use it. That user must own the data folder \
+                         and all files in it";
 /// Exit code after a second signal, which is what shells report for an interrupted program.
 const INTERRUPTED: i32 = 130;
 
@@ -33,6 +36,8 @@ pub(crate) fn run(config: Config) -> ! {
             let reason = error.downcast_ref::<node::Error>();
             if reason.is_some_and(node::Error::is_damage) {
                 tracing::error!("{error:#}. {DAMAGED}");
+            } else if reason.is_some_and(node::Error::is_forbidden) {
+                tracing::error!("{error:#}. {FORBIDDEN}");
             } else {
                 tracing::error!("{error:#}");
             }
@@ -50,12 +55,13 @@ fn live(config: Config) -> anyhow::Result<()> {
     runtime.block_on(async {
         let shutdown = CancellationToken::new();
         tokio::spawn(stop_on_signal(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, shutdown.clone()));
+        tokio::spawn(ignore_hangups(signal(SignalKind::hangup())?));
         tracing::info!(
             node = config.node.id,
             version = %Version::current(),
             listen = %config.listen,
             http = %config.http_listen,
-            data = %config.node.data_dir.display(),
+            data = %node::absolute(&config.node.data_dir).display(),
             "starts"
         );
         node::run(config, shutdown).await.context("the node stopped")
@@ -85,5 +91,12 @@ async fn stop_on_signal(mut terminate: Signal, mut interrupt: Signal, shutdown: 
             tracing::warn!(signal = name, "stops at once");
             leave(INTERRUPTED);
         }
+    }
+}
+
+/// Keeps SIGHUP from ending the node. Tools send it to ask for a reload, and systemd does not restart a process that it has ended.
+async fn ignore_hangups(mut hangup: Signal) {
+    while hangup.recv().await.is_some() {
+        tracing::info!(signal = "SIGHUP", "goes on: changed settings take effect at the next start, and SIGTERM stops the node");
     }
 }

@@ -1,6 +1,6 @@
 //! Why a node can't start, or stops by itself.
 
-use std::iter::successors;
+use std::{io, iter::successors};
 
 use quorus_node_api::server;
 use quorus_node_base::{
@@ -84,17 +84,45 @@ impl Error {
             matches!(error.downcast_ref::<DiskError>(), Some(DiskError::Damaged { .. } | DiskError::LostWrites { .. }))
                 || matches!(error.downcast_ref::<quorus_raft::Error>(), Some(quorus_raft::Error::Corrupt { .. }))
         };
-        successors(Some(self as &(dyn std::error::Error + 'static)), |error| error.source()).any(is_damage)
+        self.causes().any(is_damage)
     }
 
-    /// True if the configuration or the data folder is the wrong one or damaged, so that the next start would fail in the
-    /// same way.
+    /// True if the operating system does not let the node use a file, a folder or a port.
+    pub fn is_forbidden(&self) -> bool {
+        self.causes().any(|error| match (error.downcast_ref::<io::Error>().map(io::Error::kind), error.downcast_ref::<DiskError>()) {
+            (Some(kind), _) => {
+                matches!(kind, io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::NotADirectory)
+            }
+            // The database reports errors of the operating system only as text.
+            (_, Some(DiskError::Failed { reason, .. })) => {
+                ["Permission denied", "Read-only file system", "Not a directory"].iter().any(|text| reason.contains(*text))
+            }
+            _ => false,
+        })
+    }
+
+    fn causes(&self) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+        successors(Some(self as &(dyn std::error::Error + 'static)), |error| error.source())
+    }
+
+    /// True if the next start would fail in the same way: a setting, a token or the data folder is wrong or damaged, or the
+    /// node lacks a permission.
     pub fn is_final(&self) -> bool {
         let is_wrong = match self {
             Self::NewerFormat { .. } | Self::Bootstrap(_) => true,
-            Self::Identity(error) => matches!(error, IdentityError::OtherNode { .. } | IdentityError::WithoutCluster { .. }),
+            Self::Identity(error) => !matches!(error, IdentityError::Disk(_)),
             Self::Folder(error) => matches!(error, FolderError::OldCopy { .. } | FolderError::OtherCluster { .. }),
-            Self::Join(error) => matches!(error, JoinError::OtherCluster { .. }),
+            Self::Join(error) => matches!(error, JoinError::OtherCluster { .. } | JoinError::Refused { .. }),
+            // A certificate's file that is missing is not among these: the program that writes it may start later than the node.
+            Self::Trust(error) => matches!(
+                error,
+                trust::Error::Token
+                    | trust::Error::TokenFile { .. }
+                    | trust::Error::NoCommonRoot
+                    | trust::Error::Certificate(_)
+                    | trust::Error::Tls(_)
+            ),
+            Self::Traces(error) => matches!(error, traces::Error::File { .. } | traces::Error::Header { .. }),
             Self::Restore(RestoreError::Archive(ArchiveError::Mixed { .. })) => true,
             Self::Restore(error) => matches!(
                 error,
@@ -106,7 +134,7 @@ impl Error {
             ),
             _ => false,
         };
-        is_wrong || self.is_damage()
+        is_wrong || self.is_damage() || self.is_forbidden()
     }
 }
 
@@ -143,5 +171,32 @@ mod tests {
             assert!(error.is_final() && error.is_damage(), "{error:?}");
         }
         assert!(!Error::from(FolderError::Disk(failed)).is_final());
+    }
+
+    #[test]
+    fn a_start_is_not_tried_again_with_a_wrong_token_or_without_a_permission() {
+        let folder = |reason: &str| platform::Error::DataFolder {
+            path: "/data/db".into(),
+            source: DiskError::Failed { operation: "open", reason: reason.to_owned() },
+        };
+        let file = |kind: io::ErrorKind| trust::Error::File { path: "/data/trust/node.pem".into(), source: kind.into() };
+        let finals: [Error; 5] = [
+            trust::Error::Token.into(),
+            trust::Error::TokenFile { path: "/etc/quorus.token".into(), source: io::ErrorKind::NotFound.into() }.into(),
+            JoinError::Refused { address: "node-1:7401".to_owned(), reason: "the join token was used already".to_owned() }.into(),
+            folder("IO error: While open a file for appending: /data/db/LOG: Permission denied").into(),
+            file(io::ErrorKind::ReadOnlyFilesystem).into(),
+        ];
+        for error in finals {
+            assert!(error.is_final() && !error.is_damage(), "{error:?}");
+        }
+        let passing: [Error; 3] = [
+            folder("IO error: While lock file: /data/db/LOCK: Resource temporarily unavailable").into(),
+            file(io::ErrorKind::NotFound).into(),
+            platform::listen_error(([127, 0, 0, 1], 7401).into(), io::ErrorKind::AddrInUse.into()).into(),
+        ];
+        for error in passing {
+            assert!(!error.is_final(), "{error:?}");
+        }
     }
 }

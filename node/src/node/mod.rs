@@ -1,5 +1,6 @@
 //! A node from its start to its end. Begin with [`run_on`] and [`live`].
 //!
+//! - [`notice`]: tells the operator whether this start makes a cluster.
 //! - [`open`]: the data folder, and which node of which cluster this is.
 //! - [`parts`]: builds the parts of the node.
 //! - [`groups`]: opens group 0, and then the replicas of the shards.
@@ -9,6 +10,7 @@
 
 mod error;
 mod groups;
+mod notice;
 mod open;
 mod parts;
 mod record;
@@ -24,13 +26,15 @@ use quorus_node_base::{
     clock::zones,
     config::Config,
     disk_space::DiskSpace,
+    folder::identity::Identity,
     observe::{Http, Readiness},
 };
 use quorus_node_console::Console;
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::Error;
-use self::{open::Opened, parts::Node};
+pub(crate) use self::notice::absolute;
+use self::{notice::Notice, open::Opened, parts::Node};
 use crate::{
     platform,
     platform::{Platform, listen_error},
@@ -57,6 +61,10 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> Result<(), Erro
         .map_err(|source| listen_error(config.http_listen, source))?;
     let Some(space) = DiskSpace::open(config.node.id, &config.node.data_dir, &readiness, &shutdown).await else { return Ok(()) };
     let platform = Platform::of_machine(&config, space, trust)?;
+    let cluster = Identity::stored(&*platform.disk)?.and_then(|own| own.cluster_id).map(|_| platform.trust.security());
+    if let Some(notice) = Notice::of(&config, cluster) {
+        notice.log();
+    }
     zones::use_machine();
     run_on(platform, config, readiness, HttpParts { hooks, guard, console }, shutdown).await
 }

@@ -64,6 +64,8 @@ pub struct Config {
     pub tls: Option<Files>,
     /// How many nodes make a new cluster: all peers, or 0 to never make one.
     pub bootstrap_expect: usize,
+    /// True if a setting asks for a new cluster. A node without `join` and `peers` makes one on a new data folder in any case.
+    pub asks_for_cluster: bool,
     /// How many nodes a new cluster must have before runs can begin.
     pub nodes: usize,
     /// The backup from which a new cluster is made; `None` if it begins empty.
@@ -244,6 +246,7 @@ impl Config {
             insecure: false,
             tls: None,
             bootstrap_expect: 1,
+            asks_for_cluster: false,
             nodes: 1,
             restore: None,
             allow_unverified_approvals: false,

@@ -151,6 +151,7 @@ impl Reader {
             insecure: self.value("insecure", value::switch),
             tls: self.tls(),
             bootstrap_expect,
+            asks_for_cluster: init || (!alone && bootstrap_expect > 0),
             nodes,
             restore: self.restore(init),
             allow_unverified_approvals: self.value("unverified_approvals", |text| choice("unverified_approvals", text)) == "allow",

@@ -75,7 +75,8 @@ fn what_is_printed_as_a_file_says_the_same() {
     let printed = print::toml(&resolved);
     let (again, problems) = from_file(&printed);
     assert_eq!(problems, [], "{printed}");
-    assert_eq!(resolve([again], Vec::new()).unwrap().config, resolved.config, "{printed}");
+    // The printed file also has the defaults.
+    assert_eq!(Config { shards_are_given: false, ..resolve([again], Vec::new()).unwrap().config }, resolved.config, "{printed}");
     let json: serde_json::Value = serde_json::from_str(&print::json(&resolved)).unwrap();
     assert_eq!(json["peers"]["value"]["3"], "c.example.org:7401");
     assert_eq!(json["node.id"]["value"], 2);

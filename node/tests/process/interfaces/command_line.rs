@@ -6,6 +6,11 @@ use std::{
     process::{Command, Output},
 };
 
+use crate::{
+    examples::scenarios::Running,
+    harness::{Port, eventually},
+};
+
 /// Runs `quorusd` with these arguments and only these environment variables.
 fn quorusd(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorusd")).args(arguments).env_clear().envs(environment.iter().copied()).output().unwrap()
@@ -55,6 +60,25 @@ fn a_node_that_cannot_start_says_why_and_fails() {
     let last: serde_json::Value = serde_json::from_str(text(&output.stderr).lines().last().unwrap()).unwrap();
     assert_eq!(last["level"], "ERROR");
     assert!(last["message"].as_str().unwrap().contains(&address), "{last}");
+}
+
+#[tokio::test]
+async fn a_node_starts_whatever_it_inherits_says_that_it_makes_a_cluster_and_survives_a_hangup() {
+    let (folder, grpc, http) = (tempfile::tempdir().unwrap(), Port::reserve(), Port::reserve());
+    let (listen, http_listen) = (format!("127.0.0.1:{}", grpc.number), format!("127.0.0.1:{}", http.number));
+    let log = folder.path().join("log");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorusd"));
+    command.args(["serve", "--shards", "1", "--listen", &listen, "--http-listen", &http_listen]).current_dir(folder.path()).env_clear();
+    command.env("OTEL_EXPORTER_OTLP_ENDPOINT", "127.0.0.1:4317").env("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc");
+    let mut node = Running(command.stderr(fs::File::create(&log).unwrap()).spawn().unwrap());
+    let has = |part: &str| fs::read_to_string(&log).unwrap().contains(part);
+    eventually("the node is ready", || async { has("\"ready\"").then_some(()) }).await;
+    let data = folder.path().canonicalize().unwrap().join("quorus-data");
+    assert!(has("OTEL_EXPORTER_OTLP_ENDPOINT: is ignored") && has(&format!("NEW CLUSTER, because the data folder {}", data.display())));
+
+    assert!(Command::new("sh").args(["-c", &format!("kill -HUP {}", node.0.id())]).status().unwrap().success());
+    eventually("the node tells of the signal", || async { has("SIGHUP").then_some(()) }).await;
+    assert!(node.0.try_wait().unwrap().is_none());
 }
 
 #[test]

@@ -94,7 +94,8 @@ async fn a_secure_cluster_refuses_plaintext_strangers_and_used_tokens() {
     }
 
     cluster.begin_to_join(4);
-    let log = cluster.gave_up(4).await;
+    assert_eq!(cluster.ended(4), Some(2), "nobody should start it again");
+    let log = cluster.log(4);
     assert!(log.contains("the join token was used already"), "{log}");
     cluster.forget(4);
 
