@@ -123,7 +123,7 @@ pub(crate) fn expired_token() -> Option<String> {
     let (token, place, remedy) = if variable == "QUORUS_KEY" {
         (value, variable.to_owned(), "if a command outlasts its token, name a file with the token in QUORUS_KEY_FILE, and replace it")
     } else {
-        (std::fs::read_to_string(&value).ok()?, value, "replace the file")
+        (quorus_secrets::read_text(value.as_ref()).ok()?, value, "replace the file")
     };
     (expiry(&token)? <= SystemTime::now()).then(|| format!("the token in {place} has expired: {remedy} before each token expires"))
 }

@@ -38,7 +38,7 @@ impl Trust {
             let Some(store) = self.0.store.as_ref().filter(|_| self.0.files.is_none()) else { return Ok(None) };
             return Ok(roots.zip(store.read("ca.key")?).and_then(|(roots, key)| KeptRoot::of(roots, &key)));
         };
-        let key = std::fs::read_to_string(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
+        let key = quorus_secrets::read_text(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
         let kept = roots.and_then(|roots| KeptRoot::of(roots, &key));
         kept.map(Some).ok_or_else(|| Error::OtherRootKey(path.to_owned()))
     }
