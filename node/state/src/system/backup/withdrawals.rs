@@ -77,9 +77,14 @@ fn common_issuer(before: &TokenIssuer, later: &TokenIssuer) -> Option<TokenIssue
     fn of(issuer: &TokenIssuer) -> BTreeSet<Right<'_>> {
         issuer.rules.iter().flat_map(|rule| rights(&rule.when, &rule.roles, &rule.namespaces)).collect()
     }
-    // Scopes and the client secret only serve to get a token.
-    let checks =
-        |issuer: &TokenIssuer| TokenIssuer { rules: Vec::new(), scopes: Vec::new(), client_secret: String::new(), ..issuer.clone() };
+    // Scopes and the client secrets only serve to get a token.
+    let checks = |issuer: &TokenIssuer| TokenIssuer {
+        rules: Vec::new(),
+        scopes: Vec::new(),
+        client_secret: String::new(),
+        console_client_secret: String::new(),
+        ..issuer.clone()
+    };
     if checks(before) != checks(later) {
         return None;
     }
