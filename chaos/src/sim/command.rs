@@ -14,6 +14,7 @@ use anyhow::Context as _;
 use tokio::process::Command;
 
 use super::{
+    features::Features,
     formats, regressions,
     seed::{self, Outcome, SeedOptions},
     shrink,
@@ -37,7 +38,7 @@ pub struct Args {
     #[arg(long, default_value_t = 5.0)]
     minutes: f64,
     /// Runs the recorded seeds, each with its recorded minutes
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "faults"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "faults", "features"])]
     regressions: bool,
     /// Number of concurrent simulations [default: one per processor]
     #[arg(long)]
@@ -49,6 +50,10 @@ pub struct Args {
     /// none
     #[arg(long)]
     faults: Option<String>,
+    /// Gives every seed these features in place of those that it chooses, for example
+    /// regions,addresses; an empty text means none
+    #[arg(long)]
+    features: Option<Features>,
     /// Does not look for fewer faults with which a failing seed still fails
     #[arg(long)]
     no_shrink: bool,
@@ -86,6 +91,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             seed: args.seed,
             turmoil: Duration::from_secs_f64(args.minutes * 60.0),
             only: args.faults.as_deref().map(numbers).transpose()?,
+            features: args.features.unwrap_or_else(|| Features::of_seed(args.seed)),
             lying_disks: args.lying_disks,
             results: args.results,
         };
@@ -153,6 +159,9 @@ async fn one(args: &Args, faults: Option<String>) -> anyhow::Result<Outcome> {
     command.env(formats::VARIABLE, folder.path().join("quiet"));
     if let Some(faults) = faults {
         command.args(["--faults", &faults]);
+    }
+    if let Some(features) = &args.features {
+        command.args(["--features", &features.to_string()]);
     }
     if args.lying_disks {
         command.arg("--lying-disks");
@@ -231,7 +240,13 @@ fn joined(faults: &[u64]) -> String {
 fn again(args: &Args, faults: &[u64]) -> String {
     let seed = args.seed;
     let results = Path::new("results");
-    format!("quorus-chaos sim --seed {seed} --minutes {} --faults '{}' --results {}", args.minutes, joined(faults), results.display())
+    let features = args.features.as_ref().map(|features| format!(" --features '{features}'")).unwrap_or_default();
+    format!(
+        "quorus-chaos sim --seed {seed} --minutes {}{features} --faults '{}' --results {}",
+        args.minutes,
+        joined(faults),
+        results.display()
+    )
 }
 
 fn line(outcome: &Outcome) -> String {

@@ -7,7 +7,7 @@
 //! - `seed`: runs one seed from the start of the cluster to the verdict. `shrink` looks for fewer
 //!   faults with which a failing seed still fails.
 //! - `scene` and `plan`: the configuration and the faults that a seed draws before the run begins.
-//!   `dice`: the random numbers for that.
+//!   `dice`: the random numbers for that. `features`: what only some seeds have.
 //! - `world`: the simulated hosts. `net`, `links`, `node` and `chance` give them a network, disks,
 //!   clocks and random numbers. `nemesis` injects the planned faults. `formats` lets some clusters
 //!   begin with the first format of stored data.
@@ -31,6 +31,7 @@ mod chance;
 mod changes;
 mod crowd;
 mod dice;
+mod features;
 mod formats;
 mod harvest;
 mod links;

@@ -14,6 +14,7 @@ use quorus_node_base::config::{Config, Raft};
 use super::{
     crowd,
     dice::Dice,
+    features::Features,
     formats,
     members::Members,
     net, operator,
@@ -28,6 +29,8 @@ pub(super) struct Scene {
     pub(super) seed: u64,
     /// How long faults and load last.
     pub(super) turmoil: Duration,
+    /// The optional features of the run.
+    pub(super) features: Features,
     /// Number of nodes that make the cluster; their ids begin with 1.
     pub(super) nodes: u64,
     /// How the members of the cluster can change. None if they don't.
@@ -76,8 +79,14 @@ pub(super) const OFFSET_MAX_MS: i64 = 240;
 pub(super) const CLOCK_BOUND_MS: u64 = 500;
 
 impl Scene {
-    /// Draws the configuration of a seed.
+    /// Draws the configuration of a seed, with the features that the seed chooses.
+    #[cfg(test)]
     pub(super) fn draw(seed: u64, turmoil: Duration) -> Self {
+        Self::with(seed, turmoil, Features::of_seed(seed))
+    }
+
+    /// Draws the configuration of a seed with these features.
+    pub(super) fn with(seed: u64, turmoil: Duration, features: Features) -> Self {
         let mut dice = Dice::new(seed, "scene");
         let gentle = dice.percent(40);
         let nodes = if dice.percent(75) { 3 } else { 5 };
@@ -88,6 +97,7 @@ impl Scene {
         let mut scene = Self {
             seed,
             turmoil,
+            features,
             nodes,
             members: Members::draw(seed),
             workers: dice.between(2, 3),

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     chance, crowd,
+    features::Features,
     formats::HiddenFormats,
     harvest::{self, ReplicaState},
     nemesis::Nemesis,
@@ -38,6 +39,8 @@ pub(super) struct SeedOptions {
     pub(super) turmoil: Duration,
     /// Injects only the faults with these numbers. None injects all.
     pub(super) only: Option<Vec<u64>>,
+    /// The optional features of the run.
+    pub(super) features: Features,
     /// True if disks report a sync without doing it. A useful simulation must notice that.
     pub(super) lying_disks: bool,
     /// Folder for the evidence and the log. None if nothing is written.
@@ -103,13 +106,16 @@ pub(super) fn run(wanted: SeedOptions) -> anyhow::Result<Outcome> {
 
 fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     let story = Story::default();
-    let mut scene = Scene::draw(wanted.seed, wanted.turmoil);
+    let mut scene = Scene::with(wanted.seed, wanted.turmoil, wanted.features.clone());
     let random = Random::draw(&scene, &story)?.map(Arc::new);
     scene.driven = random.is_some();
     let scene = Arc::new(scene);
     let mut described = describe(&scene);
     if let Some(random) = &random {
         described.push_str(&format!("; {random}"));
+    }
+    if scene.features != Features::default() {
+        described.push_str(&format!("; with {}", scene.features));
     }
     story.note(&described);
     for fault in &scene.faults {
@@ -165,6 +171,7 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     }
     outcome.unknown.extend(judged.reasons.iter().cloned());
     outcome.seen = seen::count(&evidence, &judged.coverage);
+    outcome.seen.extend(scene.features.seen());
     if let Some(activated) = hidden.activated(&world)? {
         outcome.seen.insert("formats.activated".to_owned(), u64::from(activated));
     }

@@ -67,7 +67,7 @@ fn a_disk_that_lies_about_its_syncs_is_caught_when_all_power_fails() {
 
 #[test]
 fn what_makes_no_sense_is_refused_with_a_reason() {
-    for arguments in [&["--minutes", "0"][..], &["--minutes", "NaN"], &["--here", "--faults", "1,x"]] {
+    for arguments in [&["--minutes", "0"][..], &["--minutes", "NaN"], &["--here", "--faults", "1,x"], &["--features", "x"]] {
         assert_eq!(sim(arguments), (String::new(), Some(2)), "{arguments:?}");
     }
 }
