@@ -66,6 +66,7 @@ struct Progress {
 /// core has ended.
 fn check(group: &GroupInner, raft: &Raft, snapshot: Option<LogId>) -> Option<Plan> {
     group.state().outbox().drop_expired();
+    group.state().drop_abandoned();
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     metrics.running_state.as_ref().ok()?;

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How long the view is kept after a transfer broke. Meanwhile RocksDB can't remove old data.
-const KEPT_FOR: Duration = Duration::from_secs(300);
+pub(super) const KEPT_FOR: Duration = Duration::from_secs(300);
 
 /// How long the log is kept for a replica that has just installed a snapshot. By then openraft knows
 /// that the replica continues after the snapshot.

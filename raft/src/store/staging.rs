@@ -2,7 +2,7 @@
 //! [`super::installation`] replaces the state by it.
 //!
 //! If a transfer breaks, the staged chunks stay, and the next transfer of the same snapshot can
-//! continue after them.
+//! continue after them. They are dropped when the sender has given up that snapshot, too.
 //!
 //! Invariant: the staged data are exactly the chunks that [`Staged`] counts. The last ones may still be
 //! in memory. Only one [`Arrival`] at a time adds to them, and nothing else removes them while it
@@ -13,9 +13,12 @@ use std::{ops::ControlFlow, sync::Arc};
 use bytes::{BufMut, Bytes, BytesMut};
 use quorus_proto::peer::RaftSnapshotEnd;
 use sha2::{Digest, Sha256};
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::{
+    sync::{Mutex, OwnedMutexGuard},
+    time::Instant,
+};
 
-use super::{StoreError, loading::Loading, snapshot::read_chunk};
+use super::{StoreError, loading::Loading, outgoing::KEPT_FOR, snapshot::read_chunk};
 use crate::{
     GroupId,
     disk::{Batch, Disk, DiskError, Durability, Order, Table},
@@ -79,6 +82,8 @@ pub(crate) struct Staged {
     contents: Contents,
     /// The last rows, which are not on disk yet.
     rows: Loading,
+    /// When the last chunk arrived. `None` before the first one, and once the installation has begun.
+    arrived_at: Option<Instant>,
     /// True if the replica is being deleted. Then nothing may be staged any more.
     closed: bool,
 }
@@ -92,6 +97,11 @@ impl Staged {
     /// Number, length and digest of the chunks that are staged of a snapshot.
     pub(super) fn of(&self, snapshot: u64) -> RaftSnapshotEnd {
         if self.snapshot == snapshot { self.contents.seal() } else { Contents::default().seal() }
+    }
+
+    /// True if chunks are staged, and their sender does not keep the rest of the snapshot any more.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.arrived_at.is_some_and(|at| at.elapsed() >= KEPT_FOR)
     }
 }
 
@@ -135,6 +145,7 @@ impl Arrival {
 
     /// Adds a chunk to the staging area.
     pub(super) fn stage(&mut self, group: GroupId, disk: &dyn Disk, chunk: Bytes) -> Result<(), StoreError> {
+        self.staged.arrived_at = Some(Instant::now());
         // If this fails half-way, no other transfer may continue after it.
         let snapshot = std::mem::take(&mut self.staged.snapshot);
         self.staged.contents.add(&chunk);
@@ -186,4 +197,55 @@ pub(super) fn remove_state(group: GroupId, disk: &dyn Disk, batch: &mut Batch) -
         batch.delete_range(Table::State, from, to);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{advance, pause, resume, sleep, timeout};
+
+    use super::*;
+    use crate::{
+        disk::MemoryDisk,
+        testing::{GROUP, open},
+    };
+
+    /// A chunk with one row.
+    fn chunk(key: u8, value_bytes: u32) -> Bytes {
+        let mut chunk = BytesMut::new();
+        chunk.put_u32(1);
+        chunk.put_u32(value_bytes);
+        chunk.put_u8(key);
+        chunk.put_bytes(0, value_bytes as usize);
+        chunk.freeze()
+    }
+
+    #[tokio::test]
+    async fn a_broken_transfer_that_nobody_continues_leaves_nothing_in_memory_or_on_disk() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let (host, group) = open(&disk).await;
+        let state = group.inner().state();
+        let mut arrival = state.receive(1).unwrap().unwrap();
+        state.stage(&mut arrival, chunk(1, 300 << 10)).await.unwrap();
+        state.stage(&mut arrival, chunk(2, 10)).await.unwrap();
+        drop(arrival);
+        let is_on_disk = |key: u8| disk.get(Table::State, &with_prefix(keys::staging(GROUP).to_be_bytes(), &[key])).unwrap().is_some();
+        state.drop_abandoned();
+        assert_eq!((state.staged(1).unwrap().chunks, [1, 2].map(is_on_disk)), (2, [true, false]), "the sender may still continue");
+
+        pause();
+        advance(KEPT_FOR).await;
+        resume();
+        let dropped = async {
+            while state.staged(1).unwrap().chunks > 0 {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(KEPT_FOR / 10, dropped).await.expect("the chunks are dropped");
+        // This would write a row that is still in memory.
+        state.staging_lock.try_lock().unwrap().rows.write(&*disk).unwrap();
+        assert_eq!([1, 2].map(is_on_disk), [false, false]);
+        host.shutdown().await;
+    }
 }

@@ -135,6 +135,14 @@ impl StateShared {
         self.staging_lock.try_lock().ok().map(|staged| staged.of(snapshot))
     }
 
+    /// Drops the chunks of a broken transfer that can't be continued any more. Must be called regularly.
+    pub(crate) fn drop_abandoned(&self) {
+        if self.staging_lock.try_lock().is_ok_and(|staged| staged.is_abandoned()) {
+            // A new arrival empties the staging area. If the disk fails, the alarm has the reason.
+            let _empty = self.receive(0);
+        }
+    }
+
     /// Stages a chunk of an arriving snapshot. Returns when the next one may follow.
     pub(crate) async fn stage(&self, arrival: &mut Arrival, chunk: Bytes) -> Result<(), StoreError> {
         let bytes = chunk.len();
