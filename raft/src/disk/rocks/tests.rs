@@ -84,6 +84,22 @@ fn loaded_rows_survive_a_crash_that_loses_earlier_writes_and_need_no_merge() {
 }
 
 #[test]
+fn loaded_rows_are_copied_if_the_file_system_refuses_a_hard_link() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = open(folder.path()).unwrap();
+    // A hard link to a name that exists fails, as each one does on FAT. A copy overwrites the file.
+    let taken: Vec<_> = (1..100).map(|number| folder.path().join(format!("{number:06}.sst"))).collect();
+    taken.iter().for_each(|path| drop(File::create_new(path).unwrap()));
+    let mut batch = Batch::new();
+    batch.put(Table::State, "key", "value");
+    disk.load(batch).unwrap();
+    let copies = taken.iter().filter(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0)).count();
+    assert_eq!((copies, folder.path().join("LOADING-0").exists()), (1, false));
+    drop(disk);
+    assert_eq!(open(folder.path()).unwrap().get(Table::State, b"key").unwrap(), Some(Bytes::from("value")));
+}
+
+#[test]
 fn a_table_file_that_a_killed_process_did_not_finish_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let unfinished = folder.path().join("LOADING-0");
