@@ -324,7 +324,7 @@ impl Dispatcher {
 
     // --- Called by the ticker.
 
-    /// Sends requests for overdue leases and expired tasks, tells gateways how many tasks wait, and
+    /// Sends requests for overdue leases, undelivered tasks and expired tasks, tells gateways how many tasks wait, and
     /// matches waiting tasks with free workers.
     pub(super) fn tick(&self) {
         let wall = self.inner.clock.now();
@@ -340,8 +340,13 @@ impl Dispatcher {
                     Overdue::Attempt => Command::AttemptTimeout { attempt },
                     Overdue::Heartbeat => Command::HeartbeatTimeout { attempt },
                 };
-                requests.push((name, Ask::Command(command)));
+                // Without a quorum nothing can be decided, and requests would pile up. Overdue leases
+                // stay in the tables, and are found again later.
+                if self.has_quorum(name.shard) {
+                    requests.push((name, Ask::Command(command)));
+                }
             }
+            requests.extend(tables.take_redeliveries(|shard| self.has_quorum(shard)));
             expired = tables.waiting.expired(wall);
             self.bring_back(&mut tables);
             tables.announce();
@@ -366,13 +371,13 @@ impl Dispatcher {
         self.inner.times.election_max * 8
     }
 
+    /// True if this node leads the shard, and a quorum has acknowledged that lately.
+    pub(super) fn has_quorum(&self, shard: u32) -> bool {
+        self.inner.shards.get(shard).is_some_and(|led| led.has_quorum(self.inner.times.election_max))
+    }
+
     pub(super) fn send_all(&self, requests: Vec<(LeaseName, Ask)>) {
         for (name, ask) in requests {
-            // Without a quorum nothing can be decided, and requests would pile up. Overdue leases
-            // stay in the tables, and are found again later.
-            if !self.inner.shards.get(name.shard).is_some_and(|led| led.has_quorum(self.inner.times.election_max)) {
-                continue;
-            }
             let request = Request { uid: Some(name.uid), ask, credit: None, reply: Reply::nobody(), permit: None };
             self.inner.shards.deliver(name.shard, &name.key, request);
         }

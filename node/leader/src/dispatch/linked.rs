@@ -13,7 +13,7 @@ use super::{
     may_serve,
     tables::{Link, demand, send},
 };
-use crate::mailboxes::{Ask, SessionKey};
+use crate::mailboxes::SessionKey;
 
 /// How to handle an outcome that a worker reports.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,7 +72,7 @@ impl Dispatcher {
     /// this leader knows.
     ///
     /// The leases of the same worker process are renewed if the worker holds them; otherwise their
-    /// tasks are delivered again.
+    /// tasks are delivered again, as soon as their shard has a quorum.
     ///
     /// Leases of another process with the same worker name are not given up yet. The session does not prove that the
     /// other process has ended: a gateway may still report the stream of a process that died, after its successor has
@@ -81,8 +81,7 @@ impl Dispatcher {
     /// [`super::Sessions::replaces`].
     pub(super) fn session_opened(&self, key: SessionKey, session: Session, held: &[LeaseName], only_shard: u32) {
         let wall = self.inner.clock.now();
-        let mut requests = Vec::new();
-        {
+        let requests = {
             let mut tables = self.inner.tables.lock();
             let (worker, labels) = (session.worker.clone(), session.labels.clone());
             if labels.contains_key(NAMESPACES) {
@@ -106,11 +105,11 @@ impl Dispatcher {
                 } else if held.contains(name) {
                     tables.leases.renew(name.uid, &name.attempt, key, self.inner.times.lease, wall);
                 } else if lease.session != Some(key) {
-                    let (step, token) = (name.attempt.step.clone(), name.attempt.token);
-                    requests.push((name.clone(), Ask::Redeliver { step, token, session: key }));
+                    tables.undelivered.insert((name.uid, name.attempt.step.clone()), (name.clone(), key));
                 }
             }
-        }
+            tables.take_redeliveries(|shard| self.has_quorum(shard))
+        };
         self.send_all(requests);
     }
 
@@ -210,7 +209,7 @@ mod tests {
     use super::*;
     use crate::{
         dispatch::{LeaseEntry, SubQueue, Times, serve_link},
-        mailboxes::LedShards,
+        mailboxes::{Ask, LedShards},
     };
 
     fn dispatcher() -> Dispatcher {
@@ -300,6 +299,27 @@ mod tests {
         assert_eq!(LeaseName::decode(&cancel.lease), Some(name("s")));
         let tables = dispatcher.inner.tables.lock();
         assert_eq!(tables.leases.get(RunUid(1), &name("s").attempt).unwrap().session, None, "the lease does not move to the new session");
+    }
+
+    /// The dispatcher of these tests has a quorum for no shard.
+    #[tokio::test]
+    async fn a_task_that_its_worker_lacks_is_asked_for_once_the_shard_has_a_quorum_again() {
+        let dispatcher = dispatcher();
+        for step in ["arrives", "ends", "lost"] {
+            lease(&dispatcher, step, "i");
+        }
+        let (_requests, _responses) = link(&dispatcher, 2);
+        links(&dispatcher).await;
+        dispatcher.tick();
+        let here = SessionKey { link: 0, session: 1 };
+        dispatcher.renew(here, &[name("arrives")]);
+        dispatcher.closed(RunUid(1), &"ends".into());
+
+        let mut tables = dispatcher.inner.tables.lock();
+        let asked = tables.take_redeliveries(|_| true);
+        let [(lease, Ask::Redeliver { session, .. })] = &asked[..] else { panic!("{} requests", asked.len()) };
+        assert_eq!((lease, *session), (&name("lost"), here));
+        assert!(tables.undelivered.is_empty());
     }
 
     /// Two live processes share a worker name. Neither may take an attempt away from the other by

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use quorus_engine::{RunUid, StepId};
 use quorus_node_base::observe::names;
 use quorus_node_state::{limits::LimitRules, system::FlowState};
 use quorus_proto::{
@@ -14,13 +15,16 @@ use tokio_util::sync::CancellationToken;
 use super::{
     LeaseEntry, LeaseName, Leases, LinkSender, Sessions, SubQueue, Waiting, WaitingTask, bound, permits::Permits, sub_queue::in_namespace,
 };
-use crate::mailboxes::SessionKey;
+use crate::mailboxes::{Ask, SessionKey};
 
 #[derive(Default)]
 pub(super) struct Tables {
     pub(super) sessions: Sessions,
     pub(super) waiting: Waiting,
     pub(super) leases: Leases,
+    /// Leases whose tasks have not reached their workers, with the sessions to push them to. They wait here while their
+    /// shards have no quorum.
+    pub(super) undelivered: BTreeMap<(RunUid, StepId), (LeaseName, SessionKey)>,
     pub(super) permits: Permits,
     pub(super) links: BTreeMap<u64, Link>,
     /// The number of waiting tasks in the last message to the gateways, by sub-queue. Zeros are left out.
@@ -101,6 +105,24 @@ impl Tables {
         self.sessions.close_link(link);
         self.leases.detach_link(link);
         self.links.remove(&link)
+    }
+
+    /// Takes the undelivered tasks of the shards that have a quorum, as requests to their runs. Forgets those whose lease
+    /// or session has ended, and those that have arrived meanwhile.
+    pub(super) fn take_redeliveries(&mut self, has_quorum: impl Fn(u32) -> bool) -> Vec<(LeaseName, Ask)> {
+        let mut requests = Vec::new();
+        self.undelivered.retain(|_, (name, session)| {
+            let is_missing = self.leases.get(name.uid, &name.attempt).is_some_and(|lease| lease.session != Some(*session));
+            if !is_missing || self.sessions.get(*session).is_none() {
+                return false;
+            }
+            if !has_quorum(name.shard) {
+                return true;
+            }
+            requests.push((name.clone(), Ask::Redeliver { step: name.attempt.step.clone(), token: name.attempt.token, session: *session }));
+            false
+        });
+        requests
     }
 
     /// Tells a worker to stop an attempt at once, because its lease has ended.
