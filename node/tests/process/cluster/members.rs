@@ -47,6 +47,12 @@ async fn fewest_replicas(client: &Client, leaves: u64) -> usize {
     fewest.get()
 }
 
+/// Replaces a node that is down, and waits until it has left the cluster.
+pub async fn replace(client: &Client, node: u64) {
+    eventually("the node may be replaced", || async { change(client, node, NodeChange::Replace).await.ok() }).await;
+    fewest_replicas(client, node).await;
+}
+
 /// Starts runs of a workflow of one step.
 async fn start_runs(cluster: &Cluster, revision: u64, names: impl IntoIterator<Item = String>) {
     for run in names {
@@ -270,9 +276,20 @@ async fn a_node_that_was_replaced_before_it_had_any_state_is_not_added_again() {
     let client = cluster.client_of(1);
     cluster.begin_to_join(4);
     assert_eq!(cluster.crashed().await, 4);
-    eventually("node 4 may be replaced", || async { change(&client, 4, NodeChange::Replace).await.ok() }).await;
-    fewest_replicas(&client, 4).await;
 
+    // Another cluster does not add it either.
+    let other = Cluster::start(1).await;
+    cluster.set("QUORUS_JOIN", other.endpoint_of(1).trim_start_matches("http://"));
+    cluster.restart(4);
+    assert_eq!(cluster.ended(4), Some(2), "{}", cluster.log(4));
+    let status = other.client().cluster_status().await.unwrap();
+    assert!(cluster.log(4).contains(&format!("is a node of cluster {}", status.cluster_id)), "{}", cluster.log(4));
+    assert_eq!(status.nodes.len(), 1);
+    drop(other);
+
+    replace(&client, 4).await;
+    let first = cluster.endpoint_of(1);
+    cluster.set("QUORUS_JOIN", first.trim_start_matches("http://"));
     cluster.restart(4);
     assert_eq!(cluster.ended(4), Some(3), "{}", cluster.log(4));
     assert!(cluster.log(4).contains("the cluster has removed node 4"));

@@ -10,7 +10,7 @@ use quorus_client::{Client, Options, Output, TaskContext, Tls, Worker, exit_code
 use quorus_proto::v1::{self, Security};
 use tonic::transport::Endpoint;
 
-use crate::{examples::scenarios::Running, harness::*, security::matrix::lets_in};
+use crate::{cluster::members::replace, examples::scenarios::Running, harness::*, security::matrix::lets_in};
 
 /// Makes a key for workers.
 async fn worker_key(cluster: &Cluster) -> String {
@@ -106,6 +106,20 @@ async fn a_secure_cluster_refuses_plaintext_strangers_and_used_tokens() {
     cluster.begin_to_join(5);
     let log = cluster.gave_up(5).await;
     assert!(log.contains("it is not trusted"), "{log}");
+    cluster.forget(5);
+
+    // This process becomes node 4, and is replaced before it has any state. Its certificate and its token don't add it again.
+    let client = cluster.secure_client();
+    let token = client.create_join_token(v1::CreateJoinTokenRequest { uses: 2, ..Default::default() }).await.unwrap().token;
+    cluster.set("QUORUS_JOIN_TOKEN", &token);
+    cluster.set("QUORUS_CRASH_AT", &format!("joined@{}", folder.path().join("died").display()));
+    cluster.begin_to_join(6);
+    assert_eq!(cluster.crashed().await, 6);
+    replace(&client, 4).await;
+    cluster.restart(6);
+    assert_eq!(cluster.ended(6), Some(3), "{}", cluster.log(6));
+    assert!(cluster.log(6).contains("the cluster has removed node 4"), "{}", cluster.log(6));
+    eventually("the cluster has three nodes", || async { (client.cluster_status().await.ok()?.nodes.len() == 3).then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
