@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::disk::Disk as _;
 
 use super::{
     changes::Changes,
+    harvest,
     links::Effect,
     net,
     plan::{CLOCK_JUMP, FaultKind, Planned, Target},
@@ -91,7 +93,8 @@ impl Nemesis {
     }
 
     fn begin(&mut self, world: &mut World, planned: &Planned) {
-        let leaders = world.leaders();
+        let mut leaders = world.leaders();
+        leaders.extend(harvest::system_leader(world).and_then(|node| Some((SYSTEM_GROUP, world.machine_of(node)?))));
         let begun = carry_out(world, &mut self.changes, planned, &leaders);
         let kind = planned.what.kind();
         match begun {

@@ -26,8 +26,8 @@ pub(super) struct Planned {
 pub(super) enum Target {
     /// The node on this machine, which is one of the first.
     Node(u64),
-    /// The node that leads this shard when the fault begins. If no leader is known, as for
-    /// group 0, the number of the fault selects a node.
+    /// The node that leads this shard, or group 0, when the fault begins. If no leader is known,
+    /// the number of the fault selects a node.
     Leader(u32),
 }
 
