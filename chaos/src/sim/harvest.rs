@@ -51,7 +51,7 @@ pub(super) fn standing(disk: &Arc<dyn Disk>, shard: u32) -> anyhow::Result<Optio
 /// the same export that operators get.
 pub(super) fn replicas(world: &World) -> anyhow::Result<Vec<Replica>> {
     let mut replicas = Vec::new();
-    let record = if world.scene.members.is_some() { world.record()? } else { None };
+    let record = if world.scene.moves_replicas() { world.record()? } else { None };
     for machine in world.inhabited() {
         let node = machine.number;
         for shard in 0..=world.scene.shards {

@@ -8,6 +8,8 @@ use std::{collections::BTreeMap, time::Duration};
 /// What a fault does to the messages from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effect {
+    /// Messages take this much longer than others, because the hosts are in different regions.
+    Far(Duration),
     /// Messages take this long.
     Slow(Duration),
     /// Messages are delivered when the fault is over.
@@ -15,6 +17,9 @@ pub(super) enum Effect {
     /// Messages are lost.
     Cut,
 }
+
+/// The number under which effects are set that last for the whole run. No fault has it.
+pub(super) const PERMANENT: u64 = 0;
 
 /// One direction of a link: from host, to host.
 pub(super) type Direction = (String, String);
@@ -67,16 +72,17 @@ fn change(simulation: &turmoil::Sim<'_>, pair: &Direction, was: [Option<Effect>;
         simulation.release(a, b);
     }
     simulation.repair(a, b);
-    let slow = |effects: [Option<Effect>; 2]| {
-        effects.into_iter().flatten().find_map(|effect| if let Effect::Slow(by) = effect { Some(by) } else { None })
+    // The shortest and the longest latency, if they are not the usual ones.
+    let latency = |effects: [Option<Effect>; 2]| {
+        effects.into_iter().flatten().find_map(|effect| match effect {
+            Effect::Far(by) => Some((by, by + latency_max)),
+            Effect::Slow(by) => Some((by, by)),
+            Effect::Hold | Effect::Cut => None,
+        })
     };
-    match (slow(was), slow(wanted)) {
-        (_, Some(by)) => simulation.set_link_latency(a, b, by),
-        (Some(_), None) => {
-            simulation.set_link_latency(a, b, Duration::from_millis(1));
-            simulation.set_link_max_message_latency(a, b, latency_max);
-        }
-        (None, None) => {}
+    if let Some((least, most)) = latency(wanted).or(latency(was).map(|_| (Duration::from_millis(1), latency_max))) {
+        simulation.set_link_latency(a, b, least);
+        simulation.set_link_max_message_latency(a, b, most);
     }
     if wanted == [Some(Effect::Hold); 2] {
         simulation.hold(a, b);

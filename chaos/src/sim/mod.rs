@@ -13,6 +13,7 @@
 //!   begin with the first format of stored data.
 //! - `members`: how the members of the cluster change in some seeds. `changes` carries that out, with an
 //!   `operator` who calls the API. `settled` judges where the replicas are in the end.
+//! - `regions`: the feature that puts hosts into regions, with its faults and checks.
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs. `traffic` counts
 //!   the messages between its nodes.
 //! - `work`: the load of every seed. `random`, with `site`: random workflows with a predicted
@@ -43,6 +44,7 @@ mod operator;
 mod plan;
 mod random;
 mod reader;
+mod regions;
 mod regressions;
 mod scene;
 mod seed;

@@ -224,6 +224,7 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
             Begun::Lasting(machines.filter(|node| side(*node) == 1).map(net::host).collect(), Vec::new())
         }
         FaultKind::Members(change) => changes.begin(world, planned, change, resolve),
+        FaultKind::Region(outage) => outage.begin(world, planned.id),
     }
 }
 

@@ -1,5 +1,5 @@
 //! Simulates an operator who drains, removes and replaces nodes through the API, and asks again until
-//! that is accepted.
+//! that is accepted. In a cluster with regions, the operator also says where the leaders should be.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -68,6 +68,9 @@ pub(super) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turm
         connector: Some(Arc::new(SimulatedNet)),
         ..Options::default()
     })?;
+    if let Some(regions) = scene.regions.clone() {
+        tokio::task::spawn_local(regions.place_leaders(client.clone(), story.clone()));
+    }
     let mut drains: BTreeMap<NodeId, Vec<JoinHandle<()>>> = BTreeMap::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;

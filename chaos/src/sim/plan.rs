@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use super::{
     dice::Dice,
     members::{self, Change},
+    regions::{self, Outage},
     scene::{OFFSET_MAX_MS, Scene},
 };
 
@@ -80,6 +81,8 @@ pub(super) enum FaultKind {
     WorkerPause(u64),
     /// The members of the cluster change.
     Members(Change),
+    /// A whole region fails.
+    Region(Outage),
 }
 
 impl FaultKind {
@@ -105,6 +108,7 @@ impl FaultKind {
             Self::WorkerCutFrom(..) => "worker-cut-from",
             Self::WorkerPause(_) => "worker-pause",
             Self::Members(change) => change.kind(),
+            Self::Region(outage) => outage.kind(),
         }
     }
 }
@@ -151,7 +155,7 @@ const OF_WORKERS: [(&str, Draw); 4] = [
 pub(super) const QUIET_END: Duration = Duration::from_secs(5);
 /// The longest fault of a gentle run, in milliseconds. With an election and new connections after
 /// it, it is over well before a lease of 30 s expires.
-const GENTLE_MS: u64 = 6_000;
+pub(super) const GENTLE_MS: u64 = 6_000;
 /// Pause between two faults of a gentle run, in milliseconds, in which workers renew their leases.
 const GENTLE_GAP_MS: u64 = 15_000;
 
@@ -186,6 +190,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
     faults.extend(clock_jumps(scene, faults.len() as u64 + 1));
     faults.extend(overloads(scene, faults.len() as u64 + 1));
     faults.extend(members::draw(scene, faults.len() as u64 + 1));
+    faults.extend(regions::draw(scene, faults.len() as u64 + 1));
     faults
 }
 
@@ -269,7 +274,8 @@ mod tests {
             let jumps: Vec<_> = scene.faults.iter().filter(|fault| fault.what.kind() == CLOCK_JUMP).collect();
             assert!(jumps.windows(2).all(|two| two[0].at + two[0].lasts < two[1].at), "two of three clocks would be wrong");
             if scene.gentle {
-                let others: Vec<_> = scene.faults.iter().filter(|fault| !matches!(fault.what, FaultKind::Members(_))).collect();
+                let others: Vec<_> =
+                    scene.faults.iter().filter(|fault| OF_NODES.iter().any(|(kind, _)| *kind == fault.what.kind())).collect();
                 assert!(others.windows(2).all(|two| two[0].at + two[0].lasts + Duration::from_millis(GENTLE_GAP_MS) <= two[1].at));
                 assert!(!scene.faults.iter().any(|fault| fault.what.kind().starts_with("worker")));
             }

@@ -20,6 +20,7 @@ use super::{
     net, operator,
     plan::{self, Planned},
     random, reader,
+    regions::{self, Regions},
 };
 
 /// The configuration of a simulated run.
@@ -35,6 +36,8 @@ pub(super) struct Scene {
     pub(super) nodes: u64,
     /// How the members of the cluster can change. None if they don't.
     pub(super) members: Option<Members>,
+    /// The regions of the hosts. None if there are no regions.
+    pub(super) regions: Option<Regions>,
     /// Number of workers; they are numbered from 1.
     pub(super) workers: u64,
     /// Number of permanent clients; they are numbered from 1.
@@ -58,7 +61,7 @@ pub(super) struct Scene {
     /// Offset of each node's clock from simulated time, in milliseconds.
     pub(super) offsets: BTreeMap<u64, i64>,
     /// True if faults occur one at a time, hit only nodes, and are shorter than a lease. Then no
-    /// step may be executed twice. Changes of the members come on top of that.
+    /// step may be executed twice. Changes of the members and the faults of features come on top of that.
     pub(super) gentle: bool,
     /// The planned faults.
     pub(super) faults: Vec<Planned>,
@@ -100,6 +103,7 @@ impl Scene {
             features,
             nodes,
             members: Members::draw(seed),
+            regions: None,
             workers: dice.between(2, 3),
             clients: dice.between(1, 3),
             shards: u32::try_from(dice.between(1, 3)).unwrap_or(1),
@@ -117,6 +121,7 @@ impl Scene {
             formats_hidden_for: formats::hidden_for(seed, turmoil),
         };
         scene.offsets = (1..=nodes).map(|node| (node, dice.between(0, 2 * OFFSET_MAX_MS as u64) as i64 - OFFSET_MAX_MS)).collect();
+        scene.regions = Regions::draw(&scene);
         scene.faults = plan::draw(&scene);
         scene
     }
@@ -142,6 +147,16 @@ impl Scene {
         1..=self.nodes + self.members.as_ref().map_or(0, |members| members.spares)
     }
 
+    /// True if replicas can move to other nodes. Then an operator has a host.
+    pub(super) fn moves_replicas(&self) -> bool {
+        self.members.is_some() || self.regions.is_some()
+    }
+
+    /// The region of a host; None if it has none.
+    pub(super) fn region_of(&self, host: &str) -> Option<String> {
+        self.regions.as_ref()?.of(host).map(str::to_owned)
+    }
+
     /// The configuration of a node that makes the cluster together with others.
     pub(super) fn config(&self, node: u64) -> Config {
         let Config { mut limits, mut finalize_after, mut repair_after, .. } = Config::alone(node, PathBuf::new());
@@ -160,6 +175,7 @@ impl Scene {
             repair_after,
             advertise: net::address(node),
             peers: (1..=self.nodes).map(|node| (node, net::address(node))).collect(),
+            labels: self.region_of(&net::host(node)).map(|region| (regions::LABEL.to_owned(), region)).into_iter().collect(),
             bootstrap_expect: self.nodes as usize,
             shards: self.shards,
             replication_factor: 3,
@@ -194,7 +210,7 @@ impl Scene {
         let clients = (1..=self.clients).map(client);
         let driver = self.driven.then(|| random::HOST.to_owned());
         let others = [reader::HOST, crowd::HOST].map(str::to_owned);
-        let operator = self.members.as_ref().map(|_| operator::HOST.to_owned());
+        let operator = self.moves_replicas().then(|| operator::HOST.to_owned());
         self.machines().map(net::host).chain(workers).chain(clients).chain(driver).chain(others).chain(operator).collect()
     }
 

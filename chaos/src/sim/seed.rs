@@ -156,8 +156,8 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
         }
         Ok(done || world.elapsed() > since + world.scene.stands_still_after())
     })?;
-    if scene.members.is_some() && !run_until(&mut world, PLACED_WITHIN, |world| Ok(settled::missing(world)?.is_empty()))? {
-        outcome.violations.extend(settled::missing(&world)?.into_iter().map(|what| format!("members: {what}")));
+    if scene.moves_replicas() && !run_until(&mut world, PLACED_WITHIN, |world| Ok(settled::unfinished(world)?.is_empty()))? {
+        outcome.violations.extend(settled::unfinished(&world)?.into_iter().map(|what| format!("members: {what}")));
     }
     run_until(&mut world, SETTLES_WITHIN, agree)?;
     story.note("the end");

@@ -3,16 +3,17 @@
 //!
 //! - The node on each machine is a member, and there are no other members.
 //! - No replica joins or leaves. Each shard has as many replicas as the replication factor says, and the
-//!   nodes have the same number of them, plus or minus one.
+//!   nodes of a region have the same number of them, plus or minus one.
 //! - Each Raft group has exactly the recorded replicas, and each disk has only those of its node.
 //! - Group 0 has a replica on each node, and an odd number of voters.
+//! - With regions, each shard has a replica in each of them, and none has a majority of the votes in group 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_node_state::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
 use quorus_raft::{AppliedState, GroupId, NodeId, ReplicaId, disk::Disk as _};
 
-use super::{harvest, net, world::World};
+use super::{harvest, net, regions, world::World};
 
 /// What is not as it should be. Empty if nothing is left to do.
 pub(super) fn missing(world: &World) -> anyhow::Result<Vec<String>> {
@@ -25,9 +26,14 @@ pub(super) fn missing(world: &World) -> anyhow::Result<Vec<String>> {
     Ok(missing)
 }
 
-/// How many replicas have moved. None if the members of the cluster never change.
+/// The same as [`missing`], and also the leaders that are not where they should be.
+pub(super) fn unfinished(world: &World) -> anyhow::Result<Vec<String>> {
+    Ok([missing(world)?, regions::led_elsewhere(world)].concat())
+}
+
+/// How many replicas have moved. None if none can.
 pub(super) fn moved(world: &World) -> anyhow::Result<Option<u64>> {
-    if world.scene.members.is_none() {
+    if !world.scene.moves_replicas() {
         return Ok(None);
     }
     let Some(cluster) = world.record()? else { return Ok(None) };
@@ -64,8 +70,8 @@ fn placements(cluster: &ClusterInfo) -> Vec<String> {
             *load.entry(replica.node).or_default() += 1;
         }
     }
-    let (least, most) = (load.values().min().copied().unwrap_or(0), load.values().max().copied().unwrap_or(0));
-    if most > least + 1 {
+    let region = |node: &NodeId| cluster.nodes.get(node).and_then(|info| info.labels.get(regions::LABEL));
+    if load.iter().any(|(one, more)| load.iter().any(|(other, less)| region(one) == region(other) && *more > less + 1)) {
         missing.push(format!("some nodes have more replicas than others: {load:?}"));
     }
     missing
@@ -103,6 +109,10 @@ fn replicas(world: &World, cluster: &ClusterInfo, group: GroupId) -> anyhow::Res
     let votes = if group == SYSTEM_GROUP { voters.len() % 2 == 1 } else { voters.iter().eq(wanted.keys()) };
     if membership.configs.len() != 1 || found != wanted || !votes {
         missing.push(format!("group {group} has the replicas {found:?}, of which {voters:?} vote, and should have {wanted:?}"));
+    }
+    if group == SYSTEM_GROUP {
+        // The replicas of group 0 have the numbers of their nodes.
+        missing.extend(regions::not_spread(world, cluster, &voters));
     }
     Ok(missing)
 }

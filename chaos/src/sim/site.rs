@@ -55,7 +55,9 @@ impl Site for SimulatedSite {
 
 /// Builds a worker that knows all nodes. `first` selects the node that it tries first.
 pub(super) fn worker(scene: &Scene, first: u64, name: &str) -> WorkerBuilder {
-    Worker::builder(scene.endpoints(first)).name(name).connector(Arc::new(SimulatedNet))
+    // An empty region means none.
+    let region = scene.region_of(name).unwrap_or_default();
+    Worker::builder(scene.endpoints(first)).name(name).region(region).connector(Arc::new(SimulatedNet))
 }
 
 /// Simulated time, for the time stamps of records.

@@ -223,6 +223,7 @@ impl Person {
         let noted = retried.clone();
         let client = Client::new(Options {
             endpoints: scene.endpoints(number + 1),
+            region: scene.region_of(&scene::client(number)),
             timeout: CALL_WITHIN,
             try_timeout: TRY_WITHIN,
             connector: Some(Arc::new(SimulatedNet)),

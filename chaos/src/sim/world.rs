@@ -21,7 +21,7 @@ use super::{
     chance,
     crowd::{self, Crowd},
     harvest,
-    links::Links,
+    links::{self, Links},
     net,
     node::{self, Machine, Stops},
     operator::{self, Orders},
@@ -109,12 +109,16 @@ impl World {
         let (comes, asked, told) = (crowd.clone(), scene.clone(), story.clone());
         simulation.host(crowd::HOST, move || crowd::run(comes.clone(), asked.clone(), told.clone()));
         let orders = Orders::default();
-        if scene.members.is_some() {
+        if scene.moves_replicas() {
             let (given, asked, told) = (orders.clone(), scene.clone(), story.clone());
             simulation.host(operator::HOST, move || operator::run(given.clone(), asked.clone(), told.clone()));
         }
         let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
         let mut world = Self { scene, machines, story, links, crowd, orders, simulation, stops, down, vacant };
+        if let Some(regions) = &world.scene.regions {
+            world.links.set(links::PERMANENT, regions.distances());
+            world.apply_links();
+        }
         let first_nodes = world.scene.nodes;
         for machine in world.scene.machines().filter(|machine| *machine > first_nodes) {
             world.vacate(machine);
