@@ -13,7 +13,8 @@
 //!   begin with the first format of stored data.
 //! - `members`: how the members of the cluster change in some seeds. `changes` carries that out, with an
 //!   `operator` who calls the API. `settled` judges where the replicas are in the end.
-//! - `regions`: the feature that puts hosts into regions, with its faults and checks.
+//! - `regions` and `addresses`: the features that put hosts into regions and that change the addresses
+//!   of nodes, each with its faults and checks.
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs. `traffic` counts
 //!   the messages between its nodes.
 //! - `work`: the load of every seed. `random`, with `site`: random workflows with a predicted
@@ -28,6 +29,7 @@
 pub mod command;
 pub mod quiet;
 
+mod addresses;
 mod chance;
 mod changes;
 mod crowd;

@@ -6,6 +6,7 @@ use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::disk::Disk as _;
 
 use super::{
+    addresses,
     changes::Changes,
     harvest,
     links::Effect,
@@ -83,6 +84,9 @@ impl Nemesis {
         self.changes.end(world, id);
         for host in &fault.down {
             world.bring_back(host);
+        }
+        if kind == addresses::STALE_NAMES {
+            addresses::correct_names();
         }
         if kind == CLOCK_JUMP {
             for (number, machine) in world.machines.iter().filter(|(number, _)| fault.targets.contains(&net::host(**number))) {
@@ -225,6 +229,7 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
         }
         FaultKind::Members(change) => changes.begin(world, planned, change, resolve),
         FaultKind::Region(outage) => outage.begin(world, planned.id),
+        FaultKind::Addresses(change) => change.begin(world, resolve),
     }
 }
 

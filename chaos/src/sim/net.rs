@@ -20,7 +20,7 @@ use quorus_raft::{Net, NodeId};
 use tonic::transport::{Channel, Endpoint, Uri};
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::traffic::Counted;
+use super::{addresses, traffic::Counted};
 
 /// The port on which every node listens.
 pub(super) const PORT: u16 = 7401;
@@ -61,7 +61,10 @@ pub(super) struct SimulatedNet;
 
 impl SimulatedNet {
     async fn connect(uri: Uri) -> io::Result<TcpStream> {
-        let host = uri.host().unwrap_or_default().to_owned();
+        let Some(host) = addresses::resolve(uri.host().unwrap_or_default()) else {
+            tokio::time::sleep(CONNECT_WITHIN).await;
+            return Err(io::ErrorKind::TimedOut.into());
+        };
         if REFUSING.lock().contains(&host) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::{
+    addresses::{self, AddressChange},
     dice::Dice,
     members::{self, Change},
     regions::{self, Outage},
@@ -83,6 +84,8 @@ pub(super) enum FaultKind {
     Members(Change),
     /// A whole region fails.
     Region(Outage),
+    /// The addresses of nodes change.
+    Addresses(AddressChange),
 }
 
 impl FaultKind {
@@ -109,6 +112,7 @@ impl FaultKind {
             Self::WorkerPause(_) => "worker-pause",
             Self::Members(change) => change.kind(),
             Self::Region(outage) => outage.kind(),
+            Self::Addresses(change) => change.kind(),
         }
     }
 }
@@ -191,6 +195,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
     faults.extend(overloads(scene, faults.len() as u64 + 1));
     faults.extend(members::draw(scene, faults.len() as u64 + 1));
     faults.extend(regions::draw(scene, faults.len() as u64 + 1));
+    faults.extend(addresses::draw(scene, faults.len() as u64 + 1));
     faults
 }
 

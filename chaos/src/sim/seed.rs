@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     chance, crowd,
-    features::Features,
+    features::{Feature, Features},
     formats::HiddenFormats,
     harvest::{self, ReplicaState},
     nemesis::Nemesis,
@@ -156,7 +156,8 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
         }
         Ok(done || world.elapsed() > since + world.scene.stands_still_after())
     })?;
-    if scene.moves_replicas() && !run_until(&mut world, PLACED_WITHIN, |world| Ok(settled::unfinished(world)?.is_empty()))? {
+    let settles = scene.moves_replicas() || scene.features.has(Feature::Addresses);
+    if settles && !run_until(&mut world, PLACED_WITHIN, |world| Ok(settled::unfinished(world)?.is_empty()))? {
         outcome.violations.extend(settled::unfinished(&world)?.into_iter().map(|what| format!("members: {what}")));
     }
     run_until(&mut world, SETTLES_WITHIN, agree)?;

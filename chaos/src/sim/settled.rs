@@ -1,7 +1,7 @@
 //! Judges whether the members of the cluster and the replicas of its shards are as they should be once all
 //! faults are healed.
 //!
-//! - The node on each machine is a member, and there are no other members.
+//! - The node on each machine is a member with the address that it has now, and there are no other members.
 //! - No replica joins or leaves. Each shard has as many replicas as the replication factor says, and the
 //!   nodes of a region have the same number of them, plus or minus one.
 //! - Each Raft group has exactly the recorded replicas, and each disk has only those of its node.
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorus_node_state::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
 use quorus_raft::{AppliedState, GroupId, NodeId, ReplicaId, disk::Disk as _};
 
-use super::{harvest, net, regions, world::World};
+use super::{addresses, harvest, net, regions, world::World};
 
 /// What is not as it should be. Empty if nothing is left to do.
 pub(super) fn missing(world: &World) -> anyhow::Result<Vec<String>> {
@@ -29,6 +29,11 @@ pub(super) fn missing(world: &World) -> anyhow::Result<Vec<String>> {
 /// The same as [`missing`], and also the leaders that are not where they should be.
 pub(super) fn unfinished(world: &World) -> anyhow::Result<Vec<String>> {
     Ok([missing(world)?, regions::led_elsewhere(world)].concat())
+}
+
+/// True if the members of the cluster are as they should be, wherever the replicas are.
+pub(super) fn has_its_members(world: &World) -> bool {
+    world.record().ok().flatten().is_some_and(|cluster| members(world, &cluster).is_empty())
 }
 
 /// How many replicas have moved. None if none can.
@@ -55,6 +60,7 @@ fn members(world: &World, cluster: &ClusterInfo) -> Vec<String> {
     }
     let gone = cluster.nodes.keys().filter(|node| world.machine_of(**node).is_none());
     missing.extend(gone.map(|node| format!("node {node} is a member, and no machine has it")));
+    missing.extend(addresses::not_recorded(world, cluster));
     missing
 }
 

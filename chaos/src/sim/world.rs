@@ -18,7 +18,7 @@ use quorus_node_state::{
 use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
 
 use super::{
-    chance,
+    addresses, chance,
     crowd::{self, Crowd},
     harvest,
     links::{self, Links},
@@ -88,6 +88,7 @@ impl World {
                 let replication =
                     Options { snapshot_every: scene.snapshot_every, keep_logs: scene.keep_logs, writer, ..Options::default() };
                 let config = if machine.joins() { scene.joining(number) } else { scene.config(number) };
+                let config = addresses::configure(&scene, number, config);
                 node::run(machine.clone(), config, replication, stops.clone(), story.clone())
             });
         }

@@ -58,6 +58,21 @@ fn nodes_join_leave_and_are_replaced_under_faults() {
 }
 
 #[test]
+fn a_cluster_in_regions_survives_their_faults_and_changes_of_addresses() {
+    let folder = tempfile::tempdir().unwrap();
+    let results = folder.path().to_str().unwrap();
+    let (told, code) = sim(&["--seed", "3", "--minutes", "0.8", "--features", "regions,addresses", "--no-shrink", "--results", results]);
+    assert_eq!(code, Some(0), "{told}");
+    let faults = told.lines().next().unwrap().split("; faults: ").nth(1).unwrap();
+    assert!(faults.contains("region-") && faults.contains("address"), "{told}");
+    assert!(told.contains("with.addresses 1") && told.contains("with.regions 1"), "{told}");
+    // This fault is planned for the leader of group 0.
+    let log = log(folder.path(), 3);
+    let isolated = log.lines().find(|line| line.contains("fault 5 isolate Installed")).unwrap();
+    assert!(isolated.contains("Leader(0)") && (isolated.contains("led [0]") || isolated.contains("led [0, ")), "{isolated}");
+}
+
+#[test]
 fn a_disk_that_lies_about_its_syncs_is_caught_when_all_power_fails() {
     let (told, code) = sim(&["--seed", "110", "--minutes", "0.5", "--lying-disks", "--no-shrink"]);
     assert!(told.contains("power-loss-all"), "{told}");
