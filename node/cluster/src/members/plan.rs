@@ -266,22 +266,22 @@ impl<'a> Plan<'a> {
     fn balance(&mut self) {
         let mut planned: BTreeSet<GroupId> = self.moves.iter().map(|planned| planned.shard).collect();
         loop {
-            let Some((low, least)) = self.load.iter().map(|(node, load)| (*node, *load)).min_by_key(|(node, load)| (*load, *node)) else {
-                return;
-            };
-            let mut full: Vec<(usize, NodeId)> =
-                self.load.iter().map(|(node, load)| (*load, *node)).filter(|(load, _)| *load >= least + 2).collect();
-            full.sort_unstable_by(|one, other| other.cmp(one));
-            let movable = |node: NodeId| {
+            let mut by_load: Vec<(usize, NodeId)> = self.load.iter().map(|(node, load)| (*load, *node)).collect();
+            by_load.sort_unstable();
+            let movable = |node: NodeId, low: NodeId| {
                 let mut shards = self.cluster.shards().filter(|(shard, placement)| !placement.is_moving() && !planned.contains(shard));
                 shards.find_map(|(shard, placement)| {
                     let is_on = |at: NodeId| placement.staying().find(|(_, node)| *node == at);
                     let from = is_on(node).filter(|_| is_on(low).is_none())?;
                     let staying: Vec<NodeId> = placement.staying().map(|(_, other)| other).filter(|other| *other != node).collect();
-                    (self.crowding(&staying, low) <= self.crowding(&staying, node)).then_some((shard, placement.epoch, from))
+                    (self.crowding(&staying, low) <= self.crowding(&staying, node)).then_some((shard, placement.epoch, from, low))
                 })
             };
-            let Some((shard, epoch, from)) = full.into_iter().find_map(|(_, node)| movable(node)) else { return };
+            // The node with the fewest replicas may be in a region that can't take more, so the others are tried, too.
+            let found = by_load.iter().find_map(|(least, low)| {
+                by_load.iter().rev().take_while(|(load, _)| *load >= least + 2).find_map(|(_, node)| movable(*node, *low))
+            });
+            let Some((shard, epoch, from, low)) = found else { return };
             planned.insert(shard);
             self.load.entry(from.1).and_modify(|load| *load -= 1);
             self.load.entry(low).and_modify(|load| *load += 1);

@@ -170,3 +170,14 @@ fn replicas_go_to_different_regions_and_stay_there() {
     settle(&mut uneven, all_answer);
     assert!(uneven.shards().all(|(_, placement)| regions(&uneven, placement).len() == 3));
 }
+
+#[test]
+fn the_nodes_of_a_region_get_the_same_number_of_replicas_although_another_region_has_emptier_nodes() {
+    let mut grown = cluster(5, 16);
+    label(&mut grown, &["eu", "eu", "eu", "ap", "us"]);
+    settle(&mut grown, all_answer);
+    grown.nodes.insert(6, grown.nodes[&5].clone());
+    settle(&mut grown, all_answer);
+    let loads = loads(&grown);
+    assert_eq!((loads[&5], loads[&6]), (8, 8), "{loads:?}");
+}
