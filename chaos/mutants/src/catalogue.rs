@@ -72,6 +72,12 @@ mutants! {
     /// A node answers reads without a check that it still leads.
     ReadWithoutQuorumCheck: "read-without-quorum-check", ["I10"];
 
+    // Moves of replicas.
+    /// A replica that a move adds skips one record of the log.
+    MoveSkipsRecord: "move-skips-record", ["I13", "I1"];
+    /// After a move, a node without a replica of the shard looks for runs on its own disk.
+    ReadAfterMove: "read-after-move", ["I10"];
+
     // Outcomes and requests.
     /// A repeated outcome is recorded twice.
     NonIdempotentCompletion: "non-idempotent-completion", ["I3", "I12"];
