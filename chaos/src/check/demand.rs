@@ -7,6 +7,8 @@
 //! | `min.join.step_rate_percent` | at least this much; less is a violation |
 //! | `release.max.drain.gap_ms` | the same, but only for programs built with `--release` |
 
+use std::collections::BTreeMap;
+
 /// The prefix of demands that count only for release builds.
 const IN_RELEASE: &str = "release.";
 
@@ -46,4 +48,19 @@ impl<'a> Demand<'a> {
     pub(crate) fn is_met(&self, counted: u64, wanted: u64) -> bool {
         if self.bound == Bound::AtMost { counted <= wanted } else { counted >= wanted }
     }
+}
+
+/// A measured figure and the demands on it, as a line for people. The flag is false if one of them is not met.
+pub(crate) fn figure_in_words(name: &str, value: u64, expects: &BTreeMap<String, u64>, is_release: bool) -> (String, bool) {
+    let (mut words, mut all_met) = (format!("{name}: {value}"), true);
+    for (text, wanted) in expects {
+        let demand = Demand::of(text, is_release);
+        if demand.counts && demand.name.trim_start_matches("faults.") == name {
+            let is_met = demand.is_met(value, *wanted);
+            let limit = if demand.bound == Bound::AtMost { "at most" } else { "at least" };
+            words.push_str(&format!(" ({}{limit} {wanted})", if is_met { "" } else { "NOT " }));
+            all_met &= is_met;
+        }
+    }
+    (words, all_met)
 }

@@ -44,7 +44,7 @@ mod properties;
 mod testing;
 
 use crate::record::Evidence;
-pub(crate) use demand::{Bound, Demand};
+pub(crate) use demand::{Bound, Demand, figure_in_words};
 use findings::{Findings, Invariant};
 use joined::Joined;
 pub(crate) use path::in_shape;

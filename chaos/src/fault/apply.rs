@@ -145,6 +145,8 @@ impl State {
                 }
                 Undo::ResumeWorkers(paused)
             }
+            // The fault only marks the time of the load. Its end has nothing to lift.
+            FaultName::Overload if resolved.settled.number("count") == 0 => Undo::Lift,
             FaultName::Overload => {
                 let burst = overload::Burst {
                     endpoints: self.cluster.endpoints()?,

@@ -468,7 +468,12 @@ pub const KINDS: &[Kind] = &[
         for_ms: 60_000,
         undone: "the clients stop",
         parameters: &[
-            Parameter { name: "count", about: "How many starts", default: "2000", bounds: Bounds::Number(1, 1_000_000) },
+            Parameter {
+                name: "count",
+                about: "How many starts; 0 if the load comes from elsewhere",
+                default: "2000",
+                bounds: Bounds::Number(0, 1_000_000),
+            },
             Parameter { name: "clients", about: "How many at a time", default: "128", bounds: Bounds::Number(1, 4096) },
         ],
         ..NODE

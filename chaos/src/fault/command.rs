@@ -9,8 +9,10 @@ use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
 use super::{
     catalogue::{Bounds, KINDS, Kind, Parameter, Scope},
     measure::Meter,
+    name::FaultName,
     nemesis::Nemesis,
     order::Order,
+    overload::sustained::Sustained,
     probes::Question,
     select::EXAMPLES,
 };
@@ -31,6 +33,7 @@ pub struct FaultArgs {
 enum FaultAction {
     List { json: bool },
     Make { order: Order, target: TargetArgs, wait: bool, measure: Option<Measure> },
+    Sustain { order: Order, target: TargetArgs, sustained: Sustained },
 }
 
 /// What is measured while a fault is in force.
@@ -107,6 +110,7 @@ pub async fn fault(args: FaultArgs) -> anyhow::Result<ExitCode> {
     match args.action {
         FaultAction::List { json: true } => anstream::println!("{}", serde_json::to_string_pretty(KINDS)?),
         FaultAction::List { json: false } => anstream::print!("{}", table()),
+        FaultAction::Sustain { order, target, sustained } => return sustained.run(&order, &target).await,
         FaultAction::Make { order, target, wait, measure } => {
             let mut remote = target.remote().await?;
             let meter = match measure {
@@ -267,6 +271,12 @@ impl FromArgMatches for FaultAction {
             allow_majority: matches.get_flag("allow-majority"),
             tied: wait,
         };
+        if kind.name == FaultName::Overload
+            && let Some(times) = matches.get_many::<u64>("times")
+        {
+            let sustained = Sustained { times: times.copied().collect(), judge: matches.get_flag("judge") };
+            return Ok(Self::Sustain { order, target: TargetArgs::from_arg_matches(matches)?, sustained });
+        }
         let starts_per_second = matches.get_one::<u64>("starts-per-second").copied().unwrap_or(0);
         let measure = matches.get_flag("measure").then_some(Measure { starts_per_second });
         Ok(Self::Make { order, target: TargetArgs::from_arg_matches(matches)?, wait, measure })
@@ -314,6 +324,17 @@ fn command_of(kind: &'static Kind) -> Command {
     }
     for parameter in kind.parameters {
         command = command.arg(argument_of(parameter));
+    }
+    if kind.name == FaultName::Overload {
+        let times = Arg::new("times")
+            .long("times")
+            .value_parser(clap::value_parser!(u64).range(1..=20))
+            .value_delimiter(',')
+            .value_name("N,...")
+            .conflicts_with_all(["count", "clients", "measure"])
+            .help("Measure the capacity, offer these multiples of it, each for the time of --for, and print figures");
+        let judge = flag("judge", "Judge the figures as the experiment `overload` does, and don't record them; exit code 1 if one fails");
+        command = command.arg(times).arg(judge.requires("times").conflicts_with_all(["count", "clients", "measure"]));
     }
     // `augment_args` sets a description, which must be that of the fault.
     <TargetArgs as clap::Args>::augment_args(command).about(kind.about)
@@ -368,6 +389,9 @@ mod tests {
         let line = ["fault", "drain", "--node", "2,3", "--wait", "--measure", "--starts-per-second", "50"];
         let FaultAction::Make { order, measure, .. } = Line::try_parse_from(line).unwrap().args.action else { panic!("not a fault") };
         assert_eq!((numbers(&order), measure), (vec![2, 3], Some(Measure { starts_per_second: 50 })));
+        let line = ["fault", "overload", "--times", "2,5", "--for", "15s", "--judge"];
+        let FaultAction::Sustain { order, sustained, .. } = Line::try_parse_from(line).unwrap().args.action else { panic!("a burst") };
+        assert_eq!((order.for_ms, sustained), (Some(15_000), Sustained { times: vec![2, 5], judge: true }));
     }
 
     #[test]
@@ -377,6 +401,9 @@ mod tests {
             &["fault", "reset", "--for", "1s"],
             &["fault", "latency", "--delay-ms", "99999"],
             &["fault", "drain", "--measure"],
+            &["fault", "overload", "--times", "2", "--count", "9"],
+            &["fault", "overload", "--times", "0"],
+            &["fault", "overload", "--judge"],
             &["fault", "sing"],
         ] {
             assert!(Line::try_parse_from(line).is_err(), "{line:?}");

@@ -9,7 +9,7 @@
 //!   `rolling` restarts nodes one after another, also with other programs.
 //!   `members` lets nodes join, drains, removes and replaces them.
 //! - [`proxy`]: a TCP proxy for each direction of a link.
-//! - [`overload`]: many clients that start runs at the same time.
+//! - [`overload`]: many clients that start runs at the same time, and the measurement of a cluster's capacity.
 //! - [`probes`]: questions about the state of the cluster
 //!   that are answered with yes or no, and a value. [`home`]: where leaders should be. `replicas`: whether
 //!   they are the same, and whether damaged ones were replaced.

@@ -3,6 +3,11 @@
 //! Every request is recorded as an [`Operation`], so that the checkers can explain the resulting
 //! runs, even if a request has an unknown outcome. The ids of these operations begin at 1; they
 //! must be renumbered when they are merged with others.
+//!
+//! That is a short burst. `sustained` offers multiples of the cluster's capacity for a time, with the runs of `chains`.
+
+pub(super) mod chains;
+pub(super) mod sustained;
 
 use std::{fmt, fs::File, io::Write as _, path::PathBuf, sync::Arc, time::Duration};
 

@@ -159,7 +159,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Waits for Ctrl-C or SIGTERM.
-async fn told_to_end() -> anyhow::Result<()> {
+pub(crate) async fn told_to_end() -> anyhow::Result<()> {
     let mut terminated = signal(SignalKind::terminate()).context("listening for signals")?;
     tokio::select! {
         pressed = tokio::signal::ctrl_c() => pressed.context("listening for signals"),

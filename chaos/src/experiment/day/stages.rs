@@ -30,7 +30,10 @@ use super::{
     target::{Target, must_be_local},
     tools::{Cluster, Judgement, Tools},
 };
-use crate::record::folder::Folder;
+use crate::{
+    check::figure_in_words,
+    record::{figure, folder::Folder},
+};
 
 /// Pause before a check is repeated.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -314,6 +317,7 @@ impl Day {
             outcome.harness_errors.push(format!("{error:#}"));
             return;
         }
+        self.show_figures();
         match self.tools.judge(self.results.path()).await {
             Ok(judgement) => {
                 outcome.judgement = Some(judgement);
@@ -326,6 +330,16 @@ impl Day {
                 }
             }
             Err(error) => outcome.harness_errors.push(format!("{error:#}")),
+        }
+    }
+
+    fn show_figures(&self) {
+        // A file that can't be read is reported by the judge.
+        for figure in figure::read(self.results.path()).unwrap_or_default() {
+            match figure_in_words(&figure.name, figure.value, &self.experiment.game_day.expects, !cfg!(debug_assertions)) {
+                (words, true) => self.show.say(&format!("  {words}")),
+                (words, false) => self.show.bad(&format!("  {words}")),
+            }
         }
     }
 
