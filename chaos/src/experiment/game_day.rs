@@ -71,7 +71,7 @@ pub struct Load {
     pub mix: String,
     /// Number of runs.
     pub runs: u64,
-    /// Started runs per second.
+    /// Started runs per second. A game day chooses a lower rate if its cluster is too slow for this one.
     pub rate: u64,
     /// Number of additional workers that break the protocol on purpose: their outcomes come twice,
     /// late or never.

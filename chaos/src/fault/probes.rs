@@ -10,7 +10,12 @@ use quorus_proto::v1;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{home, replicas};
+use super::{
+    command::duration,
+    home,
+    overload::chains::{AT_A_TIME, Chains, EACH},
+    replicas,
+};
 use crate::stage::target::TargetArgs;
 
 /// Pause before a question is asked again.
@@ -62,6 +67,18 @@ pub enum Question {
         /// Number of runs to start
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=10_000))]
         samples: u64,
+    },
+    /// Does the cluster finish enough runs of ten empty tasks? Prints the highest rate of runs and of steps
+    Capacity {
+        /// The runs per second that are enough
+        #[arg(long, default_value_t = 0)]
+        at_least: u64,
+        /// Numbers of runs at a time that are tried, until a run takes two seconds
+        #[arg(long, value_delimiter = ',', default_values_t = AT_A_TIME, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+        concurrency: Vec<u64>,
+        /// For how long each of them is measured [default: 4s]
+        #[arg(long, value_parser = duration, value_name = "TIME")]
+        each: Option<Duration>,
     },
     /// Does every node answer? Prints the state of the cluster
     Status,
@@ -132,6 +149,12 @@ impl Question {
             Self::Repaired => replicas::are_repaired(&target.cards()?).await?,
             Self::RunsEnded { filter } => runs_ended(&target.endpoints()?, filter).await?,
             Self::Latency { max_ms, samples } => latency(&target.endpoints()?, *max_ms, *samples).await?,
+            Self::Capacity { at_least, concurrency, each } => {
+                let measure = async |chains: &Chains| chains.capacity(concurrency, each.unwrap_or(EACH)).await;
+                let capacity = Chains::with(&target.endpoints()?, measure).await?;
+                let (runs, steps) = (capacity.runs_per_second().round() as u64, capacity.steps_per_second.round() as u64);
+                Answer { yes: runs >= *at_least, value: json!({ "runs_per_second": runs, "steps_per_second": steps }) }
+            }
             Self::Status => {
                 let view = view().await;
                 let answered = view.answers.iter().filter(|(_, answer)| answer.is_some()).map(|(id, _)| *id).collect::<Vec<_>>();

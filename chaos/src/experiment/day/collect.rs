@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::super::game_day::GameDay;
+use super::{super::game_day::GameDay, rate::Choice};
 use crate::{
     fault::overload,
     record::{Operation, evidence::Setup, figure::FIGURES, folder::Folder},
@@ -45,6 +45,8 @@ pub struct About {
     pub kernel: String,
     /// The settings of the game day as they were used.
     pub game_day: GameDay,
+    /// The measurement from which the workload was chosen; None if there was none.
+    pub choice: Option<Choice>,
     /// The command line that repeats the game day.
     pub again: String,
     /// Begin of the game day in wall time.

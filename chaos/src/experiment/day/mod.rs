@@ -5,6 +5,7 @@
 //! - [`tools`]: runs the other commands of this program. Only this module knows their command
 //!   lines.
 //! - `suits`: checks whether an experiment is possible on an existing cluster.
+//! - [`rate`]: fits the workload to the speed of the cluster.
 //! - [`stages`]: the order of the steps, and the clean-up however the day ends.
 //! - [`collect`]: adds to the results folder how the results were produced: commit, hashes, logs,
 //!   and the data of a failure.
@@ -15,6 +16,7 @@
 //! `harness.jsonl`, and the verdict is then never valid.
 
 pub mod collect;
+pub mod rate;
 pub mod show;
 pub mod stages;
 mod suits;

@@ -1,7 +1,7 @@
 //! The steps of a game day in their order.
 //!
 //! ```text
-//! stage up → ready → workload starts → settle → experiment → heal → workload ends → runs end →
+//! stage up → ready → measure → workload starts → settle → experiment → heal → workload ends → runs end →
 //! export → judge → report → stage down
 //! ```
 
@@ -25,6 +25,7 @@ use super::{
         player::{self, Options, Stops},
     },
     collect::{self, About},
+    rate::{Choice, Given},
     show::Show,
     suits::{must_have_programs, must_suit_dev},
     target::{Target, must_be_local},
@@ -55,6 +56,8 @@ pub struct Day {
     pub allow_remote: bool,
     /// Starts no workload, because another program provides one.
     pub no_workload: bool,
+    /// Which settings of the workload the command line has set.
+    pub given: Given,
     /// Keeps the private stage running at the end.
     pub keep: bool,
     /// The folder for the results.
@@ -78,13 +81,15 @@ pub struct Outcome {
     pub judgement: Option<Judgement>,
     /// Errors of the game day itself.
     pub harness_errors: Vec<String>,
+    /// The workload that was chosen; None if nothing was measured.
+    pub choice: Option<Choice>,
 }
 
 impl Day {
     /// Carries out the game day. However it ends, faults are healed, a private stage is stopped,
     /// and the evidence is in the results folder.
     pub async fn hold(mut self) -> Outcome {
-        let mut outcome = Outcome { journal: None, judgement: None, harness_errors: Vec::new() };
+        let mut outcome = Outcome { journal: None, judgement: None, harness_errors: Vec::new(), choice: None };
         let bound = Duration::from_secs(self.experiment.game_day.bound_seconds);
         let stop_at_bound = {
             let (stops, show) = (self.stops.clone(), self.show.clone());
@@ -164,7 +169,11 @@ impl Day {
                 vars.entry(name.to_owned()).or_insert(value);
             }
         }
-        let workload = match cluster.filter(|_| !self.no_workload && self.options.dry.is_none()) {
+        let loaded = cluster.filter(|_| !self.no_workload && self.options.dry.is_none());
+        if let Some(cluster) = loaded {
+            outcome.choice = self.choose_rate(cluster).await;
+        }
+        let workload = match loaded {
             Some(cluster) => match self.start_workload(cluster).await {
                 Ok(workload) => Some(workload),
                 Err(error) => {
@@ -188,6 +197,27 @@ impl Day {
                 } else {
                     outcome.harness_errors.push("what clients asked and were told is not known: nothing can be judged".to_owned());
                 }
+            }
+        }
+    }
+
+    /// Fits the workload to the cluster, unless its rate was given or can't be lower.
+    async fn choose_rate(&mut self, cluster: &Cluster) -> Option<Choice> {
+        let planned = &self.experiment.game_day.workload;
+        if self.given.rate || planned.rate <= 1 || self.stops.method.is_cancelled() {
+            return None;
+        }
+        self.show.part("measuring how fast the cluster is");
+        let measured = self.tools.steps_per_second(cluster).await;
+        match measured.and_then(|steps| Choice::new(planned, self.given, self.about.seed, steps)) {
+            Ok(choice) => {
+                self.show.say(&choice.reason());
+                self.experiment.game_day.workload = choice.load.clone();
+                Some(choice)
+            }
+            Err(error) => {
+                self.show.warn(&format!("the rate of the experiment is used, because the measurement failed: {error:#}"));
+                None
             }
         }
     }

@@ -129,6 +129,14 @@ impl Tools {
         self.run(json!(["probe", "runs-ended", "--target", cluster.target]), SHORT).await.map(drop)
     }
 
+    /// Measures for some seconds how many steps per second the cluster executes.
+    pub async fn steps_per_second(&self, cluster: &Cluster) -> anyhow::Result<u64> {
+        let arguments = json!(["probe", "capacity", "--target", cluster.target, "--concurrency", "64", "--each", "2s"]);
+        let answer = self.run(arguments, SHORT).await?;
+        let printed: Value = serde_json::from_str(answer["stdout"].as_str().unwrap_or_default()).context("reading the capacity")?;
+        printed["steps_per_second"].as_u64().context("the measurement has no steps_per_second")
+    }
+
     /// Heals all faults.
     pub async fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.run(json!(["heal", "--target", cluster.target, "--all"]), SHORT).await.context("healing").map(drop)

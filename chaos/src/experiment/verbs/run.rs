@@ -10,11 +10,13 @@ use super::super::{
     activity::Dry,
     day::{
         collect::{self, About},
+        rate::Given,
         show::Show,
         stages::{Day, Outcome},
         target::Target,
         tools::{Judgement, Tools},
     },
+    game_day::Load,
     journal::{Journal, now},
     library,
     model::{Experiment, HypothesisStrategy, RollbackStrategy},
@@ -49,10 +51,10 @@ pub struct RunArgs {
     /// Seed of all random choices: the workload, the targets of faults, and their times
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Number of runs of the workload [default: as the experiment says]
+    /// Number of runs of the workload [default: as the experiment says, or fewer at a lower rate]
     #[arg(long)]
     pub runs: Option<u64>,
-    /// Started runs per second [default: as the experiment says]
+    /// Started runs per second [default: as the experiment says, or fewer if the cluster is too slow for that]
     #[arg(long)]
     pub rate: Option<u64>,
     /// Mix of workflows [default: as the experiment says]
@@ -143,7 +145,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         processors: std::thread::available_parallelism().map_or(0, usize::from),
         kernel: std::fs::read_to_string("/proc/sys/kernel/osrelease").map(|text| text.trim().to_owned()).unwrap_or_default(),
         game_day: experiment.game_day.clone(),
-        again: again(&args),
+        again: again(&args, None),
         begun: now(),
         ..About::default()
     };
@@ -157,6 +159,7 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         target: args.target.clone(),
         allow_remote: args.allow_remote,
         no_workload: args.no_workload,
+        given: Given { rate: args.rate.is_some(), runs: args.runs.is_some() },
         keep: args.keep,
         results: results.clone(),
         about: about.clone(),
@@ -175,6 +178,11 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     results.write_lines("harness.jsonl", &outcome.harness_errors)?;
     let judged = outcome.judgement.is_some() || (args.target == Target::None || args.no_workload || args.dry.is_some());
     let code = conclude(&outcome, judged, &show);
+    if let Some(choice) = outcome.choice {
+        about.again = again(&args, Some(&choice.load));
+        about.game_day.workload = choice.load.clone();
+        about.choice = Some(choice);
+    }
     about.seconds = show.elapsed().as_secs_f64();
     about.lines = show.lines();
     results.write_json("about.json", &about)?;
@@ -208,10 +216,11 @@ fn new_folder(results: &std::path::Path, name: &str) -> anyhow::Result<Folder> {
     Folder::create(std::path::absolute(path)?)
 }
 
-/// The command line that repeats the game day.
-fn again(args: &RunArgs) -> String {
+/// The command line that repeats the game day. `chosen` is the workload, if a measurement has decided it.
+fn again(args: &RunArgs, chosen: Option<&Load>) -> String {
+    let (runs, rate) = chosen.map_or((args.runs, args.rate), |load| (Some(load.runs), Some(load.rate)));
     let mut line = format!("quorus-chaos run {} --seed {}", args.experiment, args.seed);
-    for (name, value) in [("runs", args.runs), ("rate", args.rate), ("nodes", args.nodes)] {
+    for (name, value) in [("runs", runs), ("rate", rate), ("nodes", args.nodes)] {
         if let Some(value) = value {
             line.push_str(&format!(" --{name} {value}"));
         }

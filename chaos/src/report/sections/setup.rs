@@ -27,6 +27,7 @@ impl Page<'_> {
             row("Stage", escape(&format!("{} nodes, {} workers {}", stage.nodes, stage.workers, stage.flags.join(" "))));
             row("Regions", escape(format!("{} {}", stage.regions, stage.rtt).trim()));
             row("Workload", escape(&format!("{} runs of mix {}, {} a second", load.runs, load.mix, load.rate)));
+            row("Chosen rate", about.choice.as_ref().map(|choice| escape(&choice.reason())).unwrap_or_default());
         }
         if setup.lease_ms > 0 {
             row("Lease, clock bound", format!("{} ms, {} ms", setup.lease_ms, setup.clock_bound_ms));

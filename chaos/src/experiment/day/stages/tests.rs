@@ -12,6 +12,7 @@ case "$1 $2" in
 "cluster up") echo '{"nodes": [{"id": 1, "grpc": "127.0.0.1:7401"}]}' > "$4/stage.json"; echo '{"at_us": 3}' > "$4/nemesis.jsonl"; echo hello > "$4/node-1.log" ;;
 "cluster down") ;;
 workload*) while [ $# -gt 0 ]; do [ "$1" = --results ] && cd "$2"; shift; done; echo '{"mono_us": 1}' > ledger.jsonl; [ -n "$SILENT" ] || echo '{"id": 1}' > history.jsonl ;;
+"probe capacity") [ -z "$UNMEASURED" ] && echo '{"steps_per_second": 1}' ;;
 "probe runs-ended") [ -z "$MOVING" ] || { echo '{"open": 3}'; exit 1; } ;;
 export*) [ -z "$MOVING" ] || { echo "error: shard 1 did not come to rest" >&2; exit 2; } ;;
 recheck*) echo '{"verdict": "x"}' > "$2/results.json"; exit ${JUDGED:-0} ;;
@@ -56,6 +57,7 @@ async fn hold(fault: &str, target: Target, judged: &str, before: impl FnOnce(&mu
         target,
         allow_remote: false,
         no_workload: false,
+        given: Given::default(),
         keep: false,
         results: Folder::create(folder.path().join("results")).unwrap(),
         about: About { seed: 5, ..About::default() },
@@ -79,6 +81,7 @@ async fn a_whole_day_is_held_in_its_order_and_leaves_its_evidence() {
     let expected = [
         "cluster up",
         "probe ready",
+        "probe capacity",
         "probe leader",
         "fault kill",
         "probe leader",
@@ -111,6 +114,21 @@ fn told(name: &str) -> impl FnOnce(&mut Day) {
     move |day| {
         day.tools.environment.push((name.to_owned(), "1".to_owned()));
         day.experiment.game_day.end_within_seconds = 0;
+    }
+}
+
+#[tokio::test]
+async fn the_workload_is_fitted_to_a_slow_cluster_unless_its_rate_is_given_or_the_measurement_fails() {
+    let log = |trial: &Trial| fs::read_to_string(trial.folder.path().join("log")).unwrap();
+    let fitted = hold("kill", Target::Private, "0", |_| {}).await;
+    assert!(log(&fitted).contains("--runs 20 --rate 1 "), "{}", log(&fitted));
+    assert_eq!(fitted.outcome.choice.map(|choice| (choice.load.rate, choice.rate_max)), Some((1, 10)));
+    let given = hold("kill", Target::Private, "0", |day| day.given.rate = true).await;
+    assert!(!log(&given).contains("probe capacity"));
+    let unmeasured = hold("kill", Target::Private, "0", |day| day.tools.environment.push(("UNMEASURED".to_owned(), "1".to_owned()))).await;
+    for trial in [given, unmeasured] {
+        assert!(log(&trial).contains("--runs 200 --rate 10 "), "{}", log(&trial));
+        assert!(trial.outcome.choice.is_none() && trial.outcome.harness_errors.is_empty());
     }
 }
 
