@@ -153,6 +153,13 @@ mod tests {
     }
 
     #[test]
+    fn arithmetic_of_any_depth_needs_little_stack_and_takes_only_numbers() {
+        let text = format!("{}<1>{} + <2>)) <3>", "$((".repeat(20_000), "))".repeat(19_999));
+        let reader = std::thread::Builder::new().stack_size(256 * 1024).spawn(move || script(&text).1.numbers);
+        assert_eq!(reader.unwrap().join().unwrap(), BTreeSet::from([1, 2]));
+    }
+
+    #[test]
     fn no_text_takes_long_or_needs_much_stack() {
         for part in ["(", "((", "$((", "$(", "`", "\\`", "\"$(", "\"${a:-", "${a#", "'", "<<a\n", "<<'a'\n<1>", "case a in ", "{1..", "[[ "]
         {
@@ -161,5 +168,7 @@ mod tests {
                 assert!(shown.len() + 3 >= text.len(), "{part}");
             }
         }
+        let assignment = "a".repeat(500_000) + &"=".repeat(500_000);
+        assert!(script(&assignment).0 == assignment);
     }
 }

@@ -198,7 +198,9 @@ impl<'u> Reader<'u> {
         if self.depth >= DEPTH_MAX {
             self.copy();
         } else if is_first && self.is_at(self.at + 1, '(') && self.closes_twice(self.at + 2) {
+            self.depth += 1;
             self.arithmetic();
+            self.depth -= 1;
         } else {
             self.copy();
             self.commands(true);
@@ -207,7 +209,7 @@ impl<'u> Reader<'u> {
     }
 
     /// Parses one word. `is_first` is true if it may be an assignment.
-    fn word(&mut self, is_first: bool) -> Word {
+    fn word(&mut self, mut is_first: bool) -> Word {
         let outer = std::mem::take(&mut self.word);
         let begin = self.seal();
         while let Some(unit) = self.peek() {
@@ -219,7 +221,8 @@ impl<'u> Reader<'u> {
                 Unit::Char('`') => self.backticks(false),
                 Unit::Char('$') => self.dollar(false),
                 Unit::Char('{') => self.braces(),
-                Unit::Char('=') if is_first && is_name(&self.word.text) => {
+                // Only the first `=` can follow a name. To look at the word for each one would take quadratic time.
+                Unit::Char('=') if std::mem::take(&mut is_first) && is_name(&self.word.text) => {
                     for piece in &mut self.script.pieces[begin..] {
                         if let Piece::Variable(value) = *piece {
                             *piece = Piece::Word(value);
@@ -328,7 +331,8 @@ impl<'u> Reader<'u> {
             match unit {
                 Unit::Char('(') => open += 1,
                 Unit::Char(')') => open -= 1,
-                Unit::Char('$') => {
+                // Deeper substitutions count as arithmetic, so their values must be numbers.
+                Unit::Char('$') if self.depth < DEPTH_MAX => {
                     self.dollar(true);
                     continue;
                 }
