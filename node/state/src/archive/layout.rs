@@ -40,6 +40,11 @@ pub fn folder(group: GroupId) -> String {
     group.to_string()
 }
 
+/// A number in the name of a file. No index and no backup mark needs the highest bit, so the next number always exists.
+fn number(text: &str) -> Option<u64> {
+    u64::try_from(text.parse::<i64>().ok()?).ok()
+}
+
 /// A file with log records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogName {
@@ -59,7 +64,7 @@ impl LogName {
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let mut numbers = name.split('-').map(|number| number.parse::<u64>().ok());
+        let mut numbers = name.split('-').map(number);
         let (first, last, mark) = (numbers.next()??, numbers.next()??, numbers.next()??);
         (numbers.next().is_none() && first <= last).then_some(Self { first, last, mark })
     }
@@ -93,7 +98,7 @@ impl CopyName {
 
     fn parse(name: &str) -> Option<Self> {
         let (index, mark) = name.split_once('-')?;
-        Some(Self { index: index.parse().ok()?, mark: mark.parse().ok()? })
+        Some(Self { index: number(index)?, mark: number(mark)? })
     }
 }
 
@@ -275,6 +280,15 @@ mod tests {
         let names = [log.path(4), log.path(40), copy.part(4, 0), copy.done(4), begun.part(4, 11), CLUSTER.to_owned(), "4/log/x".to_owned()];
         let found = GroupFiles::of(4, names.iter().map(String::as_str));
         assert_eq!(found, GroupFiles { logs: [log].into(), copies: [copy].into(), begun: [begun].into() });
+    }
+
+    #[test]
+    fn a_name_with_the_highest_number_is_not_of_the_archive() {
+        let copies = [CopyName { index: u64::MAX, mark: 1 }, CopyName { index: 1, mark: u64::MAX }];
+        let names = [log(1, u64::MAX, 3).path(0), copies[0].done(0), copies[1].done(0)];
+        let found = GroupFiles::of(0, names.iter().map(String::as_str));
+        assert_eq!((found.restorable(), found.gap()), (Vec::new(), None));
+        assert_eq!(found, GroupFiles::default());
     }
 
     #[test]
