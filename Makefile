@@ -47,6 +47,10 @@ chaos: setup ## Two short game days with real processes: kill -9 of a leader and
 gameday: setup ## All game days, long: every shipped experiment; SEEDS="1 2 3", PROFILE=measure
 	@scripts/gameday.sh long $(SEEDS)
 
+.PHONY: fuzz
+fuzz: setup ## Fuzz each parser for a minute (SECONDS_EACH=300, ONLY=cron, JOBS=4; INPUT=FILE repeats a finding)
+	@scripts/fuzz.sh
+
 .PHONY: test
 test: setup ## All tests, doc tests included (ONLY=golden for those whose names contain it)
 	@scripts/test.sh $(ONLY)

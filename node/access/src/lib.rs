@@ -9,6 +9,7 @@
 //! - `owner.rs`: checks the permissions of schedules and triggers, which act without a request.
 //! - `issuer.rs`: requests to OIDC issuers, for their keys and for logins. `issuer_keys.rs` caches the keys.
 //! - `definition.rs`: checks the definition of an OIDC issuer, and lists the logins of the console.
+//! - `issuer_check.rs`: checks tokens without a cluster.
 //! - `http_port.rs`: identifies the callers of the HTTP port.
 //! - `rules.rs`: the access rules of group 0, in the form in which requests need them.
 //!
@@ -23,6 +24,7 @@ mod decision;
 mod definition;
 mod http_port;
 mod issuer;
+mod issuer_check;
 mod issuer_keys;
 mod layer;
 mod local_admin;
@@ -53,6 +55,7 @@ pub use self::{
     definition::fixed_keys,
     http_port::HttpGuard,
     issuer::{IssuerApi, IssuerProblem, Tokens},
+    issuer_check::IssuerCheck,
     local_admin::{LIFE_MAX, create as create_local_admin},
     methods::{Needs, Place, is_stream, methods, needs_of},
     opened::Opened,

@@ -42,7 +42,7 @@ const GITLAB_HEADER: &str = "x-gitlab-token";
 
 /// Why the sender of an event is not accepted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AuthError {
+pub enum AuthError {
     /// The signature or the token is missing or wrong.
     #[error("{0}")]
     Unauthorized(String),
@@ -84,7 +84,8 @@ pub fn forget_proofs(auth: &TriggerAuth, post: &mut Post) {
     }
 }
 
-fn check_token(secret: &[u8], post: &Post) -> Result<(), AuthError> {
+/// Checks that a request has the secret as its token.
+pub fn check_token(secret: &[u8], post: &Post) -> Result<(), AuthError> {
     let token = token(post)?;
     // HMACs are compared instead of the tokens, in constant time. So the duration reveals nothing about the secret.
     let mut expected = mac(b"bearer")?;
@@ -143,7 +144,8 @@ fn signed(post: &Post) -> Result<Signed<'_>, AuthError> {
     Err(unauthorized(&message))
 }
 
-fn check_signature(keys: &[Vec<u8>], format: EventFormat, post: &Post, now: Timestamp) -> Result<(), AuthError> {
+/// Checks that a request was signed with one of the keys.
+pub fn check_signature(keys: &[Vec<u8>], format: EventFormat, post: &Post, now: Timestamp) -> Result<(), AuthError> {
     let signed = signed(post)?;
     if let Some(at) = signed.at {
         let seconds: i64 = at.parse().map_err(|_| unauthorized("the time of the signature is not a number of seconds"))?;

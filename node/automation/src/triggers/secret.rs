@@ -9,7 +9,7 @@ use super::auth::SECRET_PREFIX;
 
 /// Why a secret can't be read. Messages say where the secret should be, but never contain it.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SecretError {
+pub enum SecretError {
     /// The environment variable is not set.
     #[error("the environment variable {0} is not set on this node")]
     NoVariable(String),

@@ -12,7 +12,7 @@ use super::expression::{Expression, Scope};
 use super::path::Root;
 use super::reading::Reading;
 use super::template::Template;
-use super::{EvaluationError, Located};
+use super::{EvaluationError, Found, Located};
 use crate::Timestamp;
 use crate::gate::{metric_value, metric_values};
 use crate::plan::Problem;
@@ -77,9 +77,21 @@ impl FormulaTemplate {
     /// Returns all mistakes in the template. The paths of these problems are relative to the
     /// template, such as `.a[0]`.
     pub fn compile(template: &Value, names: &[&str]) -> Result<Self, Vec<Problem>> {
+        Self::compile_with(names, |reading| Template::compile(template, &NoSteps(None), reading))
+    }
+
+    /// Compiles the input of a task that runs a command, as a plan does: values in the shell command become
+    /// environment variables.
+    ///
+    /// # Errors
+    /// Returns all mistakes and warnings.
+    pub fn compile_command(input: &Value, names: &[&str]) -> Result<Self, Vec<Problem>> {
+        Self::compile_with(names, |reading| Template::compile_command(input, &NoSteps(None), reading))
+    }
+
+    fn compile_with(names: &[&str], compile: impl FnOnce(&Reading<'_>) -> (Template, Found)) -> Result<Self, Vec<Problem>> {
         let named: Vec<_> = names.iter().map(|name| (*name, None)).collect();
-        let reading = Reading { named: &named, ..Reading::default() };
-        let (template, found) = Template::compile(template, &NoSteps(None), &reading);
+        let (template, found) = compile(&Reading { named: &named, ..Reading::default() });
         if found.flaws.is_empty() {
             return Ok(Self { template, extension: found.extension });
         }
