@@ -163,6 +163,11 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for AppendSession<S> {
         }
         while !this.exhausted && this.unanswered.len() < WINDOW_CALLS && this.bytes < WINDOW_BYTES {
             match this.requests.poll_next_unpin(context) {
+                Poll::Ready(Some(request)) if !is_continuous(&request) => {
+                    tracing::warn!(group = this.target.group, "an append is not sent, because its entries don't follow the previous one");
+                    this.ended = true;
+                    return Poll::Ready(Some(Err(rpc_error(&CallError::Refused("entries are missing".to_owned())))));
+                }
                 Poll::Ready(Some(request)) if this.told.may_wait(&request) => this.hold(request),
                 Poll::Ready(Some(request)) => this.send(&request),
                 Poll::Ready(None) => this.exhausted = true,
@@ -195,6 +200,13 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for AppendSession<S> {
             }
         }
     }
+}
+
+/// True if the entries of an append have the indexes after its previous entry. They travel without indexes, and the follower
+/// numbers them from there. A read of the log skips entries that were purged meanwhile, and openraft does not notice that.
+fn is_continuous(request: &AppendRequest) -> bool {
+    let first = request.prev_log_id.map_or(0, |previous| previous.index + 1);
+    request.entries.iter().zip(first..).all(|(entry, index)| entry.log_id.index == index)
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ use super::{
 };
 use crate::{
     GroupId, NodeId, codec,
+    disk::{Batch, Durability},
     group::GroupInner,
     peers::Lane,
     store::{Arrival, Position, Progress, SnapshotData, StoreError, Transfer},
@@ -267,5 +268,8 @@ pub(super) async fn receive(
     if response.vote == vote && is_newer {
         group.clear_difference(&raft);
     }
+    // In the first case, openraft answers before these entries are on disk. But the leader takes the answer for a promise.
+    let synced = group.host().writer().write(Batch::new(), Durability::Synced).await;
+    synced.map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(InstallSnapshotResponse { vote: Some(codec::vote_to_proto(&response.vote)), arrived: None })
 }

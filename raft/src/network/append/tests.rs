@@ -207,3 +207,15 @@ async fn an_answer_that_is_read_too_late_does_not_count_for_later_appends() {
         assert_eq!(session.next().await.is_some(), !entries.is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn entries_that_do_not_follow_the_previous_one_are_not_sent() {
+    for purged in [0, 1] {
+        let (mut session, appends, received) = session(false);
+        let mut request = append(4, &[false; 3], 4);
+        request.entries.remove(purged);
+        appends.send(request).unwrap();
+        assert!(session.next().await.unwrap().is_err());
+        assert!(session.next().await.is_none() && received.lock().is_empty());
+    }
+}
