@@ -13,6 +13,8 @@ use super::{
 
 /// Longest value that is shown, in characters.
 const VALUE_MAX: usize = 200;
+/// The number of entries of items that a node sends at most.
+const ITEM_STEPS_MAX: usize = 1_000;
 
 pub(crate) fn run(run: &Run) -> String {
     let duration = between(run.started_at.as_ref(), Some(&run.ended_at.unwrap_or_else(now))).map(span).unwrap_or_default();
@@ -52,6 +54,9 @@ pub(crate) fn run(run: &Run) -> String {
     let _ = write!(text, "\n{steps}");
     if run.item_steps_left_out > 0 {
         let _ = writeln!(text, "and {} more entries of items; `quorus runs items` lists all items of a loop", run.item_steps_left_out);
+    } else if run.steps.iter().filter(|state| state.step.contains('[')).count() >= ITEM_STEPS_MAX {
+        // Nodes of version 0.2 don't say how many they leave out.
+        let _ = writeln!(text, "there may be more entries of items; `quorus runs items` lists all items of a loop");
     }
     text.push_str(&commands(run));
     text

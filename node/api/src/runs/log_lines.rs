@@ -67,15 +67,25 @@ pub(super) fn gaps(lines: &[StepLogLine]) -> Vec<StepLogLine> {
     gaps
 }
 
-/// The gap at the end of an attempt's log. `None` if its worker has reported the outcome, and so has sent all lines.
-pub(super) fn open_end(step: &StepId, outcome: &RecordedOutcome) -> Option<StepLogLine> {
-    let cause = match outcome.kind {
-        OutcomeKind::TimedOut => "the attempt timed out",
-        OutcomeKind::Abandoned => "the worker was lost",
-        _ => return None,
+/// A gap for the end of each attempt's log, unless its worker has reported the outcome, and so has sent all lines.
+/// `outcomes` are the last ones of the step. One more gap stands for all attempts before them.
+pub(super) fn open_ends(step: &StepId, outcomes: &[RecordedOutcome]) -> Vec<StepLogLine> {
+    let known = outcomes.iter().filter_map(|outcome| match outcome.kind {
+        OutcomeKind::TimedOut => Some((outcome.attempt, "the attempt timed out; later lines may be missing")),
+        OutcomeKind::Abandoned => Some((outcome.attempt, "the worker was lost; later lines may be missing")),
+        _ => None,
+    });
+    let forgotten = outcomes.first().filter(|first| outcomes.len() >= RecordedOutcome::KEPT_MAX && first.attempt > 1).map(|first| {
+        (first.attempt - 1, "up to this attempt, the end of a log is not marked; `quorus runs history` shows how each attempt ended")
+    });
+    let gap = |(attempt, text): (u32, &str)| StepLogLine {
+        step: step.to_string(),
+        attempt,
+        stream: "gap".to_owned(),
+        text: format!("[… {text} …]"),
+        ..StepLogLine::default()
     };
-    let text = format!("[… {cause}; later lines may be missing …]");
-    Some(StepLogLine { step: step.to_string(), attempt: outcome.attempt, stream: "gap".to_owned(), text, ..StepLogLine::default() })
+    forgotten.into_iter().chain(known).map(gap).collect()
 }
 
 /// Gives each open end the place after the last line of its attempt. The lines are in the order that [`fit`] gives them.
@@ -127,11 +137,21 @@ mod tests {
 
     #[test]
     fn the_log_of_an_attempt_whose_worker_was_lost_ends_with_a_gap() {
-        let end = |step: &str, kind| open_end(&step.into(), &RecordedOutcome { kind, ..RecordedOutcome::default() });
+        let end = |step: &str, kind| open_ends(&step.into(), &[RecordedOutcome { kind, ..RecordedOutcome::default() }]);
         let ends = [end("a", OutcomeKind::Abandoned), end("b", OutcomeKind::Failed), end("silent", OutcomeKind::TimedOut)];
         let ends: Vec<_> = ends.into_iter().flatten().collect();
         let placed = after_last_lines(&[lines("a", 1, [0, 1]), lines("b", 1, [0])].concat(), &ends);
         let marks: Vec<_> = placed.iter().map(|gap| format!("{} {} {}", gap.step, gap.position, gap.text)).collect();
         assert_eq!(marks, ["a 2 [… the worker was lost; later lines may be missing …]"]);
+    }
+
+    #[test]
+    fn a_log_says_from_which_attempt_on_its_ends_are_marked() {
+        let marked = |first: u32| {
+            let failed = |attempt| RecordedOutcome { attempt, kind: OutcomeKind::Failed, ..RecordedOutcome::default() };
+            let outcomes: Vec<_> = (first..).map(failed).take(RecordedOutcome::KEPT_MAX).collect();
+            open_ends(&"a".into(), &outcomes).iter().map(|gap| gap.attempt).collect::<Vec<_>>()
+        };
+        assert_eq!([marked(1), marked(5)], [vec![], vec![4]]);
     }
 }

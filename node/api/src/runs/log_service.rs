@@ -1,14 +1,15 @@
 //! The service for log lines of steps. Each node stores the lines of workers that were connected to
 //! it, so all nodes are asked.
 
-use quorus_engine::RunUid;
+use quorus_engine::{RunUid, StepId, StepState};
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::{
     caller,
     wire::{MESSAGE_BYTES_MAX, RequestContext, errors},
 };
-use quorus_node_state::store::StoreError;
+use quorus_node_state::store::{ShardStore, StoreError};
 use quorus_proto::v1::{self, log_service_client::LogServiceClient, log_service_server::LogService};
+use quorus_raft::GroupStatus;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{captions, log_lines};
@@ -41,7 +42,9 @@ impl LogService for Api {
         };
         let (here, (others, missing_nodes)) = tokio::join!(here, ask_others(&self.context, &request_context, there));
         let (lines, truncated) = here.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))?;
-        let open_ends = self.open_ends(uid, &message).map_err(|error| errors::internal(&error))?;
+        let mut open_ends = self.open_ends(uid, &message).await?;
+        let truncated = truncated || open_ends.len() > OPEN_ENDS_MAX;
+        open_ends.truncate(OPEN_ENDS_MAX);
         let mut answer = v1::GetRunLogsResponse { lines, missing_nodes, truncated, open_ends };
         for other in others {
             answer.lines.extend(other.lines);
@@ -63,21 +66,35 @@ impl LogService for Api {
     }
 }
 
-impl Api {
-    /// A gap for each attempt that ended without its worker's report, if this node leads the run's shard.
-    fn open_ends(&self, uid: RunUid, asked: &v1::GetRunLogsRequest) -> Result<Vec<v1::StepLogLine>, StoreError> {
-        let mut ends = Vec::new();
-        for (shard, _) in self.context.led.terms() {
-            let Some(run) = self.context.store(shard).load_run(uid)? else { continue };
-            if !asked.namespace.is_empty() && run.info.namespace != asked.namespace {
-                break;
-            }
-            for (step, state) in run.steps.iter().filter(|(step, _)| asked.step.is_empty() || step.as_str() == asked.step) {
-                ends.extend(state.outcomes.iter().filter_map(|outcome| log_lines::open_end(step, outcome)));
-            }
+/// The open ends that a request asks for, from the shard that has the run.
+fn open_ends(stores: &[ShardStore], uid: RunUid, asked: &v1::GetRunLogsRequest) -> Result<Vec<v1::StepLogLine>, StoreError> {
+    let mut ends = Vec::new();
+    for store in stores {
+        let Some(run) = store.run_summary(uid)? else { continue };
+        if !asked.namespace.is_empty() && run.info.namespace != asked.namespace {
+            break;
         }
-        ends.truncate(OPEN_ENDS_MAX);
-        Ok(ends)
+        let steps: Vec<(StepId, StepState)> = if asked.step.is_empty() {
+            store.load_shown_run(uid)?.into_iter().flat_map(|run| run.steps).map(|(step, state)| (step, *state)).collect()
+        } else {
+            let step = StepId::from(asked.step.as_str());
+            store.step(uid, &step)?.map(|state| (step, state)).into_iter().collect()
+        };
+        ends.extend(steps.iter().flat_map(|(step, state)| log_lines::open_ends(step, &state.outcomes)));
+    }
+    ends.retain(|end| [0, end.attempt].contains(&asked.attempt));
+    Ok(ends)
+}
+
+impl Api {
+    /// A gap for each attempt that ended without its worker's report. The leader of the run's shard finds them, or each
+    /// replica while there is none.
+    async fn open_ends(&self, uid: RunUid, asked: &v1::GetRunLogsRequest) -> Result<Vec<v1::StepLogLine>, Status> {
+        let is_led_elsewhere = |status: GroupStatus| status.healthy && status.leader != Some(self.context.node_id);
+        let shards = self.context.host.groups().into_iter().filter(|group| group.id() > 0 && !is_led_elsewhere(group.status()));
+        let (stores, asked): (Vec<_>, _) = (shards.map(|group| self.context.store(group.id())).collect(), asked.clone());
+        let found = tokio::task::spawn_blocking(move || open_ends(&stores, uid, &asked)).await;
+        found.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))
     }
 
     /// True if the caller may read lines of a run that don't say in which namespace it is, because an older version wrote
