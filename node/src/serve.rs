@@ -1,7 +1,9 @@
 //! `quorusd serve`: runs one node in this process.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
-use quorus_node_base::{config::Config, folder::FolderError, observe::logging, version::Version};
+use quorus_node_base::{config::Config, crash_point, folder::FolderError, observe::logging, version::Version};
 use tokio::{
     runtime,
     signal::unix::{Signal, SignalKind, signal},
@@ -23,6 +25,8 @@ const FORBIDDEN: &str = "A restart does not help. Check the path, and that the u
                          and all files in it";
 /// Exit code after a second signal, which is what shells report for an interrupted program.
 const INTERRUPTED: i32 = 130;
+/// How long the work of other threads, such as a write to a file, may go on after the node has stopped.
+const THREADS_END_WITHIN: Duration = Duration::from_secs(5);
 
 /// Runs a node until it is stopped or fails, then ends the process.
 pub(crate) fn run(config: Config) -> ! {
@@ -52,10 +56,12 @@ pub(crate) fn run(config: Config) -> ! {
 
 fn live(config: Config) -> anyhow::Result<()> {
     let runtime = runtime::Builder::new_multi_thread().enable_all().thread_name("quorusd").build().context("starting the runtime")?;
-    runtime.block_on(async {
+    let for_raft = runtime::Builder::new_multi_thread().enable_all().thread_name("quorusd-raft").build().context("starting the runtime")?;
+    let ended = runtime.block_on(async {
         let shutdown = CancellationToken::new();
         tokio::spawn(stop_on_signal(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, shutdown.clone()));
         tokio::spawn(ignore_hangups(signal(SignalKind::hangup())?));
+        crash_point::allow_stalled_work();
         tracing::info!(
             node = config.node.id,
             version = %Version::current(),
@@ -64,8 +70,12 @@ fn live(config: Config) -> anyhow::Result<()> {
             data = %node::absolute(&config.node.data_dir).display(),
             "starts"
         );
-        node::run(config, shutdown).await.context("the node stopped")
-    })
+        node::run(config, Some(for_raft.handle().clone()), shutdown).await.context("the node stopped")
+    });
+    // Dropping a runtime would wait for all its threads. But a thread of tokio misses the call to end if a task has just yielded.
+    for_raft.shutdown_background();
+    runtime.shutdown_timeout(THREADS_END_WITHIN);
+    ended
 }
 
 /// Ends the process without running the destructors of C++ statics. The background threads of

@@ -10,7 +10,7 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorus_proto::peer::raft_service_server::RaftServiceServer;
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
 use crate::{
@@ -23,11 +23,14 @@ use crate::{
     shared::Shared,
     store::StateShared,
     supervisor,
+    threads::spawning_on,
     writer::{Alarm, Writer},
 };
 
 /// Interval at which the groups' gauges are updated.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(5);
+/// If the gauges were not updated for this long, the runtime of the caller hangs.
+const HANGS_AFTER: Duration = Duration::from_secs(15);
 
 /// Configuration of a replica that runs on this node.
 #[derive(Clone, Debug)]
@@ -67,9 +70,11 @@ impl Host {
             groups: RwLock::default(),
             opening: Mutex::default(),
             checked_nodes: Mutex::default(),
+            observed: Mutex::new(Instant::now()),
             tasks: TaskTracker::new(),
         });
-        tokio::spawn(pulse::run(Arc::downgrade(&inner), Arc::clone(inner.shared.options())));
+        let options = Arc::clone(inner.shared.options());
+        options.runtime.clone().unwrap_or_else(Handle::current).spawn(pulse::run(Arc::downgrade(&inner), options));
         tokio::spawn(observe(Arc::downgrade(&inner)));
         tokio::spawn(older::run(Arc::downgrade(&inner)));
         Ok(Self { inner })
@@ -88,6 +93,12 @@ impl Host {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
+    /// The runtime that should serve the lanes of other nodes, if the groups have one of their own. See
+    /// [`crate::LANE_HEADER_LIST_SIZE`].
+    pub fn runtime(&self) -> Option<&Handle> {
+        self.inner.shared.options().runtime.as_ref()
+    }
+
     /// Opens a replica: the one on disk if there is one, otherwise a new one.
     ///
     /// # Errors
@@ -95,7 +106,7 @@ impl Host {
     /// damaged.
     pub fn open(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> BoxFuture<'_, Result<Group, Error>> {
         // An `async fn` would compile all of openraft again in each crate that awaits it.
-        Box::pin(self.start(config, machine, false))
+        Box::pin(spawning_on(self.runtime(), self.start(config, machine, false)))
     }
 
     /// Like [`Self::open`]. But if the replica can't be started because its stored data are damaged, it is open all the
@@ -105,7 +116,7 @@ impl Host {
     /// # Errors
     /// If the group is already open, its configuration is not valid, or the disk fails.
     pub fn open_even_if_damaged(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> BoxFuture<'_, Result<Group, Error>> {
-        Box::pin(self.start(config, machine, true))
+        Box::pin(spawning_on(self.runtime(), self.start(config, machine, true)))
     }
 
     async fn start(&self, config: GroupConfig, machine: Box<dyn StateMachine>, even_if_damaged: bool) -> Result<Group, Error> {
@@ -223,6 +234,8 @@ pub(crate) struct HostInner {
     opening: Mutex<BTreeSet<GroupId>>,
     /// Nodes that closed a connection, and are now being checked by [`crate::succession`].
     checked_nodes: Mutex<BTreeSet<NodeId>>,
+    /// When [`observe`] last ran, which is a task of the caller's runtime.
+    observed: Mutex<Instant>,
     tasks: TaskTracker,
 }
 
@@ -274,6 +287,11 @@ impl HostInner {
         self.groups.read().values().cloned().collect()
     }
 
+    /// True if the runtime of the caller has run no task for a long time, while that of the groups still does.
+    pub(crate) fn caller_hangs(&self) -> bool {
+        self.shared.options().runtime.is_some() && self.observed.lock().elapsed() > HANGS_AFTER
+    }
+
     /// Starts the check of a node that closed a connection. `None` if such a check is running
     /// already.
     pub(crate) fn begin_check(&self, node: NodeId) -> Option<NodeCheck<'_>> {
@@ -286,6 +304,7 @@ async fn observe(host: Weak<HostInner>) {
     loop {
         tokio::time::sleep(OBSERVE_INTERVAL).await;
         let Some(host) = host.upgrade() else { return };
+        *host.observed.lock() = Instant::now();
         let groups = host.groups();
         drop(host);
         for group in groups {

@@ -55,6 +55,7 @@ mod succession;
 mod supervisor;
 #[cfg(test)]
 mod testing;
+mod threads;
 mod trim;
 mod types;
 mod writer;
@@ -74,3 +75,4 @@ pub use peers::{CLUSTER_AUTHORITY, Net, Peers};
 pub use proposal::{Pending, Proposed};
 pub use runtime::seed_thread;
 pub use status::{GroupStatus, Leadership, ReplicaStatus};
+pub use threads::LANE_HEADER_LIST_SIZE;

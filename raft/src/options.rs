@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::runtime::Handle;
+
 use crate::NodeId;
 
 /// Where the code runs that writes votes and log entries to disk.
@@ -69,6 +71,9 @@ pub struct Options {
     pub read_timeout: Duration,
     /// Where the code runs that writes votes and log entries.
     pub writer: WriterMode,
+    /// A runtime with several threads for the Raft cores and their connections, so that they don't wait behind other tasks.
+    /// `None`: they share the runtime of the caller.
+    pub runtime: Option<Handle>,
 }
 
 impl Options {
@@ -99,6 +104,7 @@ impl Default for Options {
             snapshot_bytes_per_second: 50 << 20,
             read_timeout: Duration::from_secs(5),
             writer: WriterMode::Thread,
+            runtime: None,
         }
     }
 }

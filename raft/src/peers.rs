@@ -9,7 +9,7 @@ use std::{
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use crate::{NoAddress, NodeId, dial};
+use crate::{LANE_HEADER_LIST_SIZE, NoAddress, NodeId, dial};
 
 /// Kinds of traffic. Each kind has its own TCP connection, so that large messages of one kind do
 /// not delay the others.
@@ -113,11 +113,15 @@ impl Peers {
     /// connections.
     pub(crate) fn dial(&self, node: NodeId) -> Result<Channel, NoAddress> {
         let address = self.net.address(node).ok_or(NoAddress { node })?;
-        self.connect(node, &address)
+        self.connect(node, &address, Lane::Requests)
     }
 
-    fn connect(&self, node: NodeId, address: &str) -> Result<Channel, NoAddress> {
+    fn connect(&self, node: NodeId, address: &str, lane: Lane) -> Result<Channel, NoAddress> {
         let endpoint = endpoint(address).ok_or(NoAddress { node })?;
+        let endpoint = match lane {
+            Lane::Control | Lane::Append => endpoint.http2_max_header_list_size(LANE_HEADER_LIST_SIZE),
+            Lane::Snapshot | Lane::Requests => endpoint,
+        };
         let endpoint = match self.cluster.get() {
             Some(origin) => endpoint.origin(origin.clone()),
             None => endpoint,
@@ -133,7 +137,7 @@ impl Peers {
         {
             return Ok(channel.clone());
         }
-        let channel = self.connect(node, &address)?;
+        let channel = self.connect(node, &address, lane)?;
         channels.insert((node, lane), (address, channel.clone()));
         Ok(channel)
     }

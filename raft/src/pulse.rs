@@ -39,6 +39,11 @@ pub(crate) async fn run(host: Weak<HostInner>, options: Arc<Options>) {
     loop {
         pulse.tick().await;
         let Some(host) = host.upgrade() else { return };
+        if host.caller_hangs() {
+            // This node could do nothing as a leader. Without heartbeats and election timers, others take over.
+            host.groups().iter().filter_map(|group| group.raft()).for_each(|raft| raft.runtime_config().tick(false));
+            continue;
+        }
         for group in host.groups() {
             beat(&group, &options, &mut led);
         }

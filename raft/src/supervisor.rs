@@ -62,6 +62,8 @@ pub(crate) fn raft_config(options: &Options) -> Result<openraft::Config, ConfigE
         // The module `pulse` stops the heartbeats of a leader that lost its quorum. openraft would do so as soon as the
         // lease has ended.
         quorum_loss_probe_interval: None,
+        // A core whose queue for the state machine is full answers no heartbeats. Only commands that wait take memory.
+        state_machine_channel_size: Some(65_536),
         // Reserve no memory for statistics. openraft collects them only with a feature that is off here.
         log_stage_capacity: Some(1),
         ..openraft::Config::default()

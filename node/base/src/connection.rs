@@ -8,9 +8,10 @@ use std::{
     task::{Context, Poll},
 };
 
+use bytes::{Buf as _, BytesMut};
 use futures::{StreamExt, stream::BoxStream};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
 use tonic::transport::server::{Connected, TcpIncoming};
@@ -55,6 +56,8 @@ pub struct PeerCertificate {
 pub struct Connection {
     io: Box<dyn Io>,
     peer: ConnectedPeer,
+    /// What [`Connection::peek`] has taken from `io`.
+    unread: BytesMut,
 }
 
 impl Connection {
@@ -65,7 +68,20 @@ impl Connection {
 
     /// Creates a connection from a stream of bytes, whose other end is known.
     pub fn with(io: impl Io, peer: ConnectedPeer) -> Self {
-        Self { io: Box::new(io), peer }
+        Self { io: Box::new(io), peer, unread: BytesMut::new() }
+    }
+
+    /// Waits for the next `count` bytes, and leaves them to be read. If it is cancelled, no byte is lost.
+    ///
+    /// # Errors
+    /// If the connection breaks or ends before that.
+    pub async fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
+        while self.unread.len() < count {
+            if self.io.read_buf(&mut self.unread).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(&self.unread[..count])
     }
 }
 
@@ -93,7 +109,13 @@ impl Connected for Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(context, buffer)
+        if self.unread.is_empty() {
+            return Pin::new(&mut self.io).poll_read(context, buffer);
+        }
+        let count = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(&self.unread[..count]);
+        self.unread.advance(count);
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Points in the code where a test can make a node crash, exactly between two steps. There are three more functions
-//! for tests. One stops the replica of group 0 for a while. One hides which formats the node can read, so that it
+//! Points in the code where a test can make a node crash, exactly between two steps. There are four more functions
+//! for tests. One stops the replica of group 0 for a while, and one all threads but those of Raft. One hides which formats the node can read, so that it
 //! looks like a program of the first release. One simulates a full disk.
 //!
 //! Crash points exist only in builds with debug assertions, and only if `QUORUS_CRASH_AT=<point>@<marker file>` is
@@ -88,6 +88,24 @@ pub fn stalled() {
 /// Does nothing, because the replica of group 0 can be stopped only in test builds.
 #[cfg(not(debug_assertions))]
 pub fn stalled() {}
+
+/// Blocks all threads of the current runtime while the file in `QUORUS_STALL_WORK` has a line with the id of this process.
+/// Only in test builds.
+pub fn allow_stalled_work() {
+    let Some(file) = std::env::var_os("QUORUS_STALL_WORK").filter(|_| cfg!(debug_assertions)) else { return };
+    let pause = std::time::Duration::from_millis(20);
+    for _ in 0..tokio::runtime::Handle::current().metrics().num_workers() {
+        let file = file.clone();
+        tokio::spawn(async move {
+            loop {
+                while std::fs::read_to_string(&file).is_ok_and(|ids| ids.lines().any(|id| id.parse() == Ok(std::process::id()))) {
+                    std::thread::sleep(pause);
+                }
+                tokio::time::sleep(pause).await;
+            }
+        });
+    }
+}
 
 /// True while the file in `QUORUS_KEEP_FORMATS_QUIET` exists. Then the node does not report which
 /// formats it can read, like a program of the first release.

@@ -8,8 +8,10 @@
 //! Under access rules, one identity gets at most half of each pool, so that nobody can keep all others out. An operator
 //! can also limit how many runs each namespace starts in a second.
 //!
-//! While the disk is almost full, only starts are refused. Everything else may make room, or lets
-//! runs end.
+//! While the disk is almost full, or the decisions of runs wait too long (see [`waits`]), only starts are refused.
+//! Everything else may make room, or lets runs end.
+
+mod waits;
 
 use std::{
     collections::BTreeMap,
@@ -20,9 +22,13 @@ use std::{
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node_base::disk_space::DiskSpace;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 use tonic::Status;
 
+use self::waits::Waits;
 use crate::{caller, caller::CallerKind, wire::errors};
 
 /// Maximum number of exports of replicas at a time. Each export reads a whole shard, and keeps a
@@ -50,6 +56,8 @@ pub struct Admission {
     /// How many runs each namespace may start in a second. 0 for any number.
     starts: u32,
     started: Arc<Mutex<Started>>,
+    /// `None` if decisions may wait for any time.
+    waits: Option<Arc<Mutex<Waits>>>,
 }
 
 /// The starts of the current second.
@@ -139,6 +147,7 @@ impl Admission {
             disk: DiskSpace::unlimited(),
             starts: 0,
             started: Arc::default(),
+            waits: None,
         }
     }
 
@@ -152,6 +161,29 @@ impl Admission {
     #[must_use]
     pub fn with_starts(self, starts: u32) -> Self {
         Self { starts, ..self }
+    }
+
+    /// Refuses starts while the decisions of runs wait longer than this; 0 for any time.
+    #[must_use]
+    pub fn with_wait(self, limit: Duration) -> Self {
+        Self { waits: (!limit.is_zero()).then(|| Arc::new(Mutex::new(Waits::new(limit, Instant::now())))), ..self }
+    }
+
+    /// Records that a decision of a run has taken effect, which was asked for at this time.
+    pub fn decided(&self, asked: Instant) {
+        if let Some(waits) = &self.waits {
+            waits.lock().record(asked, Instant::now());
+        }
+    }
+
+    /// Checks that this node has time for another run of a workflow.
+    ///
+    /// # Errors
+    /// OVERLOADED if the runs that it has wait too long.
+    pub fn has_time_for(&self, namespace: &str, workflow: &str) -> Result<(), Status> {
+        let Some(waits) = &self.waits else { return Ok(()) };
+        let admitted = waits.lock().admit(namespace, workflow, Instant::now());
+        admitted.map_err(errors::too_busy)
     }
 
     /// Counts the start of a run in a namespace.

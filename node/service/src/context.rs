@@ -111,6 +111,7 @@ impl ServiceContext {
             retention: self.retention.clone(),
             port: self.port.clone(),
             messages: Arc::new(DeliveredMessages::new(self.clone())),
+            admission: self.admission.clone(),
             fitness: self.fitness.clone(),
             liveness: self.liveness.clone(),
             traces,

@@ -30,6 +30,7 @@ use quorus_node_base::{
     observe::{Http, Readiness},
 };
 use quorus_node_console::Console;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::Error;
@@ -40,12 +41,13 @@ use crate::{
     platform::{Platform, listen_error},
 };
 
-/// Runs a node on this machine until `shutdown` is cancelled, or until a fault.
+/// Runs a node on this machine until `shutdown` is cancelled, or until a fault. `for_raft` is a second runtime, see
+/// [`quorus_raft::Options::runtime`].
 ///
 /// # Errors
 /// Why the node could not start or had to stop. After a fault, the process must end, because its memory can't be
 /// trusted.
-pub async fn run(config: Config, shutdown: CancellationToken) -> Result<(), Error> {
+pub async fn run(config: Config, for_raft: Option<Handle>, shutdown: CancellationToken) -> Result<(), Error> {
     let stop = CancellationToken::new();
     let _guard = stop.clone().drop_guard();
     let readiness = Readiness::default();
@@ -60,7 +62,8 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> Result<(), Erro
     http.spawn(readiness.clone(), routes, Arc::new(guard.clone()), trust.clone(), stop)
         .map_err(|source| listen_error(config.http_listen, source))?;
     let Some(space) = DiskSpace::open(config.node.id, &config.node.data_dir, &readiness, &shutdown).await else { return Ok(()) };
-    let platform = Platform::of_machine(&config, space, trust)?;
+    let mut platform = Platform::of_machine(&config, space, trust)?;
+    platform.replication.runtime = for_raft;
     let cluster = Identity::stored(&*platform.disk)?.and_then(|own| own.cluster_id).map(|_| platform.trust.security());
     if let Some(notice) = Notice::of(&config, cluster) {
         notice.log();

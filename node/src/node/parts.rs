@@ -209,7 +209,8 @@ fn service_context(
         },
         admission: Admission::new(limits.changes, limits.reads, limits.watches, limits.workers)
             .on_disk(space.clone())
-            .with_starts(limits.starts),
+            .with_starts(limits.starts)
+            .with_wait(limits.wait),
         open_runs: OpenRuns::new(limits.open_runs),
         access: Access::new(system.clone(), clock.clone(), config.node.data_dir.clone(), trust.clone()),
         secrets: Secrets::with_folder(config.secrets_dir.clone()),

@@ -5,6 +5,7 @@ pub(crate) mod marks;
 pub(crate) mod misdirected;
 pub(crate) mod tls_required;
 
+mod lanes;
 mod routes;
 mod transport;
 
@@ -176,7 +177,7 @@ impl Server {
         let workers =
             WorkerServiceServer::new(workers).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
         let links = DispatchServiceServer::new(LinkService::new(api.dispatcher.clone(), api.system.marks().clone()));
-        let router = transport::builder()
+        let mut builder = transport::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_max_header_list_size(METADATA_BYTES_MAX)
@@ -191,7 +192,15 @@ impl Server {
             // `CheckAccess` comes before `ShareMarks`, because only nodes may send backup marks.
             .layer(CheckAccess(api.access.clone()))
             .layer(ShareMarks(api.system.marks().clone()))
-            .layer(AttributeCalls)
+            .layer(AttributeCalls);
+        let mut incoming = listener.incoming()?;
+        if let Some(runtime) = api.host.runtime() {
+            let (lanes, others) = lanes::split(incoming);
+            // Its connections are accepted by the other server, so it has no faults of its own.
+            runtime.spawn(builder.add_service(api.host.services()).serve_with_incoming_shutdown(lanes, stop.clone().cancelled_owned()));
+            incoming = others;
+        }
+        let router = builder
             .add_routes(routes::of_api(&api))
             .add_service(health_service)
             .add_service(reflect().build_v1()?)
@@ -202,7 +211,6 @@ impl Server {
             .add_service(NodeServiceServer::new(prober))
             .add_service(links.max_decoding_message_size(LINK_BYTES_MAX).max_encoding_message_size(LINK_BYTES_MAX))
             .add_service(api.host.services());
-        let incoming = listener.incoming()?;
         let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
         Ok(Running { stop, task, health: Health(Some(health)) })
     }

@@ -171,6 +171,8 @@ pub struct Limits {
     pub starts: u32,
     /// Maximum number of open runs of each namespace in a secure cluster. 0 for any number.
     pub open_runs: u64,
+    /// Starts are refused while the decisions of runs wait longer than this. 0 for any time.
+    pub wait: Duration,
 }
 
 /// Whether there is a web console, and whether it can change anything.
@@ -271,7 +273,15 @@ impl Config {
                 election_min: Duration::from_millis(300),
                 election_max: Duration::from_millis(450),
             },
-            limits: Limits { changes: 1024, reads: 4096, watches: 4096, workers: 4096, starts: 0, open_runs: 0 },
+            limits: Limits {
+                changes: 1024,
+                reads: 4096,
+                watches: 4096,
+                workers: 4096,
+                starts: 0,
+                open_runs: 0,
+                wait: Duration::from_millis(300),
+            },
             log: Log { format: LogFormat::Auto, level: "info".to_owned(), steps: false },
         }
     }

@@ -136,6 +136,7 @@ impl Reader {
             let origin = self.origin("replication_factor");
             self.problem(origin, &format!("{replication_factor} replicas need as many nodes; peers names {}", peers.len()));
         }
+        let raft = self.raft();
         Config {
             node: Node { id, id_from_folder: alone && !joins && !self.given.contains_key("node.id"), data_dir },
             listen,
@@ -171,7 +172,7 @@ impl Reader {
             http_allow_private: self.value("http_allow_private", value::cidrs),
             secrets_dir: self.folder("secrets_dir"),
             trigger_secrets_dir: self.folder("trigger_secrets_dir"),
-            raft: self.raft(),
+            raft,
             limits: Limits {
                 changes: self.integer("limits.changes") as usize,
                 reads: self.integer("limits.reads") as usize,
@@ -179,9 +180,18 @@ impl Reader {
                 workers: self.integer("limits.workers") as usize,
                 starts: self.integer("limits.starts") as u32,
                 open_runs: self.integer("limits.open_runs"),
+                wait: self.wait(raft.election_min),
             },
             log: self.log(),
         }
+    }
+
+    /// Slow networks and disks need long times for elections, and they also let decisions wait longer.
+    fn wait(&mut self, election_min: Duration) -> Duration {
+        self.optional("limits.wait", |text| duration("limits.wait", text)).unwrap_or_else(|| {
+            self.note("limits.wait", value::format_duration(election_min), Origin::Default(Some("raft.election_min".to_owned())));
+            election_min
+        })
     }
 
     /// Checks that the settings name at most one way into a cluster: to create one, to join one, or to

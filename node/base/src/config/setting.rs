@@ -365,6 +365,13 @@ pub static SETTINGS: &[Setting] = &[
         "In a secure cluster: quota of open runs for each namespace; 0: any number",
     ),
     setting(
+        "limits.wait",
+        "limits-wait",
+        Kind::Duration(0, MINUTE),
+        None,
+        "Starts are refused while the decisions of runs wait longer than this; 0s: never. Default: raft.election_min",
+    ),
+    setting(
         "log.format",
         "log-format",
         Kind::Choice(&["auto", "human", "json"]),

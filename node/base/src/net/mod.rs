@@ -9,6 +9,7 @@ pub mod compression;
 pub mod http_client;
 pub mod http_url;
 pub mod retry_after;
+pub(crate) mod socket;
 
 use std::collections::BTreeMap;
 

@@ -12,7 +12,10 @@ use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::Trust;
-use crate::connection::{ConnectedPeer, Connection, Listen, PeerCertificate, tcp_streams};
+use crate::{
+    connection::{ConnectedPeer, Connection, Listen, PeerCertificate, tcp_streams},
+    net::socket::Socket,
+};
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 22;
@@ -90,7 +93,7 @@ impl Greeter {
 
 fn plain(stream: TcpStream) -> Connection {
     let peer = ConnectedPeer { address: stream.peer_addr().ok(), ..ConnectedPeer::default() };
-    Connection::with(stream, peer)
+    Connection::with(Socket::new(stream), peer)
 }
 
 async fn greet(stream: TcpStream, config: Arc<ServerConfig>) -> Option<Connection> {
@@ -102,7 +105,7 @@ async fn greet(stream: TcpStream, config: Arc<ServerConfig>) -> Option<Connectio
         return Some(plain(stream));
     }
     let address = stream.peer_addr().ok();
-    let encrypted = match TlsAcceptor::from(config).accept(stream).await {
+    let encrypted = match TlsAcceptor::from(config).accept(Socket::new(stream)).await {
         Ok(encrypted) => encrypted,
         Err(error) => {
             tracing::debug!(?address, %error, "a client could not be greeted");

@@ -104,7 +104,7 @@ impl Actor for RunActor {
 
     async fn handle(&self, myself: ActorRef<Begin>, _begin: Begin, state: &mut RunState) -> Result<(), ActorProcessingErr> {
         loop {
-            let mut requests = state.with.mailbox.take(REQUESTS_MAX).await;
+            let (mut requests, asked) = state.with.mailbox.take(REQUESTS_MAX).await;
             if requests.is_empty() {
                 // The run was idle, so its mailbox was closed.
                 myself.stop(None);
@@ -116,6 +116,7 @@ impl Actor for RunActor {
                     break;
                 }
             }
+            state.with.context.admission.decided(asked);
             if !requests.is_empty() {
                 tracing::error!(run = %state.with.key, "a decision was stale {STALE_MAX} times in one term; its requests are dropped");
             }

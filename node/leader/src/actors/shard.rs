@@ -18,6 +18,7 @@ use std::{
 use quorus_engine::StepStatus;
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_cluster::{fitness::Fitness, liveness::Liveness};
+use quorus_node_request::admission::Admission;
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
     limits::LimitRefs,
@@ -84,6 +85,8 @@ pub struct LeaderContext {
     pub port: SystemPort,
     /// Delivers messages to runs on other shards.
     pub messages: Arc<dyn RunMessages>,
+    /// Learns how long decisions wait.
+    pub admission: Admission,
     /// Shards that this node can't lead, because it can't read its replica.
     pub fitness: Fitness,
     /// Which other nodes answer.

@@ -23,6 +23,8 @@ pub(crate) struct Mailbox {
 
 struct MailboxState {
     waiting: VecDeque<Request>,
+    /// When the first of the waiting requests came.
+    first_request: Instant,
     /// When the last request for the run came.
     last_request: Instant,
     /// True while the run actor waits for requests.
@@ -33,8 +35,8 @@ struct MailboxState {
 impl Mailbox {
     /// Creates the mailbox of a run that gets its first request.
     pub(super) fn with(request: Request) -> Self {
-        let state =
-            MailboxState { waiting: VecDeque::from([request]), last_request: Instant::now(), is_actor_waiting: false, is_closed: false };
+        let (waiting, now) = (VecDeque::from([request]), Instant::now());
+        let state = MailboxState { waiting, first_request: now, last_request: now, is_actor_waiting: false, is_closed: false };
         Self { state: Mutex::new(state), changed: Notify::new() }
     }
 
@@ -43,6 +45,9 @@ impl Mailbox {
         let is_first = {
             let mut state = self.state.lock();
             state.last_request = Instant::now();
+            if state.waiting.is_empty() {
+                state.first_request = state.last_request;
+            }
             state.waiting.push_back(request);
             state.waiting.len() == 1
         };
@@ -52,15 +57,15 @@ impl Mailbox {
     }
 
     /// Waits for requests, and takes the first `most` of them. Returns none if the mailbox is
-    /// closed.
-    pub(crate) async fn take(&self, most: usize) -> Vec<Request> {
+    /// closed. Also returns since when they have waited for this turn.
+    pub(crate) async fn take(&self, most: usize) -> (Vec<Request>, Instant) {
         loop {
             {
                 let mut state = self.state.lock();
                 let count = state.waiting.len().min(most);
                 state.is_actor_waiting = count == 0;
                 if count > 0 || state.is_closed {
-                    return state.waiting.drain(..count).collect();
+                    return (state.waiting.drain(..count).collect(), std::mem::replace(&mut state.first_request, Instant::now()));
                 }
             }
             self.changed.notified().await;
@@ -113,10 +118,10 @@ mod tests {
         let mailbox = Mailbox::with(request());
         mailbox.put(request());
         mailbox.put(request());
-        let first = mailbox.take(2).await;
+        let (first, _) = mailbox.take(2).await;
         assert_eq!(first.len(), 2);
         mailbox.put_back(first.into_iter());
-        assert_eq!(mailbox.take(9).await.len(), 3);
+        assert_eq!(mailbox.take(9).await.0.len(), 3);
     }
 
     #[tokio::test(start_paused = true)]
@@ -124,11 +129,11 @@ mod tests {
         let mailbox = std::sync::Arc::new(Mailbox::with(request()));
         let later = || Instant::now() + std::time::Duration::from_secs(1);
         assert!(!mailbox.close_if_idle(later()), "a request waits");
-        assert_eq!(mailbox.take(9).await.len(), 1);
+        assert_eq!(mailbox.take(9).await.0.len(), 1);
         assert!(!mailbox.close_if_idle(later()), "the run actor decides");
         let actor = tokio::spawn({
             let mailbox = mailbox.clone();
-            async move { mailbox.take(9).await.len() }
+            async move { mailbox.take(9).await.0.len() }
         });
         tokio::task::yield_now().await;
         assert!(!mailbox.close_if_idle(Instant::now()), "the last request is not old enough");

@@ -269,6 +269,15 @@ pub fn overloaded(what: &str) -> Status {
     retry_later(Code::ResourceExhausted, reason::OVERLOADED, format!("too many {what} at a time on this node"), Duration::from_millis(100))
 }
 
+/// Builds the error for the start of a run on a node whose runs wait for this long.
+pub fn too_busy(wait: Duration) -> Status {
+    let message = format!(
+        "this node has more work than it can do: each decision of its runs waits for {} ms (`limits.wait`). Start fewer runs, or add nodes",
+        wait.as_millis()
+    );
+    retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, Duration::from_millis(500))
+}
+
 /// Builds the error for the start of a run in a namespace that has started as many as it may. `after` is the time until it
 /// may start the next one.
 pub fn too_many_starts(namespace: &str, most: u32, after: Duration) -> Status {

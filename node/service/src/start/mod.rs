@@ -42,7 +42,8 @@ use crate::{
 /// Prefixes of the request ids that nodes make for events of triggers and for times of schedules.
 /// Such an id alone identifies the request: an event that is delivered again may differ in a
 /// header, and a schedule may have been changed since its firing was recorded.
-const OF_NODES: [&str; 2] = ["trigger:", "schedule:"];
+const OF_NODES: [&str; 2] = ["trigger:", OF_SCHEDULES];
+const OF_SCHEDULES: &str = "schedule:";
 
 /// The run that a request started or found. This node leads its shard.
 pub struct StartedRun {
@@ -65,6 +66,11 @@ pub async fn start_run(
 ) -> Result<Answered<StartedRun, v1::StartRunResponse>, Status> {
     start.complete(request_context)?;
     let start = &*start;
+    // A node that would only forward the request checks this, too, because a refusal takes less of its time. A schedule is
+    // no source of overload, and its run should not be late because of others.
+    if !start.request_id.starts_with(OF_SCHEDULES) {
+        context.admission.has_time_for(&start.namespace, &start.workflow)?;
+    }
     let (shard, group) = context.shard_of(&start.namespace, &start.run_id)?;
     let here = || async {
         let led = context.led.get(shard)?;

@@ -353,3 +353,28 @@ async fn a_node_whose_clock_leaves_the_bound_leads_nothing_until_it_is_right_aga
     eventually("the clock is right again", || async { cluster.log(wrong).contains("clock is right again").then_some(()) }).await;
     cluster.ready().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn followers_answer_their_leader_although_other_work_has_all_their_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let stalled = folder.path().join("stalled");
+    let cluster = Cluster::start_with(3, &[("QUORUS_STALL_WORK", stalled.to_str().unwrap()), ("QUORUS_SHARDS", "1")]).await;
+    let revision = apply(&cluster.client(), &chain("chain", 1)).await;
+    let mut runs = (0..).map(|number| format!("r{number}"));
+    // The leadership may still move, and then the node that was left alone can't start a run.
+    loop {
+        std::fs::write(&stalled, "").unwrap();
+        let leader = cluster.leader_of(1).await;
+        let client = cluster.client_of(leader);
+        start(&client, "chain", &runs.next().unwrap(), revision).await;
+        let followers = || (1..=3).filter(|node| *node != leader);
+        std::fs::write(&stalled, followers().map(|node| format!("{}\n", cluster.pid(node))).collect::<Vec<_>>().concat()).unwrap();
+        for node in followers() {
+            while tokio::time::timeout(Duration::from_millis(500), cluster.health_of(node)).await.is_ok_and(|health| health.is_some()) {}
+        }
+        let request = v1::StartRunRequest { workflow: "chain".into(), run_id: runs.next().unwrap(), ..Default::default() };
+        let Err(error) = client.start_run(request).await else { break };
+        std::fs::write(&stalled, "").unwrap();
+        assert_ne!(cluster.leader_of(1).await, leader, "{error}");
+    }
+}

@@ -1,0 +1,185 @@
+//! Decides from how long the decisions of runs wait whether a node has more work than it can do.
+//!
+//! A count of requests can't tell this. A start takes a moment, but its run keeps the node busy for all its steps. If a node
+//! accepted every start that it has room for, all runs would get slower and slower, and few would end.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::Instant;
+
+/// Waits are averaged over this time.
+const WINDOW: Duration = Duration::from_millis(100);
+/// If fewer runs than this wait at a time, they wait for a slow disk or network, and refusals would not help them.
+const RUNS_MIN: u32 = 16;
+/// For how long waits must be too long before the first start is refused. A burst that is over by then causes no refusals.
+const GRACE: Duration = Duration::from_secs(1);
+/// An overload is over when no start was held back for this long.
+const OVER_AFTER: Duration = Duration::from_secs(3);
+/// During an overload, waits may exceed the usual ones only by this part of the limit. A step has several waits, and a run
+/// many steps. So the accepted runs stay quick, and are done soon after the overload.
+const PART_OF_LIMIT: u32 = 3;
+/// By how much the usual wait can rise in one window.
+const USUAL_RISE_MAX: Duration = Duration::from_millis(10);
+/// In each second of an overload, this many workflows can start one run. So a flood of one workflow does not stop the others.
+const WORKFLOWS_MAX: usize = 8;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The waits on one node, and what follows from them.
+pub(super) struct Waits {
+    /// The longest average wait that is no overload.
+    limit: Duration,
+    /// The average wait when few runs last waited at a time. It comes from the disk and the network.
+    usual: Duration,
+    window: Window,
+    /// Set while many runs wait at a time.
+    busy: Option<Busy>,
+    /// When a start was last held back.
+    last_overload: Option<Instant>,
+    /// The begin of the current second of an overload, and the workflows that have started a run in it.
+    started: (Instant, BTreeSet<(String, String)>),
+}
+
+struct Window {
+    began: Instant,
+    count: u32,
+    sum: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct Busy {
+    /// The end of the last window, and its average.
+    seen: Instant,
+    average: Duration,
+    /// Since when all averages were above the limit.
+    beyond_limit: Option<Instant>,
+}
+
+impl Busy {
+    /// False if no decision has ended for so long that nothing can be waiting any more.
+    fn lasts(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.seen) <= WINDOW + self.average
+    }
+}
+
+impl Waits {
+    pub(super) fn new(limit: Duration, now: Instant) -> Self {
+        let window = Window { began: now, count: 0, sum: Duration::ZERO };
+        Self { limit, usual: Duration::ZERO, window, busy: None, last_overload: None, started: (now, BTreeSet::new()) }
+    }
+
+    /// Records a decision that was asked for at `asked`, and has taken effect now.
+    pub(super) fn record(&mut self, asked: Instant, now: Instant) {
+        self.window.count += 1;
+        self.window.sum += now.saturating_duration_since(asked);
+        let length = now.saturating_duration_since(self.window.began);
+        if length < WINDOW {
+            return;
+        }
+        let Window { count, sum, .. } = std::mem::replace(&mut self.window, Window { began: now, count: 0, sum: Duration::ZERO });
+        let average = sum / count;
+        // By Little's law, `sum / length` runs have waited at a time.
+        if sum < length * RUNS_MIN {
+            // A node that stands still for a moment also ends few decisions, and late ones.
+            (self.usual, self.busy) = (average.min(self.usual + USUAL_RISE_MAX), None);
+            return;
+        }
+        let since = self.busy.filter(|busy| busy.lasts(now)).and_then(|busy| busy.beyond_limit).unwrap_or(now);
+        self.busy = Some(Busy { seen: now, average, beyond_limit: (average > self.limit).then_some(since) });
+    }
+
+    /// Decides about the start of a run. The error is how long decisions wait.
+    pub(super) fn admit(&mut self, namespace: &str, workflow: &str, now: Instant) -> Result<(), Duration> {
+        let Some(busy) = self.busy.filter(|busy| busy.lasts(now)) else { return Ok(()) };
+        let is_too_long = if self.last_overload.is_some_and(|last| now.saturating_duration_since(last) < OVER_AFTER) {
+            busy.average > self.limit.min(self.usual + self.limit / PART_OF_LIMIT)
+        } else {
+            busy.beyond_limit.is_some_and(|since| busy.seen - since >= GRACE)
+        };
+        if !is_too_long {
+            return Ok(());
+        }
+        self.last_overload = Some(now);
+        if now.saturating_duration_since(self.started.0) >= SECOND {
+            self.started = (now, BTreeSet::new());
+        }
+        let workflows = &mut self.started.1;
+        let is_first = workflows.len() < WORKFLOWS_MAX && workflows.insert((namespace.to_owned(), workflow.to_owned()));
+        if is_first { Ok(()) } else { Err(busy.average) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    struct Node {
+        waits: Waits,
+        now: Instant,
+    }
+
+    impl Node {
+        fn new() -> Self {
+            let now = Instant::now() + 60 * SECOND;
+            Self { waits: Waits::new(300 * MS, now), now }
+        }
+
+        /// For `lasting` milliseconds, a decision ends every `every`, and has waited for `waited`.
+        fn decides(&mut self, lasting: u32, every: u32, waited: u32) -> &mut Self {
+            for _ in 0..lasting / every {
+                self.now += every * MS;
+                self.waits.record(self.now - waited * MS, self.now);
+            }
+            self
+        }
+
+        /// How many of 20 starts are admitted.
+        fn admitted(&mut self, workflow: &str) -> usize {
+            (0..20).filter(|_| self.waits.admit("default", workflow, self.now).is_ok()).count()
+        }
+    }
+
+    #[test]
+    fn starts_are_refused_while_many_runs_wait_too_long() {
+        let mut node = Node::new();
+        assert_eq!(node.decides(5_000, 1, 250).admitted("flood"), 20, "busy, but within the limit");
+        assert_eq!(node.decides(800, 1, 500).admitted("flood"), 20, "it may be a burst");
+        assert_eq!(node.decides(400, 1, 500).admitted("flood"), 1);
+        assert_eq!(node.waits.admit("default", "flood", node.now), Err(500 * MS));
+        assert_eq!(node.decides(100, 1, 50).admitted("flood"), 20);
+        assert_eq!(node.decides(100, 1, 120).admitted("flood"), 0, "the same overload goes on");
+        node.now += SECOND;
+        assert_eq!(node.admitted("flood"), 20, "nothing is left to decide");
+        assert_eq!(node.decides(3_000, 1, 250).admitted("flood"), 20, "the overload is over");
+    }
+
+    #[test]
+    fn an_overload_ends_although_the_network_is_slow() {
+        let mut node = Node::new();
+        assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
+        assert_eq!(node.decides(200, 1, 150).admitted("flood"), 0);
+        // The refusals have left only a few runs, and those wait just as long.
+        node.decides(1_000, 20, 150);
+        assert_eq!(node.decides(200, 1, 160).admitted("flood"), 20);
+    }
+
+    #[test]
+    fn a_slow_disk_and_a_pause_are_no_overload() {
+        assert_eq!(Node::new().decides(10_000, 100, 900).admitted("few"), 20);
+        let mut paused = Node::new();
+        paused.decides(1_000, 1, 5).now += 3 * SECOND;
+        assert_eq!(paused.decides(300, 1, 3_000).admitted("many"), 20);
+    }
+
+    #[test]
+    fn a_flood_of_one_workflow_does_not_stop_the_others() {
+        let mut node = Node::new();
+        for _ in 0..3 {
+            node.decides(1_200, 1, 500);
+            assert_eq!([node.admitted("flood"), node.admitted("release")], [1, 1]);
+            let of_others: usize = (0..100).map(|number| node.admitted(&format!("flood-{number}"))).sum();
+            assert_eq!(of_others, WORKFLOWS_MAX - 2);
+        }
+    }
+}
