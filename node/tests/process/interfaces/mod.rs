@@ -1,6 +1,7 @@
 //! Tests of the API and of the two command lines.
 
 mod command_line;
+mod command_output;
 mod dev;
 mod foreign_client;
 mod refusals;
