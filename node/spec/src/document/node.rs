@@ -79,6 +79,16 @@ impl Node {
         }
     }
 
+    /// Length of all keys and scalars in this tree, in bytes.
+    pub(crate) fn text_bytes(&self) -> usize {
+        match &self.value {
+            Value::Broken => 0,
+            Value::Scalar(scalar) => scalar.text.len(),
+            Value::List(items) => items.iter().map(Node::text_bytes).sum(),
+            Value::Map(entries) => entries.iter().map(|entry| entry.key.text.len() + entry.value.text_bytes()).sum(),
+        }
+    }
+
     pub(crate) fn is_null(&self) -> bool {
         matches!(&self.value, Value::Scalar(Scalar { kind: Literal::Null, .. }))
     }

@@ -32,6 +32,8 @@ pub(crate) const DEPTH_MAX: usize = 64;
 /// Maximum number of values and keys, with aliases expanded. A text without aliases can't contain
 /// more than half a million.
 const NODES_MAX: usize = 500_000;
+/// Maximum length of the keys and values that aliases repeat, in bytes.
+const REPEATED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// One document of a text.
 #[derive(Debug)]
@@ -60,6 +62,7 @@ pub(crate) fn parse(text: &str) -> Vec<Document> {
         events: Parser::new_from_str_with_options(text, options),
         anchors: BTreeMap::new(),
         nodes: 0,
+        repeated_bytes: 0,
         findings: Vec::new(),
     };
     loop {
@@ -98,6 +101,8 @@ struct Composer<'a> {
     events: ParserOf<'a>,
     anchors: BTreeMap<usize, Anchored>,
     nodes: usize,
+    /// How much text aliases have repeated so far.
+    repeated_bytes: usize,
     findings: Vec<Finding>,
 }
 
@@ -177,6 +182,11 @@ impl<'a> Composer<'a> {
             return Ok((Node { span, value: Value::Broken }, 1));
         };
         self.spend(node.size(), depth + height, span)?;
+        self.repeated_bytes += node.text_bytes();
+        if self.repeated_bytes > REPEATED_BYTES_MAX {
+            let message = format!("aliases repeat more than {REPEATED_BYTES_MAX} bytes");
+            return Err(Box::new(Finding::error("too-large", "", span, message).hint("use fewer aliases of long texts")));
+        }
         // Mistakes of the value as a whole are shown at the alias, and those inside of it where
         // they are written.
         node.span = span;

@@ -39,6 +39,8 @@ fn texts_are_bounded_in_size_depth_and_expansion() {
         bomb.push_str(&format!("a{level}: &a{level} [{aliases}]\n"));
     }
     assert_eq!(code(&bomb), "too-large");
+    // Aliases of a long text are few values, but many bytes.
+    assert_eq!(code(&format!("a: &a {}\nb: [{}]\n", "x".repeat(20_000), "*a, ".repeat(1_000))), "too-large");
     // Aliases that are nested in each other increase the depth, not the size.
     let mut chain = String::from("a0: &a0 [x]\n");
     for level in 1..100 {
