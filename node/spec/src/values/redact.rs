@@ -1,12 +1,12 @@
 //! Hides the parts of a value that its schema marks as `writeOnly`. A run accepts them, but the API
 //! never shows them.
 
+use std::{collections::BTreeSet, ptr};
+
 use serde_json::Value;
 
 /// Text that replaces a hidden value.
 const REDACTED: &str = "[redacted]";
-/// Maximum depth of schemas that are followed, because a schema may refer to itself.
-const DEPTH_MAX: usize = 64;
 
 /// True if a schema marks anything as `writeOnly`. Otherwise its values don't need to be searched.
 pub fn has_write_only(schema: &Value) -> bool {
@@ -19,50 +19,46 @@ pub fn has_write_only(schema: &Value) -> bool {
 
 /// Replaces every part of `value` that `schema` marks as `writeOnly`.
 pub fn redact(schema: &Value, value: &mut Value) {
-    visit(schema, schema, value, 0);
+    visit(schema, vec![schema], value);
 }
 
-fn visit(root: &Value, schema: &Value, value: &mut Value, depth: usize) {
-    let Some(members) = schema.as_object().filter(|_| depth < DEPTH_MAX) else { return };
-    if members.get("writeOnly").is_some_and(|mark| *mark == true) {
+/// Hides a value if one of its schemas says so, and else looks at its parts. Each part is visited once.
+fn visit<'s>(root: &'s Value, schemas: Vec<&'s Value>, value: &mut Value) {
+    let schemas = with_included(root, schemas);
+    if schemas.iter().any(|schema| schema["writeOnly"] == true) {
         *value = REDACTED.into();
         return;
     }
-    let reference = members.get("$ref").and_then(Value::as_str).and_then(|reference| root.pointer(reference.strip_prefix('#')?));
-    if let Some(target) = reference {
-        visit(root, target, value, depth + 1);
-    }
-    // A part is hidden if any branch hides it, whether or not the value matches that branch.
-    for name in ["allOf", "anyOf", "oneOf"] {
-        for branch in members.get(name).and_then(Value::as_array).into_iter().flatten() {
-            visit(root, branch, value, depth + 1);
-        }
-    }
-    for name in ["if", "then", "else"] {
-        if let Some(branch) = members.get(name) {
-            visit(root, branch, value, depth + 1);
-        }
-    }
     match value {
+        _ if schemas.is_empty() => {}
         Value::Object(fields) => {
-            let properties = members.get("properties").and_then(Value::as_object);
             for (key, field) in fields {
-                let schema = properties.and_then(|properties| properties.get(key)).or_else(|| members.get("additionalProperties"));
-                if let Some(schema) = schema {
-                    visit(root, schema, field, depth + 1);
-                }
+                let of_field = |schema: &'s Value| schema["properties"].get(key).or(schema.get("additionalProperties"));
+                visit(root, schemas.iter().copied().filter_map(of_field).collect(), field);
             }
         }
         Value::Array(elements) => {
-            let prefix = members.get("prefixItems").and_then(Value::as_array);
             for (index, element) in elements.iter_mut().enumerate() {
-                if let Some(schema) = prefix.and_then(|prefix| prefix.get(index)).or_else(|| members.get("items")) {
-                    visit(root, schema, element, depth + 1);
-                }
+                let of_element = |schema: &'s Value| schema["prefixItems"].get(index).or(schema.get("items"));
+                visit(root, schemas.iter().copied().filter_map(of_element).collect(), element);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
+}
+
+/// These schemas, with all their references and branches. Each occurs once, because a schema may refer to itself.
+fn with_included<'s>(root: &'s Value, mut waiting: Vec<&'s Value>) -> Vec<&'s Value> {
+    let (mut schemas, mut seen) = (Vec::new(), BTreeSet::new());
+    while let Some(schema) = waiting.pop() {
+        if seen.insert(ptr::from_ref(schema)) {
+            waiting.extend(schema["$ref"].as_str().and_then(|reference| root.pointer(reference.strip_prefix('#')?)));
+            waiting.extend(["allOf", "anyOf", "oneOf"].into_iter().filter_map(|name| schema[name].as_array()).flatten());
+            waiting.extend(["if", "then", "else"].into_iter().filter_map(|name| schema.get(name)));
+            schemas.push(schema);
+        }
+    }
+    schemas
 }
 
 #[cfg(test)]
@@ -95,5 +91,17 @@ mod tests {
         });
         assert_eq!(value, expected);
         assert!(has_write_only(&schema) && !has_write_only(&json!({"properties": {"writeOnly": {"type": "string"}}})));
+    }
+
+    #[test]
+    fn a_schema_that_refers_to_itself_hides_at_any_depth_and_ends() {
+        let nested = |pin: &str| (0..100).fold(json!({"pin": pin}), |inner, _| json!({"next": inner}));
+        let mut schema = json!({"properties": {"pin": {"writeOnly": true}, "next": {"$ref": "#"}}});
+        for branches in [json!([]), json!([{"$ref": "#"}, {"$ref": "#"}, {"$ref": "#"}])] {
+            schema["anyOf"] = branches;
+            let mut value = nested("1234");
+            redact(&schema, &mut value);
+            assert_eq!(value, nested(REDACTED));
+        }
     }
 }
