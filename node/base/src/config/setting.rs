@@ -5,6 +5,9 @@
 //! `QUORUS_RAFT_HEARTBEAT`. Two flags are shorter (`data-dir` and `node-id` have the name of their
 //! table only in the file). The log level can also be set with the usual environment variables.
 
+/// Maximum number of shards.
+pub const SHARDS_MAX: u64 = 512;
+
 /// The type of a setting, which determines what its text must look like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -210,7 +213,7 @@ pub static SETTINGS: &[Setting] = &[
         Some("refuse"),
         "Whether approvals count in a new cluster although nobody vouches for the person; later: quorus cluster set",
     ),
-    setting("shards", "shards", Kind::Integer(1, 512), Some("16"), "Number of shards. Fixed when the cluster is made"),
+    setting("shards", "shards", Kind::Integer(1, SHARDS_MAX), Some("16"), "Number of shards. Fixed when the cluster is made"),
     setting("replication_factor", "replication-factor", Kind::Integer(1, 9), None, "Replicas per shard. Default: 3, or all nodes if fewer"),
     setting(
         "lease",

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, local::LocalFileSystem, path::Path};
+use quorus_node_base::config::setting::SHARDS_MAX;
 use quorus_raft::{Entry, GroupId};
 use serde::de::DeserializeOwned;
 
@@ -225,7 +226,13 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError::Store`] and [`ArchiveError::Damaged`].
     pub async fn cluster(&self) -> Result<Option<ClusterFile>, ArchiveError> {
-        self.find_json(CLUSTER).await
+        match self.find_json::<ClusterFile>(CLUSTER).await? {
+            // The file has no checksum, and readers need memory for each shard.
+            Some(ClusterFile { shards, .. }) if u64::from(shards) > SHARDS_MAX => {
+                Err(self.damaged(CLUSTER, Damaged(format!("it names {shards} shards, but a cluster has at most {SHARDS_MAX}"))))
+            }
+            found => Ok(found),
+        }
     }
 
     /// Which cluster was restored from the archive. `None` if none was.
@@ -361,6 +368,14 @@ mod tests {
         let file = |id: &str| ClusterFile { cluster_id: id.to_owned(), format: 3, shards: 16, began: 1 };
         assert_eq!(archive.begin(file("a")).await.unwrap(), file("a"));
         assert_eq!(archive.begin(file("b")).await.unwrap(), file("a"));
+    }
+
+    #[tokio::test]
+    async fn a_number_of_shards_that_no_cluster_has_is_damage() {
+        let (_folder, archive) = folder();
+        let file = ClusterFile { cluster_id: "a".to_owned(), format: 3, shards: u32::MAX, began: 1 };
+        archive.create(CLUSTER, encode_json(&file)).await.unwrap();
+        assert!(matches!(archive.cluster().await, Err(ArchiveError::Damaged { .. })));
     }
 
     #[test]
