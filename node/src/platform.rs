@@ -23,6 +23,7 @@ use quorus_node_base::{
     trust::{SecureListener, Security, Trust},
 };
 use quorus_node_request::audit::AuditLog;
+use quorus_node_state::archive::Storages;
 use quorus_node_workers::gateway::{StepLogs, StepPrinter};
 use quorus_raft::{
     Net, Options,
@@ -80,6 +81,8 @@ pub struct Platform {
     pub audit: AuditLog,
     /// The room on the disk with the data folder.
     pub space: DiskSpace,
+    /// The folders and object storages for backups.
+    pub storages: Storages,
     /// The options of the replication. The identity of the node and its Raft times are taken from
     /// the configuration.
     pub replication: Options,
@@ -115,6 +118,7 @@ impl Platform {
             trust,
             logs: StepLogs::open(&config.node.data_dir, printer).map_err(logs_error)?,
             space,
+            storages: Storages::default(),
             replication: Options::default(),
         })
     }

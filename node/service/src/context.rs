@@ -26,6 +26,7 @@ use quorus_node_request::{
     wire::{RequestContext, errors},
 };
 use quorus_node_state::{
+    archive::Storages,
     changes::Changes,
     formats::Format,
     store::ShardStore,
@@ -84,6 +85,8 @@ pub struct ServiceContext {
     pub planner: Planner,
     /// The progress of the backups of the groups that this node leads.
     pub backups: backup::Progress,
+    /// Opens the archives of backups.
+    pub storages: Storages,
     /// The certificates of this node.
     pub trust: Trust,
     /// The access rules.

@@ -52,7 +52,7 @@ pub(super) async fn open(
 ) -> Result<Option<Opened>, Error> {
     let trust = platform.trust.clone();
     let is_new = Identity::stored(&*platform.disk)?.is_none();
-    let restored = restore::into_new_folder(&platform.disk, &*platform.clock, &trust, &config, &readiness);
+    let restored = restore::into_new_folder(&platform.disk, &*platform.clock, &trust, &platform.storages, &config, &readiness);
     let Some(restored) = shutdown.run_until_cancelled(restored).await else { return Ok(None) };
     restored?;
     // Open the state of group 0 first, because this only reads. Data of a newer format must not be

@@ -217,6 +217,7 @@ fn service_context(
         plans: PlanCache::default(),
         changes: Changes::default(),
         backups: backup::Progress::default(),
+        storages: platform.storages.clone(),
         peers: peers.clone(),
         disk: disk.clone(),
         system: system.clone(),

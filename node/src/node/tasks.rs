@@ -66,9 +66,9 @@ impl Node {
         follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), stop);
         indicators::follow(system.clone(), clock.clone(), stop);
         self.start_permits();
-        let progress = context.backups.clone();
+        let (storages, progress) = (context.storages.clone(), context.backups.clone());
         backup::start(
-            backup::Parts { host: host.clone(), system: system.clone(), port: port.clone(), clock: clock.clone(), progress },
+            backup::Parts { host: host.clone(), system: system.clone(), port: port.clone(), clock: clock.clone(), storages, progress },
             draining.clone(),
         );
         context.balancer().start(draining.clone());
@@ -78,7 +78,7 @@ impl Node {
         let described = port.describe_node(&config.advertise, &self.member.identity.incarnation, &config.labels, draining);
         disk_guard::start(context.clone(), context.balancer(), self.space.clone(), readiness, self.shutdown.clone(), draining.clone());
         if let Ok(group) = context.system_group() {
-            restore::follow(port.clone(), system.clone(), group, draining.clone());
+            restore::follow(port.clone(), system.clone(), context.storages.clone(), group, draining.clone());
         }
         quorus_node_automation::start(context, config, leaders.clock_doubt.clone(), draining);
         start_builtin_worker(config, self.times.lease, context, stop);

@@ -9,7 +9,7 @@ use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_pro
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     archive::{
-        Archive, ArchiveError, ClusterFile, Mark,
+        ArchiveError, ClusterFile, Mark,
         layout::{by_group, shown, time_of},
     },
     codec,
@@ -52,7 +52,7 @@ impl BackupService for Api {
             return Err(errors::format_not_active("clusters can be backed up", Format::V3, cluster.format));
         }
         let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
-        let archive = Archive::open(&to).map_err(unusable)?;
+        let archive = self.context.storages.open(&to).map_err(unusable)?;
         if let Some(folder) = data_folder_at(&to) {
             let reason = format!("{} is the data folder of a node: choose a folder outside of it", folder.display());
             return Err(unusable(ArchiveError::Url { url: to, reason }));
@@ -122,7 +122,7 @@ impl BackupService for Api {
             )]));
         }
         let unusable = |error: ArchiveError| unusable(self.context.node_id, &error);
-        let archive = Archive::open(&url).map_err(unusable)?;
+        let archive = self.context.storages.open(&url).map_err(unusable)?;
         let Some(cluster) = archive.cluster().await.map_err(unusable)? else {
             return Err(errors::status(Code::FailedPrecondition, reason::BACKUP_UNUSABLE, format!("{url} has no backup")));
         };

@@ -109,7 +109,7 @@ impl Api {
         if context.system.held().is_none() {
             return Ok(());
         }
-        let found = successor(&context.system).await.map_err(|error| {
+        let found = successor(&context.system, &context.storages).await.map_err(|error| {
             let message = format!(
                 "can't find out whether another cluster was restored from the backup of this one: {error}. If none was, use `quorus backup stop`, and try again"
             );

@@ -85,7 +85,7 @@ impl Archiver {
     /// Opens the archive, and continues after its last record. Returns only errors that concern the whole
     /// archive. After others it tries again.
     async fn work(&mut self) -> Result<(), BackupError> {
-        let archive = Archive::open(&self.backup.to)?;
+        let archive = self.parts.storages.open(&self.backup.to)?;
         if self.group.id() == SYSTEM_GROUP {
             archive.check_unmixed(&self.owner(&archive).await?).await?;
         }

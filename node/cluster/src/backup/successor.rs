@@ -1,7 +1,7 @@
 //! Finds out whether another cluster was restored from the backup of this cluster, and has replaced it.
 
 use quorus_node_state::{
-    archive::{Archive, ArchiveError, SupersededFile},
+    archive::{ArchiveError, Storages, SupersededFile},
     system::SystemStore,
 };
 
@@ -10,8 +10,8 @@ use quorus_node_state::{
 ///
 /// # Errors
 /// The archive can't be read.
-pub async fn successor(system: &SystemStore) -> Result<Option<SupersededFile>, ArchiveError> {
+pub async fn successor(system: &SystemStore, storages: &Storages) -> Result<Option<SupersededFile>, ArchiveError> {
     let Some(backup) = system.backup() else { return Ok(None) };
-    let found = Archive::open(&backup.to)?.superseded().await?;
+    let found = storages.open(&backup.to)?.superseded().await?;
     Ok(found.filter(|found| system.cluster().is_none_or(|cluster| cluster.cluster_id != found.by)))
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use quorus_node_base::clock::Clock;
-use quorus_node_state::system::{Backup, SystemPort, SystemStore};
+use quorus_node_state::{
+    archive::Storages,
+    system::{Backup, SystemPort, SystemStore},
+};
 use quorus_raft::{GroupId, Host, Term};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -28,6 +31,8 @@ pub struct Parts {
     pub port: SystemPort,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
+    /// Opens the archive.
+    pub storages: Storages,
     /// The progress of the backups.
     pub progress: Progress,
 }

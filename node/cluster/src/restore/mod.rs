@@ -47,7 +47,7 @@ use quorus_node_base::{
 };
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
-    archive::{Archive, ArchiveError, Damaged, SupersededFile, layout, layout::time_of},
+    archive::{ArchiveError, Damaged, Storages, SupersededFile, layout, layout::time_of},
     codec::CodecError,
     store::StoreError,
 };
@@ -138,6 +138,7 @@ pub async fn into_new_folder(
     disk: &Arc<dyn Disk>,
     clock: &dyn Clock,
     trust: &Trust,
+    storages: &Storages,
     config: &Config,
     readiness: &Readiness,
 ) -> Result<(), RestoreError> {
@@ -151,7 +152,7 @@ pub async fn into_new_folder(
         return Ok(());
     }
     let ready = readiness.check("restore");
-    let archive = Archive::open(&restore.url)?;
+    let archive = storages.open(&restore.url)?;
     let tell = |text: String| {
         tracing::info!(backup = restore.url, "{text}");
         ready.wait_for(text);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorus_engine::{Principal, Timestamp};
 use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
-    archive::SupersededFile,
+    archive::{Storages, SupersededFile},
     system::{HoldChange, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::Group;
@@ -19,12 +19,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 
 /// Holds this cluster once its archive says that another one was restored from it. Looks at the archive
 /// while this node leads group 0, until `stop` is cancelled.
-pub fn follow(port: SystemPort, system: SystemStore, group: Group, stop: CancellationToken) {
+pub fn follow(port: SystemPort, system: SystemStore, storages: Storages, group: Group, stop: CancellationToken) {
     let follow = async move {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let leads = group.leadership().borrow().here;
-            if leads && let Err(error) = look(&port, &system).await {
+            if leads && let Err(error) = look(&port, &system, &storages).await {
                 tracing::warn!("can't find out whether another cluster was restored from the backup: {error:#}");
             }
         }
@@ -32,11 +32,11 @@ pub fn follow(port: SystemPort, system: SystemStore, group: Group, stop: Cancell
     tokio::spawn(async move { stop.run_until_cancelled(follow).await });
 }
 
-async fn look(port: &SystemPort, system: &SystemStore) -> anyhow::Result<()> {
+async fn look(port: &SystemPort, system: &SystemStore, storages: &Storages) -> anyhow::Result<()> {
     if system.held().is_some() {
         return Ok(());
     }
-    let Some(SupersededFile { by, time_ms }) = successor(system).await? else { return Ok(()) };
+    let Some(SupersededFile { by, time_ms }) = successor(system, storages).await? else { return Ok(()) };
     let time = rfc3339(Timestamp(time_ms));
     let how = "stop the other one, begin a backup elsewhere (`quorus backup start`), and then use `quorus restore release`";
     let reason = format!("cluster {by} was restored from its backup at {time}, and replaces it. To continue this cluster instead: {how}");

@@ -4,7 +4,7 @@ use quorus_engine::{Event, EventKind, Millis, RunInfo, RunUid, Timestamp, Token,
 use quorus_node_base::{causes::with_causes, clock::SystemClock};
 use quorus_node_state::{
     archive::{
-        ClusterFile, CopyFile, CopyName, LogName, Mark, PartFile,
+        Archive, ClusterFile, CopyFile, CopyName, LogName, Mark, PartFile,
         files::{encode_json, encode_log, hex},
     },
     codec,
@@ -84,7 +84,7 @@ async fn backup(archive: &Archive) {
 async fn restore(disk: &Arc<dyn Disk>, url: &str, at: Option<i64>) -> Result<(), RestoreError> {
     let restore = Restore { url: url.to_owned(), at: at.map(Timestamp), rehearsal: false, root_key: None };
     let config = Config { restore: Some(restore), ..Config::alone(1, "") };
-    into_new_folder(disk, &SystemClock, &Trust::default(), &config, &Readiness::default()).await
+    into_new_folder(disk, &SystemClock, &Trust::default(), &Storages::default(), &config, &Readiness::default()).await
 }
 
 #[tokio::test]
@@ -177,7 +177,8 @@ async fn an_interrupted_restore_begins_anew_and_is_no_cluster() {
     batch.put(Table::Meta, identity::key(RESTORING), url.clone());
     batch.put(Table::State, vec![0, 0, 0, 1, 0], "left over");
     disk.write(batch, Durability::Synced).unwrap();
-    let started = into_new_folder(&disk, &SystemClock, &Trust::default(), &Config::alone(1, ""), &Readiness::default()).await;
+    let started =
+        into_new_folder(&disk, &SystemClock, &Trust::default(), &Storages::default(), &Config::alone(1, ""), &Readiness::default()).await;
     assert!(matches!(started, Err(RestoreError::Interrupted(_))));
     restore(&disk, &url, None).await.unwrap();
     assert!(Identity::stored(&*disk).unwrap().is_some());

@@ -18,4 +18,4 @@ mod tests;
 
 pub use files::{ClusterFile, CopyFile, Damaged, PartFile, SupersededFile};
 pub use layout::{CopyName, GroupFiles, LogName, Mark, MarkRange};
-pub use store::{Archive, ArchiveError};
+pub use store::{Archive, ArchiveError, Storages};

@@ -94,6 +94,28 @@ pub enum ArchiveError {
     },
 }
 
+/// Where a node finds archives. The default is the folders and object storages that this machine reaches. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Storages(Option<Arc<dyn ObjectStore>>);
+
+impl Storages {
+    /// Every URL names this storage. For simulations.
+    pub fn only(store: Arc<dyn ObjectStore>) -> Self {
+        Self(Some(store))
+    }
+
+    /// Opens the archive at a URL.
+    ///
+    /// # Errors
+    /// Those of [`Archive::open`].
+    pub fn open(&self, url: &str) -> Result<Archive, ArchiveError> {
+        match &self.0 {
+            Some(store) => Ok(Archive::new(store.clone(), Path::ROOT, url)),
+            None => Archive::open(url),
+        }
+    }
+}
+
 /// The files of an archive. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Archive {

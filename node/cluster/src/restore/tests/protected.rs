@@ -66,7 +66,7 @@ impl Backup {
         let restore = Restore { url: self.archive.url().to_owned(), at: Some(Timestamp(1_000)), rehearsal: true, root_key: None };
         let config = Config { restore: Some(restore), ..Config::alone(1, data.path()) };
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-        into_new_folder(&disk, &SystemClock, &open(), &config, &Readiness::default()).await.unwrap();
+        into_new_folder(&disk, &SystemClock, &open(), &Storages::default(), &config, &Readiness::default()).await.unwrap();
         let system = SystemStore::open(disk).unwrap();
         let report = system.restore_report().unwrap().unwrap();
         (system, report, open().security())
