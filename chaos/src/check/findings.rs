@@ -79,6 +79,11 @@ impl Findings {
 
     /// Derives the verdict. `wanted` is how many examined facts the experiment promised.
     pub(super) fn into_result(self, invariant: &Invariant, wanted: Option<u64>) -> InvariantResult {
+        self.into_named(invariant.id, invariant.title, wanted)
+    }
+
+    /// The same for an invariant that needs more than the evidence of an experiment.
+    pub(super) fn into_named(self, id: &str, title: &str, wanted: Option<u64>) -> InvariantResult {
         let short = wanted.filter(|wanted| self.checked < *wanted);
         let (verdict, reason) = if self.violated > 0 {
             (Verdict::Violated, String::new())
@@ -95,8 +100,8 @@ impl Findings {
             (Verdict::Valid, String::new())
         };
         InvariantResult {
-            id: invariant.id.to_owned(),
-            title: invariant.title.to_owned(),
+            id: id.to_owned(),
+            title: title.to_owned(),
             verdict,
             reason,
             checked: self.checked,

@@ -101,8 +101,8 @@ fn outages(joined: &Joined<'_>) -> Vec<(i64, i64)> {
     let mut single: Vec<(i64, i64)> = joined
         .windows
         .iter()
-        // A node that joins causes no outage.
-        .filter(|window| window.fault.kind != "join")
+        // A node that joins causes no outage, and neither does the storage of a backup.
+        .filter(|window| window.fault.kind != "join" && !window.fault.kind.starts_with("storage-"))
         .map(|window| match is_death(window) {
             true => (window.from_us, if is_majority(joined, window, nodes.len()) { window.to_us } else { window.from_us + ELECTION_US }),
             false => (window.from_us, window.to_us),

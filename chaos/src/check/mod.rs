@@ -31,6 +31,7 @@ mod i15_corruption;
 mod i16_unique_ids;
 mod i17_overload;
 mod i18_coverage;
+pub(crate) mod i19_backups;
 mod joined;
 mod path;
 pub mod recheck;

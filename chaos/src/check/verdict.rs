@@ -52,10 +52,20 @@ pub struct Results {
     pub coverage: Coverage,
 }
 
+impl Results {
+    /// Adds the result of an invariant that only some simulations can judge.
+    pub(crate) fn add(&mut self, result: InvariantResult) {
+        if result.verdict == Verdict::Violated {
+            self.verdict = Verdict::Violated;
+        }
+        self.invariants.push(result);
+    }
+}
+
 /// The result of one invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvariantResult {
-    /// `I1` to `I18`.
+    /// `I1` to `I19`.
     pub id: String,
     /// The invariant in a few words.
     pub title: String,

@@ -18,7 +18,7 @@ use super::{node::Machine, world::World};
 use crate::record::Replica;
 
 /// The namespace in which the workloads run.
-const NAMESPACE: &str = "default";
+pub(super) const NAMESPACE: &str = "default";
 
 /// The last applied entry of a replica, and a digest of its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,10 +113,15 @@ pub(super) fn open_runs(world: &World) -> anyhow::Result<u64> {
     let mut open = 0;
     for shard in 1..=world.scene.shards {
         if let Some(disk) = furthest(world, shard)? {
-            let counted = ShardStore::new(disk, shard).count_runs(&RunFilter::all(NAMESPACE), None, u64::MAX)?;
-            let goes_on = |status: RunStatus| !status.is_final() && status != RunStatus::NeedsAttention;
-            open += counted.by_status.iter().filter(|(status, _)| goes_on(**status)).map(|(_, count)| count).sum::<u64>();
+            open += open_on(disk, shard, &RunFilter::all(NAMESPACE))?;
         }
     }
     Ok(open)
+}
+
+/// The same for the runs of one replica that match a filter.
+pub(super) fn open_on(disk: Arc<dyn Disk>, shard: u32, filter: &RunFilter) -> anyhow::Result<u64> {
+    let counted = ShardStore::new(disk, shard).count_runs(filter, None, u64::MAX)?;
+    let goes_on = |status: RunStatus| !status.is_final() && status != RunStatus::NeedsAttention;
+    Ok(counted.by_status.iter().filter(|(status, _)| goes_on(**status)).map(|(_, count)| count).sum())
 }

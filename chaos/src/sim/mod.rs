@@ -15,6 +15,8 @@
 //!   `operator` who calls the API. `settled` judges where the replicas are in the end.
 //! - `regions` and `addresses`: the features that put hosts into regions and that change the addresses
 //!   of nodes, each with its faults and checks.
+//! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
+//!   `restore` makes new clusters from it.
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs. `traffic` counts
 //!   the messages between its nodes.
 //! - `work`: the load of every seed. `random`, with `site`: random workflows with a predicted
@@ -30,6 +32,7 @@ pub mod command;
 pub mod quiet;
 
 mod addresses;
+mod backup;
 mod chance;
 mod changes;
 mod crowd;
@@ -48,12 +51,14 @@ mod random;
 mod reader;
 mod regions;
 mod regressions;
+mod restore;
 mod scene;
 mod seed;
 mod seen;
 mod settled;
 mod shrink;
 mod site;
+mod storage;
 mod story;
 mod traffic;
 mod work;

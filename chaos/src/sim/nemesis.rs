@@ -230,6 +230,7 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
         FaultKind::Members(change) => changes.begin(world, planned, change, resolve),
         FaultKind::Region(outage) => outage.begin(world, planned.id),
         FaultKind::Addresses(change) => change.begin(world, resolve),
+        FaultKind::Storage(trouble) => trouble.begin(world, planned),
     }
 }
 

@@ -15,7 +15,6 @@ use quorus_node_base::{
     causes::with_causes, clock::Clock, config::Config, disk_space::DiskSpace, folder::identity::Identity, observe::Readiness, trust::Trust,
 };
 use quorus_node_request::audit::AuditLog;
-use quorus_node_state::archive::Storages;
 use quorus_node_workers::gateway::StepLogs;
 use quorus_raft::{NodeId, Options, disk::MemoryDisk};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     chance,
     net::{SimulatedPeers, SimulatedPort},
+    storage,
     story::{self, Story},
 };
 
@@ -145,7 +145,7 @@ pub(super) async fn run(machine: Machine, config: Config, replication: Options, 
         logs: StepLogs::none(),
         audit: AuditLog::none(),
         space: DiskSpace::unlimited(),
-        storages: Storages::default(),
+        storages: storage::of_nodes(),
         replication,
     };
     let ended = node::run_on(platform, config, Readiness::default(), node::HttpParts::default(), stop).await;

@@ -8,6 +8,7 @@ use super::{
     members::{self, Change},
     regions::{self, Outage},
     scene::{OFFSET_MAX_MS, Scene},
+    storage::{self, Trouble},
 };
 
 /// A planned fault.
@@ -86,6 +87,8 @@ pub(super) enum FaultKind {
     Region(Outage),
     /// The addresses of nodes change.
     Addresses(AddressChange),
+    /// The storage of the backup fails or is slow.
+    Storage(Trouble),
 }
 
 impl FaultKind {
@@ -113,6 +116,7 @@ impl FaultKind {
             Self::Members(change) => change.kind(),
             Self::Region(outage) => outage.kind(),
             Self::Addresses(change) => change.kind(),
+            Self::Storage(trouble) => trouble.kind(),
         }
     }
 }
@@ -196,6 +200,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
     faults.extend(members::draw(scene, faults.len() as u64 + 1));
     faults.extend(regions::draw(scene, faults.len() as u64 + 1));
     faults.extend(addresses::draw(scene, faults.len() as u64 + 1));
+    faults.extend(storage::draw(scene, faults.len() as u64 + 1));
     faults
 }
 

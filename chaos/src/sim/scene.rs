@@ -12,9 +12,9 @@ use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Durat
 use quorus_node_base::config::{Config, Raft};
 
 use super::{
-    crowd,
+    backup, crowd,
     dice::Dice,
-    features::Features,
+    features::{Feature, Features},
     formats,
     members::Members,
     net, operator,
@@ -121,6 +121,9 @@ impl Scene {
             formats_hidden_for: formats::hidden_for(seed, turmoil),
         };
         scene.offsets = (1..=nodes).map(|node| (node, dice.between(0, 2 * OFFSET_MAX_MS as u64) as i64 - OFFSET_MAX_MS)).collect();
+        if scene.features.has(Feature::Backup) {
+            scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
+        }
         scene.regions = Regions::draw(&scene);
         scene.faults = plan::draw(&scene);
         scene
@@ -209,7 +212,8 @@ impl Scene {
         let workers = (1..=self.workers).map(worker);
         let clients = (1..=self.clients).map(client);
         let driver = self.driven.then(|| random::HOST.to_owned());
-        let others = [reader::HOST, crowd::HOST].map(str::to_owned);
+        let backup = self.features.has(Feature::Backup).then_some(backup::HOST);
+        let others = [reader::HOST, crowd::HOST].into_iter().chain(backup).map(str::to_owned);
         let operator = self.moves_replicas().then(|| operator::HOST.to_owned());
         self.machines().map(net::host).chain(workers).chain(clients).chain(driver).chain(others).chain(operator).collect()
     }

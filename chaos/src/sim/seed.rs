@@ -19,6 +19,7 @@ use super::{
     harvest::{self, ReplicaState},
     nemesis::Nemesis,
     random::Random,
+    restore::Restores,
     scene::{CLOCK_BOUND_MS, Scene},
     seen, settled,
     story::Story,
@@ -165,12 +166,7 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     outcome.violations.extend(story.look(|told| told.found.clone()));
 
     let evidence = evidence(&world, random.as_deref(), healed)?;
-    let judged = check::judge(&evidence);
-    for invariant in judged.invariants.iter().filter(|invariant| invariant.verdict == Verdict::Violated) {
-        let first = invariant.violations.first().map(|violation| violation.summary.as_str()).unwrap_or_default();
-        outcome.violations.push(format!("{}: {} ({} in all), for example: {first}", invariant.id, invariant.title, invariant.violated));
-    }
-    outcome.unknown.extend(judged.reasons.iter().cloned());
+    let mut judged = check::judge(&evidence);
     outcome.seen = seen::count(&evidence, &judged.coverage);
     outcome.seen.extend(scene.features.seen());
     if let Some(activated) = hidden.activated(&world)? {
@@ -179,6 +175,16 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     if let Some(moved) = settled::moved(&world)? {
         outcome.seen.insert("replicas.moved".to_owned(), moved);
     }
+    if scene.features.has(Feature::Backup) {
+        let restores = Restores::run(&mut world, &evidence)?;
+        judged.add(check::i19_backups::judge(&evidence, &restores.clusters, &restores.failures));
+        outcome.seen.extend(restores.seen());
+    }
+    for invariant in judged.invariants.iter().filter(|invariant| invariant.verdict == Verdict::Violated) {
+        let first = invariant.violations.first().map(|violation| violation.summary.as_str()).unwrap_or_default();
+        outcome.violations.push(format!("{}: {} ({} in all), for example: {first}", invariant.id, invariant.title, invariant.violated));
+    }
+    outcome.unknown.extend(judged.reasons.iter().cloned());
     summarise(&mut outcome, &evidence, &world);
     if let Some(results) = &wanted.results {
         let folder = Folder::create(results.join(format!("seed-{}", wanted.seed)))?;
@@ -213,7 +219,7 @@ fn describe(scene: &Scene) -> String {
 
 /// Runs the simulation until `done` is true or the time is over. Calls `done` once per simulated
 /// second. Returns whether it became true.
-fn run_until(world: &mut World, within: Duration, mut done: impl FnMut(&World) -> anyhow::Result<bool>) -> anyhow::Result<bool> {
+pub(super) fn run_until(world: &mut World, within: Duration, mut done: impl FnMut(&World) -> anyhow::Result<bool>) -> anyhow::Result<bool> {
     let end = world.elapsed() + within;
     while world.elapsed() < end {
         let next = world.elapsed() + Duration::from_secs(1);

@@ -5,7 +5,7 @@
 //! fails before it succeeds. So the outcome of every run is known beforehand.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -100,6 +100,11 @@ const WORKFLOWS: [(&str, &str); 9] = [
     - {id: last, needs: [child], task: {type: work}, with: {ms: \"${input.ms}\"}}",
     ),
 ];
+
+/// The names of the workflows whose runs end without a signal.
+pub(super) fn without_signals() -> impl Iterator<Item = &'static str> {
+    WORKFLOWS.into_iter().filter(|(_, steps)| !steps.contains("signal:")).map(|(name, _)| name)
+}
 
 /// The shapes of the workflows with their predicted outcomes.
 pub(super) fn shapes() -> BTreeMap<String, Shape> {
@@ -390,6 +395,23 @@ pub(super) fn application(name: &str, steps: &str) -> v1::ApplyWorkflowRequest {
     let text = format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec:\n  steps:{steps}\n");
     let definition = Some(Definition::Source(v1::Source { text, ..v1::Source::default() }));
     v1::ApplyWorkflowRequest { definition, ..Default::default() }
+}
+
+/// Sends a request of an operator until it succeeds. Each kind of error is written to the log once, because a log that
+/// grows is a sign that something still happens.
+pub(super) async fn insist<T, F: Future<Output = Result<T, Error>>>(what: &str, story: &Story, send: impl Fn() -> F) -> T {
+    let mut told = BTreeSet::new();
+    loop {
+        match send().await {
+            Ok(answer) => {
+                story.note(format_args!("{what}: done"));
+                return answer;
+            }
+            Err(error) if told.insert(kind_of(&error)) => story.note(format_args!("{what}: not yet: {}", kind_of(&error))),
+            Err(_) => {}
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
 }
 
 /// True if the error is a definite refusal. If an earlier try may have succeeded, "resource

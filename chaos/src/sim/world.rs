@@ -18,15 +18,16 @@ use quorus_node_state::{
 use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
 
 use super::{
-    addresses, chance,
+    addresses, backup, chance,
     crowd::{self, Crowd},
+    features::Feature,
     harvest,
     links::{self, Links},
     net,
     node::{self, Machine, Stops},
     operator::{self, Orders},
     random::{self, Random},
-    reader,
+    reader, restore,
     scene::{self, Scene},
     story::Story,
     work,
@@ -88,7 +89,7 @@ impl World {
                 let replication =
                     Options { snapshot_every: scene.snapshot_every, keep_logs: scene.keep_logs, writer, ..Options::default() };
                 let config = if machine.joins() { scene.joining(number) } else { scene.config(number) };
-                let config = addresses::configure(&scene, number, config);
+                let config = restore::configure(addresses::configure(&scene, number, config));
                 node::run(machine.clone(), config, replication, stops.clone(), story.clone())
             });
         }
@@ -113,6 +114,10 @@ impl World {
         if scene.moves_replicas() {
             let (given, asked, told) = (orders.clone(), scene.clone(), story.clone());
             simulation.host(operator::HOST, move || operator::run(given.clone(), asked.clone(), told.clone()));
+        }
+        if scene.features.has(Feature::Backup) {
+            let (asked, told) = (scene.clone(), story.clone());
+            simulation.host(backup::HOST, move || backup::run(asked.clone(), told.clone()));
         }
         let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
         let mut world = Self { scene, machines, story, links, crowd, orders, simulation, stops, down, vacant };

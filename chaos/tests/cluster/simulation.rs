@@ -73,6 +73,13 @@ fn a_cluster_in_regions_survives_their_faults_and_changes_of_addresses() {
 }
 
 #[test]
+fn a_backup_under_faults_is_restored() {
+    let (told, code) = sim(&["--seed", "3", "--minutes", "0.7", "--features", "backup", "--no-shrink"]);
+    assert_eq!(code, Some(0), "{told}");
+    assert!(told.contains("storage-") && told.contains("backup.restores ") && !told.contains("backup.restores 0"), "{told}");
+}
+
+#[test]
 fn a_disk_that_lies_about_its_syncs_is_caught_when_all_power_fails() {
     let (told, code) = sim(&["--seed", "110", "--minutes", "0.5", "--lying-disks", "--no-shrink"]);
     assert!(told.contains("power-loss-all"), "{told}");
