@@ -78,6 +78,12 @@ mutants! {
     /// After a move, a node without a replica of the shard looks for runs on its own disk.
     ReadAfterMove: "read-after-move", ["I10"];
 
+    // Backups.
+    /// A log file counts as archived although the storage has not taken it.
+    BackupIgnoresFailure: "backup-ignores-failure", ["I19"];
+    /// A restore leaves out the last log file of each shard.
+    RestoreStopsEarly: "restore-stops-early", ["I19"];
+
     // Outcomes and requests.
     /// A repeated outcome is recorded twice.
     NonIdempotentCompletion: "non-idempotent-completion", ["I3", "I12"];
