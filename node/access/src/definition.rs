@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, jwk::JwkSet};
+use quorus_node_state::system::subject_claim;
 use quorus_proto::v1::{LoginIssuer, TokenIssuer};
 use serde_json::Value;
 
-use crate::{
-    Access,
-    rules::{Issuer, subject_claim},
-};
+use crate::{Access, rules::Issuer};
 
 /// How long `apply` waits for the keys of an issuer.
 const TRY_WITHIN: Duration = Duration::from_secs(3);
@@ -35,7 +33,7 @@ pub fn fixed_keys(text: &str) -> Result<Option<JwkSet>, String> {
 impl Access {
     /// Fetches the keys of an issuer that was applied under this name, and compares it with the other ones. Returns warnings.
     pub async fn try_issuer(&self, name: &str, spec: &TokenIssuer) -> Vec<String> {
-        let mut warnings: Vec<_> = self.rules().issuers().filter_map(|other| counted_twice(name, spec, other)).collect();
+        let mut warnings: Vec<_> = self.rules().issuers().filter_map(|other| not_told_apart(name, spec, other)).collect();
         if spec.keys.is_empty()
             && let Err(why) = self.inner.keys.try_now(&spec.url, TRY_WITHIN).await
         {
@@ -61,12 +59,12 @@ impl Access {
 }
 
 /// A warning if two definitions give different subjects to the same people.
-fn counted_twice(name: &str, spec: &TokenIssuer, other: &Issuer) -> Option<String> {
+fn not_told_apart(name: &str, spec: &TokenIssuer, other: &Issuer) -> Option<String> {
     let has_same_people = other.name != name && other.spec.url == spec.url && !spec.programs && !other.spec.programs;
     (has_same_people && subject_claim(spec) != subject_claim(&other.spec)).then(|| {
         format!(
-            "the access rules {name} and {} have the same `url`, but differ in `subject_claim`. So one person can give two approvals. \
-             Use the same claim, or one definition with `console_client_id` or `other_audiences`",
+            "the access rules {name} and {} have the same `url`, but differ in `subject_claim`. So their people can't be told \
+             apart, and one step can't get an approval from each. Use the same claim, or one definition with `console_client_id` or `other_audiences`",
             other.name
         )
     })
@@ -112,9 +110,9 @@ mod tests {
     fn two_names_for_the_same_people_are_warned_of() {
         let by = |claim: &str| TokenIssuer { url: "https://id.test".into(), subject_claim: claim.into(), ..TokenIssuer::default() };
         let known = Issuer::new("corp", by(""));
-        assert!(counted_twice("web", &by("email"), &known).is_some_and(|warning| warning.contains("two approvals")));
-        assert_eq!(counted_twice("web", &by("sub"), &known), None);
-        assert_eq!(counted_twice("corp", &by("email"), &known), None, "it replaces the known one");
-        assert_eq!(counted_twice("ci", &TokenIssuer { programs: true, ..by("email") }, &known), None);
+        assert!(not_told_apart("web", &by("email"), &known).is_some_and(|warning| warning.contains("told apart")));
+        assert_eq!(not_told_apart("web", &by("sub"), &known), None);
+        assert_eq!(not_told_apart("corp", &by("email"), &known), None, "it replaces the known one");
+        assert_eq!(not_told_apart("ci", &TokenIssuer { programs: true, ..by("email") }, &known), None);
     }
 }

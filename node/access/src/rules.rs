@@ -108,11 +108,6 @@ fn with_lists(claims: &Value) -> Option<Arc<Value>> {
     changed.map(Arc::new)
 }
 
-/// The claim that names the subjects of an issuer.
-pub(super) fn subject_claim(spec: &TokenIssuer) -> &str {
-    if spec.subject_claim.is_empty() { "sub" } else { &spec.subject_claim }
-}
-
 /// Adds roles in the given namespaces, or in all if there are none.
 pub(super) fn add(roles: &mut Roles, added: &[String], namespaces: &[String]) {
     let everywhere = [ALL_NAMESPACES.to_owned()];

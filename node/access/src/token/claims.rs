@@ -1,9 +1,9 @@
 //! Reads the claims of a verified token: whom it names, and what rules may rely on.
 
-use quorus_node_state::formats::Format;
+use quorus_node_state::{formats::Format, system::subject_claim};
 use serde_json::Value;
 
-use crate::rules::{Issuer, subject_claim};
+use crate::rules::Issuer;
 
 const EMAIL: &str = "email";
 

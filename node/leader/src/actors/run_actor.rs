@@ -258,8 +258,6 @@ impl RunState {
             _ => false,
         };
         let context = &self.with.context;
-        let known = people::as_known(command, run, &context.system);
-        let command = known.as_ref().unwrap_or(command);
         let now = context.clock.now();
         let shared = run.plan().budget.as_ref().and_then(|budget| Meter::of_workflow(run.info(), budget, now));
         let used_by_all =
@@ -269,6 +267,9 @@ impl RunState {
             Command::Skip { .. } | Command::Migrate { .. } => context.plans.approvals_behind(&context.system, run).map_err(broken)?,
             _ => ApprovalsBehind::new(),
         };
+        people::check_distinct(command, run, &behind, &context.system, now)?;
+        let known = people::as_known(command, run, &context.system);
+        let command = known.as_ref().unwrap_or(command);
         let mut context = Context {
             now,
             seed: context.next_seed(),
@@ -452,7 +453,7 @@ fn is_measured(event: &Event) -> bool {
 
 /// Calls the engine and catches its panics: a bug that one run triggers must not end the other runs
 /// of the shard.
-fn decide_safely(run: &Run, command: &Command, context: &mut Context<'_>) -> Result<(Decision, NextState), Refusal> {
+pub(super) fn decide_safely(run: &Run, command: &Command, context: &mut Context<'_>) -> Result<(Decision, NextState), Refusal> {
     match catch_unwind(AssertUnwindSafe(|| decide_with_state(run, command, context))) {
         Ok(decided) => Ok(decided?),
         Err(_) => {

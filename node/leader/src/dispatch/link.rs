@@ -193,7 +193,14 @@ fn complete(dispatcher: &Dispatcher, key: SessionKey, report: peer::ReportOutcom
             link.send(outcome_ack(session, lease, Err((reason::STALE_LEASE, rejection.to_string())))).ok();
         }
         // No answer: the gateway keeps the outcome and reports it to the next leader.
-        Err(Refusal::NotLeader { .. } | Refusal::OutcomeUnknown | Refusal::Ending | Refusal::RequestIdReused | Refusal::Broken(_)) => {}
+        Err(
+            Refusal::NotLeader { .. }
+            | Refusal::OutcomeUnknown
+            | Refusal::Ending
+            | Refusal::RequestIdReused
+            | Refusal::MayBeSamePerson { .. }
+            | Refusal::Broken(_),
+        ) => {}
     });
     led.deliver(&name.key, Request { uid: Some(name.uid), ask: Ask::Command(command), credit: None, reply, permit: None });
 }

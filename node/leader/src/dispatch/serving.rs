@@ -44,7 +44,12 @@ impl RequeueDecision {
             Err(Refusal::Rejected(Rejection::TimerNotDue(_))) => Self::Now,
             Err(Refusal::Broken(_)) => Self::Later,
             Err(
-                Refusal::Rejected(_) | Refusal::NotLeader { .. } | Refusal::OutcomeUnknown | Refusal::Ending | Refusal::RequestIdReused,
+                Refusal::Rejected(_)
+                | Refusal::NotLeader { .. }
+                | Refusal::OutcomeUnknown
+                | Refusal::Ending
+                | Refusal::RequestIdReused
+                | Refusal::MayBeSamePerson { .. },
             ) => Self::Gone,
         }
     }

@@ -152,6 +152,17 @@ pub enum Refusal {
     /// An earlier request with the same id had another content.
     #[error("the request id belongs to another request, which asked for something else; this one changed nothing. Use an id of its own")]
     RequestIdReused,
+    /// The sender can't be told apart from a person who has decided the approval, or who is excluded from it.
+    #[error(
+        "you may be the same person as {issuer}:{subject}, who has decided this step or has started the run. Your access rules have the \
+         same issuer, but another `subject_claim`. Log in with `quorus login --issuer {issuer}`, or let a cluster-admin give both the same claim"
+    )]
+    MayBeSamePerson {
+        /// The other person.
+        subject: String,
+        /// The access rules that have accepted the other person.
+        issuer: String,
+    },
     /// The stored run can't be read, or its workflow definition can't be used.
     #[error("the run's stored state can't be used: {0}")]
     Broken(String),

@@ -57,6 +57,7 @@ pub fn run_error(namespace: &str, run_id: &str, refusal: &Refusal) -> Status {
         Refusal::Ending => retry_later(Code::Unavailable, reason::RUN_ENDING, refusal.to_string(), Duration::from_millis(500)),
         Refusal::Broken(_) => internal(refusal),
         Refusal::RequestIdReused => status(Code::AlreadyExists, reason::REQUEST_ID_REUSED, refusal.to_string()),
+        Refusal::MayBeSamePerson { .. } => status(Code::PermissionDenied, reason::NOT_AN_APPROVER, refusal.to_string()),
         Refusal::Rejected(rejection) => match rejection {
             Rejection::UnknownRun => run_not_found(namespace, run_id),
             Rejection::RunExists => {

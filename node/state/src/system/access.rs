@@ -30,6 +30,11 @@ const REVOKED: &str = "revoked/";
 /// What an entry of the access rules allows, as texts by their names.
 pub(super) type Details = BTreeMap<&'static str, String>;
 
+/// The claim that names the subjects of an issuer.
+pub fn subject_claim(issuer: &quorus_proto::v1::TokenIssuer) -> &str {
+    if issuer.subject_claim.is_empty() { "sub" } else { &issuer.subject_claim }
+}
+
 /// All access rules.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AccessBook {
@@ -47,6 +52,12 @@ impl AccessBook {
         let url = |name: &str| Some(&self.rules.get(name)?.entry.spec.as_ref()?.issuer.as_ref()?.url);
         let Some(own) = url(name) else { return Vec::new() };
         self.rules.keys().filter(|other| *other != name && url(other.as_str()) == Some(own)).cloned().collect()
+    }
+
+    /// True if the access rules with these names accept the same people, but name them by different claims.
+    pub fn name_people_differently(&self, one: &str, other: &str) -> bool {
+        let issuer = |name: &str| self.rules.get(name)?.entry.spec.as_ref()?.issuer.as_ref().filter(|issuer| !issuer.programs);
+        issuer(one).zip(issuer(other)).is_some_and(|(one, other)| one.url == other.url && subject_claim(one) != subject_claim(other))
     }
 }
 

@@ -55,7 +55,7 @@ mod workflow;
 #[cfg(test)]
 mod tests;
 
-pub use access::{AccessBook, Entered, key_details, key_entry, revoked_entry, rules_entry};
+pub use access::{AccessBook, Entered, key_details, key_entry, revoked_entry, rules_entry, subject_claim};
 pub use audit::{HashPlace, origin_of_task};
 pub use backup::{
     Backup,

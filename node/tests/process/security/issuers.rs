@@ -19,17 +19,17 @@ async fn a_person_is_one_person_and_no_schedule() {
     let (cluster, _) = Cluster::start_secure(1).await;
     let (admin, owner) = (cluster.local_admin(), cluster.secure_client());
     let issuer = Issuer::start().await;
-    let define = async |name: &str, url: &str| {
+    let define = async |name: &str, url: &str, claim: &str| {
         let rules = "[{when: \"has(claims.sub)\", roles: [starter, approver, managers]}]";
-        let spec = format!("{{issuer: {{url: '{url}', audience: {name}, rules: {rules}}}}}");
+        let spec = format!("{{issuer: {{url: '{url}', audience: {name}, subject_claim: {claim}, rules: {rules}}}}}");
         let text = format!("api_version: quorus/v1\nkind: Access\nmetadata: {{name: {name}}}\nspec: {spec}\n");
         let access = Some(quorus_spec::read_resource(&text, "access.yaml", "Access").unwrap());
         admin.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.unwrap().warnings.join("\n")
     };
     for name in ["cli", "web"] {
-        assert_eq!(define(name, &issuer.url).await, "");
+        assert_eq!(define(name, &issuer.url, "sub").await, "");
     }
-    let warning = define("mistyped", &format!("{}/realm", issuer.url)).await;
+    let warning = define("mistyped", &format!("{}/realm", issuer.url), "sub").await;
     assert!(warning.contains("can't fetch the keys of the issuer mistyped") && warning.contains("404"), "{warning}");
     let person =
         |subject: &str, audience: &str| cluster.secure_client_with(cluster.secure_endpoints(), Some(issuer.token(subject, audience)));
@@ -48,8 +48,12 @@ async fn a_person_is_one_person_and_no_schedule() {
     until_step(&owner, "r", "sign_off", StepStatus::Awaiting).await;
     let approves = async |subject: &str, audience: &str| person(subject, audience).approve_step(approve(subject, "managers")).await;
     assert_eq!(approves("eve", "web").await.unwrap_err().reason(), "NOT_AN_APPROVER", "she has started the run");
+    assert!(define("other-claim", &issuer.url, "aud").await.contains("differ in `subject_claim`"));
+    assert!(approves("eve", "other-claim").await.unwrap_err().to_string().contains("same person as cli:eve"));
     approves("ada", "web").await.unwrap();
     assert_eq!(approves("ada", "cli").await.unwrap_err().reason(), "ALREADY_DECIDED");
+    let refused = approves("ada", "other-claim").await.unwrap_err();
+    assert!(refused.reason() == "NOT_AN_APPROVER" && refused.to_string().contains("same person as web:ada"), "{refused}");
     approves("bob", "cli").await.unwrap();
     assert_eq!(end(&owner, "r").await.status(), RunStatus::Succeeded);
 
