@@ -2,6 +2,9 @@
 //!
 //! Everything that a token says of itself is checked against what an administrator has said of its issuer: the issuer
 //! has to be known, the audience has to be this cluster, and the algorithm has to be one with public keys.
+//! Keys come only from the issuer, never from a token's header. The crate `jsonwebtoken` reads them, but no tokens: it
+//! refuses those with ES512.
+//!
 //! [`claims`] reads the claims of a verified token, and [`id`] has the ids by which tokens are revoked.
 
 mod claims;
@@ -10,7 +13,10 @@ mod id;
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::{DecodingKey, jwk::JwkSet};
+use jsonwebtoken::{
+    DecodingKey,
+    jwk::{JwkSet, PublicKeyUse},
+};
 use quorus_engine::Timestamp;
 use quorus_node_state::formats::Format;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -73,10 +79,11 @@ impl<'t> Token<'t> {
     }
 
     fn check_signature(&self, algorithm: Algorithm, issuer: &Issuer, keys: &JwkSet) -> Result<(), String> {
+        let mut for_signatures = keys.keys.iter().filter(|key| key.common.public_key_use != Some(PublicKeyUse::Encryption));
         let named = match &self.header.kid {
-            Some(id) => keys.find(id),
+            Some(id) => for_signatures.find(|key| key.common.key_id.as_ref() == Some(id)),
             // A token that names no key can only be verified if the issuer has a single key.
-            None => Some(&keys.keys).filter(|keys| keys.len() == 1).and_then(|keys| keys.first()),
+            None => for_signatures.next().filter(|_| for_signatures.next().is_none()),
         };
         let key = named.ok_or_else(|| match issuer.keys {
             Some(_) => {
@@ -115,10 +122,16 @@ pub(super) async fn verify(text: &str, rules: &Rules, keys: &Arc<IssuerKeys>, no
     let expires = check_validity(&token.claims, issuer, now)?;
     let id = id::of(&token);
     if rules.is_revoked(&id) || id::former(&token).iter().any(|former| rules.is_revoked(former)) {
-        return Err("this token was revoked: get another one with `quorus login`".to_owned());
+        return Err(format!("this token was revoked: {}", remedy(issuer)));
     }
     let claims::Read { subject, claims, notes } = claims::read(token.claims, issuer, format)?;
     Ok(Verified { issuer: issuer.clone(), subject, id, claims: Arc::new(claims), notes, expires })
+}
+
+/// How the owner of a token gets the next one.
+fn remedy(issuer: &Issuer) -> &'static str {
+    let has_login = !issuer.spec.programs && !issuer.spec.client_id.is_empty();
+    if has_login { "get another one with `quorus login`" } else { "get another one from its issuer" }
 }
 
 /// Checks that a token is valid now, and for this cluster. Returns when it expires.
@@ -127,9 +140,10 @@ fn check_validity(claims: &Value, issuer: &Issuer, now: Timestamp) -> Result<Tim
         return Err("the token lacks `exp` or `aud`".to_owned());
     }
     let now = now.0 / 1000;
-    let expires = claims["exp"].as_i64().ok_or("the `exp` of the token is no whole number")?;
+    // Times may have a fraction (RFC 7519).
+    let expires = claims["exp"].as_f64().ok_or("the `exp` of the token is no number")? as i64;
     if expires < now - LEEWAY_SECONDS {
-        return Err("the token has expired: get another one with `quorus login`".to_owned());
+        return Err(format!("the token has expired: {}", remedy(issuer)));
     }
     if !claims["nbf"].is_null() && claims["nbf"].as_f64().ok_or("the `nbf` of the token is no number")? > (now + LEEWAY_SECONDS) as f64 {
         return Err("the token is not valid yet: compare the clocks of the issuer and of this node".to_owned());

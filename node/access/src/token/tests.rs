@@ -84,6 +84,7 @@ async fn a_valid_token_names_somebody() {
         assert_eq!(world.subject(json!({})).await.as_deref(), Ok("ada"), "{algorithm}");
         let within_leeway = json!({"aud": ["other", "quorus"], "exp": NOW.0 / 1000 - 30, "nbf": NOW.0 / 1000 + 30});
         assert_eq!(world.subject(within_leeway).await.as_deref(), Ok("ada"), "{algorithm}");
+        assert_eq!(world.subject(json!({"exp": 4_000_000_000.5})).await.as_deref(), Ok("ada"), "{algorithm}");
     }
 }
 
@@ -93,7 +94,7 @@ async fn a_token_that_does_not_fit_is_refused() {
     for (changed, why) in [
         (json!({"exp": NOW.0 / 1000 - 31}), "has expired"),
         (json!({"exp": null}), "lacks"),
-        (json!({"exp": "never"}), "no whole number"),
+        (json!({"exp": "never"}), "no number"),
         (json!({"nbf": NOW.0 / 1000 + 31}), "not valid yet"),
         (json!({"nbf": "soon"}), "no number"),
         (json!({"aud": "other"}), "another program"),
@@ -101,7 +102,10 @@ async fn a_token_that_does_not_fit_is_refused() {
         (json!({"aud": []}), "another program"),
         (json!({"aud": null}), "lacks"),
         (json!({"iss": "https://evil.test"}), "does not know the issuer"),
+        (json!({"iss": null}), "does not know the issuer"),
+        (json!({"iss": [URL]}), "does not know the issuer"),
         (json!({"sub": ""}), "no claim `sub`"),
+        (json!({"sub": null}), "no claim `sub`"),
         (json!({"groups": "x".repeat(TOKEN_BYTES_MAX)}), "fewer groups"),
     ] {
         let refused = world.subject(changed).await.unwrap_err();
@@ -109,6 +113,9 @@ async fn a_token_that_does_not_fit_is_refused() {
     }
     for (header, why) in [
         (json!({"alg": "none", "kid": "k1"}), "not accepted"),
+        (json!({"alg": "None", "kid": "k1"}), "not accepted"),
+        (json!({"kid": "k1"}), "neither a key"),
+        (json!({"alg": "ES384", "kid": "k1"}), "signature"),
         (json!({"alg": "HS256", "kid": "k1"}), "not accepted"),
         (json!({"alg": "RS256", "kid": "k1"}), "signature"),
         (json!({"alg": "EdDSA", "kid": "k1"}), "signature"),
@@ -121,6 +128,43 @@ async fn a_token_that_does_not_fit_is_refused() {
     let forged = World::new("ES256").token(json!({}));
     assert!(world.verify(&forged).await.unwrap_err().contains("signature"));
     assert!(world.verify("no token").await.unwrap_err().contains("neither a key"));
+}
+
+#[tokio::test]
+async fn a_token_has_one_spelling() {
+    let world = World::new("ES256");
+    let token = world.token(json!({}));
+    let (signed, _) = token.rsplit_once('.').unwrap();
+    // The last character has four bits that are not used. The next letter sets one of them.
+    let (rest, last) = token.split_at(token.len() - 1);
+    let unused_bit = format!("{rest}{}", char::from(last.as_bytes()[0] + 1));
+    for other in [unused_bit, format!("{token}=="), format!("{token}."), format!("{signed}."), signed.to_owned()] {
+        assert!(world.verify(&other).await.is_err(), "{other}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_for_encryption_verifies_nothing() {
+    let (mut world, other) = (World::new("ES256"), World::new("ES256"));
+    let key = |world: &World| serde_json::from_str::<Value>(&world.spec.keys).unwrap()["keys"][0].clone();
+    let mut for_encryption = key(&other);
+    for_encryption["use"] = json!("enc");
+    world.spec.keys = json!({"keys": [for_encryption, key(&world)]}).to_string();
+    for header in [json!({"alg": "ES256", "kid": "k1"}), json!({"alg": "ES256"})] {
+        assert!(world.verify(&world.token_with(&header, json!({}))).await.is_ok(), "{header}");
+        assert!(world.verify(&other.token_with(&header, json!({}))).await.unwrap_err().contains("signature"), "{header}");
+    }
+}
+
+#[tokio::test]
+async fn only_people_are_told_to_log_in() {
+    let mut world = World::new("ES256");
+    world.spec.client_id = "quorus".into();
+    for programs in [false, true] {
+        world.spec.programs = programs;
+        let refused = world.subject(json!({"exp": 1})).await.unwrap_err();
+        assert_eq!(refused.contains("quorus login"), !programs, "{refused}");
+    }
 }
 
 #[tokio::test]
