@@ -13,7 +13,7 @@ use quorus_raft::{Entry, Group, History, Index};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{BackupError, Parts, copy, expiry, mark_of, resume, resume::Found};
+use super::{BackupError, Parts, copy, expiry, lost_parts::PartCounts, mark_of, resume, resume::Found};
 
 /// How often the archiver looks for new records.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -89,8 +89,9 @@ impl Archiver {
         if self.group.id() == SYSTEM_GROUP {
             archive.check_unmixed(&self.owner(&archive).await?).await?;
         }
+        let mut part_counts = PartCounts::default();
         loop {
-            let mut place = self.find_place(&archive).await?;
+            let mut place = self.find_place(&archive, &mut part_counts).await?;
             self.succeeded();
             // Files may get lost. The archiver then continues before the gap, and so writes them again.
             while place.job.is_some() || Instant::now() < place.list_again {
@@ -136,12 +137,12 @@ impl Archiver {
     }
 
     /// Finds out from the archive how far the group is archived.
-    async fn find_place(&self, archive: &Archive) -> Result<Place, BackupError> {
+    async fn find_place(&self, archive: &Archive, part_counts: &mut PartCounts) -> Result<Place, BackupError> {
         self.owner(archive).await?;
         if let Some(by) = archive.superseded().await? {
             return Err(BackupError::Superseded { url: archive.url().to_owned(), by });
         }
-        let Found { end, restorable, names } = resume::find(archive, &self.group, mark_at(self.backup.since)).await?;
+        let Found { end, restorable, names } = resume::find(archive, &self.group, mark_at(self.backup.since), part_counts).await?;
         self.parts.progress.change(self.group.id(), |progress| {
             progress.first = restorable.map(|range| range.first);
             progress.last = restorable.map_or(0, |range| range.last);

@@ -2,7 +2,7 @@
 //! copies of its state to an archive ([`quorus_node_state::archive`]), and the leader of group 0 commits the marks to
 //! which the cluster can be restored. `docs/design/backup.md` explains how they fit together.
 //!
-//! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`resume`], [`copy`], [`expiry`],
+//! Reading order: [`tasks`] (which groups this node archives), [`archiver`] (one group), [`resume`], [`lost_parts`], [`copy`], [`expiry`],
 //! [`marker`], [`progress`] (what operators see). [`place`] says where a backup must not be. [`crate::restore`] reads an archive, and [`mod@successor`] tells the
 //! old cluster of it.
 //!
@@ -13,6 +13,7 @@ mod archiver;
 mod copy;
 mod error;
 mod expiry;
+mod lost_parts;
 mod marker;
 mod place;
 mod progress;

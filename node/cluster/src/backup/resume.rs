@@ -3,7 +3,7 @@
 use quorus_node_state::archive::{Archive, ArchiveError, CopyName, GroupFiles, LogName, Mark, MarkRange, layout};
 use quorus_raft::{Group, History, Index};
 
-use super::{BackupError, marker::MARK_EVERY};
+use super::{BackupError, lost_parts::PartCounts, marker::MARK_EVERY};
 
 /// What the archive has of a group.
 pub(super) struct Found {
@@ -31,11 +31,12 @@ pub(super) struct End {
 }
 
 /// Reads the names of the latest files of a group that this node leads. `since` is the beginning of the backup.
-pub(super) async fn find(archive: &Archive, group: &Group, since: Mark) -> Result<Found, BackupError> {
+pub(super) async fn find(archive: &Archive, group: &Group, since: Mark, parts: &mut PartCounts) -> Result<Found, BackupError> {
     // After a read barrier, this replica has applied everything that an earlier leader could archive.
     group.read_barrier().await.map_err(|_| BackupError::NoQuorum)?;
     let folder = layout::folder(group.id());
     let mut names = archive.list(&format!("{folder}/copy"), None).await?;
+    parts.check(archive, group.id(), &mut names).await?;
     let copies = GroupFiles::of(group.id(), names.iter().map(String::as_str)).copies;
     // The first file after a backup copy may begin before it, but not before the previous copy.
     let from = copies.iter().rev().nth(2).map(|copy| format!("{folder}/log/{:020}", copy.index));
