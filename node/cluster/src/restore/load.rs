@@ -88,6 +88,9 @@ impl<'a> Loading<'a> {
         let mut sources = BTreeMap::new();
         for (group, plan) in files.plan(mark)? {
             tell(format!("checks the backup of group {group} of {}", cluster.shards));
+            if group == SYSTEM_GROUP {
+                archive.check_owner_of(plan.copy, &cluster).await?;
+            }
             sources.insert(group, read::check(archive, group, plan, mark).await?);
         }
         Ok((mark, sources))

@@ -72,7 +72,7 @@ pub enum ArchiveError {
     },
     /// Another cluster is about to begin its backup in the archive.
     #[error(
-        "another cluster is beginning its backup in {url}: choose an empty folder or prefix. If it was interrupted, delete {name} there"
+        "another cluster is beginning its backup in {url}: choose an empty folder or prefix. If it was interrupted, wait for an hour, or delete {name} there"
     )]
     Claimed {
         /// The name of the other cluster's claim.

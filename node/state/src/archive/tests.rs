@@ -161,6 +161,30 @@ async fn a_claim_that_was_left_stops_only_other_clusters() {
     let error = archive.begin(cluster("a")).await.unwrap_err().to_string();
     assert!(error.contains("claims/b-0"), "{error}");
     assert_eq!(archive.begin(cluster("b")).await.unwrap(), cluster("b"));
+    assert_eq!(archive.list("", None).await.unwrap(), ["cluster.json"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_was_left_an_hour_ago_stops_nobody() {
+    let archive = ignoring();
+    archive.create("claims/a-0", Bytes::new()).await.unwrap();
+    let later = ClusterFile { began: 3_600_000, ..cluster("b") };
+    assert_eq!(archive.begin(later.clone()).await.unwrap(), later);
+    assert_eq!(archive.list("", None).await.unwrap(), ["cluster.json"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_copy_of_another_cluster_is_found_between_the_own_ones() {
+    // Among few copies it is in order. Among many, it is too late for its index.
+    for (own, mark) in [(30, 155), (100, 555)] {
+        let archive = ignoring();
+        for number in 1..=own {
+            write_copy(&archive, "a", number * 10, number * 10).await;
+        }
+        archive.check_unmixed(&cluster("a")).await.unwrap();
+        write_copy(&archive, "b", 155, mark).await;
+        assert!(matches!(archive.check_unmixed(&cluster("a")).await, Err(ArchiveError::Mixed { .. })), "{own} copies");
+    }
 }
 
 #[tokio::test(start_paused = true)]
