@@ -12,7 +12,7 @@ use super::{
     render,
     table::{facts, table},
     term,
-    text::{span, time},
+    text::{age, span, time},
 };
 
 #[derive(Debug, Subcommand)]
@@ -121,18 +121,30 @@ fn row(shard: &ShardBackup) -> [String; 6] {
     [shard.shard.to_string(), shard.node_id.to_string(), since, until, length(shard.lag), state]
 }
 
+/// Every time in the text can be restored. So the beginning of the backup is shown as an age.
 fn contents(answer: &ListBackupsResponse) -> String {
     let head = facts([
         ("Backup", answer.url.clone()),
         ("Cluster", answer.cluster_id.clone()),
-        ("Began", time(answer.began.as_ref())),
+        ("Began", format!("{} ago", age(answer.began.as_ref()))),
         ("Copies", answer.copies.len().to_string()),
     ]);
     let ranges = answer.restorable.iter().map(|range| [time(range.first.as_ref()), time(range.last.as_ref())]);
-    let copies = answer.copies.iter().map(|copy| [time(copy.time.as_ref()), copy.shard.to_string(), copy.index.to_string()]);
+    let copies = answer.copies.iter().map(|copy| [copy_time(copy, &answer.restorable), copy.shard.to_string(), copy.index.to_string()]);
     let ranges = table(["RESTORABLE FROM", "TO"], ranges);
     let copies = table(["COPY OF", "SHARD", "LAST ENTRY"], copies);
     [head, ranges, copies].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// The time of a copy, if it can be restored. That needs a copy of each shard from before this time.
+fn copy_time(copy: &v1::BackupCopy, restorable: &[v1::TimeRange]) -> String {
+    let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
+    let at = order(copy.time);
+    match restorable.iter().find(|range| at <= order(range.last)) {
+        Some(range) if order(range.first) <= at => time(copy.time.as_ref()),
+        Some(range) => format!("before {}", time(range.first.as_ref())),
+        None => "not restorable yet".to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -159,5 +171,16 @@ mod tests {
         assert!(text.contains("1970-01-01 00:00:00Z to 1970-01-01 01:00:00Z"), "{text}");
         let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim();
         assert!(line("Newest restorable:").starts_with("1970-01-01 01:00:00Z") && line("Behind:").starts_with("31"), "{text}");
+    }
+
+    #[test]
+    fn a_list_has_only_times_that_can_be_restored() {
+        let at = |seconds| Some(prost_types::Timestamp { seconds, nanos: 0 });
+        let copies = [2, 20, 40].map(|seconds| v1::BackupCopy { shard: 1, time: at(seconds), index: 7 }).into();
+        let restorable = vec![v1::TimeRange { first: at(10), last: at(30) }];
+        let text = contents(&ListBackupsResponse { began: at(1), restorable, copies, ..ListBackupsResponse::default() });
+        let seconds: Vec<_> = text.split("1970-01-01 00:00:").skip(1).map(|rest| &rest[..2]).collect();
+        assert_eq!(seconds, ["10", "30", "10", "20"], "{text}");
+        assert!(text.contains("before 1970") && text.contains("not restorable yet"), "{text}");
     }
 }
