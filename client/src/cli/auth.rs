@@ -82,6 +82,9 @@ pub(crate) enum KeyCommand {
         /// The reason, which others can read
         #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
         reason: String,
+        /// The ids are of certificates, which the cluster need not have seen
+        #[arg(long)]
+        certificate: bool,
     },
 }
 
@@ -132,7 +135,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let header = ["ID", "OWNER", "ROLES", "NAMESPACES", "QUEUES", "EXPIRES"];
             term::print_as(globals, || render::value(&answer), || table(header, answer.keys.iter().map(key_row)))
         }
-        Command::Keys(KeyCommand::Revoke { ids, reason }) => revoke(&ids, &reason, globals).await,
+        Command::Keys(KeyCommand::Revoke { ids, reason, certificate }) => revoke(&ids, &reason, certificate, globals).await,
         Command::Grant(grant) => {
             let access = Some(access(&grant, globals));
             let client = client::connect(globals)?;
@@ -249,12 +252,12 @@ async fn create_key(create: Create, globals: &Globals) -> Result<(), Failure> {
 }
 
 /// Revokes all ids. Fails afterwards if nothing is known of one, because the credential that was meant still works.
-async fn revoke(ids: &[String], reason: &str, globals: &Globals) -> Result<(), Failure> {
+async fn revoke(ids: &[String], reason: &str, of_certificates: bool, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let mut unknown = Vec::new();
     for id in ids.iter().map(|id| credential_id(id)) {
         let request = v1::RevokeCredentialRequest { credential: id.to_owned(), reason: reason.to_owned(), principal: None };
-        if client.revoke_credential(request).await?.unknown && !is_in_audit_log(&client, id).await? {
+        if client.revoke_credential(request).await?.unknown && !of_certificates && !is_in_audit_log(&client, id).await? {
             unknown.push(id);
         } else {
             term::remark(globals, &format!("{id} is refused from now on"));
@@ -265,7 +268,7 @@ async fn revoke(ids: &[String], reason: &str, globals: &Globals) -> Result<(), F
     }
     let message = format!("no key or token has the id {}, and no certificate in the audit log", unknown.join(" or "));
     let hint = "`quorus auth keys list` shows the ids of keys, and `quorus trust revoke NODE` takes a node out. \
-                If the id is that of a certificate, it is refused from now on";
+                If the id is that of a certificate, it is refused from now on; say so with --certificate";
     Err(Failure::new(exit_code::NOT_FOUND, message).hint(hint))
 }
 

@@ -66,6 +66,7 @@ spec: {grants: [{who: ['key:deployer'], roles: [author], namespaces: [shop]}]}
     does(&["auth", "keys", "revoke", deployer]);
     let (code, _, told) = quorus_as(&cluster, &admin, &["auth", "keys", "revoke", "0123456789abcdef"]);
     assert!(code == exit_code::NOT_FOUND && told.contains("no key or token has the id 0123456789abcdef"), "{told}");
+    does(&["auth", "keys", "revoke", "0123456789abcdef", "--certificate"]);
 
     // The cluster's changes and the node's lines still say what the key allowed.
     for source in [&["--changes"][..], &[]] {
