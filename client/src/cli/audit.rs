@@ -4,7 +4,7 @@ mod chain;
 mod verify;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     fs::OpenOptions,
     io::Write,
     os::unix::fs::OpenOptionsExt as _,
@@ -18,6 +18,7 @@ use quorus_client::{
     v1::{AuditEntry, ListAuditEntriesRequest, ListAuditEntriesResponse, ReadAuditLinesRequest},
 };
 
+use self::chain::Chains;
 use super::{
     args::{Format, Globals, Shape, duration},
     client,
@@ -144,6 +145,8 @@ fn row(entry: &AuditEntry) -> [String; 7] {
 
 async fn export(args: &Export, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
+    let members: Vec<u64> = client.cluster_status().await?.nodes.into_iter().map(|node| node.node_id).collect();
+    let gone = Chains::new(client.audit_hashes().await?).gone(&members);
     let mut file = match args.to.as_str() {
         "-" => None,
         path => Some(OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(path)?),
@@ -161,7 +164,19 @@ async fn export(args: &Export, globals: &Globals) -> Result<(), Failure> {
     if args.to != "-" {
         term::remark(globals, &format!("wrote {} to {}", plural(written, "line"), args.to));
     }
+    term::note(&missing_logs(&gone));
     complete(&silent)
+}
+
+/// A warning for each node that has left the cluster. `gone` has the number of the last line that is known of each.
+fn missing_logs(gone: &BTreeMap<u64, u64>) -> String {
+    let warning = |(node, line): (&u64, &u64)| {
+        format!(
+            "warning: node {node} has left the cluster, so its log is missing, up to line {line} at least; \
+             `quorus audit verify FILES` checks a copy\n"
+        )
+    };
+    gone.iter().map(warning).collect()
 }
 
 /// Calls `read` with the node, the number and the text of each line of all nodes. Returns the nodes that did not

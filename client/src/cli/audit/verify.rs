@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{
     chain::{Chains, Place, Wrong},
-    complete, each_line,
+    complete, each_line, missing_logs,
 };
 use crate::cli::{
     args::{Format, Globals},
@@ -100,13 +100,7 @@ fn check_file(path: &Path, chains: &mut Chains) -> Result<Option<Wrong>, Failure
 }
 
 fn tell(globals: &Globals, chains: &Chains, wrong: Option<&Wrong>, has_noted: bool, gone: &BTreeMap<u64, u64>) -> Result<(), Failure> {
-    for (node, line) in gone {
-        let copy = "`quorus audit verify FILES` checks a copy";
-        term::remark(
-            globals,
-            &format!("warning: node {node} has left the cluster, so its log is missing, up to line {line} at least; {copy}"),
-        );
-    }
+    term::note(&missing_logs(gone));
     if globals.output != Format::Table {
         let problem = wrong.map(|wrong| json!({"place": wrong.place.to_string(), "what": wrong.what}));
         let gone: Vec<_> = gone.iter().map(|(node, line)| json!({"node_id": node, "last_noted_line": line})).collect();

@@ -109,9 +109,13 @@ async fn a_cluster_grows_from_one_node_and_a_lost_one_is_replaced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_leaves_and_does_not_come_back() {
     let mut cluster = Cluster::start(4).await;
-    let revision = apply(&cluster.client(), &chain("chain", 1)).await;
+    let revision = apply(&cluster.client_of(2), &chain("chain", 1)).await;
     start_runs(&cluster, revision, runs("before")).await;
     let client = cluster.client_of(1);
+    eventually("the cluster knows of the audit log of node 2", || async {
+        client.audit_hashes().await.ok()?.into_iter().find(|hash| hash.node_id == 2)
+    })
+    .await;
     assert!(change(&client, 2, NodeChange::Replace).await.unwrap_err().contains("quorus nodes remove 2"));
     assert!(change(&client, 9, NodeChange::Remove).await.unwrap_err().contains("9 is not the number of a node"));
     assert!(change(&client, 2, NodeChange::Remove).await.unwrap());
@@ -127,6 +131,8 @@ async fn a_node_leaves_and_does_not_come_back() {
     assert_eq!(whole(&cluster).await, [(1, 4), (3, 4), (4, 4)].into());
     all_there(&client, runs("before")).await;
     assert!(!change(&client, 2, NodeChange::Remove).await.unwrap(), "an interrupted command can be repeated");
+    let exported = quorus(&cluster).args(["audit", "export", "--to", "-"]).stderr(Stdio::piped()).output().unwrap();
+    assert!(String::from_utf8_lossy(&exported.stderr).contains("warning: node 2 has left the cluster"), "{exported:?}");
 
     let refused = change(&client, 3, NodeChange::Remove).await.unwrap_err();
     assert!(refused.contains("join another node first"), "{refused}");
