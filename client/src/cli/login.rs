@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 use self::{
     issuer::Problem,
-    stored::{Login, Logins, claims, expiry},
+    stored::{Login, Logins, Renewal, claims, expiry},
 };
 use super::{args::Globals, auth, client, failure::Failure, term, text::shell_word};
 
@@ -156,6 +156,12 @@ async fn renew(cluster: &str, login: &mut Login) -> Result<(), Failure> {
             login.renewal = None;
             logins.set(cluster, Some(login.clone()))?;
             Err(Failure::from(refused).hint("run `quorus login` again"))
+        }
+        // The pause is stored, so that the next commands keep it, too.
+        Err(later @ Problem::Later { after, .. }) => {
+            login.renewal = Some(Renewal { not_before: Some(SystemTime::now() + after), ..renewal });
+            logins.set(cluster, Some(login.clone()))?;
+            Err(Failure::from(later).hint("it is tried again after that"))
         }
         Err(silent @ Problem::Silent(_)) => Err(Failure::from(silent).hint("it is tried again later")),
     }

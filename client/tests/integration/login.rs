@@ -34,7 +34,8 @@ struct Person {
 }
 
 impl Person {
-    /// The issuer gives the next answer of the list to each form. The node accepts only the token `renewed`.
+    /// The issuer gives the next answer of the list to each form, with its `retry_after` as a header.
+    /// The node accepts only the token `renewed`.
     async fn new(answers: Vec<(u16, Value)>) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -48,7 +49,8 @@ impl Person {
                 seen.lock().push(form);
                 answers.lock().pop_front().unwrap()
             };
-            std::future::ready((StatusCode::from_u16(status).unwrap(), body.to_string()))
+            let pause = body["retry_after"].as_str().map(|seconds| [("retry-after", seconds.to_owned())]);
+            std::future::ready((StatusCode::from_u16(status).unwrap(), pause, body.to_string()))
         };
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
 
@@ -113,6 +115,15 @@ async fn a_login_survives_a_busy_issuer() {
     }
     assert_eq!(person.waits().await.0, 0);
     assert_eq!(person.forms(), [RENEWAL; 4]);
+}
+
+#[tokio::test]
+async fn later_commands_keep_the_pause_that_the_issuer_asks_for() {
+    let person = Person::new(vec![(429, json!({"retry_after": "600"}))]).await;
+    let (_, told) = person.waits().await;
+    assert!(told.contains("asks for a pause of 10m"), "{told}");
+    assert_eq!(person.waits().await.0, 4);
+    assert_eq!(person.forms(), [RENEWAL]);
 }
 
 #[tokio::test]

@@ -4,20 +4,27 @@
 use std::{error::Error as _, time::Duration};
 
 use bytes::Bytes;
+use chrono::{DateTime, Utc};
 use data_encoding::BASE64URL_NOPAD;
 use quorus_client::{exit_code, v1::LoginIssuer};
-use reqwest::{Client, RequestBuilder, StatusCode, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{
+    Client, RequestBuilder, StatusCode,
+    header::{CONTENT_TYPE, RETRY_AFTER},
+    redirect::Policy,
+};
 use serde::{Deserialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 
 use super::stored::{ClientId, Login, Renewal};
-use crate::cli::{failure::Failure, term};
+use crate::cli::{failure::Failure, term, text::span};
 
 const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
 /// Pause between two requests for the token, in seconds, unless the issuer sets another one (RFC 8628).
 const ASK_EVERY: u64 = 5;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The longest pause that an issuer can ask for.
+const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The configuration that an issuer publishes (OpenID Connect Discovery).
 #[derive(Deserialize)]
@@ -51,6 +58,8 @@ struct Tokens {
 pub(super) enum Problem {
     /// The issuer is busy, or sent no answer that can be read. The next try may succeed.
     Silent(String),
+    /// The issuer is busy, and has said when the next try may come.
+    Later { why: String, after: Duration },
     /// The issuer refused the request, with a code for programs and a text for people (RFC 6749, section 5.2).
     Refused { code: String, why: String },
 }
@@ -58,7 +67,7 @@ pub(super) enum Problem {
 impl Problem {
     /// The text for people.
     fn why(self) -> String {
-        let (Self::Silent(why) | Self::Refused { why, .. }) = self;
+        let (Self::Silent(why) | Self::Later { why, .. } | Self::Refused { why, .. }) = self;
         why
     }
 }
@@ -66,7 +75,7 @@ impl Problem {
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
         match problem {
-            Problem::Silent(why) => Self::new(exit_code::UNAVAILABLE, why),
+            Problem::Silent(why) | Problem::Later { why, .. } => Self::new(exit_code::UNAVAILABLE, why),
             Problem::Refused { why, .. } => Self::new(exit_code::DENIED, format!("the issuer refuses the login: {why}")),
         }
     }
@@ -100,14 +109,14 @@ pub(super) async fn log_in(issuer: &LoginIssuer) -> Result<Login, Failure> {
     let tokens = wait(&http, &description.token_endpoint, &client, &device, &verifier).await?;
     let Some(token) = tokens.id_token else { return Err(Failure::error("the issuer sent no `id_token`")) };
     let token_endpoint = description.token_endpoint.clone();
-    let renewal = tokens.refresh_token.map(|refresh_token| Renewal { refresh_token, token_endpoint, client, scope });
+    let renewal = tokens.refresh_token.map(|refresh_token| Renewal { refresh_token, token_endpoint, client, scope, not_before: None });
     Ok(Login { token, renewal })
 }
 
 /// Gets the next token of a login.
 pub(super) async fn renew(renewal: &Renewal) -> Result<Login, Problem> {
     let http = http().map_err(|failure| Problem::Silent(failure.text()))?;
-    let mut renewal = renewal.clone();
+    let mut renewal = Renewal { not_before: None, ..renewal.clone() };
     let mut answer = refresh(&http, &renewal).await;
     if !renewal.scope.is_empty() && matches!(&answer, Err(Problem::Refused { code, .. }) if code == "invalid_scope") {
         // The issuer has granted only some of the scopes. A request without any stands for those.
@@ -177,6 +186,10 @@ async fn wait(http: &Client, address: &str, client: &ClientId, device: &Device, 
                 pause += Duration::from_secs(ASK_EVERY);
                 silence = Some(silent);
             }
+            Err(Problem::Later { why, after }) => {
+                sleep(after.saturating_sub(pause).min(until.saturating_duration_since(Instant::now()))).await;
+                silence = Some(Problem::Silent(why));
+            }
         }
     }
     Err(silence.map_or_else(|| Failure::new(exit_code::TIMED_OUT, "nobody has logged in in time"), Failure::from))
@@ -216,9 +229,13 @@ async fn send(request: RequestBuilder, address: &str) -> Result<Bytes, Problem> 
     let silent = |error: reqwest::Error| Problem::Silent(format!("{address}: {}", cause(&error)));
     let answer = request.send().await.map_err(silent)?;
     let status = answer.status();
+    let after = answer.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?));
     let body = answer.bytes().await.map_err(silent)?;
     // With these statuses, the next try may succeed, whatever the body says.
     let may_pass = status.is_server_error() || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+    if let Some(after) = after.filter(|_| may_pass) {
+        return Err(Problem::Later { why: format!("{address} answers {status}, and asks for a pause of {}", span(after)), after });
+    }
     if !may_pass && let Ok(Refused { error: code, error_description }) = serde_json::from_slice(&body) {
         let why = error_description.unwrap_or_else(|| code.clone());
         let is_busy = matches!(code.as_str(), "temporarily_unavailable" | "server_error");
@@ -228,6 +245,12 @@ async fn send(request: RequestBuilder, address: &str) -> Result<Bytes, Problem> 
         return Err(Problem::Silent(format!("{address} answers {status}")));
     }
     Ok(body)
+}
+
+/// Reads the header `Retry-After`, which has seconds or a date.
+fn retry_after(text: &str) -> Option<Duration> {
+    let until_date = || Some((DateTime::parse_from_rfc2822(text).ok()?.to_utc() - Utc::now()).to_std().unwrap_or_default());
+    Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(PAUSE_MAX))
 }
 
 /// The innermost cause of an error, such as `Connection refused`. The error itself only says that the request failed.
@@ -253,5 +276,12 @@ mod tests {
     #[test]
     fn a_form_is_encoded() {
         assert_eq!(form(&[("scope", "openid email"), ("a", "b&c")]), "scope=openid+email&a=b%26c");
+    }
+
+    #[test]
+    fn a_pause_is_seconds_or_a_date_and_has_a_limit() {
+        assert_eq!(retry_after("30"), Some(Duration::from_secs(30)));
+        assert_eq!(retry_after("Fri, 01 Jan 2100 00:00:00 GMT"), Some(PAUSE_MAX));
+        assert_eq!(retry_after("soon"), None);
     }
 }

@@ -38,6 +38,9 @@ pub(super) struct Renewal {
     /// The scopes that a renewal asks for, separated by spaces. If empty, it names none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) scope: String,
+    /// The end of a pause that the issuer has asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) not_before: Option<SystemTime>,
 }
 
 /// `quorus login` as a client of an issuer.
@@ -52,8 +55,9 @@ pub(super) struct ClientId {
 impl Login {
     /// How long the token can be used before it has to be renewed. `None` if it can't be renewed.
     pub(super) fn renewed_in(&self, now: SystemTime) -> Option<Duration> {
-        self.renewal.as_ref()?;
-        Some(expiry(&self.token)?.duration_since(now).unwrap_or_default().saturating_sub(RENEW_BEFORE))
+        let until = |time: SystemTime| time.duration_since(now).unwrap_or_default();
+        let pause = self.renewal.as_ref()?.not_before.map(until).unwrap_or_default();
+        Some(until(expiry(&self.token)?).saturating_sub(RENEW_BEFORE).max(pause))
     }
 
     /// True if the token has to be renewed now.
@@ -144,8 +148,13 @@ mod tests {
     fn a_token_is_renewed_before_it_expires() {
         let now = UNIX_EPOCH + Duration::from_secs(1_000_000);
         let client = ClientId { id: "cli".into(), secret: String::new() };
-        let renewal =
-            Some(Renewal { refresh_token: "r".into(), token_endpoint: "https://id.test/token".into(), client, scope: String::new() });
+        let renewal = Some(Renewal {
+            refresh_token: "r".into(),
+            token_endpoint: "https://id.test/token".into(),
+            client,
+            scope: String::new(),
+            not_before: None,
+        });
         let login = |exp: u64| {
             let payload = BASE64URL_NOPAD.encode(json!({"exp": exp}).to_string().as_bytes());
             Login { token: format!("head.{payload}.signature"), renewal: renewal.clone() }
@@ -154,6 +163,8 @@ mod tests {
         for exp in [1_000_059, 999_000] {
             assert!(login(exp).is_due(now), "{exp}");
         }
+        let pausing = renewal.clone().map(|renewal| Renewal { not_before: Some(now + Duration::from_secs(30)), ..renewal });
+        assert_eq!(Login { renewal: pausing, ..login(999_000) }.renewed_in(now), Some(Duration::from_secs(30)));
         assert!(!Login { renewal: None, ..login(999_000) }.is_due(now), "only the person can get another one");
         assert!(!Login { token: "no token".into(), ..login(0) }.is_due(now));
     }
