@@ -7,7 +7,7 @@ use quorus_client::{
     Error, Ledger, Secrets, Worker, WorkerBuilder, WorkerError,
     executors::{self, Exec, exec::CAPTURE_BYTES_DEFAULT},
 };
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
@@ -185,6 +185,7 @@ fn stop_signals() -> Result<(CancellationToken, CancellationToken), Failure> {
     let (stop, forced) = (CancellationToken::new(), CancellationToken::new());
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    tokio::spawn(on_hangups(signal(SignalKind::hangup())?, stop.clone(), term::stdout_is_terminal() || term::stderr_is_terminal()));
     let tokens = [stop.clone(), forced.clone()];
     tokio::spawn(async move {
         for token in tokens {
@@ -198,10 +199,23 @@ fn stop_signals() -> Result<(CancellationToken, CancellationToken), Failure> {
     Ok((stop, forced))
 }
 
+/// In a terminal, SIGHUP means that the terminal was closed. Elsewhere, as under `nohup`, it must not stop the worker.
+async fn on_hangups(mut hangup: Signal, stop: CancellationToken, has_terminal: bool) {
+    while hangup.recv().await.is_some() {
+        if has_terminal {
+            tracing::info!(signal = "SIGHUP", "stops in order");
+            stop.cancel();
+        } else {
+            tracing::info!(signal = "SIGHUP", "goes on: SIGTERM stops the worker");
+        }
+    }
+}
+
 /// Starts the log: readable text on a terminal, otherwise JSON. `QUORUS_LOG` sets the level.
 fn start_log() {
     let filter = EnvFilter::try_from_env("QUORUS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // The report of a failed write would panic if the terminal was closed.
+    let builder = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter).with_writer(std::io::stderr);
     let terminal = term::stderr_is_terminal();
     if terminal { builder.with_target(false).init() } else { builder.json().flatten_event(true).init() }
 }

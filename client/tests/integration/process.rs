@@ -38,7 +38,12 @@ fn worker(node: &FakeNode, arguments: &[&str]) -> Guard {
 
 fn worker_command(node: &FakeNode, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorus"));
-    command.args(["worker", "exec", "--endpoints", &node.endpoint]).args(arguments).stdin(Stdio::null()).stderr(Stdio::null());
+    command
+        .args(["worker", "exec", "--endpoints", &node.endpoint])
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     command
 }
 
@@ -81,6 +86,8 @@ async fn ends(mut lines: BufReader<std::fs::File>) {
 async fn a_worker_that_is_told_to_stop_lets_its_command_end() {
     let (_node, worker, mut session, lines) =
         running(&["--shutdown-grace", "60s"], "exec 3> $PIPE; echo ready >&3; read line < /dev/null; sleep 0.2; echo done").await;
+    // Without a terminal, this signal changes nothing.
+    worker.signal("-HUP");
     worker.signal("-TERM");
     loop {
         match session.next().await.unwrap() {

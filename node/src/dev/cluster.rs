@@ -4,7 +4,13 @@
 //! If a node dies, this is reported, and the other nodes keep running, because this is what people
 //! want to see. The node is restarted only with `--restart`.
 
-use std::{collections::BTreeMap, io, os::unix::process::ExitStatusExt as _, process::ExitStatus, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal as _},
+    os::unix::process::ExitStatusExt as _,
+    process::ExitStatus,
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use tokio::{
@@ -42,12 +48,26 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     if options.attached {
         cancel_at_end_of_input(stop.at_once.clone());
     }
+    let hung_up = CancellationToken::new();
+    tokio::spawn(on_hangups(signal(SignalKind::hangup())?, hung_up.clone(), io::stdout().is_terminal() || io::stderr().is_terminal()));
     let mut cluster =
-        Cluster { layout, options, stop, exits, exited, signals, alive: BTreeMap::new(), restarts: BTreeMap::new(), worker: None };
+        Cluster { layout, options, stop, exits, exited, signals, hung_up, alive: BTreeMap::new(), restarts: BTreeMap::new(), worker: None };
     let result = cluster.live().await;
     cluster.stop().await;
     card::remove(&cluster.layout);
     result
+}
+
+/// In a terminal, SIGHUP means that the terminal was closed. Elsewhere, as under `nohup`, it must not stop the cluster.
+async fn on_hangups(mut hangup: Signal, hung_up: CancellationToken, has_terminal: bool) {
+    while hangup.recv().await.is_some() {
+        if has_terminal {
+            console::say("stops because of SIGHUP");
+            hung_up.cancel();
+        } else {
+            console::say("goes on after SIGHUP; SIGTERM stops the cluster");
+        }
+    }
 }
 
 fn cancel_at_end_of_input(token: CancellationToken) {
@@ -66,6 +86,8 @@ struct Cluster {
     exits: mpsc::UnboundedSender<Exited>,
     exited: mpsc::UnboundedReceiver<Exited>,
     signals: (Signal, Signal),
+    /// Cancelled when the terminal was closed.
+    hung_up: CancellationToken,
     /// Process ids of the running nodes, by node id.
     alive: BTreeMap<u16, u32>,
     /// When dead nodes are restarted, by node id.
@@ -167,6 +189,7 @@ impl Cluster {
             Some(exit) = self.exited.recv() => Next::Exited(exit),
             _ = self.signals.0.recv() => Next::Stop,
             _ = self.signals.1.recv() => Next::Stop,
+            () = self.hung_up.cancelled() => Next::Stop,
             () = self.stop.at_once.cancelled() => Next::Stop,
             status = wait_for_worker(self.worker.as_mut()) => Next::WorkerExited(status),
             id = wait_for_restart(restart) => Next::Restart(id),

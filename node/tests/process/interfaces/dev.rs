@@ -39,9 +39,9 @@ fn get(port: u16, path: &str) -> String {
 }
 
 #[expect(unsafe_code, reason = "the standard library sends no signals")]
-fn interrupt(child: &Child) {
+fn send(child: &Child, signal: i32) {
     // SAFETY: the child was not waited for yet, so its process id still belongs to it.
-    unsafe { libc::kill(i32::try_from(child.id()).unwrap(), libc::SIGINT) };
+    unsafe { libc::kill(i32::try_from(child.id()).unwrap(), signal) };
 }
 
 #[test]
@@ -49,6 +49,9 @@ fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
     let (port, http_port) = (reserved_port(), reserved_port());
     let mut child = dev(port, http_port).arg("--worker").spawn().unwrap();
     let banner = banner(&mut child);
+    send(&child, libc::SIGHUP);
+    let mut told = BufReader::new(child.stderr.take().unwrap()).lines();
+    assert!(told.any(|line| line.unwrap().contains("goes on after SIGHUP")));
     let hello = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/hello.yaml");
     let run = Command::new(PathBuf::from(env!("CARGO_BIN_EXE_quorusd")).with_file_name("quorus"))
         .args(["start", "-f", hello, "--input", r#"{"name": "dev"}"#, "--wait", "--timeout", "60s"])
@@ -69,7 +72,7 @@ fn a_cluster_comes_up_answers_and_goes_without_a_trace() {
     let complaint = String::from_utf8(second.stderr).unwrap();
     assert!(!second.status.success() && complaint.contains(&format!("127.0.0.1:{port} is used by")), "{complaint}");
 
-    interrupt(&child);
+    send(&child, libc::SIGINT);
     assert!(child.wait().unwrap().success());
     assert!(!folder.exists(), "{} is left", folder.display());
     assert!(TcpListener::bind(("127.0.0.1", port)).is_ok(), "the node is still there");
@@ -82,6 +85,6 @@ fn a_cluster_that_others_can_reach_warns_that_it_has_no_encryption() {
     banner(&mut child);
     let details = get(http_port, "/readyz?verbose");
     assert!(details.contains("[!] encryption"), "{details}");
-    interrupt(&child);
+    send(&child, libc::SIGINT);
     assert!(child.wait().unwrap().success());
 }
