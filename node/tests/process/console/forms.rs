@@ -30,14 +30,14 @@ spec:
 
 /// A browser that keeps cookies.
 #[derive(Clone)]
-struct Browser {
+pub struct Browser {
     http: reqwest::Client,
     origin: String,
     cookies: BTreeMap<String, String>,
 }
 
 impl Browser {
-    fn new(origin: String) -> Self {
+    pub fn new(origin: String) -> Self {
         // The node's certificate does not contain the address, so the client can't verify it.
         let builder = quorus_node_base::net::http_client::builder().no_proxy().tls_danger_accept_invalid_certs(true);
         let http = builder.redirect(reqwest::redirect::Policy::none()).build().unwrap();
@@ -60,7 +60,7 @@ impl Browser {
     }
 
     /// Follows a link from a page of the console.
-    async fn get(&mut self, page: &str) -> Response {
+    pub async fn get(&mut self, page: &str) -> Response {
         let request = self.http.get(format!("{}/ui/{page}", self.origin)).header("sec-fetch-site", "same-origin");
         self.send(request.header(header::REFERER, format!("{}/ui/runs", self.origin))).await
     }
@@ -73,7 +73,7 @@ impl Browser {
 }
 
 /// The address to which a response redirects.
-fn leads_to(answer: &Response) -> &str {
+pub fn leads_to(answer: &Response) -> &str {
     assert_eq!(answer.status(), StatusCode::SEE_OTHER);
     answer.headers()[header::LOCATION].to_str().unwrap()
 }

@@ -4,3 +4,4 @@ mod browser;
 mod forms;
 mod in_browser;
 mod pages;
+mod vault;
