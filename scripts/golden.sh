@@ -199,6 +199,8 @@ if ((format >= 4)); then
     until_step named 'hosts[0].rest' waiting
     until_step named 'hosts[1].rest' waiting
     until_true "the missing run is muted" is_muted muted
+    key=$(quorus --quiet auth keys create deployer --role starter --for 1h)
+    quietly auth keys revoke "$key" --reason "left in a log"
 fi
 
 echo "golden: asks" >&2
@@ -207,6 +209,8 @@ ask() { quorus "$@" -o json >"$work/said/$*.json"; }
 if ((format >= 4)); then
     ask runs items named hosts
     ask schedules firings muted
+    ask auth list
+    ask audit list --changes --since 36500d --object deployer
 fi
 runs=$(quorus runs list --limit 1000 -o json | jq -r '.runs[].run_id')
 ask runs list --limit 1000

@@ -3,14 +3,16 @@ api_version: quorus/v1
 kind: Workflow
 metadata: {name: named}
 spec:
-  input_schema: {properties: {url: {type: string}, hosts: {default: "a,b"}}}
+  input_schema: {properties: {url: {type: string}, hosts: {default: "a,b"}, errors: {default: 1}}}
   constants: {domain: example.org}
   defaults: {allow_private: true, retry: {max_attempts: 2}, exec: {stop_on_error: true}}
   steps:
     - id: ask
       http: {url: "${input.url}/events", query: {by: "R&D"}, form: {a: 1}, answer_encoding: utf-8, keep_credentials: true}
+    - id: healthy
+      gate: {http: {url: "${input.url}/errors", value: response.body.errors}, condition: value < input.errors, interval: 1s}
     - id: hosts
-      needs: [ask]
+      needs: [ask, healthy]
       for_each:
         in: "${input.hosts.split(',')}"
         item_name: "${item}.${constants.domain}"
@@ -53,3 +55,21 @@ api_version: quorus/v1
 kind: Maintenance
 metadata: {name: noon}
 spec: {workflows: [absent], cron: "0 12 * * *", lasts: 1h}
+---
+# An issuer with several clients, and with keys that nodes don't fetch.
+api_version: quorus/v1
+kind: Access
+metadata: {name: corp}
+spec:
+  issuer:
+    url: https://id.example.org
+    audience: quorus-cli
+    client_id: quorus-cli
+    subject_claim: email
+    console_client_id: quorus-console
+    console_client_secret: not-a-secret
+    other_audiences: [proxy]
+    trust_email: true
+    keys: '{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "k1", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'
+    rules:
+      - {when: '"release" in claims.groups', roles: [approver], namespaces: [default]}
