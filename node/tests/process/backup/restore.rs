@@ -228,7 +228,9 @@ async fn a_backup_of_three_nodes_is_restored_to_one_and_to_five() {
 
     // Numbers of nodes are never used again, so those that join get the next ones.
     for joining in [0, 4] {
-        let mut restored = Cluster::start_restored(&url, &at, &[]).await;
+        // An empty variable is not set.
+        let mut restored = Cluster::start_restored(&url, &at, &[("QUORUS_SHARDS", "")]).await;
+        assert!(!restored.log(1).contains("the number of shards was fixed"), "no other number was asked for");
         let nodes: Vec<u64> = [1].into_iter().chain(4..4 + joining).collect();
         for node in &nodes[1..] {
             restored.join(*node).await;
