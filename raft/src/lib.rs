@@ -71,7 +71,7 @@ pub use machine::{ApplyError, Entry, StateMachine};
 pub use membership::MembershipError;
 pub use network::Endpoint;
 pub use options::{Options, WriterMode};
-pub use peers::{CLUSTER_AUTHORITY, Net, Peers};
+pub use peers::{CLUSTER_AUTHORITY, NODE_AGENT, Net, Peers};
 pub use proposal::{Pending, Proposed};
 pub use runtime::seed_thread;
 pub use status::{GroupStatus, Leadership, ReplicaStatus};

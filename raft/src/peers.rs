@@ -1,4 +1,7 @@
 //! Connections to other nodes: one for each node and lane, opened when first needed.
+//!
+//! A host name is resolved only when a connection is opened, and may lead to another node at that moment. Such a
+//! connection works, so it would stay for ever. Therefore it is dropped when the other side says who it is.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +10,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tokio::time::Instant;
+use tonic::{
+    Code, Status,
+    transport::{Channel, Endpoint, Uri},
+};
 
 use crate::{LANE_HEADER_LIST_SIZE, NoAddress, NodeId, dial};
 
@@ -55,22 +62,31 @@ pub trait Net: Send + Sync + 'static {
 /// follows it.
 pub const CLUSTER_AUTHORITY: &str = "quorus-cluster-";
 
+/// Prefix of a word in the `user-agent` of every request between nodes of a cluster. The number of the node that the request
+/// is for follows it. A channel can set no other header, and older nodes compare the whole `:authority`.
+pub const NODE_AGENT: &str = "quorus-for-node/";
+
+/// Pause between two warnings that something else answers at the address of a node.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
 /// Connections to other nodes, cached per node and lane.
 pub struct Peers {
     net: Arc<dyn Net>,
     channels: Mutex<BTreeMap<(NodeId, Lane), (String, Channel)>>,
     cluster: OnceLock<Uri>,
+    /// When the log last said that something else answers at the address of a node.
+    warned: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Peers {
     /// Opens no connections yet.
     pub fn new(net: Arc<dyn Net>) -> Self {
-        Self { net, channels: Mutex::default(), cluster: OnceLock::new() }
+        Self { net, channels: Mutex::default(), cluster: OnceLock::new(), warned: Mutex::default() }
     }
 
     /// From now on, every request names the given cluster in its `:authority`, see
     /// [`CLUSTER_AUTHORITY`]. A node can then refuse requests that are meant for another cluster,
-    /// which had the same address.
+    /// which had the same address. The request also names the node, see [`NODE_AGENT`].
     pub fn are_of(&self, cluster: &str) {
         if let Ok(origin) = format!("http://{CLUSTER_AUTHORITY}{cluster}").parse()
             && self.cluster.set(origin).is_ok()
@@ -109,8 +125,30 @@ impl Peers {
         self.net.is_silent(node);
     }
 
-    /// A new channel that shares no connection with the others, to test whether a node accepts
-    /// connections.
+    /// Records that something else answers at the address of a node. Drops all channels to the node, so that the next
+    /// request resolves its name again.
+    pub fn reached_another(&self, node: NodeId, address: &str, reason: &str) {
+        self.channels.lock().retain(|(to, _), _| *to != node);
+        let mut warned = self.warned.lock();
+        if warned.get(&node).is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            warned.insert(node, Instant::now());
+            tracing::warn!(
+                "node {node} is not at {address}: {reason}. This node connects again. If that does not help, correct the host name, \
+                 or give --join the new addresses"
+            );
+        }
+    }
+
+    /// Takes the error of a probe or of the greeting of a lane. Some errors show that something else has answered.
+    pub fn note_refusal(&self, node: NodeId, address: &str, status: &Status) {
+        match status.code() {
+            Code::FailedPrecondition => self.reached_another(node, address, &format!("the answer is \"{}\"", status.message())),
+            Code::Unimplemented => self.reached_another(node, address, "another kind of server answers there"),
+            _ => {}
+        }
+    }
+
+    /// A new channel that shares no connection with the others.
     pub(crate) fn dial(&self, node: NodeId) -> Result<Channel, NoAddress> {
         let address = self.net.address(node).ok_or(NoAddress { node })?;
         self.connect(node, &address, Lane::Requests)
@@ -123,7 +161,7 @@ impl Peers {
             Lane::Snapshot | Lane::Requests => endpoint,
         };
         let endpoint = match self.cluster.get() {
-            Some(origin) => endpoint.origin(origin.clone()),
+            Some(origin) => endpoint.origin(origin.clone()).user_agent(format!("{NODE_AGENT}{node}")).map_err(|_| NoAddress { node })?,
             None => endpoint,
         };
         Ok(self.net.channel_of(node, endpoint))

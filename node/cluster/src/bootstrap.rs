@@ -16,15 +16,16 @@ use std::{
 };
 
 use data_encoding::HEXLOWER;
-use quorus_node_base::{clock::Clock, config::Config, folder::identity::Identity, trust::Trust};
+use quorus_node_base::{clock::Clock, config::Config, folder::identity::Identity, net::probe, trust::Trust};
 use quorus_node_state::{
     formats,
     formats::{Format, OwnSupport},
     system::{ClusterInfo, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, replicas_wanted},
 };
-use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
+use quorus_proto::peer::{ProbeRequest, ProbeResponse};
 use quorus_raft::{Group, Peers, ProposeError};
 use sha2::{Digest, Sha256};
+use tonic::Request;
 
 /// Pause between two rounds of probes.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -131,9 +132,8 @@ pub async fn find_bootstrap_peers(
 }
 
 async fn ask(from: u64, node: u64, peers: &Peers) -> Option<ProbeResponse> {
-    let mut client = NodeServiceClient::new(peers.channel(node).ok()?);
     let request = ProbeRequest { node_id: from, ..ProbeRequest::default() };
-    let answer = tokio::time::timeout(ANSWER_WITHIN, client.probe(request)).await.ok()?.ok()?.into_inner();
+    let answer = tokio::time::timeout(ANSWER_WITHIN, probe::ask(peers, node, Request::new(request))).await.ok()??;
     (answer.node_id == node).then_some(answer)
 }
 

@@ -12,12 +12,13 @@ use std::{
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node_base::{clock::bound::ClockBound, folder::Folder};
+use quorus_node_base::{clock::bound::ClockBound, folder::Folder, net::probe};
 use quorus_node_state::{formats::Support, system::SystemStore};
-use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
+use quorus_proto::peer::ProbeResponse;
 use quorus_raft::{GroupId, Peers};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
+use tonic::Request;
 
 use crate::other_nodes;
 
@@ -116,7 +117,8 @@ impl Probing {
         let (mut foreign, begun) = (String::new(), Instant::now());
         loop {
             let asked = Instant::now();
-            let answer = tokio::time::timeout(PROBE_TIMEOUT, probe(peers, node, folder.probe(cluster_id))).await.ok().flatten();
+            let request = Request::new(folder.probe(cluster_id));
+            let answer = tokio::time::timeout(PROBE_TIMEOUT, probe::ask(peers, node, request)).await.ok().flatten();
             // If another node of the cluster has this address now, its answer also says whether this node was
             // removed.
             if answer.as_ref().is_some_and(|answer| answer.cluster_id == *cluster_id && answer.removed) {
@@ -246,11 +248,6 @@ fn is_ours(node: u64, answer: &ProbeResponse, cluster_id: &str, foreign: &mut St
         foreign.clone_from(theirs);
     }
     false
-}
-
-async fn probe(peers: &Peers, node: u64, request: ProbeRequest) -> Option<ProbeResponse> {
-    let mut client = NodeServiceClient::new(peers.channel(node).ok()?);
-    Some(client.probe(request).await.ok()?.into_inner())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    error::Error as _,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -200,6 +201,7 @@ impl Link {
 
     /// Runs one stream until it ends, and returns the reason.
     async fn exchange(&self, calls: mpsc::UnboundedReceiver<RaftCall>, stream: u64) -> String {
+        let address = self.peers.address(self.to).unwrap_or_default();
         let channel = match self.peers.lane(self.to, self.lane) {
             Ok(channel) => channel,
             Err(error) => return error.to_string(),
@@ -209,7 +211,14 @@ impl Link {
         let frames = Frames { hello: Some(self.hello.clone()), calls };
         let mut answers = match tokio::time::timeout(OPEN_TIMEOUT, client.exchange(frames)).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return status.to_string(),
+            Ok(Err(status)) => {
+                // Only an error of the connection has a source. A server that refuses may not be the node that was meant.
+                if status.source().is_none() {
+                    self.peers.forget(self.to, self.lane);
+                    self.peers.note_refusal(self.to, &address, &status);
+                }
+                return status.to_string();
+            }
             Err(_) => return "the lane did not open in time".to_owned(),
         };
         loop {
@@ -316,3 +325,6 @@ pub(super) fn poll_frame<T: Message>(queue: &mut mpsc::UnboundedReceiver<T>, con
     MESSAGE_BYTES.increment(bytes as u64);
     Poll::Ready(Some(frame))
 }
+
+#[cfg(test)]
+mod tests;

@@ -35,7 +35,6 @@ use crate::{
     GroupId, NodeId, codec,
     disk::{Batch, Durability},
     group::GroupInner,
-    peers::Lane,
     store::{Arrival, Position, Progress, SnapshotData, StoreError, Transfer},
     types::{Snapshot, SnapshotMeta, Vote},
 };
@@ -75,7 +74,8 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
         asks: false,
         left_out: None,
     };
-    let channel = factory.links.peers().lane(node, Lane::Snapshot).map_err(|error| unreachable(&error))?;
+    // A connection that was kept from an earlier try may lead to another node.
+    let channel = factory.links.peers().dial(node).map_err(|error| unreachable(&error))?;
     let mut client = RaftServiceClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
     let start = outgoing.start();
     let transfer = Transfer::new(outgoing, target.replica);

@@ -1,4 +1,4 @@
-//! A tower layer that refuses requests for another cluster.
+//! A tower layer that refuses requests for another cluster, or for another node.
 //!
 //! The address of a node can later belong to a node of another cluster, for example if addresses
 //! are reassigned after a node has died. That node may lead a shard with the same number, and would
@@ -6,6 +6,9 @@
 //! in the `:authority` of their requests to each other. A request for another cluster gets the same
 //! error as on a node that does not lead. Probes are always answered, because they ask which node
 //! is there.
+//!
+//! Nodes of one cluster can exchange their addresses, too. The sender would take the runs or the audit log of one node for
+//! those of another. So nodes also name the node that they mean ([`NODE_AGENT`]).
 //!
 //! Clients get addresses from people, who may mix up clusters. So every response names the cluster.
 //! A client remembers the first one, and names it in all later requests ([`CLUSTER_METADATA`]).
@@ -21,29 +24,32 @@ use futures::{
 };
 use quorus_node_request::wire::errors;
 use quorus_proto::CLUSTER_METADATA;
-use quorus_raft::CLUSTER_AUTHORITY;
-use tonic::codegen::http::{HeaderValue, Request, Response};
+use quorus_raft::{CLUSTER_AUTHORITY, NODE_AGENT, NodeId};
+use tonic::codegen::http::{HeaderValue, Request, Response, header::USER_AGENT};
 use tower::{Layer, Service};
 
 /// Paths that are answered even if the request is meant for another cluster.
 const PROBES: &str = "/quorus.peer.v1.NodeService/";
+/// Paths whose service compares the node itself. Its refusal makes the sender connect again.
+const RAFT: &str = "/quorus.peer.v1.RaftService/";
 
 /// Adds the check to a service.
 #[derive(Clone, Debug)]
 pub(crate) struct RefuseMisdirected {
     cluster: Arc<str>,
+    node: NodeId,
     answer: HeaderValue,
 }
 
 impl RefuseMisdirected {
     /// Creates the layer for a node of this cluster.
-    pub(crate) fn of(cluster: &str) -> Self {
+    pub(crate) fn of(cluster: &str, node: NodeId) -> Self {
         // This can't fail: the id of a cluster has only hexadecimal digits.
-        Self { cluster: cluster.into(), answer: HeaderValue::from_str(cluster).unwrap_or(HeaderValue::from_static("")) }
+        Self { cluster: cluster.into(), node, answer: HeaderValue::from_str(cluster).unwrap_or(HeaderValue::from_static("")) }
     }
 }
 
-/// A service that refuses requests for another cluster.
+/// A service that refuses requests for another cluster or node.
 #[derive(Clone, Debug)]
 pub(crate) struct Directed<S> {
     inner: S,
@@ -82,8 +88,20 @@ where
         if let Some(refusal) = other.map(|meant| errors::misdirected(cluster, meant).into_http()) {
             return Either::Right(ready(Ok(refusal)));
         }
+        if let Some(meant) = by_node.and_then(|_| meant_node(&request)).filter(|meant| *meant != self.of.node) {
+            return Either::Right(ready(Ok(errors::for_other_node(self.of.node, meant).into_http())));
+        }
         Either::Left(join(self.inner.call(request), ready(self.of.answer.clone())).map(name as fn(_) -> _))
     }
+}
+
+/// The node that must answer a request of another node. `None` if any node may, or if the sender is too old to say.
+fn meant_node<In>(request: &Request<In>) -> Option<NodeId> {
+    if [PROBES, RAFT].iter().any(|service| request.uri().path().starts_with(service)) {
+        return None;
+    }
+    let agent = request.headers().get(USER_AGENT)?.to_str().ok()?;
+    agent.split(' ').find_map(|word| word.strip_prefix(NODE_AGENT)?.parse().ok())
 }
 
 fn name<Out, E>((answer, cluster): (Result<Response<Out>, E>, HeaderValue)) -> Result<Response<Out>, E> {
@@ -103,7 +121,7 @@ mod tests {
     /// The gRPC status of a refusal; `None` if the request reached the service.
     async fn refused(uri: &str) -> Option<String> {
         let inner = service_fn(|_: Request<()>| async { Ok::<_, std::convert::Infallible>(Response::new(Body::default())) });
-        let service = RefuseMisdirected::of("a1").layer(inner);
+        let service = RefuseMisdirected::of("a1", 2).layer(inner);
         let answer = service.oneshot(Request::builder().uri(uri).body(()).unwrap()).await.unwrap();
         answer.headers().get("grpc-status").map(|status| status.to_str().unwrap().to_owned())
     }
@@ -116,11 +134,25 @@ mod tests {
             if let Some(meant) = meant {
                 request.headers_mut().insert(CLUSTER_METADATA, HeaderValue::from_static(meant));
             }
-            RefuseMisdirected::of("a1").layer(inner).oneshot(request).await.unwrap()
+            RefuseMisdirected::of("a1", 2).layer(inner).oneshot(request).await.unwrap()
         };
         assert_eq!(ask(None).await.headers()[CLUSTER_METADATA], "a1");
         assert_eq!(ask(Some("a1")).await.headers()[CLUSTER_METADATA], "a1");
         assert_eq!(ask(Some("b2")).await.headers()["grpc-status"], "14");
+    }
+
+    #[tokio::test]
+    async fn a_request_for_another_node_is_refused() {
+        let is_refused = |path: &str, agent: &str| {
+            let inner = service_fn(|_: Request<()>| async { Ok::<_, std::convert::Infallible>(Response::new(Body::default())) });
+            let request = Request::builder().uri(format!("http://quorus-cluster-a1{path}")).header(USER_AGENT, agent).body(()).unwrap();
+            RefuseMisdirected::of("a1", 2).layer(inner).oneshot(request).map(|answer| answer.unwrap().headers().contains_key("grpc-status"))
+        };
+        let list = "/quorus.v1.RunService/ListRuns";
+        assert!(is_refused(list, "quorus-for-node/3 tonic/0.14.9").await);
+        assert!(!is_refused(list, "quorus-for-node/2 tonic/0.14.9").await);
+        assert!(!is_refused(list, "tonic/0.14.9").await, "an older node");
+        assert!(!is_refused("/quorus.peer.v1.NodeService/Probe", "quorus-for-node/3 tonic/0.14.9").await, "it asks who is there");
     }
 
     #[tokio::test]

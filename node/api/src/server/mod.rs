@@ -185,7 +185,7 @@ impl Server {
             .http2_keepalive_timeout(Some(Duration::from_secs(10)))
             .layer(MeasureRpcs)
             .layer(RequireTls(api.trust.clone()))
-            .layer(RefuseMisdirected::of(&cluster_id))
+            .layer(RefuseMisdirected::of(&cluster_id, api.node_id))
             // The layers between `WriteCalls` and `AttributeCalls` identify the sender, and may refuse the
             // request.
             .layer(WriteCalls(api.audit.clone()))

@@ -14,11 +14,12 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeServiceClient};
+use quorus_proto::peer::{ProbeRequest, ProbeResponse};
 use quorus_raft::Peers;
+use tonic::Request;
 
 use super::{Folder, FolderError};
-use crate::observe::Check;
+use crate::{net::probe, observe::Check};
 
 /// Pause between two rounds of probes.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
@@ -92,8 +93,7 @@ pub async fn confirm(
 /// cluster by now.
 async fn ask(peers: &Peers, nodes: &BTreeSet<u64>, request: &ProbeRequest, cluster_id: &str) -> (BTreeMap<u64, ProbeResponse>, bool) {
     let ask = |node: u64| async move {
-        let mut client = NodeServiceClient::new(peers.channel(node).ok()?);
-        let answer = tokio::time::timeout(ANSWER_WITHIN, client.probe(request.clone())).await.ok()?.ok()?.into_inner();
+        let answer = tokio::time::timeout(ANSWER_WITHIN, probe::ask(peers, node, Request::new(request.clone()))).await.ok()??;
         Some((node, answer))
     };
     let answers: Vec<_> = join_all(nodes.iter().copied().map(ask)).await.into_iter().flatten().collect();

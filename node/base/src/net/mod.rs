@@ -1,4 +1,4 @@
-//! The TCP addresses of the nodes.
+//! The TCP addresses of the nodes. [`probe`] asks who is at one of them.
 //!
 //! [`http_client`], [`http_url`], [`addresses`] and [`retry_after`] are for calls to other services. [`compression`] and
 //! [`charset`] read the bodies that other services send.
@@ -8,6 +8,7 @@ pub mod charset;
 pub mod compression;
 pub mod http_client;
 pub mod http_url;
+pub mod probe;
 pub mod retry_after;
 pub(crate) mod socket;
 

@@ -237,6 +237,12 @@ pub fn misdirected(own: &str, meant: &str) -> Status {
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
+/// Builds the error for a request that was sent to the wrong node of the cluster.
+pub fn for_other_node(own: u64, meant: u64) -> Status {
+    let message = format!("the address of node {meant} leads to node {own}: nodes may have changed their addresses");
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
 /// Builds the error for a request that came over a connection without encryption.
 pub fn tls_required() -> Status {
     let message =
