@@ -45,6 +45,9 @@ pub trait Net: Send + Sync + 'static {
     /// that one is tried next.
     fn is_silent(&self, _node: NodeId) {}
 
+    /// Called when a node that does not answer has said where it is. The cluster may not have recorded that address yet.
+    fn announced(&self, _node: NodeId, _address: &str) {}
+
     /// A channel that connects when first used. Simulations override this with their own connector,
     /// see [`crate::lazily`].
     fn channel(&self, endpoint: Endpoint) -> Channel {
@@ -123,6 +126,11 @@ impl Peers {
     /// Records that a node does not answer at its address, see [`Net::is_silent`].
     pub fn is_silent(&self, node: NodeId) {
         self.net.is_silent(node);
+    }
+
+    /// Records the address that a silent node has named, see [`Net::announced`].
+    pub fn announced(&self, node: NodeId, address: &str) {
+        self.net.announced(node, address);
     }
 
     /// Records that something else answers at the address of a node. Drops all channels to the node, so that the next

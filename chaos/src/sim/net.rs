@@ -104,6 +104,10 @@ impl Net for SimulatedPeers {
         self.0.is_silent(node);
     }
 
+    fn announced(&self, node: NodeId, address: &str) {
+        self.0.announced(node, address);
+    }
+
     fn channel(&self, endpoint: Endpoint) -> Channel {
         let connector =
             tower::service_fn(|uri: Uri| async { SimulatedNet::connect(uri).await.map(|stream| TokioIo::new(Counted(stream))) });

@@ -212,7 +212,10 @@ fn to_do(status: &GetClusterStatusResponse) -> String {
     if silent.is_empty() || !status.shards.iter().any(|shard| !shard.healthy && shard.state() == ShardState::NoMajority) {
         return String::new();
     }
-    format!("start the silent nodes again ({}). If their disks are destroyed, see `quorusd recover --help`", silent.join(", "))
+    format!(
+        "start the silent nodes again ({}). If they have new addresses, start all nodes with these in `--join`. If their disks are destroyed, see `quorusd recover --help`",
+        silent.join(", ")
+    )
 }
 
 /// Number of shards that have fewer replicas than they should, or one that is silent or can't lead.

@@ -2,6 +2,7 @@
 //!
 //! - [`bootstrap`]: makes a new cluster. [`members`]: nodes that join and leave, and the replicas that move.
 //! - [`liveness`], [`other_nodes`]: which nodes answer. [`balance`]: moves leaderships to them.
+//! - [`finder`]: finds nodes that have new addresses.
 //! - [`fitness`], [`damaged_files`]: replicas and files that this node can't read.
 //! - [`finalizer`]: activates the next format of stored data.
 //! - [`backup`], [`restore`]: writes an archive, and makes a new cluster from one.
@@ -14,6 +15,7 @@ pub mod balance;
 pub mod bootstrap;
 pub mod damaged_files;
 pub mod finalizer;
+pub mod finder;
 pub mod fitness;
 pub mod liveness;
 pub mod members;

@@ -18,7 +18,6 @@ use quorus_proto::peer::ProbeResponse;
 use quorus_raft::{GroupId, Peers};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tonic::Request;
 
 use crate::other_nodes;
 
@@ -41,6 +40,8 @@ pub struct Liveness {
     nodes: Arc<Mutex<Nodes>>,
     /// Changes whenever a node stops answering.
     silences: watch::Sender<()>,
+    /// Silent nodes that have shown to be up since their last probe began.
+    back: watch::Sender<BTreeSet<u64>>,
 }
 
 /// The other nodes. Each is in one of the two maps once it was probed.
@@ -102,6 +103,8 @@ pub struct Probing {
     pub me: u64,
     /// The id of the cluster.
     pub cluster_id: String,
+    /// The address where others reach this node.
+    pub address: String,
     /// Channels to the other nodes.
     pub peers: Arc<Peers>,
     /// Gets the times of the other nodes.
@@ -113,11 +116,12 @@ pub struct Probing {
 impl Probing {
     /// Sends probes to a node until the future is dropped.
     async fn run(&self, node: u64, liveness: &Liveness) {
-        let Self { cluster_id, peers, clock, folder, .. } = self;
+        let Self { cluster_id, address, peers, clock, folder, .. } = self;
         let (mut foreign, begun) = (String::new(), Instant::now());
         loop {
             let asked = Instant::now();
-            let request = Request::new(folder.probe(cluster_id));
+            liveness.back.send_if_modified(|back| back.remove(&node));
+            let request = probe::announcing(folder.probe(cluster_id), address);
             let answer = tokio::time::timeout(PROBE_TIMEOUT, probe::ask(peers, node, request)).await.ok().flatten();
             // If another node of the cluster has this address now, its answer also says whether this node was
             // removed.
@@ -139,8 +143,15 @@ impl Probing {
                 _ if in_doubt => PROBE_IN_DOUBT_EVERY,
                 _ => PROBE_EVERY,
             };
+            let is_silent = answer.is_none();
             liveness.note(node, answer);
-            tokio::time::sleep(pause).await;
+            if is_silent {
+                // Some pause is needed, because nodes with wrong addresses would wake each other without an end.
+                tokio::time::sleep(PROBE_NEW_EVERY).await;
+                tokio::time::timeout(pause.saturating_sub(PROBE_NEW_EVERY), liveness.until_back(node)).await.ok();
+            } else {
+                tokio::time::sleep(pause).await;
+            }
         }
     }
 }
@@ -171,6 +182,23 @@ impl Liveness {
     /// Since when a node has not answered; `None` if it answers, or was not probed yet.
     pub fn silent_since(&self, node: u64) -> Option<Instant> {
         self.nodes.lock().silent.get(&node).copied()
+    }
+
+    /// True if some node did not answer its last probe.
+    pub fn misses_a_node(&self) -> bool {
+        !self.nodes.lock().silent.is_empty()
+    }
+
+    /// Records that a node is up. If it is silent, it is probed again without the usual pause.
+    pub fn is_back(&self, node: u64) {
+        if self.silent_since(node).is_some() {
+            self.back.send_if_modified(|back| back.insert(node));
+        }
+    }
+
+    async fn until_back(&self, node: u64) {
+        // This can't fail, because `self` holds the sender.
+        self.back.subscribe().wait_for(|back| back.contains(&node)).await.ok();
     }
 
     /// Waits for a node's answer to a request. Returns `None` as soon as the node stops answering probes. If the node
@@ -273,16 +301,43 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_new_node_that_can_not_answer_yet_is_soon_probed_again() {
-        let (net, clock) = (Arc::new(NoAddresses::default()), Arc::new(SteadyClock::new(Arc::new(SystemClock))));
-        let probing = Probing {
+    fn probing(net: &Arc<NoAddresses>) -> Probing {
+        let clock = Arc::new(SteadyClock::new(Arc::new(SystemClock)));
+        Probing {
             me: 1,
             cluster_id: "c".to_owned(),
+            address: "node-1:7401".to_owned(),
             peers: Arc::new(Peers::new(net.clone())),
             clock: ClockBound::new(clock, 1, PROBE_EVERY),
             folder: Folder::open(Arc::new(MemoryDisk::new()), "data".to_owned(), 1, &BTreeSet::new(), 1).unwrap(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_node_that_is_back_is_probed_at_once() {
+        let (net, liveness) = (Arc::new(NoAddresses::default()), Liveness::default());
+        let probing = probing(&net);
+        let probes = || net.0.load(Ordering::Relaxed);
+        let comes_back = async {
+            tokio::time::sleep(2 * NEW_FOR).await;
+            let before = probes();
+            while probes() == before {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            liveness.is_back(2);
+            tokio::time::sleep(2 * PROBE_NEW_EVERY).await;
+            assert_eq!(probes(), before + 2);
         };
+        tokio::select! {
+            () = probing.run(2, &liveness) => unreachable!("it probes until it is dropped"),
+            () = comes_back => {}
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_node_that_can_not_answer_yet_is_soon_probed_again() {
+        let net = Arc::new(NoAddresses::default());
+        let probing = probing(&net);
         let ended = tokio::time::timeout(PROBE_EVERY / 2, probing.run(2, &Liveness::default())).await;
         assert!(ended.is_err() && net.0.load(Ordering::Relaxed) > 1, "it is probed again before the usual pause has ended");
     }

@@ -17,6 +17,7 @@ use quorus_node_cluster::{
     backup,
     bootstrap::Bootstrap,
     finalizer::Finalizer,
+    finder::{Finder, Search},
     fitness::Fitness,
     liveness::{Liveness, Probing},
     members::{Planner, Registrar, Rules},
@@ -183,11 +184,15 @@ fn service_context(
     let led = LedShards::default();
     let dispatcher = Dispatcher::new(times, clock.clone(), led.clone());
     let gateway = Gateway::start(me, nodes, system, dispatcher.clone(), peers, logs.clone(), stop);
-    let probing = Probing { me, cluster_id, peers: peers.clone(), clock: clock_bound.clone(), folder: folder.clone() };
+    let address = config.advertise.clone();
+    let search = Search { me, cluster_id: cluster_id.clone(), address: address.clone(), join: config.join.clone(), trust: trust.clone() };
+    let probing = Probing { me, cluster_id, address, peers: peers.clone(), clock: clock_bound.clone(), folder: folder.clone() };
     let liveness = Liveness::start(probing, nodes, system, stop);
+    let finder = Finder::new(peers.clone(), liveness.clone());
+    finder.search(search, stop);
     let port = SystemPort::new(me, host.clone(), peers.clone(), clock.clone(), system.clone());
     let registrar = Registrar::new(system.clone(), port.clone(), peers.clone(), trust.clone());
-    member.prober.runs(Running { host: host.clone(), gateway: gateway.clone(), registrar });
+    member.prober.runs(Running { host: host.clone(), gateway: gateway.clone(), registrar, finder });
     let limits = &config.limits;
     Ok(ServiceContext {
         node_id: me,

@@ -11,8 +11,9 @@ use quorus_node_base::{
     clock::{bound::ClockBound, zones},
     connection::ConnectedPeer,
     folder::{Folder, identity::Identity},
+    net::probe,
 };
-use quorus_node_cluster::{fitness::Fitness, members::Registrar};
+use quorus_node_cluster::{finder::Finder, fitness::Fitness, members::Registrar};
 use quorus_node_request::{caller, caller::CallerKind, wire::errors};
 use quorus_node_state::{formats::OwnSupport, system::SystemStore};
 use quorus_node_workers::gateway::Gateway;
@@ -44,6 +45,8 @@ pub struct Running {
     pub gateway: Gateway,
     /// Adds nodes that want to join.
     pub registrar: Registrar,
+    /// Gets the addresses that other nodes name in their probes.
+    pub finder: Finder,
 }
 
 impl Prober {
@@ -103,11 +106,18 @@ impl NodeService for Prober {
             return Err(Status::unavailable("the node is about to stop"));
         }
         let support = self.support.now();
+        let address = probe::announced(&request);
         let (request, identity) = (request.into_inner(), self.identity.lock().clone());
         let heard = if identity.cluster_id.as_ref() == Some(&request.cluster_id) {
             // Under access rules, anybody may send a probe, but only nodes may report the progress of their
-            // data folders.
+            // data folders, and their addresses.
             let is_of_node = caller::serving(|serving| serving.caller.kind == CallerKind::Node).unwrap_or(true);
+            if is_of_node
+                && request.node_id != identity.node_id
+                && let Some(running) = self.running.get()
+            {
+                running.finder.probed_by(request.node_id, address.as_deref());
+            }
             let heard = self.folder.hear(request.node_id, request.folder.as_ref().filter(|_| is_of_node));
             heard.map_err(|error| Status::internal(error.to_string()))?
         } else {

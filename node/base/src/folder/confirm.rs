@@ -154,7 +154,7 @@ impl OwnFolder<'_> {
                 "{missing}. The folder {folder} belongs to cluster {cluster_id}, but nodes {nodes:?} belong to cluster {other}: correct the peers, or the data \
                  folder of whoever is wrong"
             ))),
-            None => Ok(Some(missing)),
+            None => Ok(Some(format!("{missing}. If the other nodes have new addresses, name these in --join"))),
         }
     }
 }

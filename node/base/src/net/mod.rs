@@ -20,9 +20,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::trust::{self, Trust};
 
-/// The addresses of the nodes: those of this node's own configuration, and those that the cluster has
-/// recorded. They differ if a node has moved and only one of the two was updated. So if a node does not
-/// answer at one address, the other one is tried.
+/// The addresses of the nodes: those of this node's own configuration, those that the cluster has recorded, and those that
+/// the nodes have announced. They differ if a node has moved. So if a node does not answer at one address, the next one
+/// is tried.
 pub struct AddressBook {
     nodes: Mutex<BTreeMap<NodeId, Addresses>>,
     trust: Trust,
@@ -32,7 +32,25 @@ pub struct AddressBook {
 struct Addresses {
     configured: Option<String>,
     recorded: Option<String>,
-    prefers_recorded: bool,
+    announced: Option<String>,
+    /// Which of the three is tried first, counted in their order.
+    first: usize,
+}
+
+impl Addresses {
+    const ANNOUNCED: usize = 2;
+
+    /// The known addresses with their positions, beginning with the one in use.
+    fn in_turn(&self) -> impl Iterator<Item = (usize, &str)> {
+        let all = [&self.configured, &self.recorded, &self.announced];
+        (self.first..all.len()).chain(0..self.first).filter_map(move |position| Some((position, all[position].as_deref()?)))
+    }
+
+    /// The position of the next address that differs from the one in use.
+    fn next(&self) -> Option<usize> {
+        let (_, used) = self.in_turn().next()?;
+        self.in_turn().find(|(_, address)| *address != used).map(|(position, _)| position)
+    }
 }
 
 impl AddressBook {
@@ -54,17 +72,16 @@ impl AddressBook {
 impl Net for AddressBook {
     fn address(&self, node: NodeId) -> Option<String> {
         let nodes = self.nodes.lock();
-        let Addresses { configured, recorded, prefers_recorded } = nodes.get(&node)?;
-        let (first, second) = if *prefers_recorded { (recorded, configured) } else { (configured, recorded) };
-        let address = first.as_ref().or(second.as_ref())?;
+        let (_, address) = nodes.get(&node)?.in_turn().next()?;
         // The address changes when the node gets its certificate, so the open connections are replaced.
-        Some(if self.trust.encrypts(node) { format!("https://{address}") } else { address.clone() })
+        Some(if self.trust.encrypts(node) { format!("https://{address}") } else { address.to_owned() })
     }
 
     fn record(&self, addresses: &BTreeMap<NodeId, String>) {
         let mut nodes = self.nodes.lock();
         for (node, known) in nodes.iter_mut() {
             known.recorded = addresses.get(node).filter(|address| !address.is_empty()).cloned();
+            known.announced.take_if(|_| !addresses.contains_key(node));
         }
         for (node, address) in addresses.iter().filter(|(_, address)| !address.is_empty()) {
             nodes.entry(*node).or_default().recorded = Some(address.clone());
@@ -73,7 +90,17 @@ impl Net for AddressBook {
 
     fn is_silent(&self, node: NodeId) {
         if let Some(known) = self.nodes.lock().get_mut(&node) {
-            known.prefers_recorded = !known.prefers_recorded;
+            known.first = known.next().unwrap_or(known.first);
+        }
+    }
+
+    fn announced(&self, node: NodeId, address: &str) {
+        let mut nodes = self.nodes.lock();
+        let Some(known) = nodes.get_mut(&node) else { return };
+        // An address that is known gets its turn anyway. If each announcement chose it, no other one would be tried.
+        if known.in_turn().all(|(_, other)| other != address) {
+            tracing::info!("node {node} has the new address {address}");
+            (known.announced, known.first) = (Some(address.to_owned()), Addresses::ANNOUNCED);
         }
     }
 
@@ -104,5 +131,20 @@ mod tests {
         assert_eq!(book.address(3).as_deref(), Some("three:1"), "it joined");
         book.record(&BTreeMap::new());
         assert_eq!(book.address(3), None, "it left");
+    }
+
+    #[test]
+    fn an_announced_address_is_tried_at_once_and_then_in_its_turn() {
+        let book = AddressBook::new([(1, "configured:1".to_owned())].into());
+        book.record(&[(1, "recorded:1".to_owned())].into());
+        let tried = [(); 4].map(|()| {
+            book.announced(1, "new:1");
+            let address = book.address(1).unwrap();
+            book.is_silent(1);
+            address
+        });
+        assert_eq!(tried, ["new:1", "configured:1", "recorded:1", "new:1"]);
+        book.announced(7, "seven:1");
+        assert_eq!(book.address(7), None, "it is no member");
     }
 }

@@ -4,6 +4,25 @@ use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeS
 use quorus_raft::{NodeId, Peers};
 use tonic::Request;
 
+use crate::config::value::host_port;
+
+/// Metadata of a probe: the address where others reach its sender.
+const ADDRESS_METADATA: &str = "quorus-address";
+
+/// A probe that says where its sender is.
+pub fn announcing(request: ProbeRequest, address: &str) -> Request<ProbeRequest> {
+    let mut request = Request::new(request);
+    if let Ok(address) = address.parse() {
+        request.metadata_mut().insert(ADDRESS_METADATA, address);
+    }
+    request
+}
+
+/// Where the sender of a probe is. Older nodes don't say.
+pub fn announced(request: &Request<ProbeRequest>) -> Option<String> {
+    host_port(request.metadata().get(ADDRESS_METADATA)?.to_str().ok()?).ok()
+}
+
 /// Sends a probe to the address of a node. The answer may be that of another node. Then the connections to this address are
 /// dropped, see [`Peers::reached_another`].
 pub async fn ask(peers: &Peers, node: NodeId, request: Request<ProbeRequest>) -> Option<ProbeResponse> {

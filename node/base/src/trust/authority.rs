@@ -4,6 +4,8 @@
 //! issuer is replaced. Nodes trust the issuers that group 0 lists, so an issuer whose key is lost can be
 //! taken out.
 
+use std::net::IpAddr;
+
 use quorus_engine::Timestamp;
 use quorus_tls::{Identity, KeyHash, key_hash};
 use rcgen::{
@@ -13,7 +15,7 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
-use x509_parser::parse_x509_certificate;
+use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use super::{Error, Roots};
 
@@ -149,6 +151,18 @@ fn params(name: &str, now: Timestamp, days: i64, hosts: Vec<String>) -> Result<C
     params.not_after = time(now + days * DAY)?;
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
+}
+
+/// True if a certificate names a host, which is a name or an IP address.
+pub(super) fn has_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
+    let Ok((_, parsed)) = parse_x509_certificate(certificate) else { return false };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
+    names.value.general_names.iter().any(|name| match (name, host.parse::<IpAddr>()) {
+        (GeneralName::IPAddress(named), Ok(IpAddr::V4(ip))) => **named == ip.octets(),
+        (GeneralName::IPAddress(named), Ok(IpAddr::V6(ip))) => **named == ip.octets(),
+        (GeneralName::DNSName(named), Err(_)) => *named == host,
+        _ => false,
+    })
 }
 
 /// When a certificate is valid, in milliseconds since the Unix epoch.

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::{
     Error, FROM_FILES, Own, Security, State, Trust,
-    authority::{Authority, Validity, is_below},
+    authority::{Authority, Validity, has_host, is_below},
     roots::Roots,
     store::Store,
 };
@@ -91,7 +91,8 @@ impl Trust {
         let signs = |number: &u32, issuer: &Issuer| issuer.key.is_some() && signer.is_none_or(|signer| *number <= signer);
         let newest = state.issuers.iter().rev().find(|(number, issuer)| signs(number, issuer));
         let (number, issuer) = newest.map(|(number, issuer)| (*number, issuer)).ok_or(Error::NoIssuer)?;
-        if state.own.as_ref().is_some_and(|own| own.signed_by == number && own.names(node) && !own.validity.is_due(now)) {
+        let fits = |own: &Own| own.signed_by == number && own.names(node) && own.is_valid_for(&self.0.hosts);
+        if state.own.as_ref().is_some_and(|own| fits(own) && !own.validity.is_due(now)) {
             return Ok(false);
         }
         let authority = Authority::read(issuer.certificate.clone(), issuer.key.as_deref().unwrap_or_default())?;
@@ -340,6 +341,10 @@ impl Own {
     fn names(&self, node: u64) -> bool {
         let names = self.identity.chain.first().and_then(|certificate| quorus_tls::names(certificate).ok()).unwrap_or_default();
         names.iter().any(|name| quorus_tls::node_of(name) == Some(node))
+    }
+
+    fn is_valid_for(&self, hosts: &[String]) -> bool {
+        self.identity.chain.first().is_some_and(|certificate| hosts.iter().all(|host| has_host(certificate, host)))
     }
 
     fn has_anchors(&self, authorities: &[CertificateDer<'static>]) -> bool {

@@ -39,6 +39,17 @@ fn a_certificate_is_renewed_in_time_and_kept_through_a_restart() {
 }
 
 #[test]
+fn a_node_with_a_new_address_gets_a_certificate_for_it() {
+    let folder = tempfile::tempdir().unwrap();
+    trust(folder.path()).found(Security::Secure, NOW).unwrap();
+    for host in ["old.example.org", "New_1.example.org.", "10.0.0.7", "fd00::7"] {
+        let node = Trust::open(Options { data_dir: folder.path().to_owned(), hosts: vec![host.to_owned()], files: None }).unwrap();
+        assert!(node.certify(1, None, NOW).unwrap(), "{host}");
+        assert!(!node.certify(1, None, NOW).unwrap(), "{host}");
+    }
+}
+
+#[test]
 fn a_node_signs_with_the_new_issuer_only_when_told_to() {
     let folder = tempfile::tempdir().unwrap();
     let node = trust(folder.path());
