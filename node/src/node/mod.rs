@@ -5,6 +5,7 @@
 //! - [`parts`]: builds the parts of the node.
 //! - [`groups`]: opens group 0, and then the replicas of the shards.
 //! - [`tasks`]: starts the server, the leaders and the tasks in the background.
+//! - [`reached`]: waits until the cluster has reached this node.
 //! - [`stop`]: waits for the end, and stops the parts in order.
 //! - [`record`]: follows what group 0 has recorded about this node.
 
@@ -13,6 +14,7 @@ mod groups;
 mod notice;
 mod open;
 mod parts;
+mod reached;
 mod record;
 mod stop;
 mod tasks;
@@ -123,8 +125,12 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
     };
     let mut leaders = node.start_leaders(&shards).await?;
     let described = node.start_tasks(&leaders);
+    let ready = async {
+        node.until_reached().await;
+        record::until_ready(node.config.node.id, &shards, &node.context.system, described, &node.shutdown).await;
+    };
     tokio::select! {
-        () = record::until_ready(node.config.node.id, &shards, &node.context.system, described, &node.shutdown) => {}
+        () = ready => {}
         // A removed node never learns who leads its shards, so this branch ends the wait. The node stops below.
         () = node.has_left() => {}
         fault = node.disk_failed() => return Err(fault),

@@ -32,6 +32,7 @@ pub struct Prober {
     clock: ClockBound,
     fitness: Fitness,
     draining: Arc<AtomicBool>,
+    probed: Arc<AtomicBool>,
     support: OwnSupport,
     system: SystemStore,
     running: Arc<OnceLock<Running>>,
@@ -67,6 +68,7 @@ impl Prober {
             clock,
             fitness,
             draining: Arc::default(),
+            probed: Arc::default(),
             support,
             system,
             running: Arc::default(),
@@ -77,6 +79,11 @@ impl Prober {
     /// to this one.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::Release);
+    }
+
+    /// True if a probe of another node of the cluster has arrived.
+    pub fn was_probed(&self) -> bool {
+        self.probed.load(Ordering::Relaxed)
     }
 
     /// Sets the parts that exist once this node has a cluster.
@@ -116,6 +123,7 @@ impl NodeService for Prober {
                 && request.node_id != identity.node_id
                 && let Some(running) = self.running.get()
             {
+                self.probed.store(true, Ordering::Relaxed);
                 running.finder.probed_by(request.node_id, address.as_deref());
             }
             let heard = self.folder.hear(request.node_id, request.folder.as_ref().filter(|_| is_of_node));
