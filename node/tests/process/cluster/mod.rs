@@ -1,5 +1,6 @@
 //! Tests of nodes that fail, come, go and are upgraded.
 
+mod addresses;
 mod audit;
 mod basics;
 mod confirmed;

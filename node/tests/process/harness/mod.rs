@@ -13,6 +13,7 @@ use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus,
 
 pub mod runs;
 
+mod addresses;
 mod calls;
 mod disks;
 mod ports;

@@ -1,0 +1,81 @@
+//! Nodes whose addresses change.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU16, Ordering},
+};
+
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{Begins, Cluster, Port};
+
+/// A port that works like a host name: each new connection goes to the current target, and open ones stay where they are.
+pub struct Name {
+    pub address: String,
+    target: Arc<AtomicU16>,
+}
+
+impl Name {
+    /// Makes a name that leads nowhere.
+    async fn new() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let name = Self { address: listener.local_addr().unwrap().to_string(), target: Arc::default() };
+        let target = name.target.clone();
+        tokio::spawn(async move {
+            while let Ok((mut caller, _)) = listener.accept().await {
+                let port = target.load(Ordering::Relaxed);
+                if port == 0 {
+                    continue;
+                }
+                tokio::spawn(async move {
+                    let mut node = TcpStream::connect(("127.0.0.1", port)).await?;
+                    caller.set_nodelay(true)?;
+                    node.set_nodelay(true)?;
+                    tokio::io::copy_bidirectional(&mut caller, &mut node).await
+                });
+            }
+        });
+        name
+    }
+
+    pub fn lead_to(&self, cluster: &Cluster, id: u64) {
+        self.target.store(cluster.nodes.iter().find(|node| node.id == id).unwrap().grpc.number, Ordering::Relaxed);
+    }
+
+    pub fn lead_nowhere(&self) {
+        self.target.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Cluster {
+    /// Starts three nodes that know each other by names, and waits until they are ready.
+    pub async fn start_named() -> (Self, [Name; 3]) {
+        let names = [Name::new().await, Name::new().await, Name::new().await];
+        let peers: Vec<_> = (1..).zip(&names).map(|(id, name): (u64, _)| format!("{id}={}", name.address)).collect();
+        let mut cluster = Self::start(0).await;
+        cluster.set("QUORUS_PEERS", &peers.join(","));
+        cluster.set("QUORUS_BOOTSTRAP_EXPECT", "3");
+        for (id, name) in (1..).zip(&names) {
+            cluster.add(id, Begins::WithPeers);
+            name.lead_to(&cluster, id);
+        }
+        cluster.ready().await;
+        (cluster, names)
+    }
+
+    /// Kills all nodes. Each starts again on a new port, with the new addresses of the others in `join`.
+    pub fn move_all(&mut self) {
+        let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
+        self.settings.clear();
+        for id in &ids {
+            self.kill(*id);
+            let node = self.node(*id);
+            node.begins = Begins::Joins;
+            // The nodes still call the old port, so no other test may get it.
+            std::mem::forget(std::mem::replace(&mut node.grpc, Port::reserve()));
+        }
+        for id in ids {
+            self.restart(id);
+        }
+    }
+}
