@@ -47,10 +47,20 @@ pub async fn connect(uri: Uri, tls: Arc<ClientConfig>, within: Option<Duration>)
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(within);
-    let is_encrypted = uri.scheme_str() == Some("https");
+    let stream = tcp.oneshot(uri.clone()).await?.into_inner();
+    if uri.scheme_str() == Some("https") {
+        return encrypt(&uri, tls, stream).await;
+    }
+    let stream: Box<dyn Io> = Box::new(stream);
+    Ok(TokioIo::new(stream))
+}
+
+/// Makes the handshake on a connection to the host of a URI.
+///
+/// # Errors
+/// If the host does not answer, or is not who it should be.
+pub async fn encrypt(uri: &Uri, tls: Arc<ClientConfig>, stream: impl Io + 'static) -> Result<Stream, BoxError> {
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
-    let stream = tcp.oneshot(uri).await?.into_inner();
-    let stream: Box<dyn Io> =
-        if is_encrypted { Box::new(TlsConnector::from(tls).connect(ServerName::try_from(host)?, stream).await?) } else { Box::new(stream) };
+    let stream: Box<dyn Io> = Box::new(TlsConnector::from(tls).connect(ServerName::try_from(host)?, stream).await?);
     Ok(TokioIo::new(stream))
 }

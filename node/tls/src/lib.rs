@@ -14,7 +14,7 @@ mod verify;
 
 pub use certificate::{KeyHash, certificates, fingerprint, key_hash, names, node_of, pem, private_key, trust_domain};
 pub use config::{Identity, Protocol, client, provider, roots, server};
-pub use connect::{BoxError, Io, Stream, connect, distrust};
+pub use connect::{BoxError, Io, Stream, connect, distrust, encrypt};
 pub use rustls::ClientConfig;
 pub use verify::{Anchors, Expected, Verifier};
 

@@ -3,7 +3,12 @@
 //!
 //! Each handshake has its own task, so that a slow client delays no other one.
 
-use std::{io, net::TcpListener as StdListener, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{SocketAddr, TcpListener as StdListener},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream::BoxStream};
 use quorus_tls::Protocol;
@@ -13,7 +18,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::Trust;
 use crate::{
-    connection::{ConnectedPeer, Connection, Listen, PeerCertificate, tcp_streams},
+    connection::{ConnectedPeer, Connection, Io, Listen, PeerCertificate, tcp_streams},
     net::socket::Socket,
 };
 
@@ -43,9 +48,36 @@ impl Listen for SecureListener {
     }
 }
 
-/// Turns TCP connections into connections whose other end is known.
-pub fn greeted(
-    streams: BoxStream<'static, io::Result<TcpStream>>,
+/// A connection of which nothing was read yet: one of TCP, or of a simulation.
+pub trait Accepted: Send + 'static {
+    /// The address of the other end, if the network has addresses.
+    fn address(&self) -> Option<SocketAddr>;
+
+    /// Waits for the first byte, and leaves it to be read again. `None` if the connection ends without one.
+    fn first_byte(&mut self) -> impl Future<Output = Option<u8>> + Send;
+
+    /// The bytes of the connection.
+    fn into_io(self) -> impl Io;
+}
+
+impl Accepted for TcpStream {
+    fn address(&self) -> Option<SocketAddr> {
+        self.peer_addr().ok()
+    }
+
+    async fn first_byte(&mut self) -> Option<u8> {
+        let mut first = [0];
+        (self.peek(&mut first).await.ok()? > 0).then_some(first[0])
+    }
+
+    fn into_io(self) -> impl Io {
+        Socket::new(self)
+    }
+}
+
+/// Turns accepted connections into connections whose other end is known.
+pub fn greeted<S: Accepted>(
+    streams: BoxStream<'static, io::Result<S>>,
     trust: Trust,
     protocol: Protocol,
 ) -> BoxStream<'static, io::Result<Connection>> {
@@ -53,20 +85,20 @@ pub fn greeted(
     futures::stream::unfold(greeter, |mut greeter| async move { Some((greeter.next().await?, greeter)) }).boxed()
 }
 
-struct Greeter {
-    streams: BoxStream<'static, io::Result<TcpStream>>,
+struct Greeter<S> {
+    streams: BoxStream<'static, io::Result<S>>,
     trust: Trust,
     protocol: Protocol,
     /// The handshakes that are not finished. They are aborted when this struct is dropped.
     greeting: JoinSet<Option<Connection>>,
 }
 
-enum Next {
-    Accepted(Option<io::Result<TcpStream>>),
+enum Next<S> {
+    Accepted(Option<io::Result<S>>),
     Greeted(Option<Connection>),
 }
 
-impl Greeter {
+impl<S: Accepted> Greeter<S> {
     /// The next connection that is ready for requests. `None` if the port is closed.
     async fn next(&mut self) -> Option<io::Result<Connection>> {
         loop {
@@ -91,21 +123,17 @@ impl Greeter {
     }
 }
 
-fn plain(stream: TcpStream) -> Connection {
-    let peer = ConnectedPeer { address: stream.peer_addr().ok(), ..ConnectedPeer::default() };
-    Connection::with(Socket::new(stream), peer)
+fn plain(stream: impl Accepted) -> Connection {
+    let peer = ConnectedPeer { address: stream.address(), ..ConnectedPeer::default() };
+    Connection::with(stream.into_io(), peer)
 }
 
-async fn greet(stream: TcpStream, config: Arc<ServerConfig>) -> Option<Connection> {
-    let mut first = [0];
-    if stream.peek(&mut first).await.ok()? == 0 {
-        return None;
-    }
-    if first != [HANDSHAKE] {
+async fn greet(mut stream: impl Accepted, config: Arc<ServerConfig>) -> Option<Connection> {
+    if stream.first_byte().await? != HANDSHAKE {
         return Some(plain(stream));
     }
-    let address = stream.peer_addr().ok();
-    let encrypted = match TlsAcceptor::from(config).accept(Socket::new(stream)).await {
+    let address = stream.address();
+    let encrypted = match TlsAcceptor::from(config).accept(stream.into_io()).await {
         Ok(encrypted) => encrypted,
         Err(error) => {
             tracing::debug!(?address, %error, "a client could not be greeted");

@@ -25,7 +25,10 @@ pub(crate) fn channel(trust: &Trust, endpoint: &Endpoint, node: Option<u64>) -> 
 
 impl Trust {
     /// The settings for a connection to a node; `None` if any node is accepted.
-    fn client(&self, node: Option<u64>) -> Result<Arc<ClientConfig>, Error> {
+    ///
+    /// # Errors
+    /// If this node has neither a certificate nor a join token.
+    pub fn client(&self, node: Option<u64>) -> Result<Arc<ClientConfig>, Error> {
         let state = self.0.state.lock();
         let (anchors, identity) = match (&state.own, state.joining) {
             (Some(own), _) => (Anchors::Certificates(own.anchors.clone()), Some(&*own.identity)),

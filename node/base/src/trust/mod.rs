@@ -29,7 +29,7 @@ use std::{
     sync::Arc,
 };
 
-pub use accept::{SecureListener, greeted};
+pub use accept::{Accepted, SecureListener, greeted};
 pub(crate) use dial::channel;
 pub use files::Files;
 pub use keys::{SharedIssuer, copy, found_in};
@@ -168,7 +168,7 @@ pub struct Trust(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// `None` if the node never has certificates, as in a simulation.
+    /// `None` if the node never has certificates, as in most simulations.
     store: Option<Store>,
     hosts: Vec<String>,
     files: Option<Files>,
