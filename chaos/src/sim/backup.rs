@@ -9,10 +9,9 @@ use quorus_node_state::archive::{Mark, Storages};
 
 use super::{
     dice::Dice,
-    net::SimulatedNet,
     plan, restore,
     scene::Scene,
-    storage,
+    secure, storage,
     story::{self, Story},
     work,
 };
@@ -53,12 +52,7 @@ pub(super) fn shown() -> Vec<Shown> {
 
 /// Begins the backup, and watches it. In a restored cluster, it releases the cluster instead. Never returns.
 pub(super) async fn run(scene: Arc<Scene>, story: Story) -> turmoil::Result {
-    let client = Client::new(Options {
-        endpoints: scene.endpoints(0),
-        try_timeout: TRY_WITHIN,
-        connector: Some(Arc::new(SimulatedNet)),
-        ..Options::default()
-    })?;
+    let client = Client::new(Options { endpoints: scene.endpoints(0), try_timeout: TRY_WITHIN, ..secure::client_options() })?;
     if restore::has_begun() {
         work::insist(&format!("{HOST}: release"), &story, || client.release_cluster(v1::ReleaseClusterRequest::default())).await;
         return std::future::pending().await;

@@ -31,6 +31,12 @@ pub(super) fn own_thread(seed: u64) {
     ELAPSED.set(Duration::ZERO);
 }
 
+/// Makes the keys, signatures and handshakes of this thread follow from its seed, too. The thread must not have used any yet.
+pub(super) fn own_cryptography() {
+    #[cfg(target_os = "linux")]
+    instead_of_hardware::install();
+}
+
 /// Sets how much simulated time has passed on this thread.
 pub(super) fn set_elapsed(elapsed: Duration) {
     ELAPSED.set(elapsed);
@@ -121,6 +127,67 @@ mod instead_of_libc {
         // SAFETY: the caller promises that `time` can be written.
         unsafe { time.write(now) };
         0
+    }
+}
+
+/// aws-lc seeds its generator from the processor and by system calls. This module makes it ask `getrandom` instead.
+#[cfg(target_os = "linux")]
+mod instead_of_hardware {
+    #![expect(unsafe_code, reason = "aws-lc has no safe interface for its source of entropy")]
+
+    use std::ffi::{c_int, c_void};
+
+    /// `CTR_DRBG_ENTROPY_LEN` of aws-lc.
+    const SEED_BYTES: usize = 48;
+
+    type Fill = unsafe extern "C" fn(*const c_void, *mut u8) -> c_int;
+
+    /// `entropy_source_methods` in `crypto/fipsmodule/rand/entropy/internal.h` of aws-lc.
+    #[repr(C)]
+    struct Methods {
+        initialize: extern "C" fn(*mut c_void) -> c_int,
+        zeroize_thread: extern "C" fn(*mut c_void),
+        free_thread: extern "C" fn(*mut c_void),
+        get_seed: Fill,
+        get_extra_entropy: Option<Fill>,
+        get_prediction_resistance: Option<Fill>,
+        id: c_int,
+    }
+
+    static METHODS: Methods = Methods {
+        initialize: succeed,
+        zeroize_thread: keep,
+        free_thread: keep,
+        get_seed,
+        get_extra_entropy: None,
+        get_prediction_resistance: None,
+        id: 0,
+    };
+
+    unsafe extern "C" {
+        // The name has the version of `aws-lc-sys`. Before you change it, compare `Methods` with the header of the new one.
+        #[link_name = "aws_lc_0_48_0_override_entropy_source_method_FOR_TESTING"]
+        fn override_entropy_source(methods: *const Methods);
+    }
+
+    pub(super) fn install() {
+        // SAFETY: the methods have the layout that this version expects, and live for ever.
+        unsafe { override_entropy_source(&raw const METHODS) }
+    }
+
+    extern "C" fn succeed(_: *mut c_void) -> c_int {
+        1
+    }
+
+    extern "C" fn keep(_: *mut c_void) {}
+
+    /// # Safety
+    ///
+    /// `seed` has room for [`SEED_BYTES`].
+    unsafe extern "C" fn get_seed(_: *const c_void, seed: *mut u8) -> c_int {
+        // SAFETY: the caller promises the room.
+        let written = unsafe { libc::getrandom(seed.cast(), SEED_BYTES, 0) };
+        c_int::from(usize::try_from(written) == Ok(SEED_BYTES))
     }
 }
 

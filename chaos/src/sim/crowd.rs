@@ -21,6 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::{
     net::{self, SimulatedNet},
     scene::Scene,
+    secure,
     story::{self, Story},
     work,
 };
@@ -78,7 +79,7 @@ pub(super) async fn run(crowd: Crowd, scene: Arc<Scene>, story: Story) -> turmoi
     define(&scene, &story).await?;
     let mut channels = Vec::new();
     for node in 1..=scene.nodes {
-        channels.push(Connect::channel(&SimulatedNet, &Endpoint::from_shared(format!("http://{}", net::address(node)))?));
+        channels.push(Connect::channel(&SimulatedNet, &Endpoint::from_shared(net::url(node))?));
     }
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -101,7 +102,7 @@ pub(super) async fn run(crowd: Crowd, scene: Arc<Scene>, story: Story) -> turmoi
 }
 
 async fn define(scene: &Scene, story: &Story) -> Result<(), Error> {
-    let client = Client::new(Options { endpoints: scene.endpoints(0), connector: Some(Arc::new(SimulatedNet)), ..Options::default() })?;
+    let client = Client::new(Options { endpoints: scene.endpoints(0), ..secure::client_options() })?;
     let steps = "\n    - {id: only, set: 1}";
     while let Err(error) = client.apply_workflow(work::application(WORKFLOW, steps)).await {
         story.note(format_args!("{HOST} can't apply its workflow yet: {}", error.reason()));
@@ -123,6 +124,7 @@ async fn start(channel: Channel, run_id: String, story: &Story) -> Option<bool> 
     let id = story.invoke(&run_id, call);
     let mut node = RunServiceClient::new(channel);
     let request = v1::StartRunRequest { workflow: WORKFLOW.to_owned(), request_id: run_id.clone(), run_id, ..Default::default() };
+    let request = secure::request(request, secure::credentials().map(|credentials| credentials.clients.as_str()));
     let (ending, done) = match tokio::time::timeout(PATIENCE, node.start_run(request)).await {
         Ok(Ok(answer)) => (Ending::Ok(answer_of(answer.into_inner().run.as_ref())), Some(true)),
         Ok(Err(status)) => {

@@ -14,17 +14,21 @@ pub(super) enum Feature {
     Addresses,
     /// The cluster has a backup, and is restored from it.
     Backup,
+    /// Connections are encrypted, and callers need keys.
+    Secure,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 3] = [
+const ALL: [(Feature, &str, u64, u64); 4] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
     (Feature::Addresses, "addresses", 8, 6),
     // Seeds 17, 28, 39 and so on.
     (Feature::Backup, "backup", 11, 6),
+    // Seeds 18, 31, 44 and so on.
+    (Feature::Secure, "secure", 13, 5),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

@@ -17,6 +17,7 @@
 //!   of nodes, each with its faults and checks.
 //! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
 //!   `restore` makes new clusters from it.
+//! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs. `traffic` counts
 //!   the messages between its nodes.
 //! - `work`: the load of every seed. `random`, with `site`: random workflows with a predicted
@@ -32,6 +33,7 @@ pub mod command;
 pub mod quiet;
 
 mod addresses;
+mod admin;
 mod backup;
 mod chance;
 mod changes;
@@ -53,6 +55,7 @@ mod regions;
 mod regressions;
 mod restore;
 mod scene;
+mod secure;
 mod seed;
 mod seen;
 mod settled;

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    net::SocketAddr,
     sync::Arc,
     time::Duration,
 };
@@ -13,14 +14,16 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorus_client::Connect;
 use quorus_node_base::{
-    connection::{Connection, Listen},
+    connection::{Connection, Io, Listen},
     net::AddressBook,
+    trust::{Accepted, Trust, greeted},
 };
 use quorus_raft::{Net, NodeId};
+use quorus_tls::{BoxError, ClientConfig, Protocol, Stream};
 use tonic::transport::{Channel, Endpoint, Uri};
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::{addresses, traffic::Counted};
+use super::{addresses, secure, traffic::Counted};
 
 /// The port on which every node listens.
 pub(super) const PORT: u16 = 7401;
@@ -38,6 +41,21 @@ pub(super) fn host(machine: u64) -> String {
 /// The address of the node on a machine.
 pub(super) fn address(machine: u64) -> String {
     format!("{}:{PORT}", host(machine))
+}
+
+/// The endpoint at which clients and workers reach the node on a machine.
+pub(super) fn url(machine: u64) -> String {
+    format!("{}://{}", if secure::credentials().is_some() { "https" } else { "http" }, address(machine))
+}
+
+/// Makes the TLS handshake on a new connection if the URI asks for that. `tls` is called only then.
+async fn protect(uri: &Uri, stream: impl Io, tls: impl FnOnce() -> Result<Arc<ClientConfig>, BoxError>) -> Result<Stream, BoxError> {
+    if uri.scheme_str() == Some("https") {
+        let tls = tls()?;
+        return quorus_tls::encrypt(uri, tls, stream).await;
+    }
+    let stream: Box<dyn quorus_tls::Io> = Box::new(stream);
+    Ok(TokioIo::new(stream))
 }
 
 /// Hosts whose process has died while the machine is up: they refuse connections. The simulated
@@ -60,7 +78,7 @@ pub(super) fn set_refusing(host: &str, refusing: bool) {
 pub(super) struct SimulatedNet;
 
 impl SimulatedNet {
-    async fn connect(uri: Uri) -> io::Result<TcpStream> {
+    async fn connect(uri: &Uri) -> io::Result<TcpStream> {
         let Some(host) = addresses::resolve(uri.host().unwrap_or_default()) else {
             tokio::time::sleep(CONNECT_WITHIN).await;
             return Err(io::ErrorKind::TimedOut.into());
@@ -75,19 +93,35 @@ impl SimulatedNet {
 
 impl Connect for SimulatedNet {
     fn channel(&self, endpoint: &Endpoint) -> Channel {
-        let connector = tower::service_fn(|uri: Uri| async { Self::connect(uri).await.map(TokioIo::new) });
+        let connector = tower::service_fn(|uri: Uri| async move {
+            let stream = Self::connect(&uri).await?;
+            protect(&uri, stream, || Ok(secure::credentials().ok_or("the cluster is not secure")?.tls.clone())).await
+        });
         quorus_raft::lazily(endpoint, connector)
     }
 }
 
 /// The other nodes, as a node knows them. It uses the address book of the real program, so nodes that
 /// join are found at the addresses that the cluster has recorded.
-pub(super) struct SimulatedPeers(AddressBook);
+pub(super) struct SimulatedPeers(AddressBook, Trust);
 
 impl SimulatedPeers {
     /// Knows the configured addresses.
-    pub(super) fn new(configured: BTreeMap<NodeId, String>) -> Self {
-        Self(AddressBook::new(configured))
+    pub(super) fn new(configured: BTreeMap<NodeId, String>, trust: Trust) -> Self {
+        Self(AddressBook::new(configured).secured_by(trust.clone()), trust)
+    }
+
+    /// A channel to a node. If its number is known, its certificate must name it.
+    fn dial(&self, endpoint: &Endpoint, node: Option<NodeId>) -> Channel {
+        let trust = self.1.clone();
+        let connector = tower::service_fn(move |uri: Uri| {
+            let trust = trust.clone();
+            async move {
+                let stream = Counted(SimulatedNet::connect(&uri).await?);
+                protect(&uri, stream, move || Ok(trust.client(node)?)).await
+            }
+        });
+        quorus_raft::lazily(endpoint, connector)
     }
 }
 
@@ -109,19 +143,21 @@ impl Net for SimulatedPeers {
     }
 
     fn channel(&self, endpoint: Endpoint) -> Channel {
-        let connector =
-            tower::service_fn(|uri: Uri| async { SimulatedNet::connect(uri).await.map(|stream| TokioIo::new(Counted(stream))) });
-        quorus_raft::lazily(&endpoint, connector)
+        self.dial(&endpoint, None)
+    }
+
+    fn channel_of(&self, node: NodeId, endpoint: Endpoint) -> Channel {
+        self.dial(&endpoint, Some(node))
     }
 }
 
 /// The listening port of a simulated host.
-pub(super) struct SimulatedPort(Arc<tokio::sync::Mutex<TcpListener>>);
+pub(super) struct SimulatedPort(Arc<tokio::sync::Mutex<TcpListener>>, Trust);
 
 impl SimulatedPort {
     /// Binds the port on the host that calls this.
-    pub(super) async fn bind() -> io::Result<Self> {
-        Ok(Self(Arc::new(tokio::sync::Mutex::new(TcpListener::bind(("0.0.0.0", PORT)).await?))))
+    pub(super) async fn bind(trust: Trust) -> io::Result<Self> {
+        Ok(Self(Arc::new(tokio::sync::Mutex::new(TcpListener::bind(("0.0.0.0", PORT)).await?)), trust))
     }
 }
 
@@ -129,8 +165,30 @@ impl Listen for SimulatedPort {
     fn incoming(&self) -> io::Result<BoxStream<'static, io::Result<Connection>>> {
         let accept = |listener: Arc<tokio::sync::Mutex<TcpListener>>| async move {
             let accepted = listener.lock().await.accept().await;
-            Some((accepted.map(|(stream, _)| Connection::new(stream)), listener))
+            Some((accepted.map(|(stream, _)| Incoming(stream)), listener))
         };
-        Ok(futures::stream::unfold(Arc::clone(&self.0), accept).boxed())
+        let streams = futures::stream::unfold(Arc::clone(&self.0), accept).boxed();
+        if self.1.is_possible() {
+            return Ok(greeted(streams, self.1.clone(), Protocol::Http2));
+        }
+        Ok(streams.map(|accepted| accepted.map(|Incoming(stream)| Connection::new(stream))).boxed())
+    }
+}
+
+/// A connection that a node has accepted.
+struct Incoming(TcpStream);
+
+impl Accepted for Incoming {
+    fn address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    async fn first_byte(&mut self) -> Option<u8> {
+        let mut first = [0];
+        (self.0.peek(&mut first).await.ok()? > 0).then_some(first[0])
+    }
+
+    fn into_io(self) -> impl Io {
+        self.0
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node::{node, platform::Platform};
 use quorus_node_base::{
-    causes::with_causes, clock::Clock, config::Config, disk_space::DiskSpace, folder::identity::Identity, observe::Readiness, trust::Trust,
+    causes::with_causes, clock::Clock, config::Config, disk_space::DiskSpace, folder::identity::Identity, observe::Readiness,
 };
 use quorus_node_request::audit::AuditLog;
 use quorus_node_workers::gateway::StepLogs;
@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     chance,
     net::{SimulatedPeers, SimulatedPort},
-    storage,
+    secure, storage,
     story::{self, Story},
 };
 
@@ -101,6 +101,7 @@ impl Machine {
     /// Replaces the disk by an empty one. From now on the node joins the cluster. Only for nodes that
     /// are down, like the following functions.
     pub(super) fn empty(&self) {
+        secure::wipe(self.number);
         *self.disks.lock() = Disks { current: Arc::new((self.new_disk)()), latest: None, joins: true };
     }
 
@@ -136,12 +137,13 @@ pub(super) async fn run(machine: Machine, config: Config, replication: Options, 
     let stop = CancellationToken::new();
     stops.lock().insert(machine.number, stop.clone());
     story.note(format_args!("node-{} starts", machine.number));
+    let (config, trust) = secure::open(&secure::data_folder(machine.number), config)?;
     let platform = Platform {
         disk: machine.disk(),
         clock: Arc::new(machine.clock),
-        net: Arc::new(SimulatedPeers::new(config.peers.clone())),
-        listener: Arc::new(SimulatedPort::bind().await?),
-        trust: Trust::default(),
+        net: Arc::new(SimulatedPeers::new(config.peers.clone(), trust.clone())),
+        listener: Arc::new(SimulatedPort::bind(trust.clone()).await?),
+        trust,
         logs: StepLogs::none(),
         audit: AuditLog::none(),
         space: DiskSpace::unlimited(),

@@ -16,8 +16,8 @@ use quorus_raft::NodeId;
 use tokio::task::JoinHandle;
 
 use super::{
-    net::SimulatedNet,
     scene::Scene,
+    secure,
     story::{self, Story},
     work,
 };
@@ -61,13 +61,8 @@ impl Orders {
 
 /// Waits for orders and carries them out, several at a time. Never returns.
 pub(super) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turmoil::Result {
-    let client = Client::new(Options {
-        endpoints: scene.endpoints(0),
-        timeout: CALL_WITHIN,
-        try_timeout: TRY_WITHIN,
-        connector: Some(Arc::new(SimulatedNet)),
-        ..Options::default()
-    })?;
+    let client =
+        Client::new(Options { endpoints: scene.endpoints(0), timeout: CALL_WITHIN, try_timeout: TRY_WITHIN, ..secure::client_options() })?;
     if let Some(regions) = scene.regions.clone() {
         tokio::task::spawn_local(regions.place_leaders(client.clone(), story.clone()));
     }

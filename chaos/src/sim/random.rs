@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 
 use super::{
     dice::Dice,
+    features::Feature,
     scene::Scene,
     site::{self, SimulatedSite},
     story::Story,
@@ -91,7 +92,8 @@ impl Random {
     /// If a workflow can't be serialised.
     pub(super) fn draw(scene: &Scene, story: &Story) -> anyhow::Result<Option<Self>> {
         let mut dice = Dice::new(scene.seed, "random");
-        if !dice.percent(SEEDS_PERCENT) {
+        // In a secure cluster only people can approve, and the simulation has no issuer of logins.
+        if !dice.percent(SEEDS_PERCENT) || scene.features.has(Feature::Secure) {
             return Ok(None);
         }
         let mut mix = draw_mix(&mut dice);

@@ -10,13 +10,7 @@ use std::{sync::Arc, time::Duration};
 use quorus_client::{Client, Options, v1};
 use quorus_raft::NodeId;
 
-use super::{
-    dice::Dice,
-    net::{self, SimulatedNet},
-    scene::Scene,
-    story::Story,
-    work,
-};
+use super::{dice::Dice, net, scene::Scene, secure, story::Story, work};
 use crate::{
     record::{Call, Ending, Operation},
     workload::wire::answer_of,
@@ -39,13 +33,8 @@ pub(super) async fn run(scene: Arc<Scene>, story: Story) -> turmoil::Result {
 }
 
 async fn stay(node: NodeId, scene: &Scene, story: &Story) -> Result<(), quorus_client::Error> {
-    let client = Client::new(Options {
-        endpoints: vec![net::address(node)],
-        timeout: PATIENCE,
-        try_timeout: PATIENCE,
-        connector: Some(Arc::new(SimulatedNet)),
-        ..Options::default()
-    })?;
+    let client =
+        Client::new(Options { endpoints: vec![net::url(node)], timeout: PATIENCE, try_timeout: PATIENCE, ..secure::client_options() })?;
     let mut dice = Dice::new(scene.seed, &format!("reader at node {node}"));
     let pace = dice.between(400, 2500);
     let until = tokio::time::Instant::now() + scene.turmoil;

@@ -5,7 +5,7 @@
 //! 3. All hosts die. The first machine gets an empty disk, and its node restores a time from the middle of the run. The
 //!    operator releases it, and new workers must finish its runs.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use futures::executor::block_on;
@@ -15,7 +15,7 @@ use quorus_node_base::{
     causes::with_causes,
     config::{Config, Restore},
     observe::Readiness,
-    trust::Trust,
+    trust::Security,
 };
 use quorus_node_cluster::restore::into_new_folder;
 use quorus_node_state::{
@@ -31,6 +31,7 @@ use super::{
     node::OffClock,
     plan,
     scene::{self, CLOCK_BOUND_MS},
+    secure,
     seed::run_until,
     storage, work,
     world::World,
@@ -105,7 +106,8 @@ impl Restores {
         }
         for shown in covered.iter().rev().step_by(covered.len().div_ceil(REHEARSALS).max(1)) {
             let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-            let (clock, trust, config, readiness) = (OffClock::default(), Trust::default(), restoring(shown.mark), Readiness::default());
+            let (config, trust) = secure::open(Path::new("rehearsal"), restoring(shown.mark))?;
+            let (clock, readiness) = (OffClock::default(), Readiness::default());
             match block_on(into_new_folder(&disk, &clock, &trust, &shown.files, &config, &readiness)) {
                 Ok(()) => restores.add(world, evidence, shown, &disk)?,
                 Err(error) => restores.failures.push(format!("{} can't be restored: {}", name(shown.mark), with_causes(&error))),
@@ -169,6 +171,10 @@ impl Restores {
             runs.extend(Replica::from_parts(parts.into_iter().map(Ok))?.runs);
         }
         world.story.note(format_args!("{} is restored, with {} runs", name(shown.mark), runs.len()));
+        let security = SystemStore::open(disk.clone())?.cluster().map(|cluster| cluster.trust.security);
+        if secure::credentials().is_some() && security != Some(Security::Secure) {
+            self.failures.push(format!("restored to {}: the secure cluster has come back as {security:?}", name(shown.mark)));
+        }
         let of_mark = since_start_ms(shown.mark).saturating_sub(CLOCK_BOUND_MS) * 1_000;
         // After a clock has jumped, a mark may have a later time than that at which it was made.
         let jumps = evidence.faults.iter().filter(|fault| fault.kind == plan::CLOCK_JUMP).map(|fault| fault.at_us);

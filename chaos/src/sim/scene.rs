@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Durat
 use quorus_node_base::config::{Config, Raft};
 
 use super::{
-    backup, crowd,
+    admin, backup, crowd,
     dice::Dice,
     features::{Feature, Features},
     formats,
@@ -124,6 +124,10 @@ impl Scene {
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
+        if scene.features.has(Feature::Secure) {
+            // The first format has no certificates.
+            scene.formats_hidden_for = None;
+        }
         scene.regions = Regions::draw(&scene);
         scene.faults = plan::draw(&scene);
         scene
@@ -184,7 +188,7 @@ impl Scene {
             replication_factor: 3,
             lease: self.lease,
             raft: self.raft,
-            // The simulation has no authentication, and approvals name their subjects themselves.
+            // The simulation has no logins, and approvals name their subjects themselves.
             allow_unverified_approvals: true,
             // A simulated node stores nothing in files.
             ..Config::alone(node, PathBuf::new())
@@ -204,7 +208,7 @@ impl Scene {
     /// The addresses of the first nodes. The list begins with another node for each `first`, to spread
     /// the connections.
     pub(super) fn endpoints(&self, first: u64) -> Vec<String> {
-        (0..self.nodes).map(|place| net::address(1 + (first + place) % self.nodes)).collect()
+        (0..self.nodes).map(|place| net::url(1 + (first + place) % self.nodes)).collect()
     }
 
     /// The names of all hosts: nodes, workers, clients, and the hosts with a special task.
@@ -213,7 +217,8 @@ impl Scene {
         let clients = (1..=self.clients).map(client);
         let driver = self.driven.then(|| random::HOST.to_owned());
         let backup = self.features.has(Feature::Backup).then_some(backup::HOST);
-        let others = [reader::HOST, crowd::HOST].into_iter().chain(backup).map(str::to_owned);
+        let admin = self.features.has(Feature::Secure).then_some(admin::HOST);
+        let others = [reader::HOST, crowd::HOST].into_iter().chain(backup).chain(admin).map(str::to_owned);
         let operator = self.moves_replicas().then(|| operator::HOST.to_owned());
         self.machines().map(net::host).chain(workers).chain(clients).chain(driver).chain(others).chain(operator).collect()
     }

@@ -13,7 +13,7 @@ use quorus_raft::disk::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    chance, crowd,
+    admin, chance, crowd,
     features::{Feature, Features},
     formats::HiddenFormats,
     harvest::{self, ReplicaState},
@@ -21,7 +21,7 @@ use super::{
     random::Random,
     restore::Restores,
     scene::{CLOCK_BOUND_MS, Scene},
-    seen, settled,
+    secure, seen, settled,
     story::Story,
     work,
     world::World,
@@ -95,7 +95,11 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 /// # Errors
 ///
 /// If the simulation itself failed.
-pub(super) fn run(wanted: SeedOptions) -> anyhow::Result<Outcome> {
+pub(super) fn run(mut wanted: SeedOptions) -> anyhow::Result<Outcome> {
+    wanted.results = wanted.results.map(std::path::absolute).transpose().context("finding the folder for the results")?;
+    // The nodes of a secure cluster have files.
+    let folder = tempfile::tempdir().context("making a folder for the nodes")?;
+    std::env::set_current_dir(&folder).context("changing to the folder for the nodes")?;
     let thread = std::thread::Builder::new().name("simulation".to_owned()).stack_size(16 << 20);
     let simulate = move || {
         chance::own_thread(wanted.seed);
@@ -123,11 +127,12 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
         story.note(format_args!("planned: {fault}"));
     }
     let mut hidden = HiddenFormats::begin(scene.formats_hidden_for.is_some())?;
+    secure::begin(&scene)?;
     let mut world = World::new(scene.clone(), random.clone(), story.clone(), wanted.lying_disks);
     let mut outcome = Outcome { seed: wanted.seed, scene: described, ..Outcome::default() };
     outcome.planned = scene.faults.iter().map(|fault| fault.id).collect();
 
-    if !run_until(&mut world, UP_WITHIN, |world| Ok(world.leaders().len() == world.scene.shards as usize))? {
+    if !run_until(&mut world, UP_WITHIN, |world| Ok(world.leaders().len() == world.scene.shards as usize && admin::is_ready()))? {
         outcome.violations.push("ended: a cluster without faults did not come up".to_owned());
     }
     let mut watch = Watch::default();
@@ -161,6 +166,10 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     if settles && !run_until(&mut world, PLACED_WITHIN, |world| Ok(settled::unfinished(world)?.is_empty()))? {
         outcome.violations.extend(settled::unfinished(&world)?.into_iter().map(|what| format!("members: {what}")));
     }
+    if scene.features.has(Feature::Secure) {
+        run_until(&mut world, PLACED_WITHIN, |world| Ok(admin::unfinished(world)?.is_empty()))?;
+        outcome.violations.extend(admin::unfinished(&world)?.into_iter().map(|what| format!("secure: {what}")));
+    }
     run_until(&mut world, SETTLES_WITHIN, agree)?;
     story.note("the end");
     outcome.violations.extend(story.look(|told| told.found.clone()));
@@ -174,6 +183,9 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     }
     if let Some(moved) = settled::moved(&world)? {
         outcome.seen.insert("replicas.moved".to_owned(), moved);
+    }
+    if scene.features.has(Feature::Secure) {
+        outcome.seen.extend(admin::seen(&world)?);
     }
     if scene.features.has(Feature::Backup) {
         let restores = Restores::run(&mut world, &evidence)?;

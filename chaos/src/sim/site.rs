@@ -13,6 +13,7 @@ use super::{
     chance,
     net::{self, SimulatedNet},
     scene::Scene,
+    secure,
     story::{self, Story},
 };
 use crate::workload::{
@@ -57,7 +58,11 @@ impl Site for SimulatedSite {
 pub(super) fn worker(scene: &Scene, first: u64, name: &str) -> WorkerBuilder {
     // An empty region means none.
     let region = scene.region_of(name).unwrap_or_default();
-    Worker::builder(scene.endpoints(first)).name(name).region(region).connector(Arc::new(SimulatedNet))
+    let worker = Worker::builder(scene.endpoints(first)).name(name).region(region).connector(Arc::new(SimulatedNet));
+    match secure::credentials() {
+        Some(credentials) => worker.credential(&credentials.workers),
+        None => worker,
+    }
 }
 
 /// Simulated time, for the time stamps of records.

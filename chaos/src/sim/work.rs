@@ -21,10 +21,10 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::{
+    admin,
     dice::Dice,
-    net::SimulatedNet,
     scene::{self, Scene},
-    site,
+    secure, site,
     story::{self, Story},
 };
 use crate::{
@@ -154,6 +154,7 @@ pub(super) fn shapes() -> BTreeMap<String, Shape> {
 pub(super) async fn run_worker(number: u64, scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let name = scene::worker(number);
     story.note(format_args!("{name} starts"));
+    admin::ready().await;
     let ledger_writer = site::ledger_writer(&name, &story);
     let worker = tasks::register(site::worker(&scene, number, &name).concurrency(16), &ledger_writer, 1.0)
         .register("work", move |context: TaskContext| work(context, name.clone(), story.clone()))
@@ -231,9 +232,8 @@ impl Person {
             region: scene.region_of(&scene::client(number)),
             timeout: CALL_WITHIN,
             try_timeout: TRY_WITHIN,
-            connector: Some(Arc::new(SimulatedNet)),
             on_retry: Some(Arc::new(move |_| noted.store(true, Ordering::Relaxed))),
-            ..Options::default()
+            ..secure::client_options()
         })?;
         let dice = Dice::new(scene.seed, &scene::client(number));
         Ok(Self {

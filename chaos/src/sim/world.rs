@@ -18,7 +18,7 @@ use quorus_node_state::{
 use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
 
 use super::{
-    addresses, backup, chance,
+    addresses, admin, backup, chance,
     crowd::{self, Crowd},
     features::Feature,
     harvest,
@@ -29,6 +29,7 @@ use super::{
     random::{self, Random},
     reader, restore,
     scene::{self, Scene},
+    secure,
     story::Story,
     work,
 };
@@ -118,6 +119,10 @@ impl World {
         if scene.features.has(Feature::Backup) {
             let (asked, told) = (scene.clone(), story.clone());
             simulation.host(backup::HOST, move || backup::run(asked.clone(), told.clone()));
+        }
+        if let Some(credentials) = secure::credentials() {
+            let (asked, told) = (scene.clone(), story.clone());
+            simulation.host(admin::HOST, move || admin::run(credentials, asked.clone(), told.clone()));
         }
         let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
         let mut world = Self { scene, machines, story, links, crowd, orders, simulation, stops, down, vacant };

@@ -73,10 +73,13 @@ fn a_cluster_in_regions_survives_their_faults_and_changes_of_addresses() {
 }
 
 #[test]
-fn a_backup_under_faults_is_restored() {
-    let (told, code) = sim(&["--seed", "3", "--minutes", "0.7", "--features", "backup", "--no-shrink"]);
+fn a_secure_cluster_is_backed_up_and_restored_under_faults_and_gives_the_same_log_again() {
+    let run = || sim(&["--seed", "2", "--minutes", "0.5", "--features", "backup,secure", "--no-shrink"]);
+    let (told, code) = run();
     assert_eq!(code, Some(0), "{told}");
     assert!(told.contains("storage-") && told.contains("backup.restores ") && !told.contains("backup.restores 0"), "{told}");
+    assert!(told.contains("secure.new_issuers 1") && !told.contains("secure.refusals 0"), "{told}");
+    assert_eq!(run().0, told, "the line of a seed has the digest of its log");
 }
 
 #[test]
