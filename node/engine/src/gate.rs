@@ -83,7 +83,8 @@ enum Seen {
 
 impl GateJudge {
     /// Compiles the conditions. `queries` has the names that they may read, or is `None` for a
-    /// single query without a name. `progress` is that of an earlier attempt.
+    /// single query without a name. `of_run` has what they read of the run, by root. `progress` is that of an
+    /// earlier attempt.
     ///
     /// # Errors
     /// Returns a description of what is wrong with the conditions.
@@ -93,10 +94,11 @@ impl GateJudge {
         condition: &str,
         fail_if: Option<&str>,
         constants: &BTreeMap<String, Value>,
+        of_run: &BTreeMap<String, Value>,
         progress: Duration,
     ) -> Result<Self, String> {
         let compile = |field: &str, source: &str| {
-            GateCondition::compile(source, queries, constants).map_err(|problems| {
+            GateCondition::compile_in_run(source, queries, constants, of_run).map_err(|problems| {
                 let what: Vec<_> = problems.iter().map(|problem| problem.message.as_str()).collect();
                 format!("`{field}`: {}", what.join("; "))
             })
@@ -229,7 +231,7 @@ mod tests {
 
     fn judge(hold_s: u32, guard: bool, progress: Duration) -> GateJudge {
         let rules = GateRules { interval: SECOND, hold_for: SECOND * hold_s, guard, no_data_fails: false };
-        GateJudge::new(rules, None, "value < 1.0", Some("value > 10.0"), &BTreeMap::new(), progress).unwrap()
+        GateJudge::new(rules, None, "value < 1.0", Some("value > 10.0"), &BTreeMap::new(), &BTreeMap::new(), progress).unwrap()
     }
 
     fn seen(value: Option<f64>) -> GateLook {
@@ -308,7 +310,7 @@ mod tests {
         let names = ["errors", "latency"];
         let looked = |look: GateLook| {
             let fail_if = Some("values.latency > 10.0 || values.errors > 5.0");
-            GateJudge::new(rules, Some(&names), "values.errors < 1.0", fail_if, &BTreeMap::new(), Duration::ZERO)
+            GateJudge::new(rules, Some(&names), "values.errors < 1.0", fail_if, &BTreeMap::new(), &BTreeMap::new(), Duration::ZERO)
                 .unwrap()
                 .look(SECOND, look)
         };

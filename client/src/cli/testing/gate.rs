@@ -24,6 +24,8 @@ struct Request {
     fail_if: Option<String>,
     #[serde(default)]
     constants: BTreeMap<String, serde_json::Value>,
+    #[serde(default)]
+    of_run: BTreeMap<String, serde_json::Value>,
     interval_ms: u64,
     #[serde(default)]
     hold_for_ms: u64,
@@ -58,7 +60,8 @@ fn decide(request: &Request, samples: &[Sample]) -> Result<Option<(Millis, Outco
         guard: request.guard,
         no_data_fails: request.no_data == "fail",
     };
-    let mut judge = GateJudge::new(rules, named, &request.condition, request.fail_if.as_deref(), &request.constants, Duration::ZERO)?;
+    let mut judge =
+        GateJudge::new(rules, named, &request.condition, request.fail_if.as_deref(), &request.constants, &request.of_run, Duration::ZERO)?;
     for look in 0..EVALUATIONS_MAX {
         let at = Millis(look * request.interval_ms);
         let sample = usize::try_from(look).ok().and_then(|look| samples.get(look));

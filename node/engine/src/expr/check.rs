@@ -351,7 +351,11 @@ impl Checker<'_> {
         let known = name.starts_with('@') || self.variables.contains(&name) || env::TYPES.contains(&name.as_str());
         if !known {
             if let Some(place) = Reading::elsewhere(&name) {
-                self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(place.to_owned()));
+                let hint = match self.reading.base {
+                    true => place.to_owned(),
+                    false => format!("{place}; here, expressions begin with {}", self.reading.roots().join(", ")),
+                };
+                self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(hint));
             } else {
                 let mut roots = self.reading.roots();
                 roots.extend(self.steps.constants().filter(|known| !known.is_empty()).map(|_| constants::ROOT));

@@ -131,6 +131,18 @@ impl Expression {
         self.extension
     }
 
+    /// The paths that the expression reads. With each: whether it only asks if the path exists.
+    pub(super) fn paths(&self) -> impl Iterator<Item = (&super::path::Path, bool)> {
+        self.bindings.iter().map(|binding| (&binding.path, binding.presence))
+    }
+
+    /// Gives a document its value for all evaluations by [`Self::judge`].
+    pub(super) fn fix(&mut self, root: Root, document: &Arc<Value>) {
+        for binding in self.bindings.iter_mut().filter(|binding| binding.path.root == root) {
+            binding.constant = Some(document.clone());
+        }
+    }
+
     /// True if both expressions have the same source, and the constants that they read have the same values.
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         self.source == other.source && self.constants().eq(other.constants())
@@ -198,7 +210,11 @@ impl Expression {
         meter.map_or(Ok(()), |meter| meter.check()).map_err(|reason| self.error(reason))?;
         match result {
             Ok(value) => self.condition(value.as_ref()).map(Some),
-            Err(ExecutionError::UndeclaredReference(name)) if self.bindings.iter().any(|binding| binding.name == **name) => Ok(None),
+            Err(ExecutionError::UndeclaredReference(name))
+                if self.bindings.iter().any(|binding| binding.name == **name && binding.constant.is_none()) =>
+            {
+                Ok(None)
+            }
             Err(error) if is_without_result(&error) => Ok(None),
             Err(error) => Err(self.error(describe(&error))),
         }

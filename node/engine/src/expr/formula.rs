@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::check::{Flaw, StepReference, Steps};
 use super::constants::{Constants, shared};
 use super::expression::{Expression, Scope};
-use super::path::Root;
+use super::path::{Root, Segment};
 use super::reading::Reading;
 use super::template::Template;
 use super::{EvaluationError, Found, Located};
@@ -129,17 +129,56 @@ impl GateCondition {
     /// # Errors
     /// Returns all mistakes in the source. The path of these problems is empty.
     pub fn compile(source: &str, queries: Option<&[&str]>, constants: &BTreeMap<String, Value>) -> Result<Self, Vec<Problem>> {
-        let named = [match queries {
-            None => (Self::SINGLE, None),
-            Some(names) => ("values", Some(names)),
-        }];
-        let reading = Reading { named: &named, ..Reading::default() };
-        compile(source, &NoSteps(Some(shared(constants))), &reading).map(|expression| Self { expression, single: queries.is_none() })
+        Self::compile_in_run(source, queries, constants, &BTreeMap::new())
     }
 
-    /// The first function that it calls and that is not one of CEL's standard functions.
-    pub(crate) fn extension(&self) -> Option<&'static str> {
-        self.expression.extension()
+    /// Like [`Self::compile`]. The condition may also read `of_run`, which has parts of roots such as `input`.
+    pub(crate) fn compile_in_run(
+        source: &str,
+        queries: Option<&[&str]>,
+        constants: &BTreeMap<String, Value>,
+        of_run: &BTreeMap<String, Value>,
+    ) -> Result<Self, Vec<Problem>> {
+        let mut named = vec![Self::measured(queries)];
+        named.extend(of_run.keys().map(|root| (root.as_str(), None)));
+        let reading = Reading { named: &named, ..Reading::default() };
+        let mut expression = compile(source, &NoSteps(Some(shared(constants))), &reading)?;
+        for (position, document) in (1..).zip(of_run.values()) {
+            expression.fix(Root::Named(position), &Arc::new(document.clone()));
+        }
+        Ok(Self { expression, single: queries.is_none() })
+    }
+
+    /// The name and the members of the document with the measured values.
+    pub(crate) fn measured<'a>(queries: Option<&'a [&'a str]>) -> (&'a str, Option<&'a [&'a str]>) {
+        (if queries.is_some() { "values" } else { Self::SINGLE }, queries)
+    }
+
+    /// Adds what a condition reads of its run to `template`, whose value is then the `of_run` of [`Self::compile_in_run`].
+    /// The error is a root that a condition can't read.
+    pub(crate) fn carry(condition: &Expression, template: &mut Value) -> Result<(), &'static str> {
+        for (path, presence) in condition.paths() {
+            match path.root {
+                Root::Named(_) | Root::Constant => continue,
+                Root::Input | Root::Output(_) | Root::Status(_) | Root::Error(_) | Root::Item(_) | Root::Index(_) => {}
+                Root::Now => return Err("now"),
+                Root::Run | Root::RunStatus | Root::RunError => return Err("run"),
+                Root::This => return Err("self"),
+                Root::Signal => return Err("signal"),
+            }
+            // A path that may be missing can't be evaluated, so its whole document is carried. A list is carried whole, too.
+            let keys = path.segments.iter().map_while(|segment| match segment {
+                Segment::Key(key) if !presence => Some(key.as_str()),
+                Segment::Key(_) | Segment::Index(_) => None,
+            });
+            let keys: Vec<&str> = path.root_text.split('.').chain(keys).collect();
+            let below: String = keys[1..].iter().map(|key| Segment::Key((*key).to_owned()).to_string()).collect();
+            // A text on the way is an expression for a larger part, which has this one.
+            if let Some(place) = keys.iter().try_fold(&mut *template, |at, key| if at.is_string() { None } else { Some(&mut at[*key]) }) {
+                *place = format!("${{{}{below}}}", keys[0]).into();
+            }
+        }
+        Ok(())
     }
 
     /// The source of the condition.

@@ -44,7 +44,7 @@ pub(super) fn dashed_run(source: &str) -> Option<Flaw> {
 /// Guesses what was meant by a source with a syntax error at this byte.
 pub(super) fn of_syntax(source: &str, at: usize) -> Option<String> {
     let whole = source.trim();
-    if whole.starts_with("${") {
+    if whole.split_once("${").is_some_and(|(before, _)| before.matches(['\'', '"']).count() % 2 == 0) {
         return Some("write it without `${` and `}` here".to_owned());
     }
     if whole.starts_with("{{") {

@@ -8,20 +8,22 @@ pub(crate) const RUN_FIELDS: &[&str] = &["id", "labels", "namespace", "started_a
 /// The members of `self` in a compensation.
 pub(crate) const SELF_FIELDS: &[&str] = &["checkpoint", "item", "output", "state", "with"];
 
+const IN_A_WORKFLOW: &str = "only in a workflow, and not in the `value` of a gate's `http` query";
+
 /// All roots of the language. The text says where a root that is not available everywhere can be
 /// used.
 const ROOTS: &[(&str, &str)] = &[
-    ("constants", "only in a workflow, and not in the `value` of a gate's `http` query"),
+    ("constants", IN_A_WORKFLOW),
     ("index", "only inside of `for_each` and `repeat`"),
-    ("input", "not where only other documents are at hand"),
+    ("input", IN_A_WORKFLOW),
     ("item", "only inside of `for_each`"),
-    ("now", "not where only other documents are at hand"),
+    ("now", IN_A_WORKFLOW),
     ("response", "only in the `value` of a gate's `http` query"),
-    ("run", "not where only other documents are at hand"),
+    ("run", IN_A_WORKFLOW),
     ("secrets", "only in `with` of a task, in headers, and in `body` and `form` of `http`"),
     ("self", "only in `compensate`"),
     ("signal", "only in the `match` of a `signal` step"),
-    ("steps", "not before the run has begun"),
+    ("steps", "only in a workflow, and neither in `concurrency.key` nor in the `value` of a gate's `http` query"),
     ("value", "only in the conditions of a gate with one query"),
     ("values", "only in the conditions of a gate with `queries`"),
 ];

@@ -137,8 +137,19 @@ impl<'d> Compiler<'d> {
 
     /// Compiles a CEL expression. `below` is its path relative to `at`, such as `.if`.
     pub(super) fn expression(&mut self, at: &ExpressionPosition, below: &str, source: &str) -> Option<Expression> {
+        self.expression_over(at, below, source, &[])
+    }
+
+    /// Like [`Self::expression`], for one that may also read these documents.
+    pub(super) fn expression_over(
+        &mut self,
+        at: &ExpressionPosition,
+        below: &str,
+        source: &str,
+        named: &[(&str, Option<&[&str]>)],
+    ) -> Option<Expression> {
         let path = format!("{}{below}", at.path);
-        match Expression::compile(source, &self.ids, &at.reading) {
+        match Expression::compile(source, &self.ids, &Reading { named, ..at.reading }) {
             Ok((expression, noted)) => {
                 self.reads.extend(noted.references.into_iter().map(|what| Read { reader: at.reader, what, path: path.clone() }));
                 self.problems.extend(noted.warnings.into_iter().map(|flaw| flaw.into_problem(path.clone())));
@@ -160,6 +171,11 @@ impl<'d> Compiler<'d> {
     pub(super) fn template(&mut self, at: &ExpressionPosition, below: &str, value: &Value) -> Template {
         let compiled = Template::compile(value, &self.ids, &at.reading);
         self.noted(at, below, value, compiled)
+    }
+
+    /// Compiles a template whose paths were checked and noted as parts of other expressions.
+    pub(super) fn checked_template(&self, at: &ExpressionPosition, value: &Value) -> Template {
+        Template::compile(value, &self.ids, &at.reading).0
     }
 
     /// Compiles the input of a task that runs a command. `below` is its path relative to `at`.

@@ -37,6 +37,32 @@ fn expressions_and_gates_read_constants() {
 }
 
 #[test]
+fn the_condition_of_a_gate_gets_what_it_reads_of_the_run() {
+    let definition = |condition: &str| {
+        let query = MetricQuery::Prometheus { url: "http://h".into(), query: "up".into(), headers: BTreeMap::new(), allow_private: false };
+        let gate = Kind::Gate(GateDefinition { query: Some(query), condition: condition.to_owned(), ..GateDefinition::default() });
+        let gate = StepDefinition { needs: vec!["a".into()], ..step("calm", gate) };
+        workflow(json!({}), vec![step("a", Kind::Set(json!({"base": 10, "other": 1}))), gate])
+    };
+    let input = json!({"limits": [5], "token": "t"});
+    for (condition, carried) in [
+        ("value < input.limits[0] + steps.a.output.base", json!({"input": {"limits": [5]}, "steps": {"a": {"output": {"base": 10}}}})),
+        ("value < (has(input.most) ? input.most : 15)", json!({"input": input})),
+    ] {
+        assert!(plan(&definition(condition)).unwrap().since_format_4.is_some());
+        let mut world = World::of(&definition(condition), &input);
+        world.start();
+        let request: Value = serde_json::from_slice(&world.state("calm").input.as_ref().unwrap().data).unwrap();
+        assert_eq!(request["of_run"], carried);
+        let compiled = GateCondition::compile_in_run(condition, None, &BTreeMap::new(), &serde_json::from_value(carried).unwrap()).unwrap();
+        let holds = |value: f64| compiled.holds(&[("value".to_owned(), value)].into());
+        assert_eq!((holds(14.5), holds(15.0)), (Ok(Some(true)), Ok(Some(false))), "{condition}");
+    }
+    let refused = plan(&definition("value < now.getHours()")).unwrap_err();
+    assert!(refused.iter().any(|problem| problem.message == "the condition of a gate can't read `now`"), "{refused:?}");
+}
+
+#[test]
 fn a_migration_sees_the_values_of_constants() {
     let version = |constants: Value| {
         let task = Kind::Task(TaskDefinition { task_type: "t".to_owned(), ..TaskDefinition::default() });

@@ -23,6 +23,7 @@ fn each_slip_has_its_own_hint() {
         ("{ input.a }", "write `${input.a}`, with one pair of braces"),
         ("{{ input.a }}", "write `input.a`, without braces"),
         ("${input.a}", "write it without `${` and `}` here"),
+        ("1 < ${input.a}", "write it without `${` and `}` here"),
     ] {
         let found = flaws(source);
         assert_eq!(found.len(), 1, "{source}: {found:?}");

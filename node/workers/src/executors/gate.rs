@@ -39,6 +39,8 @@ struct GateRequest {
     fail_if: Option<String>,
     #[serde(default)]
     constants: BTreeMap<String, serde_json::Value>,
+    #[serde(default)]
+    of_run: BTreeMap<String, serde_json::Value>,
     interval_ms: u64,
     #[serde(default)]
     hold_for_ms: u64,
@@ -129,8 +131,16 @@ impl Gate {
         let names: Vec<&str> = queries.keys().map(String::as_str).collect();
         let names = (!request.single).then_some(names.as_slice());
         let checkpoint: GateCheckpoint = attempt.last_checkpoint().unwrap_or_default();
-        let judge = GateJudge::new(rules, names, &request.condition, request.fail_if.as_deref(), &request.constants, millis(checkpoint.ms))
-            .map_err(Fault::invalid)?;
+        let judge = GateJudge::new(
+            rules,
+            names,
+            &request.condition,
+            request.fail_if.as_deref(),
+            &request.constants,
+            &request.of_run,
+            millis(checkpoint.ms),
+        )
+        .map_err(Fault::invalid)?;
         Ok(Self { queries, judge, began: Instant::now(), warnings: checkpoint.warnings.clone(), said: BTreeSet::new(), checkpoint })
     }
 

@@ -30,13 +30,14 @@ impl Compiler<'_> {
         let queries = self.queries(at, field, gate);
         let names: Option<Vec<&str>> = gate.query.is_none().then(|| gate.queries.keys().map(String::as_str).collect());
         let constants = self.constants_named(gate);
+        let mut of_run = Value::Null;
         if gate.condition.is_empty() {
             self.error(format!("{path}.condition"), "missing-condition", "the gate has no condition", "for example \"value < 0.01\"");
         } else {
-            self.condition(format!("{path}.condition"), &gate.condition, names.as_deref(), &constants);
+            self.condition(at, &format!(".{field}.condition"), &gate.condition, names.as_deref(), &mut of_run);
         }
         if let Some(fail_if) = &gate.fail_if {
-            self.condition(format!("{path}.fail_if"), fail_if, names.as_deref(), &constants);
+            self.condition(at, &format!(".{field}.fail_if"), fail_if, names.as_deref(), &mut of_run);
         }
         if gate.interval.is_some_and(|interval| interval < INTERVAL_MIN) {
             self.error(
@@ -72,6 +73,10 @@ impl Compiler<'_> {
         }
         if !constants.is_empty() {
             members.push(literal("constants", json!(constants)));
+        }
+        if !of_run.is_null() {
+            self.needs_format_4("a value of the run in the condition of a gate");
+            members.push(("of_run".to_owned(), self.checked_template(at, &of_run)));
         }
         Template::object(members)
     }
@@ -164,9 +169,13 @@ impl Compiler<'_> {
         named.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    /// Checks that a condition compiles. The executor compiles it again.
-    fn condition(&mut self, path: String, source: &str, queries: Option<&[&str]>, constants: &BTreeMap<String, Value>) {
-        self.placed(&path, GateCondition::compile(source, queries, constants).map(|condition| condition.extension()));
+    /// Checks a condition, and adds what it reads of the run to the template `of_run`. The executor compiles it again.
+    fn condition(&mut self, at: &ExpressionPosition, below: &str, source: &str, queries: Option<&[&str]>, of_run: &mut Value) {
+        let Some(condition) = self.expression_over(at, below, source, &[GateCondition::measured(queries)]) else { return };
+        if let Err(root) = GateCondition::carry(&condition, of_run) {
+            let hint = "compute the value in a `set` step before the gate, and read the output of that step";
+            self.error(format!("{}{below}", at.path), "unknown-root", format!("the condition of a gate can't read `{root}`"), hint);
+        }
     }
 
     /// Notes the extension that the expression at `path` calls, or its problems.
