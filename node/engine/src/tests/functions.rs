@@ -64,6 +64,12 @@ fn assert_errors(input: &Value, cases: &[(&str, &str)]) {
     }
 }
 
+#[test]
+fn chunks_need_a_size() {
+    assert_values(&json!({}), &[("[].chunks(2)", json!([])), ("[1, 2].chunks(9)", json!([[1, 2]]))]);
+    assert_errors(&json!({}), &[("[1].chunks(0)", "at least 1"), ("[1].chunks(-1)", "at least 1")]);
+}
+
 /// The values in the manual are also the expected values of the examples. `UPDATE=1` writes them.
 #[test]
 fn the_manual_lists_all_functions() {

@@ -17,9 +17,10 @@ const SORT_BY_KEYS: &str = "@sortByAssociatedKeys";
 const WRITTEN: [(&str, &str); 4] = [("math.@max", "math.greatest"), ("math.@min", "math.least"), (SORT_BY_KEYS, "sortBy"), (SORT, "sort")];
 
 /// Functions, and their names in other languages, in lower case and without `_`.
-const ELSEWHERE: [(&str, &[&str]); 14] = [
+const ELSEWHERE: [(&str, &[&str]); 15] = [
     ("base64.decode", &["b64dec", "b64decode", "base64decode", "frombase64"]),
     ("base64.encode", &["b64enc", "b64encode", "base64", "base64encode", "tobase64"]),
+    ("chunks", &["batch", "batched", "chunk", "chunked", "chunklist"]),
     ("distinct", &["uniq", "unique"]),
     ("format", &["date", "formatdate", "printf", "sprintf", "strftime"]),
     ("json.decode", &["fromjson", "json.loads", "json.parse", "jsondecode", "parsejson"]),

@@ -17,6 +17,8 @@ pub(in crate::expr) fn of(function: &str) -> Option<fn(&[CowVal<'_, '_>]) -> f64
         "range" | "lists.range" => |args| range_of(args).map_or(0.0, |(_, _, count)| count as f64 * VALUE_BYTES),
         "split" => |args| occurrences(args, text(args, 1).unwrap_or_default(), 2) * VALUE_BYTES,
         "lines" => |args| occurrences(args, "\n", 1) * VALUE_BYTES,
+        // At most one list is added for each element.
+        "chunks" => |args| elements(args, 0) * VALUE_BYTES,
         "replace" => |args| occurrences(args, text(args, 1).unwrap_or_default(), 3) * length(args, 2),
         "join" => |args| elements(args, 0) * length(args, 1),
         // Two bytes of a time's pattern become at most 35. A number in a list becomes at most 411 bytes, nine times its memory.

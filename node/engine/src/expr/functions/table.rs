@@ -97,6 +97,7 @@ const LISTS: &[Function] = &[
     extension("range(from, until[, step])", "the ints from `from` to before `until`; `step` may be negative", "range(10, 40, 10)"),
     extension("lists.range(until)", "CEL's name for `range(until)`", "lists.range(3)"),
     extension("list.slice(from, until)", "the elements from `from` to before `until`", "[4, 5, 6].slice(0, 2)"),
+    extension("list.chunks(size)", "lists of `size` elements each; the last one may be shorter", "[4, 5, 6].chunks(2)"),
     extension("list.sort()", "numbers, texts or times in ascending order", "[3, 1.5, 2].sort()"),
     extension("list.sortBy(x, key)", "in ascending order of the keys; equal ones keep their order", "['ab', 'c'].sortBy(x, size(x))"),
     extension("list.reverse()", "in reverse order", "[1, 2].reverse()"),

@@ -25,6 +25,7 @@ pub(super) const SORT_BY: &str = "@sortBy";
 pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_member_overload("lines", "lines", STRING_TYPE, vec![], lines)?;
     env.add_member_overload("sum", "sum", LIST_TYPE, vec![], sum)?;
+    env.add_member_overload("chunks", "chunks", LIST_TYPE, vec![INT_TYPE], chunks)?;
     env.add_member_overload(SORT, SORT, LIST_TYPE, vec![], sort)?;
     env.add_member_overload(SORT_BY, SORT_BY, LIST_TYPE, vec![LIST_TYPE], sort)?;
     env.add_overload("range", "until", vec![INT_TYPE], range)?;
@@ -60,6 +61,13 @@ fn sum<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
         sum = env::arithmetic::<false>(env::ADD, vec![sum, CowVal::Owned(number.clone())])?;
     }
     Ok(sum)
+}
+
+fn chunks<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
+    let size = usize::try_from(*argument::<CelInt>(&args, 1)?.inner()).ok().filter(|size| *size > 0);
+    let size = size.ok_or_else(|| ExecutionError::function_error("chunks", "the size must be at least 1"))?;
+    let chunks = argument::<CelList>(&args, 0)?.inner().chunks(size);
+    Ok(list(chunks.map(|chunk| -> Box<dyn Val + 'v> { Box::new(CelList::from(chunk.to_vec())) })))
 }
 
 /// Sorts the first argument by the keys in the last one, which may be the same.
