@@ -38,6 +38,7 @@ spec:
       timeout: 4h
     - id: services
       needs: [sign_off]
+      if: "steps.sign_off.status in ['succeeded', 'skipped']"   # outside of production, nobody is asked
       for_each:
         in: "${input.services}"
         max_parallel: 1

@@ -9,7 +9,7 @@ use super::kinds::{AttemptFields, default_timeout};
 use super::reads::{self, Reader};
 use super::task::RetryPolicy;
 use super::types::{PlannedConcurrency, PlannedNeed, PlannedTemplate, Role};
-use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_constants, check_fields, check_names};
+use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_approvals, check_constants, check_fields, check_names};
 use crate::expr::{Expression, Reading, SELF_FIELDS, SecretReferences};
 use crate::{Definition, ErrorMatch, Expect, Kind, Millis, RunOn, StepId};
 
@@ -41,6 +41,9 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
         reads::check(&flat, reads, &mut Ancestors::new(&edges, &graph.order), &mut problems);
+    }
+    for (index, kind) in compiled.iter().enumerate().filter_map(|(index, compiled)| Some((index, compiled.kind.as_ref()?))) {
+        check_approvals::check(&flat, index, kind, &mut problems);
     }
     descriptions.tolerate_mistakes(&mut problems);
     problems.sort_by_cached_key(|problem| place(&problem.path));

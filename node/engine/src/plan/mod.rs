@@ -9,6 +9,7 @@ mod behind;
 mod braces;
 mod build;
 mod builtin;
+mod check_approvals;
 mod check_constants;
 mod check_fields;
 mod check_graph;

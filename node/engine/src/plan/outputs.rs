@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
-use crate::Kind;
+use super::task::COMMAND_TASK;
+use crate::{INCOMPLETE_MEMBER, Kind};
 
 static HTTP: LazyLock<Value> = LazyLock::new(|| {
     json!({
@@ -33,6 +34,13 @@ static FOR_EACH: LazyLock<Value> = LazyLock::new(|| {
         "additionalProperties": false,
     })
 });
+/// It has no types and allows other members, so it causes only warnings. Stored definitions must still plan, and a program
+/// may serve the type `exec` with a function of its own.
+static COMMAND: LazyLock<Value> = LazyLock::new(|| {
+    let of_streams = ["", "_truncated", "_bytes", "_not_utf8"].into_iter().flat_map(|end| [format!("stdout{end}"), format!("stderr{end}")]);
+    let members = ["exit_code", "signal", "json", "duration_ms", INCOMPLETE_MEMBER].map(str::to_owned).into_iter().chain(of_streams);
+    json!({"properties": members.map(|name| (name, true)).collect::<Value>()})
+});
 
 /// JSON Schema of the output of this kind, if it is known.
 pub(super) fn schema(kind: &Kind) -> Option<&'static Value> {
@@ -40,6 +48,7 @@ pub(super) fn schema(kind: &Kind) -> Option<&'static Value> {
         Kind::Http(_) => Some(&HTTP),
         Kind::Gate(_) => Some(&GATE),
         Kind::ForEach(_) => Some(&FOR_EACH),
+        Kind::Task(task) if task.task_type == COMMAND_TASK => Some(&COMMAND),
         Kind::Task(_)
         | Kind::Wait(_)
         | Kind::Set(_)

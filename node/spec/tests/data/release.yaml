@@ -35,6 +35,7 @@ spec:
       timeout: 4h
     - id: regions
       needs: [sign_off]
+      if: "steps.sign_off.status in ['succeeded', 'skipped']"   # outside of production, nobody is asked
       for_each: {in: "${input.regions}", max_parallel: 2, stagger: 30s, max_failures: 0, steps: [{id: deploy, task: {type: deploy.region, queue: deploy}, with: {region: "${item}"}}]}
   finally:
     - id: notify

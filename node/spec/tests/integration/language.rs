@@ -252,6 +252,31 @@ fn queries_forms_and_bodies_are_checked() {
 }
 
 #[test]
+fn a_step_after_an_approval_with_a_condition_says_whether_it_runs_without_it() {
+    let spec =
+        |act: &str| format!("{{steps: [{{id: ask, if: input.full, approval: {{approvers: [sre]}}, timeout: 1h}}, {{id: act, {act}}}]}}");
+    only("skipped-approval", &spec("needs: [«ask»], task: {type: t}"));
+    for act in [
+        "needs: [{step: ask, accept: [succeeded]}], task: {type: t}",
+        "needs: [ask], if: \"steps.ask.status in ['succeeded', 'skipped']\", task: {type: t}",
+        "needs: [ask], http: {url: 'http://x'}",
+    ] {
+        assert!(plan(&spec(act)).warnings.is_empty(), "{act}");
+    }
+}
+
+#[test]
+fn a_misspelt_output_of_a_command_and_a_number_that_changes_are_warned_of() {
+    let spec = |with: &str, read: &str| {
+        format!("{{steps: [{{id: a, task: {{type: exec}}, with: {{{with}}}}}, {{id: b, needs: [a], set: '${{steps.a.output.{read}}}'}}]}}")
+    };
+    assert_eq!(plan(&spec("command: x", "stdot")).warnings[0].label, "did you mean `stdout`?");
+    only("number-precision", &spec("command: x, env: {V: «1.10»}", "stdout"));
+    only("number-precision", &spec("command: [x, «1e3»]", "stdout"));
+    assert!(plan(&spec("command: [x, 1.0], env: {V: 1.5}, stdin: {rate: 0.50}", "json.a[0].b")).warnings.is_empty());
+}
+
+#[test]
 fn what_older_nodes_refuse_in_a_request_waits_for_format_4() {
     let needs = |steps: &str| quorus_spec::needed_format(&plan(&format!("{{steps: [{steps}]}}")).workflow).map(|needed| needed.feature);
     assert_eq!(needs("{id: a, http: {url: 'http://x', body: {a: '${ secrets.a }'}}}").unwrap(), "a secret in `body`");

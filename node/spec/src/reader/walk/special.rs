@@ -191,6 +191,20 @@ impl Walk {
             let message = format!("{} is `{}`, which JSON has no number for", place(path), scalar.text);
             self.findings.push(Finding::error("bad-number", path, node.span, message).hint("quote it, or leave it out"));
         }
+        if let Some(number) = number.as_ref().filter(|number| is_used_as_text(path) && number.to_string() != scalar.text)
+            && self.findings.last().is_none_or(|finding| finding.path != path)
+        {
+            let message = format!("{} is a number, so `{}` becomes `{number}`", place(path), scalar.text);
+            let hint = format!("quote it: `\"{}\"`", scalar.text);
+            self.findings.push(Finding::error("number-precision", path, node.span, message).hint(hint).warning());
+        }
         number.map(Into::into)
     }
+}
+
+/// True if the value at this path becomes a text, or is probably a version.
+fn is_used_as_text(path: &str) -> bool {
+    let mut names = path.rsplit('.');
+    let (name, parent) = (names.next().unwrap_or_default(), names.next().unwrap_or_default());
+    matches!(parent, "env" | "query" | "form" | "headers") || name.starts_with("command[") || name.to_lowercase().contains("version")
 }
