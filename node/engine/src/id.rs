@@ -121,6 +121,15 @@ impl fmt::Display for Timestamp {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);
 
+/// In the largest unit that needs no fraction, as in a definition: `90s`, `2h`.
+impl std::fmt::Display for Millis {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+        let (size, unit) = units.into_iter().find(|(size, _)| self.0.is_multiple_of(*size)).unwrap_or((1, "ms"));
+        write!(f, "{}{unit}", self.0 / size)
+    }
+}
+
 /// The fencing token of a lease. It rises with every lease of a run, whichever node leads.
 ///
 /// Its lower 40 bits are the sequence number of the event that granted the lease, so no separate

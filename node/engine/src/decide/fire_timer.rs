@@ -3,8 +3,8 @@
 
 use super::{Decider, reserved, task::schedule::GenerationStart};
 use crate::{
-    AttentionCause, EventKind, Failure, Outcome, PlannedKind, Rejection, RunStatus, StepId, StepState, StepStatus, TimerKind, Timestamp,
-    failure_type,
+    AttentionCause, EventKind, Failure, Millis, Outcome, PlannedKind, Rejection, RunStatus, StepId, StepState, StepStatus, TimerKind,
+    Timestamp, failure_type,
     run::{Instance, States},
 };
 
@@ -77,14 +77,15 @@ impl<'d> Decider<'_, 'd, '_> {
     fn fire_of_run(&mut self, kind: TimerKind) {
         match kind {
             TimerKind::RunTimeout => {
-                let failure = reserved(failure_type::RUN_TIMEOUT, "the run took longer than its timeout");
+                let failure = reserved(failure_type::RUN_TIMEOUT, took_too_long("run", self.draft.run.plan().timeout));
                 match self.draft.head().status {
                     RunStatus::Queued => self.deny_slot(failure),
                     _ => self.fail_run(failure),
                 }
             }
             TimerKind::CompensationTimeout => {
-                let failure = reserved(failure_type::COMPENSATION_TIMEOUT, "the compensation took longer than its timeout");
+                let failure =
+                    reserved(failure_type::COMPENSATION_TIMEOUT, took_too_long("compensation", self.draft.run.plan().compensation_timeout));
                 self.ask_for_attention(AttentionCause::CompensationTimeout, None, Some(failure));
             }
             TimerKind::SlotTimeout => {
@@ -115,7 +116,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Ends a step that exceeded its timeout, without a retry. An executing attempt loses its
     /// lease.
     fn time_out(&mut self, instance: &Instance<'d>, state: &StepState) {
-        let failure = reserved(failure_type::STEP_TIMEOUT, "the step took longer than its timeout");
+        let failure = reserved(failure_type::STEP_TIMEOUT, took_too_long("step", instance.step.timeout));
         let failure = Failure { non_retryable: true, ..failure };
         match state.status {
             StepStatus::Leased => {
@@ -132,6 +133,10 @@ impl<'d> Decider<'_, 'd, '_> {
             _ => self.fail_step(instance, failure),
         }
     }
+}
+
+fn took_too_long(what: &str, timeout: Option<Millis>) -> String {
+    format!("the {what} took longer than its timeout{}", timeout.map(|timeout| format!(" of {timeout}")).unwrap_or_default())
 }
 
 /// True if the step was postponed to the next decision, and so still has to start. A postponed step
