@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use quorus_client::{
     Client, Error, RunWatch, exit_code,
-    v1::{ExplainRunRequest, Run, RunStatus, StepStatus, WatchRunRequest, WatchRunResponse},
+    v1::{ExplainRunRequest, ExplainRunResponse, Run, RunStatus, StepStatus, WatchRunRequest, WatchRunResponse},
 };
 use tokio::time::sleep;
 
 use super::{
     args::{Format, Globals},
     escape,
-    failure::{Failure, INTERRUPTED},
+    failure::{Failure, INTERRUPTED, hint_line},
+    lifecycle_view,
     progress::{Progress, REDRAW_INTERVAL},
     render, term,
-    text::{between, failure, named, namespace_option, run_status, span},
+    text::{between, failure, named, namespace_option, run_status, shell_word, span},
     view,
 };
 
@@ -80,7 +81,7 @@ async fn until_end(
     explain: &ExplainRunRequest,
     show: Show,
 ) -> Result<Run, Failure> {
-    let last = show_events(globals, show, async || watch.next().await, || queued(client, explain)).await?;
+    let last = show_events(globals, show, async || watch.next().await, || obstacles(client, explain)).await?;
     Ok(client.whole_run(last).await)
 }
 
@@ -142,10 +143,23 @@ async fn after_silence<T>(explanation: impl Future<Output = T>) -> T {
     explanation.await
 }
 
-/// Says for each queued step which worker it waits for. Empty if the cluster does not answer.
-async fn queued(client: &Client, explain: &ExplainRunRequest) -> Vec<String> {
-    let waiting = client.explain_run(explain.clone()).await.map(|answer| answer.waiting).unwrap_or_default();
-    let queued = waiting.iter().filter(|step| step.status() == StepStatus::Queued).take(EXPLAINED_MAX);
+/// Says why nothing happens. Empty if the cluster does not answer.
+async fn obstacles(client: &Client, explain: &ExplainRunRequest) -> Vec<String> {
+    told(&client.explain_run(explain.clone()).await.unwrap_or_default())
+}
+
+/// Says why a run needs a person, or for each queued step which worker it waits for.
+fn told(why: &ExplainRunResponse) -> Vec<String> {
+    let needs_person = |run: &&Run| run.status() == RunStatus::NeedsAttention;
+    if let Some(run) = why.run.as_ref().filter(needs_person) {
+        let run = format!("{}{}", shell_word(&run.run_id), namespace_option(&run.namespace));
+        let hint = format!(
+            "the run waits for a person: `quorus runs retry {run}` in another terminal, or `skip`, `restart`, `compensate` or \
+             `terminate`. Ctrl-C ends only this wait"
+        );
+        return format!("{}{}", lifecycle_view::why(why), hint_line(&hint)).lines().map(str::to_owned).collect();
+    }
+    let queued = why.waiting.iter().filter(|step| step.status() == StepStatus::Queued).take(EXPLAINED_MAX);
     queued.map(|step| escape::first_line(&format!("step {} waits for {}", named(&step.step, &step.item_name), step.reason))).collect()
 }
 
@@ -193,9 +207,11 @@ fn verdict(run: &Run) -> String {
         RunStatus::Failed => status,
         _ => format!("was {status}"),
     };
-    let failed = run.steps.iter().find(|step| step.status() == StepStatus::Failed);
+    // Other steps may have failed, too, with failures that were handled.
+    let cause = run.failure.as_ref().and_then(|failure| quorus_engine::failed_step(&failure.message));
+    let failed = cause.and_then(|(id, _)| run.steps.iter().find(|step| step.step == id.as_str() && step.status() == StepStatus::Failed));
     let why = match (failed, failure(run.failure.as_ref())) {
-        (Some(step), _) => format!(": step `{}`: {}", step.step, quorus_spec::text::named_failure(step.failure.as_ref(), &run.steps)),
+        (Some(step), _) => format!(": step `{}`: {}", named(&step.step, &step.item_name), failure(step.failure.as_ref())),
         (None, why) if why.is_empty() => why,
         (None, why) => format!(": {why}"),
     };
@@ -216,6 +232,27 @@ mod tests {
         let run = Run { run_id, namespace, status: RunStatus::Failed.into(), ..Run::default() };
         let failure = conclude(&globals, &run, Show::Events).unwrap_err();
         assert!(failure.text().ends_with("see `quorus runs describe r1 -n shop`"), "{}", failure.text());
+    }
+
+    #[test]
+    fn the_verdict_names_the_step_that_made_the_run_fail() {
+        use quorus_client::v1;
+        let failure = |kind: &str, message: &str| Some(v1::Failure { r#type: kind.into(), message: message.into(), ..Default::default() });
+        let step = |id: &str, failure| v1::StepState { step: id.into(), status: StepStatus::Failed.into(), failure, ..Default::default() };
+        let steps = vec![step("optional", failure("Harmless", "ignore me")), step("real", failure("Real", "the cause"))];
+        let ended = |status: RunStatus, failure| {
+            verdict(&Run { run_id: "r".into(), status: status.into(), failure, steps: steps.clone(), ..Run::default() })
+        };
+        assert_eq!(ended(RunStatus::Failed, failure("Real", "step real failed: the cause")), "run r failed: step `real`: Real: the cause");
+        assert_eq!(ended(RunStatus::Failed, failure("QuorusRunTimeout", "too long")), "run r failed: QuorusRunTimeout: too long");
+        assert_eq!(ended(RunStatus::Cancelled, None), "run r was cancelled");
+    }
+
+    #[test]
+    fn a_wait_says_what_a_run_that_needs_attention_waits_for() {
+        let run = Run { run_id: "r".into(), namespace: "shop".into(), status: RunStatus::NeedsAttention.into(), ..Run::default() };
+        let told = told(&ExplainRunResponse { run: Some(run), run_reasons: vec!["failed with X".into()], ..Default::default() }).join("\n");
+        assert!(told.contains("failed with X") && told.contains("`quorus runs retry r -n shop`"), "{told}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -401,6 +401,7 @@ fn cluster(status: RunStatus) -> FakeNode {
             let mut over = run(status);
             if status == RunStatus::Failed {
                 let failure = v1::Failure { r#type: "ExitCode".to_owned(), message: "exit code 1".to_owned(), ..Default::default() };
+                over.failure = Some(v1::Failure { message: "step build failed: exit code 1".to_owned(), ..failure.clone() });
                 let step = v1::StepState {
                     step: "build".to_owned(),
                     status: StepStatus::Failed as i32,
