@@ -89,7 +89,8 @@ pub(super) fn last_lines(plan: &Plan, run: &LoadedRun) -> Vec<v1::LastLines> {
     lines.take(STEPS_MAX).collect()
 }
 
-fn visible(payload: &Payload) -> Option<Value> {
+/// The value of a payload, as the caller may see it.
+pub(super) fn visible(payload: &Payload) -> Option<Value> {
     serde_json::from_slice(&to_proto::payload(payload).data).ok()
 }
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorus_engine::{
-    Plan, PlannedKind, PlannedStep, Role, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, Timestamp, UNBOUNDED_KEY,
+    BuiltIn, Plan, PlannedKind, PlannedStep, Role, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, Timestamp, UNBOUNDED_KEY,
     failed_step,
 };
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
@@ -19,6 +19,8 @@ use quorus_proto::v1;
 use quorus_raft::GroupId;
 use quorus_spec::text::{named, namespace_option, plural, shell_word};
 use tonic::Status;
+
+use super::measured;
 
 /// Maximum number of waiting steps in one response. People don't read more.
 const REASONS_MAX: usize = 1_000;
@@ -110,6 +112,8 @@ fn causes(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Vec
         };
         let child = state.child.as_ref().map(|child| format!("; `quorus runs why {}{place}` says why its run did", child.run_id));
         causes.push(with_reason(format!("step {} failed{attempt}", name(id)), &format!("{failure}{}", child.unwrap_or_default())));
+        let seen = plan.planned(id).and_then(|step| measured::of_failure(step, state));
+        causes.extend(seen.map(|seen| format!("step {} {seen}", name(id))));
     }
     if more > 0 {
         causes.push(format!("{more} more steps failed"));
@@ -274,11 +278,15 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
             let since = state.lease.as_ref().map(|lease| lease.leased_at);
             let stopping = if state.cancel_deadline.is_some() { ", which was asked to stop" } else { "" };
             let missing = dispatcher.absence(run.info.uid, id).map(|missing| absent(&missing)).unwrap_or_default();
-            (format!("attempt {} on worker {worker}{stopping}{missing}", state.attempt), since)
+            let is_gate = step.kind.task().is_some_and(|task| task.builtin == Some(BuiltIn::Gate));
+            let last_lines = is_gate.then(|| dispatcher.last_lines(run.info.uid, id, state.attempt)).flatten();
+            let seen = last_lines.as_ref().and_then(measured::of_gate).map(|seen| format!("; {seen}")).unwrap_or_default();
+            (format!("attempt {} on worker {worker}{stopping}{missing}{seen}", state.attempt), since)
         }
         StepStatus::BackingOff => {
             let why = state.failure.as_ref().map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();
-            (with_reason(format!("{held}the next attempt, after attempt {}", state.attempt), &why), state.started_at)
+            let seen = measured::of_failure(step, state).map(|seen| format!("; {seen}")).unwrap_or_default();
+            (with_reason(format!("{held}the next attempt, after attempt {}", state.attempt), &format!("{why}{seen}")), state.started_at)
         }
         StepStatus::Waiting if matches!(step.kind, PlannedKind::Workflow(_)) => {
             (format!("{held}the start of its child run"), state.ready_at)

@@ -13,6 +13,7 @@ pub(crate) mod items;
 pub(crate) mod lifecycle_service;
 mod log_lines;
 pub(crate) mod log_service;
+mod measured;
 pub(crate) mod reference;
 mod rollback;
 pub(crate) mod run_service;

@@ -208,12 +208,14 @@ mod tests {
         assert!(failure.message.contains("compressed with \"br\""), "{failure:?}");
         let failure = step(&stub, json!({"max_body_bytes": 1000}), (200, "content-encoding: deflate", &zlib(&[0; 5000]))).failure().await;
         assert_eq!(failure.r#type, "QuorusOutputTooLarge");
+        assert!(failure.message.contains("raise `max_body_bytes`"), "{failure:?}");
     }
 
     #[tokio::test]
     async fn a_failure_says_that_its_details_were_too_large() {
         let stub = Stub::start().await;
         let failure = step(&stub, json!({}), (500, "content-type: text/plain", &vec![1; 400_000])).failure().await;
+        assert!(failure.message.starts_with(&stub.base().replace("http://", "GET ")), "with its port: {}", failure.message);
         assert!(failure.details.is_none() && failure.message.contains("without its details"), "{}", failure.message);
     }
 }

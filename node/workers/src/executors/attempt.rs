@@ -36,7 +36,7 @@ pub(super) enum Report {
     /// The attempt of a step makes progress.
     Progress { lease: Bytes },
     /// A log line for people who follow the attempt.
-    Line { lease: Bytes, text: String },
+    Line { lease: Bytes, stream: &'static str, text: String },
 }
 
 /// Why an attempt of a step must stop.
@@ -127,8 +127,18 @@ impl Attempt {
 
     /// Reports a log line for people who follow the attempt.
     pub(super) fn log(&self, text: &str) {
+        self.line("worker", text);
+    }
+
+    /// Reports a log line with a result. Like the last lines of a command, the last ones reach the leader, and become part
+    /// of the failure if the attempt times out.
+    pub(super) fn print(&self, text: &str) {
+        self.line("stdout", text);
+    }
+
+    fn line(&self, stream: &'static str, text: &str) {
         let text = self.secrets.mask_text(text).into_owned();
-        self.reports.send(Report::Line { lease: self.task.lease.clone(), text }).ok();
+        self.reports.send(Report::Line { lease: self.task.lease.clone(), stream, text }).ok();
     }
 
     /// Why the attempt must stop. `None` if it need not.
@@ -308,6 +318,12 @@ impl Fault {
     /// Puts the name of the affected part before the message.
     pub(super) fn about(mut self, what: &str) -> Self {
         self.0.message = format!("{what}: {}", self.0.message);
+        self
+    }
+
+    /// Puts what the author can do after the message.
+    pub(super) fn remedy(mut self, remedy: &str) -> Self {
+        self.0.message = format!("{}; {remedy}", self.0.message);
         self
     }
 

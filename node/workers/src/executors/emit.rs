@@ -190,7 +190,7 @@ async fn deliver(services: &Services, attempt: &Attempt, event: &CloudEvent, sin
     let confidential = attempt.is_confidential();
     let body = event.put_into(sink.mode, &mut headers, confidential)?;
     default_header(&mut headers, "idempotency-key", &event.id);
-    let host = url.host_str().unwrap_or_default().to_owned();
+    let host = super::outgoing::host(&url);
     let call = Call {
         method: Method::POST,
         url,

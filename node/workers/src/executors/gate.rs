@@ -111,6 +111,8 @@ struct Gate {
     warnings: BTreeSet<String>,
     /// Log lines about the last answers. They are only written when they change.
     said: BTreeSet<String>,
+    /// The log line with the last measurement. The same holds for it.
+    measured: String,
     checkpoint: GateCheckpoint,
 }
 
@@ -141,7 +143,15 @@ impl Gate {
             millis(checkpoint.ms),
         )
         .map_err(Fault::invalid)?;
-        Ok(Self { queries, judge, began: Instant::now(), warnings: checkpoint.warnings.clone(), said: BTreeSet::new(), checkpoint })
+        Ok(Self {
+            queries,
+            judge,
+            began: Instant::now(),
+            warnings: checkpoint.warnings.clone(),
+            said: BTreeSet::new(),
+            measured: String::new(),
+            checkpoint,
+        })
     }
 
     /// Sends all queries once. Returns the result of the attempt if the answers decide it.
@@ -149,19 +159,17 @@ impl Gate {
         let asked = self.queries.iter().map(|(name, query)| async move { (name.clone(), query.ask(services).await) });
         let answers = futures::future::join_all(asked).await;
         attempt.progress();
-        let (mut look, mut warnings, mut remarks) = (GateLook::default(), BTreeSet::new(), BTreeSet::new());
+        let (mut look, mut warnings, mut measured) = (GateLook::default(), BTreeSet::new(), Vec::new());
         for (name, answer) in answers {
             let value = match answer {
                 Ok(answer) => {
                     warnings.extend(answer.warnings.iter().map(|warning| format!("query `{name}`: {warning}")));
-                    if answer.value.is_none_or(f64::is_nan) {
-                        remarks.insert(format!("query `{name}` has {}", if answer.value.is_none() { "no data" } else { "the value NaN" }));
-                    }
+                    measured.push(answer.value.map_or_else(|| format!("query `{name}` has no data"), |value| format!("{name} = {value}")));
                     answer.value
                 }
                 Err(QueryError::Retryable(why)) => {
                     let why = format!("query `{name}`: {why}");
-                    remarks.insert(why.clone());
+                    measured.push(why.clone());
                     look.error = Some(why);
                     None
                 }
@@ -170,8 +178,7 @@ impl Gate {
             look.values.insert(name, value);
         }
         shorten(&mut warnings);
-        remarks.extend(warnings.iter().map(|warning| format!("partial data: {warning}")));
-        self.say(attempt, remarks);
+        self.say(attempt, measured.join(", "), warnings.iter().map(|warning| format!("partial data: {warning}")).collect());
         if !self.judge.is_counting() {
             self.warnings.clear();
         }
@@ -189,7 +196,11 @@ impl Gate {
     }
 
     /// Writes log lines about what is new since the last answers.
-    fn say(&mut self, attempt: &Attempt, remarks: BTreeSet<String>) {
+    fn say(&mut self, attempt: &Attempt, measured: String, remarks: BTreeSet<String>) {
+        if measured != self.measured {
+            attempt.print(&measured);
+            self.measured = measured;
+        }
         remarks.difference(&self.said).for_each(|remark| attempt.log(remark));
         self.said = remarks;
     }

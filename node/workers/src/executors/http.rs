@@ -38,7 +38,7 @@ use super::{
     answer::Reading,
     attempt::{Attempt, Ending, Fault, Stop, cancelled, released, succeeded},
     form,
-    outgoing::{self, Answer, Call},
+    outgoing::{self, Answer, Call, CallError},
 };
 
 /// Statuses after which the same request may succeed later. The server has done nothing.
@@ -141,7 +141,14 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
     }
     match answer {
         Ok(answer) => verdict(&request, &asked, &answer, attempt),
-        Err(error) => error.fault().ending(),
+        Err(error) => match (&error, attempt.timeout()) {
+            (CallError::TooLarge { .. }, _) => {
+                error.fault().remedy("raise `max_body_bytes` (up to 2MiB), or ask for less, or download it with a command")
+            }
+            (CallError::TimedOut { .. }, Some(timeout)) => error.fault().remedy(&format!("`attempt_timeout` is {timeout:?}")),
+            _ => error.fault(),
+        }
+        .ending(),
     }
 }
 
@@ -244,7 +251,7 @@ fn verdict(request: &HttpRequest, asked: &reqwest::Url, answer: &Answer, attempt
         true => format!("; the {method} is not repeated where that leads: `expect: [{status}]` takes it as success"),
         false => String::new(),
     };
-    let (host, unread) = (asked.host_str().unwrap_or_default(), unread.unwrap_or_default());
+    let (host, unread) = (outgoing::host(asked), unread.unwrap_or_default());
     let message = format!("{method} {host}{} answered {status}{hint}{unread}", asked.path());
     if expected {
         return Fault::new("QuorusHttpBody", message).details(&output).non_retryable().ending();

@@ -322,7 +322,8 @@ impl Resolve for GuardedResolver {
     }
 }
 
-fn host(url: &Url) -> String {
+/// The host of an address, with its port unless that is the default.
+pub(super) fn host(url: &Url) -> String {
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}{port}", url.host_str().unwrap_or_default())
 }

@@ -170,9 +170,9 @@ impl BuiltinWorker {
             }
             Report::Checkpoint { lease, number, payload } => self.leases.checkpoint(now, &lease, number, payload),
             Report::Progress { lease } => self.leases.progress(now, &lease),
-            Report::Line { lease, text } => {
+            Report::Line { lease, stream, text } => {
                 let time_ms = chrono::Utc::now().timestamp_millis();
-                self.leases.log(now, &lease, v1::LogLine { time_ms, stream: "worker".to_owned(), text, ..v1::LogLine::default() })
+                self.leases.log(now, &lease, v1::LogLine { time_ms, stream: stream.to_owned(), text, ..v1::LogLine::default() })
             }
         };
         self.carry_out(actions);

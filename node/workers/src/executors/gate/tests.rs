@@ -36,6 +36,15 @@ async fn a_gate_waits_for_its_condition_through_missing_and_strange_values() {
 }
 
 #[tokio::test]
+async fn each_change_of_the_measurement_is_logged() {
+    let stub = Stub::start().await;
+    script(&stub, &[vector(&[]), vector(&["95"]), vector(&["95"]), vector(&["80"])].map(|body| (200, body)));
+    let mut tried = gate(&stub, &json!({"condition": "value < input.most", "of_run": {"input": {"most": 90}}})).start();
+    assert!(matches!(tried.end().await, Ending::Succeeded(_)));
+    assert_eq!(tried.lines, ["query `value` has no data", "value = 95", "value = 80"]);
+}
+
+#[tokio::test]
 async fn a_gate_looks_again_while_a_service_has_no_traffic() {
     let (errors, total) = (Stub::start().await, Stub::start().await);
     script(&errors, &["0", "0", "1", "1"].map(|value| (200, vector(&[value]))));
@@ -83,8 +92,13 @@ async fn partial_data_is_told_while_the_gate_looks_and_at_its_end() {
     let Ending::Succeeded(output) = tried.end().await else { panic!("not open") };
     let expected = json!({"values": {"value": 0.01}, "warnings": ["query `value`: store b is down"]});
     assert_eq!(serde_json::from_slice::<Value>(&output.data).unwrap(), expected);
-    let told =
-        ["query `value` has the value NaN", "partial data: query `value`: store a is down", "partial data: query `value`: store b is down"];
+    let told = [
+        "value = NaN",
+        "value = 0.5",
+        "partial data: query `value`: store a is down",
+        "value = 0.01",
+        "partial data: query `value`: store b is down",
+    ];
     assert_eq!(tried.lines, told);
 
     // The next attempt also returns the warnings of an earlier one.
