@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use quorus_client::v1::{CompensationState, Decision, Run, RunBudget, StepState, StepStatus};
-use quorus_engine::UNITS_MAX;
+use quorus_engine::{UNITS_MAX, failed_step};
 use quorus_spec::text::tree;
 
 use super::{
@@ -34,7 +34,7 @@ pub(crate) fn run(run: &Run) -> String {
         ("Budget", run.budget.as_ref().map(of_budget).unwrap_or_default()),
         ("Failure", quorus_spec::text::named_failure(run.failure.as_ref(), &run.steps)),
         ("Stopped by", run.stopped_by.as_ref().map(decision).unwrap_or_default()),
-        ("Compensation", lifecycle_view::compensation(run.compensation()).to_owned()),
+        ("Compensation", compensation(run).to_owned()),
         ("Not undone", quorus_spec::text::not_undone(run)),
         ("Started", format!("{} ({} ago)", time(run.started_at.as_ref()), age(run.started_at.as_ref()))),
         ("Expected by", expected(run)),
@@ -50,7 +50,8 @@ pub(crate) fn run(run: &Run) -> String {
         ("Output", run.output.as_ref().map(|output| payload(output, VALUE_MAX)).unwrap_or_default()),
         ("Steps", quorus_spec::text::steps_ended(run)),
     ]);
-    let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], tree::ordered(&run.steps).into_iter().map(step));
+    let rows = tree::ordered(&run.steps).into_iter().map(|(depth, state)| step(depth, state, run.undone.contains(&state.step)));
+    let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], rows);
     let _ = write!(text, "\n{steps}");
     if run.item_steps_left_out > 0 {
         let _ = writeln!(text, "and {} more entries of items; `quorus runs items` lists all items of a loop", run.item_steps_left_out);
@@ -60,6 +61,14 @@ pub(crate) fn run(run: &Run) -> String {
     }
     text.push_str(&commands(run));
     text
+}
+
+/// A compensation is also complete if it has skipped steps, or if steps have none.
+fn compensation(run: &Run) -> &'static str {
+    match run.compensation() {
+        CompensationState::Completed if !run.undone.is_empty() => "ended, but effects may remain",
+        state => lifecycle_view::compensation(state),
+    }
 }
 
 /// The commands that steps have executed. Empty if there are none.
@@ -83,13 +92,14 @@ fn used(run: &Run) -> String {
     if run.usage.len() < UNITS_MAX { used } else { format!("{used} (a run counts {UNITS_MAX} units; further ones are left out)") }
 }
 
-fn step((depth, step): (usize, &StepState)) -> [String; 6] {
+/// `remains` is true if the effect of the step was not undone.
+fn step(depth: usize, step: &StepState, remains: bool) -> [String; 6] {
     let until = step.ended_at.unwrap_or_else(now);
     let duration = between(step.started_at.or(step.ready_at).as_ref(), Some(&until)).map(span).unwrap_or_default();
     let attempt = if step.attempt == 0 { String::new() } else { step.attempt.to_string() };
     let status = painted(step_style(step.status()), &step_status(step.status()));
     let name = format!("{}{}", "  ".repeat(depth), tree::label(step));
-    [name, step.kind.clone(), status, attempt, duration, detail(step)]
+    [name, step.kind.clone(), status, attempt, duration, detail(step, remains)]
 }
 
 /// By when the run should be done, and whether it is late.
@@ -113,9 +123,14 @@ fn decision(decision: &Decision) -> String {
 }
 
 /// The most useful detail of a step in its current status.
-fn detail(step: &StepState) -> String {
+fn detail(step: &StepState, remains: bool) -> String {
     let due = step.due_at.as_ref().map(|due| format!("until {}", time(Some(due)))).unwrap_or_default();
-    let failure = failure(step.failure.as_ref());
+    // The containers between this one and the cause would leave no room for the cause.
+    let inner = step.failure.as_ref().and_then(|own| Some((&own.r#type, failed_step(&own.message)?)));
+    let failure = match inner {
+        Some((kind, (cause, message))) => format!("{kind}: step {cause} failed: {message}"),
+        None => failure(step.failure.as_ref()),
+    };
     let mut text = match step.status() {
         StepStatus::Leased => format!("on {}", step.worker),
         StepStatus::Waiting | StepStatus::Awaiting | StepStatus::Running => waits_for(step, due),
@@ -130,8 +145,10 @@ fn detail(step: &StepState) -> String {
         }
     };
     add(scope(step));
-    if step.compensation() != CompensationState::Unspecified {
-        add(format!("compensation {}", lifecycle_view::compensation(step.compensation())));
+    match step.compensation() {
+        CompensationState::Unspecified => {}
+        CompensationState::Completed if remains => add("compensation skipped".to_owned()),
+        state => add(format!("compensation {}", lifecycle_view::compensation(state))),
     }
     if step.generation > 0 {
         add(format!("generation {}", step.generation));
@@ -168,4 +185,27 @@ fn scope(step: &StepState) -> String {
     }
     let failed = if counts.failed == 0 { String::new() } else { format!(", {} failed", counts.failed) };
     format!("{}/{} done{failed}", counts.succeeded, counts.total)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorus_client::v1::Failure;
+
+    use super::*;
+
+    #[test]
+    fn a_compensation_that_was_skipped_is_not_called_completed() {
+        let compensation = CompensationState::Completed.into();
+        let deploy = StepState { step: "deploy".into(), status: StepStatus::Failed.into(), compensation, ..StepState::default() };
+        let text = run(&Run { compensation, undone: vec!["deploy".into()], steps: vec![deploy], ..Run::default() });
+        assert!(text.contains("compensation skipped") && !text.contains("completed"), "{text}");
+    }
+
+    #[test]
+    fn an_outer_loop_shows_the_cause() {
+        let message = "step a[1] failed: step a[1].b failed: step a[1].b[0] failed: step a[1].b[0].c failed: no space".to_owned();
+        let failure = Some(Failure { r#type: "ExitCode".into(), message, ..Failure::default() });
+        let outer = StepState { status: StepStatus::Failed.into(), failure, ..StepState::default() };
+        assert_eq!(detail(&outer, false), "ExitCode: step a[1].b[0].c failed: no space");
+    }
 }

@@ -1,7 +1,7 @@
 //! Runs as clients see them: read from this node's replica, converted, and shortened to the size
 //! that the caller takes.
 
-use quorus_engine::{Budget, RunUid};
+use quorus_engine::{Budget, PlannedKind, RunUid};
 use quorus_node_request::wire::{SizeLimit, errors, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -65,7 +65,8 @@ pub(crate) fn show_run(context: &ServiceContext, store: &ShardStore, shard: Grou
     wire.undone = steps::undone(&plan, run);
     wire.unread = to_proto::unread(&run.signals);
     wire.budget = plan.budget.as_ref().map(|budget| used_budget(context, budget, run)).transpose()?;
-    if !wire.undone.is_empty() && run.head.status.is_final() && wire.compensation() == v1::CompensationState::Unspecified {
+    let can_undo = || plan.steps.iter().any(|step| step.compensation.is_some() || matches!(step.kind, PlannedKind::Workflow(_)));
+    if !wire.undone.is_empty() && run.head.status.is_final() && wire.compensation() == v1::CompensationState::Unspecified && can_undo() {
         wire.set_compensation(v1::CompensationState::Incomplete);
     }
     Ok(wire)

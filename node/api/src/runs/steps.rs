@@ -64,7 +64,8 @@ pub(crate) fn undone(plan: &Plan, run: &LoadedRun) -> Vec<String> {
     }
     let is_left = |id: &StepId, state: &StepState| {
         let Some(step) = plan.planned(id).filter(|step| step.role == Role::Body && id.undoes().is_none()) else { return false };
-        let did = state.in_doubt || (state.end_seq > 0 && state.status == StepStatus::Succeeded);
+        let only_reads = step.compensation.is_none() && step.kind.task().is_some_and(|task| task.only_reads);
+        let did = (state.in_doubt && !only_reads) || (state.end_seq > 0 && state.status == StepStatus::Succeeded);
         let is_undone = compensation_of(run, id, state).is_some_and(|undo| undo.status == StepStatus::Succeeded);
         // A container is left out, because the steps in it are listed. A container with a compensation of its own is
         // listed.
@@ -320,5 +321,21 @@ mod tests {
         assert_eq!(after("items[9]"), ["items[10]"]);
         assert_eq!(after("items[2]"), ["items[10]"]);
         assert!(after("items[10]").is_empty() && after("items[11]").is_empty());
+    }
+
+    #[test]
+    fn a_failed_call_that_only_reads_leaves_nothing_to_undo() {
+        use quorus_engine::{Definition, HttpDefinition, Kind, RunHead, StepDefinition};
+        let call = |method: &str| {
+            let http = HttpDefinition { method: method.to_uppercase(), url: "http://localhost/".into(), ..HttpDefinition::default() };
+            StepDefinition { id: method.into(), kind: Some(Kind::Http(http)), ..StepDefinition::default() }
+        };
+        let plan = quorus_engine::plan(&Definition { name: "w".into(), steps: vec![call("get"), call("post")], ..Definition::default() });
+        let head = RunHead { status: RunStatus::Failed, ..RunHead::default() };
+        let mut run = LoadedRun { info: Default::default(), head, steps: Default::default(), signals: Default::default() };
+        for id in ["get", "post"] {
+            run.steps.insert(id.into(), Box::new(StepState { status: StepStatus::Failed, in_doubt: true, ..StepState::default() }));
+        }
+        assert_eq!(undone(&plan.unwrap(), &run), ["post"]);
     }
 }

@@ -209,7 +209,8 @@ impl<'d> Compiler<'d> {
             return;
         }
         let message = "`self.output` is null unless the step succeeded, and a compensation runs also when that is in doubt";
-        let hint = "guard it: `has(self.output.x) ? self.output.x : null`, or give the compensation an `if`";
+        let hint = "read the old state in an earlier step, and use that step's output here. Or guard it: \
+                    `has(self.output.x) ? self.output.x : null`. An `if` of the compensation also does, but leaves a failed step's effects";
         self.problems.push(Problem::error(path, "unguarded-output", message).at(offset).with_hint(hint));
     }
 
