@@ -157,6 +157,7 @@ where
         term::print_as(globals, || after.as_ref().map_or_else(|| json!({"run_id": id}), render::value), line)?;
         if let Some(run) = after.as_ref().filter(|_| verb.repairs) {
             parent::tell(client, globals, run).await;
+            super::migrate::tell_of_newer_version(client, globals, run).await;
         }
     }
     Ok(())

@@ -122,6 +122,18 @@ impl Migrations {
     }
 }
 
+/// Says that a repaired run does not use the latest version of its workflow.
+pub(super) async fn tell_of_newer_version(client: &Client, globals: &Globals, run: &v1::Run) {
+    let request = v1::GetWorkflowRequest { namespace: run.namespace.clone(), name: run.workflow.clone(), version: 0 };
+    // The repair was carried out, so it is no error if the workflow can't be read.
+    if !globals.quiet
+        && let Ok(latest) = client.get_workflow(request).await
+        && let Some(text) = quorus_spec::text::newer_version(run, latest.version)
+    {
+        term::remark(globals, &text);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

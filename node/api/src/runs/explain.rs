@@ -17,7 +17,7 @@ use quorus_node_state::{
 };
 use quorus_proto::v1;
 use quorus_raft::GroupId;
-use quorus_spec::text::{named, namespace_option, plural, shell_word};
+use quorus_spec::text::{named, namespace_option, newer_version, plural, shell_word};
 use tonic::Status;
 
 use super::measured;
@@ -60,6 +60,10 @@ pub(crate) fn explain(
                 reasons.push(with_reason(what, &held.reason));
             }
             reasons.extend(of_run(context, &run, &name)?);
+        }
+        if matches!(run.head.status, RunStatus::Failed | RunStatus::NeedsAttention) {
+            let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
+            reasons.extend(latest.and_then(|latest| newer_version(&summary, latest.version)));
         }
         Ok::<_, Status>(reasons)
     })?;

@@ -145,6 +145,16 @@ pub fn not_undone(run: &Run) -> String {
     run.undone.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
+/// Says that the repair of a run does not use the latest version of its workflow. `None` if it does.
+pub fn newer_version(run: &Run, latest: u64) -> Option<String> {
+    let remedy = match run.ended_at {
+        Some(_) => "a new run uses".to_owned(),
+        None => format!("`quorus runs migrate {}{}` moves it to", shell_word(&run.run_id), namespace_option(&run.namespace)),
+    };
+    let own = run.workflow_version;
+    (latest > own).then(|| format!("the run keeps version {own} of its workflow, also in a retry; {remedy} version {latest}"))
+}
+
 /// A payload as one line, cut to `max` characters.
 pub fn payload(payload: &Payload, max: usize) -> String {
     if payload.encoding == REFERENCE_ENCODING {
@@ -210,5 +220,13 @@ mod tests {
         assert_eq!(payload(&json, 100), "{ \"a\": 1, \"b\": 2}");
         assert_eq!(payload(&json, 8), "{ \"a\": …");
         assert_eq!(payload(&Payload { data: "xyz".into(), encoding: "aes".to_owned() }, 9), "(3 bytes of aes)");
+    }
+
+    #[test]
+    fn only_a_run_that_has_not_ended_can_move_to_a_newer_version() {
+        let run = Run { run_id: "r".into(), namespace: "shop".into(), workflow_version: 1, ..Run::default() };
+        assert_eq!(newer_version(&run, 1), None);
+        assert!(newer_version(&run, 2).unwrap().ends_with("`quorus runs migrate r -n shop` moves it to version 2"));
+        assert!(newer_version(&Run { ended_at: Some(Timestamp::default()), ..run }, 2).unwrap().ends_with("a new run uses version 2"));
     }
 }
