@@ -3,6 +3,7 @@
 use std::{
     fs::{File, OpenOptions},
     io::Write as _,
+    net::SocketAddr,
     process::{ExitStatus, Stdio},
 };
 
@@ -132,8 +133,27 @@ pub(super) fn terminate(child: &Child) {
 fn defaults(flags: &[String]) -> Vec<&'static str> {
     const DEFAULTS: [[&str; 2]; 3] =
         [["--http-allow-private", "127.0.0.0/8,::1/128"], ["--unverified-approvals", "allow"], ["--console", "write"]];
-    let is_given = |name: &str| flags.iter().any(|flag| flag == name || flag.strip_prefix(name).is_some_and(|rest| rest.starts_with('=')));
-    DEFAULTS.into_iter().filter(|[name, _]| !is_given(name)).flatten().collect()
+    DEFAULTS.into_iter().filter(|[name, _]| !is_given(flags, name)).flatten().collect()
+}
+
+/// Refuses addresses at which this process would not find a node that it expects at `grpc` and `http`. The same port on
+/// all interfaces is fine.
+pub(super) fn check_addresses(flags: &[String], grpc: SocketAddr, http: SocketAddr) -> anyhow::Result<()> {
+    let words: Vec<&str> = flags.iter().flat_map(|flag| flag.splitn(2, '=')).collect();
+    for (name, own, expected) in [("--listen", "--port", grpc), ("--http-listen", "--http-port", http)] {
+        // The last one counts. The node itself refuses a value that is no address.
+        let given = words.windows(2).rev().find(|pair| pair[0] == name).and_then(|pair| pair[1].parse::<SocketAddr>().ok());
+        if let Some(given) = given.filter(|given| *given != expected && !(given.ip().is_unspecified() && given.port() == expected.port())) {
+            anyhow::bail!(
+                "with `{name} {given}`, the node would not be found at {expected}; choose the port with `{own} PORT`, before the `--`"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn is_given(flags: &[String], name: &str) -> bool {
+    flags.iter().any(|flag| flag.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('=')))
 }
 
 #[cfg(test)]
@@ -148,5 +168,17 @@ mod tests {
         assert_eq!(with(&["--unverified-approvals=refuse"]), [["--http-allow-private", "127.0.0.0/8,::1/128"], console].concat());
         assert_eq!(with(&["--unverified-approvals", "refuse", "--http-allow-private", "10.0.0.0/8"]), console);
         assert_eq!(with(&["--unverified-approvals", "refuse", "--http-allow-private", "10.0.0.0/8", "--console", "off"]), [""; 0]);
+    }
+
+    #[test]
+    fn a_flag_that_would_hide_the_node_is_refused_with_its_remedy() {
+        let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
+        let checked = |flags: &str| {
+            let flags: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+            check_addresses(&flags, at(7401), at(7501)).map_err(|error| error.to_string())
+        };
+        assert!(checked("--listen 127.0.0.1:27021").unwrap_err().contains("`--port PORT`"));
+        assert!(checked("--http-listen=0.0.0.0:1").unwrap_err().contains("`--http-port PORT`"));
+        assert_eq!(checked("--shards=2 --listen 0.0.0.0:7401 --http-listen=127.0.0.1:7501"), Ok(()));
     }
 }

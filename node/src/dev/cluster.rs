@@ -42,6 +42,9 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Runs a cluster until the user stops it.
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let layout = Layout::new(&options)?;
+    for node in &layout.nodes {
+        child::check_addresses(&options.flags, node.grpc, node.http)?;
+    }
     let signals = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let (exits, exited) = mpsc::unbounded_channel();
     let stop = Stop::default();

@@ -42,7 +42,8 @@ impl Local {
         let log = tempfile::tempfile().map_err(|error| Failure::error(format!("can't make a temporary file: {error}")))?;
         let mut local = Self { endpoint: String::new(), console: String::new(), children: Vec::new(), log };
         let mut node = local.command(&programs::beside(NODE), args)?;
-        node.args(["dev", "--attached", "--port", "0", "--http-port", "0", "--", "--shards", "1", "--log-level", "warn"]);
+        node.args(["dev", "--attached", "--port", &args.port.to_string(), "--http-port", &args.http_port.to_string()]);
+        node.args(["--", "--shards", "1", "--log-level", "warn"]);
         // With these variables, the node would send traces to the user's collector.
         node.env_remove("OTEL_EXPORTER_OTLP_ENDPOINT").env_remove("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
         let mut node = node.args(&args.node_flags).stdout(Stdio::piped()).spawn().map_err(|error| not_started(&error))?;

@@ -73,6 +73,12 @@ pub(crate) struct Args {
     /// Folder with a file for each secret; `QUORUS_SECRET_<NAME>` in the environment comes first
     #[arg(long, env = "QUORUS_SECRETS_DIR", value_name = "DIR", hide_env_values = true)]
     secrets_dir: Option<PathBuf>,
+    /// Port of the node's API [default: a free one]
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
+    port: u16,
+    /// Port of the web console [default: a free one]
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
+    http_port: u16,
     /// Flags for the node, as for `quorusd serve`
     #[arg(last = true, value_name = "SERVE FLAGS")]
     node_flags: Vec<String>,
