@@ -3,9 +3,13 @@
 use std::path::Path;
 
 use quorus_client::{Client, Error, exit_code, v1};
+use serde_json::Value;
 
 use super::{
+    args::Globals,
+    escape,
     failure::Failure,
+    term,
     text::{namespace_option, shell_word},
 };
 
@@ -58,6 +62,32 @@ pub(crate) async fn of_workflow(client: &Client, workflow: &str, error: Error) -
     }
 }
 
+/// Warns of keys in the input of a run that are probably misspelt. The schema allows them, so the run has begun without
+/// the values that were meant.
+pub(crate) async fn check_input(client: &Client, globals: &Globals, run: &v1::Run, input: Option<&v1::Payload>) {
+    let input = input.and_then(|input| serde_json::from_slice::<Value>(&input.data).ok());
+    let Some(input) = input.filter(|input| input.is_object() && !globals.quiet) else { return };
+    let request = v1::GetWorkflowRequest { namespace: run.namespace.clone(), name: run.workflow.clone(), version: run.workflow_version };
+    // A person who may start a workflow may not be allowed to read it.
+    let version = client.get_workflow(request).await.unwrap_or_default();
+    let schema = version.workflow.and_then(|workflow| serde_json::from_str::<Value>(&workflow.spec?.input_schema?.json).ok());
+    for warning in misspelt("input", &schema.unwrap_or_default(), &input) {
+        term::remark(globals, &escape::first_line(&warning));
+    }
+}
+
+fn misspelt(path: &str, schema: &Value, value: &Value) -> Vec<String> {
+    let (Some(listed), Some(given)) = (schema["properties"].as_object(), value.as_object()) else { return Vec::new() };
+    let of_member = |(key, value): (&String, &Value)| match listed.get(key) {
+        Some(schema) => misspelt(&format!("{path}.{key}"), schema, value),
+        None => {
+            let meant = nearest(key, listed.keys().filter(|name| !given.contains_key(*name)).map(String::as_str));
+            Vec::from_iter(meant.map(|meant| format!("warning: `input_schema` does not list `{path}.{key}`; did you mean `{meant}`?")))
+        }
+    };
+    given.iter().flat_map(of_member).collect()
+}
+
 /// True if the text looks like the name of a YAML or JSON file, or if a file with this name exists.
 pub(crate) fn is_file(text: &str) -> bool {
     let path = Path::new(text);
@@ -80,5 +110,14 @@ mod tests {
     #[test]
     fn files_are_known_by_their_ending() {
         assert!(is_file("nowhere/release.YAML") && is_file("in.json") && !is_file("release"));
+    }
+
+    #[test]
+    fn a_key_of_the_input_that_is_close_to_a_missing_one_is_told() {
+        use serde_json::json;
+        let schema = json!({"properties": {"host": {}, "disk": {"properties": {"threshold": {}}}}});
+        let input = json!({"host": "a", "hosts": [], "ticket": 7, "disk": {"treshold": 80}});
+        let told = ["warning: `input_schema` does not list `input.disk.treshold`; did you mean `threshold`?"];
+        assert_eq!(misspelt("input", &schema, &input), told);
     }
 }

@@ -114,13 +114,14 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
             "warning: the input has none of the fields that are to be encrypted, so all of it can be read in the cluster",
         );
     }
-    let (workflow, request_id) = (request.workflow.clone(), request.request_id.clone());
+    let (workflow, request_id, input) = (request.workflow.clone(), request.request_id.clone(), request.input.clone());
     let answer = match client.start_run(request).await {
         Ok(answer) => answer,
         Err(error) if error.reason() == "WORKFLOW_NOT_FOUND" => return Err(names::of_workflow(&client, &workflow, error).await),
         Err(error) => return Err(repeat::unclear(error, "--request-id", &request_id)),
     };
     let run = answer.run.unwrap_or_default();
+    names::check_input(&client, globals, &run, input.as_ref()).await;
     let what = if answer.existing { "was there already" } else { "started" };
     let Some(show) = show else {
         let line = || if globals.quiet { format!("{}\n", run.run_id) } else { format!("run {} of {} {what}\n", run.run_id, run.workflow) };

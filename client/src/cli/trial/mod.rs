@@ -27,7 +27,7 @@ use super::{
     args::{Globals, key_value, labels},
     client,
     failure::{Failure, INTERRUPTED},
-    lifecycle, source, term,
+    lifecycle, names, source, term,
     text::span,
     watch::{self, Show},
 };
@@ -134,7 +134,9 @@ async fn execute(setup: &Setup, request: v1::StartRunRequest, answers: &mut Answ
         resource.apply(&client, false).await.map_err(|failure| failure.within(resource.source()))?;
     }
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let input = request.input.clone();
     let run = client.start_run(request).await?.run.unwrap_or_default();
+    names::check_input(&client, globals, &run, input.as_ref()).await;
     let timeout = globals.timeout.unwrap_or(Duration::MAX);
     let shown = async {
         let ended = tokio::time::timeout(timeout, show(&client, &run, answers, globals)).await;
