@@ -2,6 +2,7 @@
 
 use anstyle::AnsiColor;
 use quorus_client::v1::{Expect, Firing, FiringStatus, ScheduleState, ScheduleTime};
+use quorus_engine::Zone;
 
 use super::{
     table,
@@ -68,7 +69,7 @@ pub(crate) fn schedule(state: &ScheduleState) -> String {
         text.push_str(&format!("\nNext:\n{}", times(&state.next)));
     }
     if !state.recent.is_empty() {
-        text.push_str(&format!("\nLatest firings:\n{}", firings(&state.recent)));
+        text.push_str(&format!("\nLatest firings:\n{}", firings(&state.recent, &spec.time_zone)));
     }
     text
 }
@@ -82,16 +83,25 @@ pub(crate) fn times(times: &[ScheduleTime]) -> String {
     table::table(["LOCAL TIME", "UTC", "IN"], times.iter().map(row))
 }
 
-pub(crate) fn firings(firings: &[Firing]) -> String {
+/// `zone` is the time zone of the schedule.
+pub(crate) fn firings(firings: &[Firing], zone: &str) -> String {
     let row = |firing: &Firing| {
         let until = firing.skipped_until.as_ref().map(|until| format!(" to {}", time(Some(until)))).unwrap_or_default();
         let delay = between(firing.due_at.as_ref(), firing.started_at.as_ref()).map_or_else(|| "-".to_owned(), span);
         let cause = lower(firing.cause().as_str_name(), "FIRING_CAUSE_");
         let run = if firing.run_id.is_empty() { "-".to_owned() } else { firing.run_id.clone() };
-        let at = format!("{}{until}", time(firing.scheduled_at.as_ref()));
+        let at = format!("{}{}{until}", time(firing.scheduled_at.as_ref()), local(firing, zone).unwrap_or_default());
         [firing.number.to_string(), at, cause, status(firing), delay, run, cut(&firing_reason(firing), 80)]
     };
     table::table(["NO", "TIME", "CAUSE", "STATUS", "DELAY", "RUN", "WHY"], firings.iter().map(row))
+}
+
+/// The time of a firing in a zone, in brackets. `None` if the zone has UTC at that time.
+fn local(firing: &Firing, zone: &str) -> Option<String> {
+    let seconds = firing.scheduled_at?.seconds;
+    let offset = Zone::find(zone)?.period(seconds).offset;
+    let local = time(Some(&prost_types::Timestamp { seconds: seconds + offset, nanos: 0 }));
+    (offset != 0).then(|| format!(" ({} local)", local.trim_end_matches('Z')))
 }
 
 fn status(firing: &Firing) -> String {
@@ -119,4 +129,16 @@ fn timing(state: &ScheduleState) -> String {
 fn workflow(state: &ScheduleState) -> String {
     let run = state.schedule.as_ref().and_then(|schedule| schedule.spec.as_ref()).and_then(|spec| spec.run.clone()).unwrap_or_default();
     if run.workflow_version == 0 { run.workflow } else { format!("{} v{}", run.workflow, run.workflow_version) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_firing_also_has_the_time_of_its_zone() {
+        let firing = [Firing { scheduled_at: "2026-12-22T15:30:00Z".parse().ok(), ..Firing::default() }];
+        assert!(firings(&firing, "Asia/Tokyo").contains("2026-12-22 15:30:00Z (2026-12-23 00:30:00 local)"));
+        assert!(!firings(&firing, "").contains("local"));
+    }
 }

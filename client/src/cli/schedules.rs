@@ -9,12 +9,16 @@ use serde_json::{Value, json};
 
 use super::{
     args::{Format, Globals, duration, json_text, key_value, labels},
-    client,
+    client, escape,
     failure::Failure,
     render, resource, schedule_view as view, term,
+    text::firing_reason,
 };
 
 const KIND: &str = "Schedule";
+
+/// How long `trigger` waits to learn whether the run was started.
+const START_PATIENCE: std::time::Duration = std::time::Duration::from_secs(3);
 
 const APPLY_EXAMPLE: &str = "\
 Example of a definition:
@@ -26,7 +30,7 @@ Example of a definition:
     time_zone: Europe/Berlin
     overlap: skip              # skip, buffer_one, allow, cancel_other, terminate_other
     catch_up_window: 1h
-    run: {workflow: report, input: {day: \"${schedule.scheduled_at}\"}}";
+    run: {workflow: report, input: {time: \"${schedule.scheduled_at}\"}}";
 
 const CREATE_EXAMPLES: &str = "\
 Examples:
@@ -318,13 +322,33 @@ fn warn(globals: &Globals, state: &v1::ScheduleState) {
 
 async fn trigger(globals: &Globals, name: String, overlap: Option<Overlap>) -> Result<(), Failure> {
     let request = v1::TriggerScheduleRequest { name: name.clone(), overlap: policy(overlap).into(), ..Default::default() };
-    let firing = client::connect(globals)?.trigger_schedule(request).await?;
-    term::print_as(globals, || render::value(&firing), || format!("schedule {name} fires, run {}\n", firing.run_id))
+    let client = client::connect(globals)?;
+    let firing = client.trigger_schedule(request).await?;
+    term::print_as(globals, || render::value(&firing), || format!("schedule {name} fires, run {}\n", firing.run_id))?;
+    if let Ok(Some(firing)) = tokio::time::timeout(START_PATIENCE, decided(&client, &name, firing.number)).await
+        && matches!(firing.status(), v1::FiringStatus::Failed | v1::FiringStatus::Skipped)
+    {
+        term::remark(globals, &escape::first_line(&format!("warning: the run was not started: {}", firing_reason(&firing))));
+    }
+    Ok(())
+}
+
+/// Waits until a firing is no longer starting its run. `None` if the firings can't be read.
+async fn decided(client: &Client, name: &str, number: u64) -> Option<v1::Firing> {
+    loop {
+        let page = client.list_firings(v1::ListFiringsRequest { name: name.to_owned(), ..Default::default() }).await.ok()?;
+        match page.firings.into_iter().find(|firing| firing.number == number) {
+            Some(firing) if firing.status() != v1::FiringStatus::Starting => return Some(firing),
+            _ => tokio::time::sleep(START_PATIENCE / 30).await,
+        }
+    }
 }
 
 async fn firings(globals: &Globals, name: String, status: &[Status], limit: usize) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let statuses = status.iter().map(|status| firing_status(*status).into()).collect();
+    let schedule = client.get_schedule(v1::GetScheduleRequest { name: name.clone(), ..Default::default() }).await?.schedule;
+    let zone = schedule.and_then(|schedule| schedule.spec).unwrap_or_default().time_zone;
     let mut firings =
         read_firings(&client, v1::ListFiringsRequest { name, statuses, ..Default::default() }, limit.saturating_add(1)).await?;
     if firings.len() > limit {
@@ -332,7 +356,7 @@ async fn firings(globals: &Globals, name: String, status: &[Status], limit: usiz
         term::remark(globals, &format!("only the latest {limit} are shown; --limit shows more"));
     }
     let value = || json!({"firings": firings.iter().map(render::value).collect::<Vec<_>>()});
-    term::print_as(globals, value, || view::firings(&firings))
+    term::print_as(globals, value, || view::firings(&firings, &zone))
 }
 
 async fn read_firings(client: &Client, mut request: v1::ListFiringsRequest, limit: usize) -> Result<Vec<v1::Firing>, Failure> {

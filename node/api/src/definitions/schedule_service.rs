@@ -5,16 +5,17 @@ use futures::FutureExt;
 use quorus_engine::{FormulaTemplate, Timestamp};
 use quorus_node_automation::schedules::{
     backfill, decide,
-    firing::owned,
+    firing::{self, owned},
     replace::settle,
     view::{NEXT_DEFAULT, NEXT_MAX, local_times, view, view_of_firing, without_ended_runs},
 };
 use quorus_node_request::{
     definitions::{resource, schedule, schedule::Definition},
-    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits},
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
 use quorus_node_service::{
     LeaderCall,
+    change::schemas::check_input,
     system::change::{check_extension, named, propose, propose_at, refused},
     version_of,
 };
@@ -388,9 +389,20 @@ impl Api {
         let run = &definition.run;
         let mut problems = Vec::new();
         let known = version_of(&self.context, &key.namespace, &run.workflow, run.workflow_version).await;
-        if known.is_err_and(|status| status.code() == Code::NotFound) {
+        if known.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
             let message = format!("workflow `{}` is not applied yet; firings fail until it is", run.workflow);
             problems.push(quorus_spec::Problem::error("spec.run.workflow", "unknown-workflow", message));
+        }
+        if let Ok(version) = known {
+            let plan = self.context.plans.compile(&version.digest, version.workflow.clone()).map_err(|error| errors::internal(&error))?;
+            let now = log::Firing { scheduled_at: Some(to_proto::time(self.context.clock.now())), ..log::Firing::default() };
+            let checked = firing::input(key, definition, &now).and_then(|input| {
+                check_input(&plan, input.map(from_proto::payload).as_ref()).map_err(|status| status.message().to_owned())
+            });
+            if let Err(why) = checked {
+                let message = format!("workflow `{}` can't be started with this input, so firings fail: {why}", run.workflow);
+                problems.push(quorus_spec::Problem::error("spec.run.input", "unfit-input", message));
+            }
         }
         let book = self.context.system.resources();
         for (index, name) in definition.not_on.iter().enumerate().filter(|(_, name)| !book.calendars.contains_key(*name)) {

@@ -170,7 +170,7 @@ fn expected_by(definition: &Definition, firing: &Firing) -> Option<quorus_engine
 }
 
 /// The input of a firing's run. `None` if the schedule has none.
-pub(crate) fn input(key: &ScheduleKey, definition: &Definition, firing: &Firing) -> Result<Option<v1::Payload>, String> {
+pub fn input(key: &ScheduleKey, definition: &Definition, firing: &Firing) -> Result<Option<v1::Payload>, String> {
     let Some(template) = &definition.input else { return Ok(None) };
     let nominal = quorus_engine::Timestamp(firing.scheduled_at.as_ref().map_or(0, millis));
     let cause = match firing.cause() {

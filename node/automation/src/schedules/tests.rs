@@ -374,8 +374,10 @@ fn mistakes_are_named_with_their_places() {
     assert_eq!(mistakes("at: tomorrow"), [("spec.at".into(), "bad-time")]);
     assert_eq!(mistakes("every: 1m, catch_up_window: 1s, jitter: 25h").len(), 2);
     assert_eq!(mistakes("every: 1m, time_zone: Europe/Berlin"), [("spec.time_zone".into(), "unused-field")]);
-    let hint = schedule::compile(&read("cron: '* * * * *', time_zone: Europe/Berln")).unwrap_err().remove(0).hint;
-    assert_eq!(hint.as_deref(), Some("did you mean `Europe/Berlin`?"));
+    for zone in ["Europe/Berln", "Berlin", "berln"] {
+        let hint = schedule::compile(&read(&format!("cron: '* * * * *', time_zone: {zone}"))).unwrap_err().remove(0).hint;
+        assert_eq!(hint.as_deref(), Some("did you mean `Europe/Berlin`?"), "{zone}");
+    }
 }
 
 #[test]

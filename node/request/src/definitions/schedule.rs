@@ -255,8 +255,12 @@ impl Compiler {
     fn zone(&mut self, name: &str) -> Option<Arc<Zone>> {
         let zone = Zone::find(if name.is_empty() { "UTC" } else { name });
         if zone.is_none() {
-            let distance = |known: &str| strsim::osa_distance(&known.to_lowercase(), &name.to_lowercase());
-            let nearest = Zone::names().map(|known| (distance(known), known)).min().filter(|(distance, _)| *distance <= 4);
+            let given = name.to_lowercase().replace(' ', "_");
+            let to = |known: &str| strsim::osa_distance(&known.to_lowercase(), &given);
+            // People often write only the city.
+            let distance = |known: &str| to(known).min(to(known.rsplit('/').next().unwrap_or(known)));
+            let allowed = (given.len() / 3).min(4);
+            let nearest = Zone::names().map(|known| (distance(known), known)).min().filter(|(distance, _)| *distance <= allowed);
             let hint = match nearest {
                 Some((_, name)) => format!("did you mean `{name}`?"),
                 None => "write an IANA name such as `Europe/Berlin` or `America/New_York`".to_owned(),
