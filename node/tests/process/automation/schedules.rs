@@ -209,6 +209,12 @@ async fn a_backfill_fires_once_and_refusals_have_their_reasons() {
         (firings.first()?.reason == "WORKFLOW_NOT_FOUND").then_some(())
     })
     .await;
+    // An input that the workflow refuses is told at once.
+    apply(&client, &QUICK.replace("quick", "picky").replace("spec: {", "spec: {input_schema: {type: object, required: [at]}, ")).await;
+    let request =
+        v1::ApplyScheduleRequest { schedule: Some(schedule(&text.replace("nothing", "picky"))), dry_run: true, ..Default::default() };
+    let warnings = client.apply_schedule(request).await.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.code == "unfit-input"), "{warnings:?}");
     // A workflow that a schedule starts can't be deleted.
     let request = v1::DeleteWorkflowRequest { name: "quick".to_owned(), ..Default::default() };
     let refused = client.delete_workflow(request).await.unwrap_err();

@@ -183,6 +183,33 @@ async fn a_conflict_is_a_refusal_unless_an_attempt_before_is_in_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn why_tells_what_a_gate_measures_what_a_call_got_and_that_there_is_a_newer_version() {
+    let port = Stub::default().start().await;
+    let cluster = Cluster::start_with(1, &[ALLOWED]).await;
+    let client = cluster.client();
+    let call = format!("url: 'http://127.0.0.1:{port}/gate', allow_private: true");
+    let steps = format!(
+        "    - {{id: least, set: 1}}\n    \
+         - {{id: calm, needs: [least], gate: {{http: {{{call}, value: response.body.open}}, condition: 'value >= steps.least.output'}}}}\n"
+    );
+    let revision = apply(&client, &workflow("gated", &steps)).await;
+    start(&client, "gated", "gated", revision).await;
+    let steps = format!("    - {{id: call, http: {{{call}, expect: [201]}}}}\n");
+    let revision = apply(&client, &workflow("calls", &steps)).await;
+    start(&client, "calls", "calls", revision).await;
+    end(&client, "calls").await;
+    apply(&client, &workflow("calls", &steps.replace("[201]", "[200]"))).await;
+
+    let why = async |run: &str| client.explain_run(v1::ExplainRunRequest { run_id: run.into(), ..Default::default() }).await.unwrap();
+    let reasons = why("calls").await.run_reasons.join("\n");
+    assert!(reasons.contains(r#"step call got the answer: {"open":0}"#) && reasons.contains("a new run uses version 2"), "{reasons}");
+    eventually("the measurement is shown", || async {
+        why("gated").await.waiting.iter().any(|step| step.reason.ends_with("last measured: value = 0")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_gate_outlives_the_nodes_that_watch_it() {
     let stub = Stub::default();
     let port = stub.start().await;
