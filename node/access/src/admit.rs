@@ -2,7 +2,7 @@
 //!
 //! To find the namespace of a request, the whole request is read here. Its service would read all of it anyway.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD as BASE64};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use quorus_node_request::{
 };
 use quorus_proto::peer;
 use tonic::{
-    Status,
+    Code, Status,
     body::Body,
     codegen::http::{HeaderMap, HeaderValue, Request},
 };
@@ -63,8 +63,20 @@ impl Access {
     /// Decides whether a request is allowed.
     ///
     /// # Errors
-    /// If the request is refused.
-    pub async fn admit(&self, mut request: Request<Body>) -> Result<Admitted, Refused> {
+    /// If the request is refused. UNAVAILABLE if this node can't judge the credential yet.
+    pub async fn admit(&self, request: Request<Body>) -> Result<Admitted, Refused> {
+        // A worker ends if its key is refused, so it must be sent to another node instead.
+        let is_in_doubt = request.headers().contains_key("authorization") && self.lacks_rules();
+        self.judge(request).await.map_err(|refused| match refused.status.code() {
+            Code::Unauthenticated | Code::PermissionDenied if is_in_doubt => {
+                let message = "this node has not received the access rules of the cluster yet; try again, or ask another node";
+                errors::retry_later(Code::Unavailable, errors::reason::NO_LEADER, message, Duration::from_millis(200)).into()
+            }
+            _ => refused,
+        })
+    }
+
+    async fn judge(&self, mut request: Request<Body>) -> Result<Admitted, Refused> {
         let method = request.uri().path().trim_start_matches('/').to_owned();
         let needs = methods::needs_of(&method).ok_or_else(|| Status::unimplemented("there is no such method"))?;
         let peer = request.extensions().get::<ConnectedPeer>().cloned().unwrap_or_default();

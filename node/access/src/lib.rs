@@ -47,6 +47,7 @@ use quorus_node_base::{
     trust::{Security, Trust},
 };
 use quorus_node_state::system::{AccessBook, SystemStore};
+use quorus_raft::NodeId;
 
 pub use self::{
     admit::{Admitted, Refused},
@@ -68,6 +69,8 @@ use self::{issuer_keys::IssuerKeys, rules::Rules};
 #[derive(Clone)]
 pub struct Access {
     inner: Arc<Inner>,
+    /// The number of this node, if it was given.
+    node: Option<NodeId>,
 }
 
 struct Inner {
@@ -86,7 +89,18 @@ impl Access {
     pub fn new(system: SystemStore, clock: Arc<dyn Clock>, data_dir: PathBuf, trust: Trust) -> Self {
         let book = system.access();
         let rules = Mutex::new((book.clone(), Arc::new(Rules::new(book))));
-        Self { inner: Arc::new(Inner { system, clock, data_dir, trust, keys: Arc::default(), rules }) }
+        Self { inner: Arc::new(Inner { system, clock, data_dir, trust, keys: Arc::default(), rules }), node: None }
+    }
+
+    /// Gives the number of this node. Until group 0 lists it here, the rules count as incomplete.
+    #[must_use]
+    pub fn on_node(self, node: NodeId) -> Self {
+        Self { node: Some(node), ..self }
+    }
+
+    /// True while this node has not received the record of its own joining, and so may lack older keys and grants, too.
+    fn lacks_rules(&self) -> bool {
+        self.node.is_some_and(|node| self.inner.system.cluster().is_none_or(|cluster| !cluster.nodes.contains_key(&node)))
     }
 
     /// True if the access rules apply to everybody who calls this node: the cluster is in the mode `secure`.

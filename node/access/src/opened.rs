@@ -229,6 +229,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_node_that_has_just_joined_does_not_call_a_key_unknown() {
+        let mut group = Group::new();
+        group.become_secure();
+        let joining = group.access.clone().on_node(4);
+        for (access, key, code) in [
+            (&joining, Some(KEY), tonic::Code::Unavailable),
+            (&joining, None, tonic::Code::Unauthenticated),
+            (&group.access, Some(KEY), tonic::Code::Unauthenticated),
+        ] {
+            let refused = access.admit(request(WORK, Body::empty(), true, key)).await.err();
+            assert_eq!(refused.map(|refused| refused.status.code()), Some(code), "{key:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn a_stream_of_an_open_cluster_ends_when_that_becomes_secure() {
         for (method, role, encrypted, key, reason) in [
             (WORK, "worker", false, Some(KEY), reason::TLS_REQUIRED),
