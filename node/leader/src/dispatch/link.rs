@@ -5,7 +5,10 @@
 //! quorum, and the node still leads the shard after it ([`LedShard::confirmed`]). Run actors follow the same rule for
 //! their answers.
 
-use std::{collections::BTreeSet, pin::pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -121,31 +124,39 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         let names = renewed.iter().map(LeaseName::encode).collect();
         link.send(renewed_leases(renew.session, renew.heartbeat_id, names, Vec::new())).ok();
     }
-    for name in unknown {
-        let Some(led) = dispatcher.shards().get(name.shard) else { continue };
-        let (dispatcher, link) = (dispatcher.clone(), link.clone());
+    // One answer for each shard. A worker looks at all leases of the heartbeat for each answer that it gets.
+    let mut by_shard = BTreeMap::<u32, Vec<LeaseName>>::new();
+    unknown.into_iter().for_each(|name| by_shard.entry(name.shard).or_default().push(name));
+    for (shard, names) in by_shard {
+        let Some(led) = dispatcher.shards().get(shard) else { continue };
+        let (dispatcher, link, with_checkpoint) = (dispatcher.clone(), link.clone(), with_checkpoint.clone());
         let (session, heartbeat) = (renew.session, renew.heartbeat_id);
-        let had_checkpoint = with_checkpoint.contains(&name.encode());
         tokio::spawn(async move {
             if !led.confirmed().await {
                 return;
             }
-            let (renewed, lost) = dispatcher.renew(key, std::slice::from_ref(&name));
-            if let Some(answer) = second_answer(session, heartbeat, had_checkpoint, &renewed, &lost) {
+            let (renewed, lost) = dispatcher.renew(key, &names);
+            if let Some(answer) = second_answer(session, heartbeat, &with_checkpoint, &renewed, &lost) {
                 link.send(answer).ok();
             }
         });
     }
 }
 
-/// Builds the second answer about a lease that was unknown when its heartbeat arrived. Returns
-/// `None` if the lease is known by now and the heartbeat had a checkpoint: that checkpoint was not
+/// Builds the second answer about leases that were unknown when their heartbeat arrived. It leaves out
+/// a lease that is known by now if the heartbeat had a checkpoint for it: that checkpoint was not
 /// stored, and a renewal would acknowledge it. Without an answer the worker sends the checkpoint
 /// again.
-fn second_answer(session: u64, heartbeat_id: u64, had_checkpoint: bool, renewed: &[LeaseName], lost: &[LeaseName]) -> Option<LinkResponse> {
-    let encode = |names: &[LeaseName]| names.iter().map(LeaseName::encode).collect();
-    let acknowledges = had_checkpoint && !renewed.is_empty();
-    (!acknowledges).then(|| renewed_leases(session, heartbeat_id, encode(renewed), encode(lost)))
+fn second_answer(
+    session: u64,
+    heartbeat_id: u64,
+    with_checkpoint: &BTreeSet<Bytes>,
+    renewed: &[LeaseName],
+    lost: &[LeaseName],
+) -> Option<LinkResponse> {
+    let renewed: Vec<_> = renewed.iter().map(LeaseName::encode).filter(|lease| !with_checkpoint.contains(lease)).collect();
+    let is_empty = renewed.is_empty() && lost.is_empty();
+    (!is_empty).then(|| renewed_leases(session, heartbeat_id, renewed, lost.iter().map(LeaseName::encode).collect()))
 }
 
 /// Reports the usage of an attempt to its run, and does not wait for an answer. If the report is
@@ -230,8 +241,9 @@ mod tests {
         let name =
             LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new("default", "r"), uid: quorus_engine::RunUid(3), attempt };
         let one = std::slice::from_ref(&name);
-        assert!(second_answer(1, 7, true, one, &[]).is_none());
-        assert!(second_answer(1, 7, false, one, &[]).is_some());
-        assert!(second_answer(1, 7, true, &[], one).is_some(), "a lost lease is reported in any case");
+        let (with, without) = (BTreeSet::from([name.encode()]), BTreeSet::new());
+        assert!(second_answer(1, 7, &with, one, &[]).is_none());
+        assert!(second_answer(1, 7, &without, one, &[]).is_some());
+        assert!(second_answer(1, 7, &with, &[], one).is_some(), "a lost lease is reported in any case");
     }
 }

@@ -66,6 +66,13 @@ pub struct WorkerRegistry {
     leaders: BTreeMap<u32, (u64, u64)>,
     demand: BTreeMap<u64, Demands>,
     drained: BTreeSet<String>,
+    /// The outcome that the leader of each shard has acknowledged last.
+    acknowledged: BTreeMap<u32, Acknowledged>,
+}
+
+struct Acknowledged {
+    reported: Instant,
+    at: Instant,
 }
 
 impl WorkerRegistry {
@@ -179,14 +186,20 @@ impl WorkerRegistry {
         }
     }
 
-    /// Reports outcomes again that no leader has acknowledged in time.
+    /// Reports outcomes again that no leader has acknowledged in time, unless their leader is still answering earlier ones.
+    /// Such a leader is busy, and each repetition would make it slower.
     pub fn report_again(&mut self) {
         let now = Instant::now();
+        let waits_its_turn = |lease: &Bytes, reported: Instant| {
+            let last = LeaseName::decode_shard(lease).and_then(|shard| self.acknowledged.get(&shard));
+            last.is_some_and(|last| last.reported <= reported && now < last.at + REPORT_AGAIN)
+        };
         let mut late = Vec::new();
         for (id, session) in &mut self.sessions {
             for (lease, held) in &mut session.held {
                 if let Held::Reported { outcome, at } = held
                     && now >= *at + REPORT_AGAIN
+                    && !waits_its_turn(lease, *at)
                 {
                     *at = now;
                     late.push((*id, lease.clone(), outcome.clone()));
@@ -307,7 +320,11 @@ impl WorkerRegistry {
         let Some(session) = self.sessions.get_mut(&reported.session) else { return Vec::new() };
         let mut lines = vec![(ack.lease.clone(), session.claims.remove(&ack.lease))];
         lines.retain(|(_, lines)| ack.accepted && !lines.is_empty());
-        session.let_go(&ack.lease);
+        if let Some(Held::Reported { at: reported, .. }) = session.let_go(&ack.lease)
+            && let Some(shard) = LeaseName::decode_shard(&ack.lease)
+        {
+            self.acknowledged.insert(shard, Acknowledged { reported, at: Instant::now() });
+        }
         send(&session.worker, work_response::Message::OutcomeAck(ack));
         lines
     }

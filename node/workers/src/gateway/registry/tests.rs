@@ -248,3 +248,29 @@ fn a_worker_neither_ends_nor_keeps_steps_of_namespaces_that_its_key_is_not_for()
         assert_eq!(refused, is_foreign, "{namespace}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn outcomes_are_not_repeated_to_a_leader_that_still_answers_earlier_ones() {
+    let mut world = World::with_leaders(&[1], 9);
+    world.registry.leading(1, peer::Leading { shard: 1, term: 1 });
+    let lease = |uid| {
+        let attempt = quorus_engine::AttemptRef { step: "s".into(), attempt: 1, token: quorus_engine::Token::default() };
+        LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new("default", "r"), uid: quorus_engine::RunUid(uid), attempt }
+            .encode()
+    };
+    for uid in 1..=4 {
+        world.registry.outcome(1, v1::TaskOutcome { lease: lease(uid), ..Default::default() });
+        tokio::time::advance(Duration::from_millis(1)).await;
+    }
+    let mut repeated_after = async |acknowledged: Option<u128>| {
+        tokio::time::advance(REPORT_AGAIN).await;
+        let ack = acknowledged.map(|uid| v1::OutcomeAck { lease: lease(uid), accepted: true, ..Default::default() });
+        world.registry.reported(peer::ReportedOutcome { session: 1, ack });
+        world.told(1);
+        world.registry.report_again();
+        std::iter::from_fn(|| world.leaders.get_mut(&1).unwrap().try_recv().ok()).count()
+    };
+    assert_eq!(repeated_after(Some(1)).await, 0);
+    assert_eq!(repeated_after(Some(3)).await, 1, "the second one was passed over");
+    assert_eq!(repeated_after(None).await, 2, "the leader is silent");
+}
