@@ -8,6 +8,7 @@ use chrono::DateTime;
 use quorus_engine::Timestamp;
 use reqwest::Url;
 
+pub use crate::net::host_port;
 use crate::net::{addresses::Cidr, http_url};
 
 /// Parses a duration such as `30s`, `500ms`, `1h 30m` or `2d`, in whole milliseconds.
@@ -81,16 +82,6 @@ pub fn time(text: &str) -> Result<Option<Timestamp>, String> {
 /// Parses an IP address with a port.
 pub fn socket(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| format!("'{text}' is not an IP address with a port; write for example 0.0.0.0:7401 or [::]:7401"))
-}
-
-/// Checks that a text is a host name or an IP address with a port.
-pub fn host_port(text: &str) -> Result<String, String> {
-    let wrong = || format!("'{text}' is not a host with a port; write for example node-1.example.org:7401");
-    let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
-    let bracketed = host.starts_with('[') && host.ends_with(']') && host.len() > 2;
-    let plain = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
-    let port: u16 = port.parse().map_err(|_| wrong())?;
-    if port > 0 && (bracketed || plain) { Ok(text.to_owned()) } else { Err(wrong()) }
 }
 
 /// Parses hosts with ports that are separated by commas. An empty text is an empty list.

@@ -10,7 +10,6 @@ pub mod http_client;
 pub mod http_url;
 pub mod probe;
 pub mod retry_after;
-pub(crate) mod socket;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +18,19 @@ use quorus_raft::{Net, NodeId};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::trust::{self, Trust};
+
+/// Checks that a text is a host name or an IP address with a port.
+///
+/// # Errors
+/// If it is not. The message has an example.
+pub fn host_port(text: &str) -> Result<String, String> {
+    let wrong = || format!("'{text}' is not a host with a port; write for example node-1.example.org:7401");
+    let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
+    let bracketed = host.starts_with('[') && host.ends_with(']') && host.len() > 2;
+    let plain = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+    let port: u16 = port.parse().map_err(|_| wrong())?;
+    if port > 0 && (bracketed || plain) { Ok(text.to_owned()) } else { Err(wrong()) }
+}
 
 /// The addresses of the nodes: those of this node's own configuration, those that the cluster has recorded, and those that
 /// the nodes have announced. They differ if a node has moved. So if a node does not answer at one address, the next one

@@ -4,7 +4,7 @@ use quorus_proto::peer::{ProbeRequest, ProbeResponse, node_service_client::NodeS
 use quorus_raft::{NodeId, Peers};
 use tonic::Request;
 
-use crate::config::value::host_port;
+use super::host_port;
 
 /// Metadata of a probe: the address where others reach its sender.
 const ADDRESS_METADATA: &str = "quorus-address";

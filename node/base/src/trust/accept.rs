@@ -16,11 +16,8 @@ use rustls::{ServerConfig, pki_types::CertificateDer};
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::Trust;
-use crate::{
-    connection::{ConnectedPeer, Connection, Io, Listen, PeerCertificate, tcp_streams},
-    net::socket::Socket,
-};
+use super::{Trust, socket::Socket};
+use crate::connection::{ConnectedPeer, Connection, Io, Listen, PeerCertificate, tcp_streams};
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 22;

@@ -18,6 +18,7 @@ mod files;
 mod keys;
 mod restored;
 mod roots;
+mod socket;
 mod store;
 mod token;
 

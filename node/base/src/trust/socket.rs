@@ -15,13 +15,13 @@ use tokio::{
 
 /// A TCP connection that belongs to the runtime that has last used it. A plain `TcpStream` only learns of new bytes through
 /// the runtime that has accepted it, and so not while that one is busy.
-pub(crate) struct Socket {
+pub(super) struct Socket {
     stream: TcpStream,
     runtime: Id,
 }
 
 impl Socket {
-    pub(crate) fn new(stream: TcpStream) -> Self {
+    pub(super) fn new(stream: TcpStream) -> Self {
         Self { stream, runtime: Handle::current().id() }
     }
 
