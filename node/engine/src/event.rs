@@ -482,6 +482,8 @@ pub struct RunInfo {
     pub pinned: BTreeMap<String, u64>,
     /// The time by which the run should be done. `None` if the definition has no `expect`.
     pub expected_by: Option<Timestamp>,
+    /// True for a dry run, which executes only steps that change nothing. Since format 4.
+    pub dry_run: bool,
 }
 
 impl RunInfo {

@@ -132,6 +132,7 @@ pub fn run_summary(shard: u32, info: &RunInfo, head: &RunHead) -> v1::Run {
         }),
         expected_by: head.expected_by.map(time),
         late_since: head.late_since.map(time),
+        dry_run: info.dry_run,
         ..v1::Run::default()
     }
 }

@@ -121,6 +121,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         parent: None,
         root_principal: None,
         ancestry: None,
+        dry_run: false,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, start.expected_by),
     };

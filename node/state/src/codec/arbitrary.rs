@@ -208,6 +208,7 @@ pub(crate) fn run_info() -> impl Strategy<Value = RunInfo> {
                 workflow,
                 version,
                 digest,
+                dry_run: uid.is_multiple_of(2),
                 input,
                 labels,
                 principal,

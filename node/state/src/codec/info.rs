@@ -52,6 +52,7 @@ pub fn info_from_proto(proto: log::RunInfo) -> Result<RunInfo, CodecError> {
         ancestry: proto.ancestry.map(ancestry_from_proto).transpose()?.map(Box::new),
         pinned: proto.pinned,
         expected_by: proto.expected_by_ms.map(Timestamp),
+        dry_run: proto.dry_run,
     })
 }
 
@@ -77,6 +78,7 @@ fn without_input(info: &RunInfo) -> log::RunInfo {
         ancestry: info.ancestry.as_deref().map(ancestry_to_proto),
         pinned: info.pinned.clone(),
         expected_by_ms: info.expected_by.map(|time| time.0),
+        dry_run: info.dry_run,
     }
 }
 

@@ -19,6 +19,8 @@ pub struct RunRow {
     pub status: RunStatus,
     /// Labels of the run.
     pub labels: BTreeMap<String, String>,
+    /// True for a dry run.
+    pub dry_run: bool,
     /// When the run started.
     pub started_at: Timestamp,
     /// When the run ended. `None` if it has not.
@@ -109,6 +111,8 @@ pub enum Condition {
     },
     /// The run became late, whether or not it has ended (`true`), or did not (`false`).
     Late(bool),
+    /// The run is a dry run (`true`), or is not (`false`).
+    DryRun(bool),
     /// Compares the version of the run's workflow.
     Version(Comparison, u64),
     /// Compares the time at which the run started.
@@ -165,6 +169,7 @@ impl Condition {
             Self::Status { negated, any } => any.contains(&row.status) != *negated,
             Self::Late(late) => row.late == *late,
             Self::Version(comparison, version) => comparison.holds(row.version, *version),
+            Self::DryRun(dry_run) => row.dry_run == *dry_run,
             Self::Started(comparison, time) => comparison.holds(row.started_at, *time),
             Self::Ended(comparison, time) => row.ended_at.is_some_and(|ended| comparison.holds(ended, *time)),
         }

@@ -7,6 +7,7 @@
 //!            | "status" ("=" | "!=") name { "," name }         running, failed, needs_attention, ...; open, ended
 //!            | "late" ("=" | "!=") ("true" | "false")             was not done when it was expected to be
 //!            | "version" comparison number
+//!            | "dry_run" ("=" | "!=") ("true" | "false")
 //!            | ("started" | "ended") ("<" | "<=" | ">" | ">=") time
 //! value      = word ["*"] | quoted ["*"]                       a star at the end: begins with
 //! time       = duration (that long ago) | date | RFC 3339 | "@" milliseconds since 1970
@@ -27,7 +28,7 @@ const CONDITIONS_MAX: usize = 64;
 const VALUES_MAX: usize = 1_000;
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// All fields, for error messages.
-const FIELDS: [&str; 10] = ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error"];
+const FIELDS: [&str; 11] = ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error", "dry_run"];
 
 /// A mistake in the text of a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -124,6 +125,12 @@ impl Reader<'_> {
                 let word = self.single()?;
                 let version = word.text.parse().map_err(|_| self.error(word.begin, "a version is a whole number"))?;
                 Ok(Condition::Version(comparison, version))
+            }
+            "dry_run" => {
+                let negated = self.equality(comparison, operator_at, "dry_run")?;
+                let word = self.single()?;
+                let dry_run: bool = word.text.parse().map_err(|_| self.error(word.begin, "write dry_run=true or dry_run=false"))?;
+                Ok(Condition::DryRun(dry_run != negated))
             }
             "started" | "ended" => {
                 if matches!(comparison, Comparison::Equal | Comparison::NotEqual) {
@@ -323,6 +330,7 @@ fn example(field: &str) -> &'static str {
         "ended" => "ended<7d",
         "late" => "late=true",
         "parent" => "parent=release-7",
+        "dry_run" => "dry_run=true",
         _ => "error=SchemaConflict",
     }
 }

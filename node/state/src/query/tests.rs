@@ -42,6 +42,7 @@ pub(crate) fn condition() -> impl Strategy<Value = Condition> {
         (any::<bool>(), statuses).prop_map(|(negated, any)| Condition::Status { negated, any }),
         any::<bool>().prop_map(Condition::Late),
         (comparison(), 0u64..4).prop_map(|(comparison, version)| Condition::Version(comparison, version)),
+        any::<bool>().prop_map(Condition::DryRun),
         (order(), time()).prop_map(|(comparison, time)| Condition::Started(comparison, time)),
         (order(), time()).prop_map(|(comparison, time)| Condition::Ended(comparison, time)),
     ]
@@ -59,6 +60,7 @@ pub(crate) fn row() -> impl Strategy<Value = RunRow> {
             version,
             status,
             labels,
+            dry_run: uid.is_multiple_of(3),
             started_at,
             ended_at,
             error_type,
@@ -124,6 +126,7 @@ fn a_text_means_what_it_reads_like() {
     assert!(!RunFilter::all("ns").and(one("status=open,failed")).only_open());
     assert_eq!((one("late=true"), one("late!=true")), (Condition::Late(true), Condition::Late(false)));
     assert_eq!(one("version>=3"), Condition::Version(Comparison::GreaterOrEqual, 3));
+    assert_eq!((one("dry_run=true"), one("dry_run!=true")), (Condition::DryRun(true), Condition::DryRun(false)));
 }
 
 #[test]

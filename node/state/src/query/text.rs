@@ -34,6 +34,7 @@ impl fmt::Display for Condition {
             }
             Self::Late(late) => write!(f, "late={late}"),
             Self::Version(comparison, version) => write!(f, "version{comparison}{version}"),
+            Self::DryRun(dry_run) => write!(f, "dry_run={dry_run}"),
             Self::Started(comparison, time) => write!(f, "started{comparison}{}", absolute(*time)),
             Self::Ended(comparison, time) => write!(f, "ended{comparison}{}", absolute(*time)),
         }

@@ -140,6 +140,7 @@ pub(crate) fn encode(row: &RunRow) -> Bytes {
         ended_at_ms: row.ended_at.map(|time| time.0),
         error_type: row.error_type.clone(),
         parent: row.parent.clone(),
+        dry_run: row.dry_run,
         late: row.late,
     };
     entry.encode_to_vec().into()
@@ -154,6 +155,7 @@ pub fn row_of(info: &RunInfo, head: &RunHead) -> RunRow {
         version: head.migrated.as_ref().map_or(info.version, |migrated| migrated.version),
         status: head.status,
         labels: info.labels.clone(),
+        dry_run: info.dry_run,
         started_at: head.started_at,
         ended_at: head.ended_at,
         error_type: head.failure.as_ref().map(|failure| failure.kind.clone()).unwrap_or_default(),
@@ -335,6 +337,7 @@ fn row(reader: &(impl Reader + ?Sized), group: GroupId, cursor: RunCursor, value
         version: entry.version,
         status: codec::run_status_from_proto(entry.status)?,
         labels: entry.labels,
+        dry_run: entry.dry_run,
         started_at: cursor.started_at,
         ended_at: entry.ended_at_ms.map(Timestamp),
         error_type: entry.error_type,
