@@ -77,15 +77,15 @@ impl<'d> Decider<'_, 'd, '_> {
     fn fire_of_run(&mut self, kind: TimerKind) {
         match kind {
             TimerKind::RunTimeout => {
-                let failure = reserved(failure_type::RUN_TIMEOUT, took_too_long("run", self.draft.run.plan().timeout));
+                let failure = reserved(failure_type::RUN_TIMEOUT, self.took_too_long("run", self.draft.run.plan().timeout));
                 match self.draft.head().status {
                     RunStatus::Queued => self.deny_slot(failure),
                     _ => self.fail_run(failure),
                 }
             }
             TimerKind::CompensationTimeout => {
-                let failure =
-                    reserved(failure_type::COMPENSATION_TIMEOUT, took_too_long("compensation", self.draft.run.plan().compensation_timeout));
+                let message = self.took_too_long("compensation", self.draft.run.plan().compensation_timeout);
+                let failure = reserved(failure_type::COMPENSATION_TIMEOUT, message);
                 self.ask_for_attention(AttentionCause::CompensationTimeout, None, Some(failure));
             }
             TimerKind::SlotTimeout => {
@@ -116,7 +116,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Ends a step that exceeded its timeout, without a retry. An executing attempt loses its
     /// lease.
     fn time_out(&mut self, instance: &Instance<'d>, state: &StepState) {
-        let failure = reserved(failure_type::STEP_TIMEOUT, took_too_long("step", instance.step.timeout));
+        let failure = reserved(failure_type::STEP_TIMEOUT, self.took_too_long("step", instance.step.timeout));
         let failure = Failure { non_retryable: true, ..failure };
         match state.status {
             StepStatus::Leased => {
@@ -133,10 +133,17 @@ impl<'d> Decider<'_, 'd, '_> {
             _ => self.fail_step(instance, failure),
         }
     }
-}
 
-fn took_too_long(what: &str, timeout: Option<Millis>) -> String {
-    format!("the {what} took longer than its timeout{}", timeout.map(|timeout| format!(" of {timeout}")).unwrap_or_default())
+    fn took_too_long(&self, what: &str, planned: Option<Millis>) -> String {
+        let limit = self.limit_in_force(planned).map(|timeout| format!(" of {timeout}"));
+        format!("the {what} took longer than its timeout{}", limit.unwrap_or_default())
+    }
+
+    /// The plan's time limit, if it is surely the one that has passed. After a migration, a deadline may be that of the
+    /// earlier version.
+    pub(super) fn limit_in_force(&self, planned: Option<Millis>) -> Option<Millis> {
+        planned.filter(|_| self.draft.head().migrated.is_none())
+    }
 }
 
 /// True if the step was postponed to the next decision, and so still has to start. A postponed step
