@@ -88,7 +88,7 @@ impl Access {
                 let bearer = shown.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
                 let (_, credential) = bearer.ok_or_else(|| unauthenticated("the credential is not of the form `Bearer ...`"))?;
                 let credential = credential.trim();
-                if credential.starts_with(api_key::PREFIX) { self.by_key(credential)? } else { self.by_token(credential).await? }
+                if credential.starts_with(api_key::PREFIX) { self.by_key(credential).await? } else { self.by_token(credential).await? }
             }
             (None, Some(certificate)) => self.by_certificate(certificate)?,
             (None, None) => Identity::default(),
@@ -106,7 +106,7 @@ impl Access {
         is_there && self.rules().accepts(caller)
     }
 
-    fn by_key(&self, shown: &str) -> Result<Identity, Status> {
+    async fn by_key(&self, shown: &str) -> Result<Identity, Status> {
         let now = self.now();
         if let Some(admin) = local_admin::find(&self.inner.data_dir, shown, now) {
             tracing::warn!(by = %admin.by, key = api_key::id(shown), "a key of a local administrator is used");
@@ -120,9 +120,16 @@ impl Access {
             };
             return Ok(Identity { caller: caller.into(), expires: Some(admin.expires()), ..Identity::default() });
         }
-        let rules = self.rules();
+        let (hash, mut rules) = (api_key::hash(shown), self.rules());
+        if let Some(catch_up) = &self.catch_up
+            && rules.key(&hash).is_none()
+            && api_key::id(shown).is_some_and(|id| !rules.is_revoked(id))
+        {
+            catch_up.wait().await?;
+            rules = self.rules();
+        }
         let unknown = "this cluster does not know the key (it was revoked, or `quorusd trust admin` made it for another node)";
-        let (id, known) = rules.key(&api_key::hash(shown)).ok_or_else(|| unauthenticated(unknown))?;
+        let (id, known) = rules.key(&hash).ok_or_else(|| unauthenticated(unknown))?;
         let expires = Timestamp(known.expires_ms);
         if expires <= now {
             return Err(unauthenticated("the key has expired"));

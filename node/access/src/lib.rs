@@ -13,13 +13,14 @@
 //! - `http_port.rs`: identifies the callers of the HTTP port.
 //! - `rules.rs`: the access rules of group 0, in the form in which requests need them.
 //!
-//! Nothing here asks another node: each decides by its own replica of group 0. [`CheckAccess`] applies the
-//! rules to every gRPC request.
+//! Each node decides by its own replica of group 0. It asks another node only before it refuses an unknown key
+//! (`catch_up.rs`). [`CheckAccess`] applies the rules to every gRPC request.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod admit;
 mod authentication;
+mod catch_up;
 mod decision;
 mod definition;
 mod http_port;
@@ -46,7 +47,7 @@ use quorus_node_base::{
     clock::Clock,
     trust::{Security, Trust},
 };
-use quorus_node_state::system::{AccessBook, SystemStore};
+use quorus_node_state::system::{AccessBook, SystemPort, SystemStore};
 use quorus_raft::NodeId;
 
 pub use self::{
@@ -63,7 +64,7 @@ pub use self::{
     permission::{Permission, ROLES},
     token::{TOKEN_BYTES_MAX, is_token_id},
 };
-use self::{issuer_keys::IssuerKeys, rules::Rules};
+use self::{catch_up::CatchUp, issuer_keys::IssuerKeys, rules::Rules};
 
 /// The access rules of the cluster, as this node knows them. Cheap to clone.
 #[derive(Clone)]
@@ -71,6 +72,7 @@ pub struct Access {
     inner: Arc<Inner>,
     /// The number of this node, if it was given.
     node: Option<NodeId>,
+    catch_up: Option<Arc<CatchUp>>,
 }
 
 struct Inner {
@@ -89,13 +91,19 @@ impl Access {
     pub fn new(system: SystemStore, clock: Arc<dyn Clock>, data_dir: PathBuf, trust: Trust) -> Self {
         let book = system.access();
         let rules = Mutex::new((book.clone(), Arc::new(Rules::new(book))));
-        Self { inner: Arc::new(Inner { system, clock, data_dir, trust, keys: Arc::default(), rules }), node: None }
+        Self { inner: Arc::new(Inner { system, clock, data_dir, trust, keys: Arc::default(), rules }), node: None, catch_up: None }
     }
 
     /// Gives the number of this node. Until group 0 lists it here, the rules count as incomplete.
     #[must_use]
     pub fn on_node(self, node: NodeId) -> Self {
         Self { node: Some(node), ..self }
+    }
+
+    /// Asks the leader of group 0 through this port before an unknown key is refused.
+    #[must_use]
+    pub fn catching_up(self, port: SystemPort) -> Self {
+        Self { catch_up: Some(Arc::new(CatchUp::new(port))), ..self }
     }
 
     /// True while this node has not received the record of its own joining, and so may lack older keys and grants, too.

@@ -217,7 +217,9 @@ fn service_context(
             .with_starts(limits.starts)
             .with_wait(limits.wait),
         open_runs: OpenRuns::new(limits.open_runs),
-        access: Access::new(system.clone(), clock.clone(), config.node.data_dir.clone(), trust.clone()).on_node(me),
+        access: Access::new(system.clone(), clock.clone(), config.node.data_dir.clone(), trust.clone())
+            .on_node(me)
+            .catching_up(port.clone()),
         secrets: Secrets::with_folder(config.secrets_dir.clone()),
         plans: PlanCache::default(),
         changes: Changes::default(),

@@ -49,7 +49,10 @@ async fn a_secure_cluster_works_and_goes_on_while_nodes_restart() {
     let trust = client.trust().await.unwrap();
     assert_eq!((trust.security(), trust.nodes.len()), (Security::Secure, 3));
     let key = worker_key(&cluster).await;
-    cluster.knows(&key).await;
+    // Followers learn of a commit later than its client, but refuse no key for that.
+    for endpoint in cluster.secure_endpoints() {
+        cluster.secure_client_with(vec![endpoint], Some(key.clone())).who_am_i().await.unwrap();
+    }
     work_encrypted(&cluster, &key);
     let revision = apply(&client, &chain("chain", 2)).await;
     run(&client, "first", revision).await;

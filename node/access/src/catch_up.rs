@@ -1,0 +1,47 @@
+//! Makes sure that this node has all keys, before it refuses one. A key may be a moment old, and a worker exits if its key
+//! is refused.
+
+use std::time::Duration;
+
+use quorus_node_request::wire::errors;
+use quorus_node_state::system::SystemPort;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
+use tonic::{Code, Status};
+
+/// How long a caller waits for the leader of group 0.
+const WITHIN: Duration = Duration::from_secs(1);
+
+/// Brings this node's replica of group 0 up to date.
+pub(super) struct CatchUp {
+    port: SystemPort,
+    /// When the last successful read barrier began. Callers share one at a time, because anybody can show a wrong key.
+    confirmed: Mutex<Option<Instant>>,
+}
+
+impl CatchUp {
+    pub(super) fn new(port: SystemPort) -> Self {
+        Self { port, confirmed: Mutex::default() }
+    }
+
+    /// Waits until this node has all keys that were made before the call.
+    pub(super) async fn wait(&self) -> Result<(), Status> {
+        let asked = Instant::now();
+        let barrier = async {
+            let mut confirmed = self.confirmed.lock().await;
+            if confirmed.is_none_or(|began| began <= asked) {
+                let began = Instant::now();
+                self.port.read_barrier().await.ok()?;
+                *confirmed = Some(began);
+            }
+            Some(())
+        };
+        timeout(WITHIN, barrier).await.ok().flatten().ok_or_else(|| {
+            let message = "this node does not know the key, and no majority of the nodes tells it whether the key is new; try again, or \
+                           ask another node";
+            errors::retry_later(Code::Unavailable, errors::reason::NO_LEADER, message, Duration::from_millis(200))
+        })
+    }
+}
