@@ -42,8 +42,7 @@ use crate::{
 /// Prefixes of the request ids that nodes make for events of triggers and for times of schedules.
 /// Such an id alone identifies the request: an event that is delivered again may differ in a
 /// header, and a schedule may have been changed since its firing was recorded.
-const OF_NODES: [&str; 2] = ["trigger:", OF_SCHEDULES];
-const OF_SCHEDULES: &str = "schedule:";
+const OF_NODES: [&str; 2] = ["trigger:", "schedule:"];
 
 /// The run that a request started or found. This node leads its shard.
 pub struct StartedRun {
@@ -68,7 +67,7 @@ pub async fn start_run(
     let start = &*start;
     // A node that would only forward the request checks this, too, because a refusal takes less of its time. A schedule is
     // no source of overload, and its run should not be late because of others.
-    if !start.request_id.starts_with(OF_SCHEDULES) {
+    if !start.labels.contains_key(labels::SCHEDULE) {
         context.admission.has_time_for(&start.namespace, &start.workflow)?;
     }
     let (shard, group) = context.shard_of(&start.namespace, &start.run_id)?;
