@@ -91,9 +91,12 @@ impl Reader<'_> {
             if name.is_empty() {
                 return Err(self.error(field_at, "a label needs a name; write for example label.team=payments"));
             }
-            let Some((comparison, operator_at)) = self.comparison().filter(|_| !without) else {
+            let Some((comparison, operator_at)) = self.comparison() else {
                 return Ok(Condition::Label { name, negated: without, any: Vec::new() });
             };
+            if without {
+                return Err(self.error(operator_at, "`!label.NAME` takes no value; write for example label.team!=payments"));
+            }
             let negated = self.equality(comparison, operator_at, "a label")?;
             return Ok(Condition::Label { name, negated, any: self.patterns()? });
         }

@@ -144,6 +144,8 @@ fn mistakes_are_told_with_their_column() {
         ("id=\"a", "column 4: the quote is not closed"),
         ("id=a=b", "column 5: `=` is not expected here"),
         ("label.=a", "column 1: a label needs a name"),
+        ("!label.a=", "column 9: `!label.NAME` takes no value"),
+        ("!label.a=b", "column 9: `!label.NAME` takes no value"),
         ("!status=failed", "column 1: `!` stands before"),
         ("=a", "column 1: a condition begins with a field"),
     ];
