@@ -17,6 +17,8 @@ use crate::shell::{self, Script, Unit};
 
 /// Prefix of the variables' names. A number follows.
 const VARIABLE: &str = "QUORUS_VALUE_";
+/// How many prefixes are tried, each with one more underscore. Each try reads the whole command.
+const PREFIXES_MAX: usize = 64;
 
 /// The compiled input of a task with a shell command.
 #[derive(Debug)]
@@ -195,7 +197,7 @@ impl Command {
         let values = self.variables.iter().map(|variable| variable.text(scope)).collect::<Result<Vec<_>, _>>()?;
         // If `env` has another type, the worker rejects the task.
         let env = input.entry("env").or_insert_with(|| Value::Object(Map::new())).as_object_mut();
-        let prefix = self.prefix(env.as_deref());
+        let prefix = self.prefix(env.as_deref())?;
         let mut text = String::new();
         for piece in &self.text {
             match piece {
@@ -217,13 +219,11 @@ impl Command {
     }
 
     /// A prefix that occurs neither in the command nor in the variables of the definition.
-    fn prefix(&self, env: Option<&Map<String, Value>>) -> String {
-        let mut prefix = VARIABLE.to_owned();
+    fn prefix(&self, env: Option<&Map<String, Value>>) -> Result<String, EvaluationError> {
         let is_in_text = |prefix: &str| self.text.iter().any(|piece| matches!(piece, shell::Piece::Text(text) if text.contains(prefix)));
-        while is_in_text(&prefix) || env.is_some_and(|env| env.keys().any(|name| name.starts_with(&prefix))) {
-            prefix.push('_');
-        }
-        prefix
+        let is_free = |prefix: &String| !is_in_text(prefix) && !env.is_some_and(|env| env.keys().any(|name| name.starts_with(prefix)));
+        let free = (0..PREFIXES_MAX).map(|count| format!("{VARIABLE}{}", "_".repeat(count))).find(is_free);
+        free.ok_or_else(|| EvaluationError::new(VARIABLE, "the command or its `env` has this name with too many underscores; rename it"))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parses a shell command just far enough to know how a variable must be written at each position.
 
+use std::{cell::OnceCell, collections::BTreeMap};
+
 use super::nested::{self, VALUE, Word};
 use super::{Piece, Script, Unit, here::Here};
 
@@ -24,6 +26,8 @@ pub(super) struct Reader<'u> {
     word: Word,
     /// Here-documents whose text starts after the next line break.
     pub(super) here: Vec<Here>,
+    /// The position of the closing parenthesis for each opening one. A search for each would take quadratic time.
+    closing: OnceCell<BTreeMap<usize, usize>>,
 }
 
 /// The simple command that is being parsed.
@@ -43,7 +47,17 @@ impl Command {
 impl<'u> Reader<'u> {
     pub(super) fn new(units: &'u [Unit], depth: usize) -> Self {
         let script = Script::default();
-        Self { units, at: 0, end: units.len(), depth, script, sealed: false, word: Word::default(), here: Vec::new() }
+        Self {
+            units,
+            at: 0,
+            end: units.len(),
+            depth,
+            script,
+            sealed: false,
+            word: Word::default(),
+            here: Vec::new(),
+            closing: OnceCell::new(),
+        }
     }
 
     pub(super) fn script(mut self) -> Script {
@@ -310,16 +324,18 @@ impl<'u> Reader<'u> {
     /// True if the two parentheses that were opened before `from` are also closed by two in a row.
     /// Only then they are arithmetic, and not a subshell inside of another.
     fn closes_twice(&self, from: usize) -> bool {
-        let mut open = 0_usize;
-        for at in from..self.end {
-            match self.units[at] {
-                Unit::Char('(') => open += 1,
-                Unit::Char(')') if open == 0 => return self.is_at(at + 1, ')'),
-                Unit::Char(')') => open -= 1,
-                _ => {}
+        let closing = self.closing.get_or_init(|| {
+            let (mut open, mut closing) = (Vec::new(), BTreeMap::new());
+            for (at, unit) in self.units.iter().enumerate() {
+                match unit {
+                    Unit::Char('(') => open.push(at),
+                    Unit::Char(')') => closing.extend(open.pop().map(|opened| (opened, at))),
+                    _ => {}
+                }
             }
-        }
-        false
+            closing
+        });
+        closing.get(&(from - 1)).is_some_and(|at| self.is_at(at + 1, ')'))
     }
 
     /// Parses arithmetic in `((...))`.

@@ -229,6 +229,15 @@ fn values_are_text_whatever_their_type_and_the_environment_of_the_author_stays()
 }
 
 #[test]
+fn long_commands_are_not_read_once_for_each_of_their_parts() {
+    let input = json!({"n": 1});
+    let unclosed = json!({"command": format!("{} x ${{input.n}}", "(( '(((' ) ); ".repeat(50_000))});
+    assert!(render(&unclosed, &input).unwrap()["command"].as_str().unwrap().ends_with("x ${QUORUS_VALUE_1}"));
+    let underscores = json!({"command": format!("QUORUS_VALUE{} ${{input.n}}", "_".repeat(500_000))});
+    assert!(format!("{:?}", render(&underscores, &input).unwrap_err()).contains("too many underscores"));
+}
+
+#[test]
 fn people_see_values_in_their_places() {
     let with = json!({"command": "echo 'a ${input.v}' \"${input.v}\"", "env": {"A": "1"}});
     let rendered = render(&with, &json!({"v": "x; y"})).unwrap();
