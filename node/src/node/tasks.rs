@@ -66,9 +66,17 @@ impl Node {
         follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), stop);
         indicators::follow(system.clone(), clock.clone(), stop);
         self.start_permits();
-        let (storages, progress) = (context.storages.clone(), context.backups.clone());
+        let (storages, progress, clock_bound) = (context.storages.clone(), context.backups.clone(), context.clock_bound.clone());
         backup::start(
-            backup::Parts { host: host.clone(), system: system.clone(), port: port.clone(), clock: clock.clone(), storages, progress },
+            backup::Parts {
+                host: host.clone(),
+                system: system.clone(),
+                port: port.clone(),
+                clock: clock.clone(),
+                clock_bound,
+                storages,
+                progress,
+            },
             draining.clone(),
         );
         context.balancer().start(draining.clone());

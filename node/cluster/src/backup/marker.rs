@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::Timestamp;
-use quorus_node_base::clock::Clock;
+use quorus_node_base::clock::{Clock, bound::ClockBound};
 use quorus_node_state::{
     archive::{Mark, layout::mark_at},
     system::{Backup, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
@@ -21,7 +21,7 @@ const MARK_FIRST_EVERY: Duration = Duration::from_secs(5);
 const PART_OF_AGE: u32 = 8;
 
 /// Commits marks for as long as the cluster has a backup.
-pub(super) async fn run(host: Host, system: SystemStore, port: SystemPort, clock: Arc<dyn Clock>) {
+pub(super) async fn run(host: Host, system: SystemStore, port: SystemPort, clock: Arc<dyn Clock>, bound: &ClockBound) {
     let (mut last, mut known_since) = (0, Instant::now());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -32,7 +32,8 @@ pub(super) async fn run(host: Host, system: SystemStore, port: SystemPort, clock
             (last, known_since) = (highest, Instant::now());
         }
         let next = next_mark(&backup, last, known_since.elapsed(), clock.now());
-        let Some(mark) = next.filter(|_| leads) else { continue };
+        // Marks only rise, so a mark from a clock that is ahead would give the following ones wrong times.
+        let Some(mark) = next.filter(|_| leads && !bound.is_outside()) else { continue };
         if let Err(status) = port.propose(&SystemCommand::CommitMark(mark)).await {
             tracing::debug!(%status, "no mark is committed now");
         }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_node_base::clock::Clock;
+use quorus_node_base::clock::{Clock, bound::ClockBound};
 use quorus_node_state::{
     archive::Storages,
     system::{Backup, SystemPort, SystemStore},
@@ -31,6 +31,8 @@ pub struct Parts {
     pub port: SystemPort,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
+    /// Tells whether a majority agrees with that clock.
+    pub clock_bound: ClockBound,
     /// Opens the archive.
     pub storages: Storages,
     /// The progress of the backups.
@@ -42,7 +44,7 @@ pub fn start(parts: Parts, stop: CancellationToken) {
     let work = async move {
         let mut backup = parts.system.watch_backup();
         while backup.wait_for(Option::is_some).await.is_ok() {
-            let marks = marker::run(parts.host.clone(), parts.system.clone(), parts.port.clone(), parts.clock.clone());
+            let marks = marker::run(parts.host.clone(), parts.system.clone(), parts.port.clone(), parts.clock.clone(), &parts.clock_bound);
             tokio::join!(marks, archive_groups(&parts));
         }
     };
