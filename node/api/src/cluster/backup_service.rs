@@ -199,6 +199,7 @@ fn shard(shard: u32, node_id: u64, progress: GroupProgress, now: Timestamp) -> v
         node_id,
         restorable_since: progress.first.and_then(time),
         restorable_until: progress.first.and_then(|_| time(progress.last)),
+        gaps: progress.gaps.iter().map(|(before, after)| v1::TimeRange { first: time(*before), last: time(*after) }).collect(),
         lag: lag.and_then(|lag| lag.try_into().ok()),
         copying: progress.copying,
         error: progress.error.unwrap_or_default(),
@@ -218,7 +219,14 @@ fn status(
     let since = all(shards.iter().filter_map(|shard| shard.restorable_since).collect());
     let until = all(shards.iter().filter_map(|shard| shard.restorable_until).collect());
     let since = since.and_then(|times| times.into_iter().max_by_key(order));
-    let until = until.and_then(|times| times.into_iter().min_by_key(order));
+    let mut until = until.and_then(|times| times.into_iter().min_by_key(order));
+    // The newest time of one group may lie in a gap of another.
+    let gaps: Vec<_> = shards.iter().flat_map(|shard| &shard.gaps).filter_map(|gap| gap.first.zip(gap.last)).collect();
+    while let Some(at) = until.as_ref().map(order)
+        && let Some((before, _)) = gaps.iter().find(|(before, after)| order(before) < at && at < order(after))
+    {
+        until = Some(*before);
+    }
     let restorable = since.zip(until).filter(|(since, until)| order(since) <= order(until));
     let age = |time: prost_types::Timestamp| now.0.saturating_sub(time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000);
     let age = restorable.map(|(_, until)| Duration::from_millis(u64::try_from(age(until)).unwrap_or(0)));
@@ -252,6 +260,8 @@ mod tests {
         let seconds = |time: Option<prost_types::Timestamp>| time.map(|time| time.seconds);
         assert_eq!((seconds(both.restorable_since), seconds(both.restorable_until)), (Some(2), Some(4)));
         assert_eq!(both.restorable_age.map(|age| age.seconds), Some(5));
+        let with_gap = shard(1, 2, GroupProgress { gaps: vec![(3_000, 6_000)], ..progress(2_000, 7_000) }, now);
+        assert_eq!(seconds(status(Backup::default(), vec![one.clone(), with_gap], Vec::new(), 2, now).restorable_until), Some(3));
         let incomplete = status(Backup::default(), vec![one], vec![2], 2, now);
         assert_eq!((incomplete.restorable_since, incomplete.restorable_until), (None, None));
     }

@@ -142,10 +142,11 @@ impl Archiver {
         if let Some(by) = archive.superseded().await? {
             return Err(BackupError::Superseded { url: archive.url().to_owned(), by });
         }
-        let Found { end, restorable, names } = resume::find(archive, &self.group, mark_at(self.backup.since), part_counts).await?;
+        let Found { end, restorable, gaps, names } = resume::find(archive, &self.group, mark_at(self.backup.since), part_counts).await?;
         self.parts.progress.change(self.group.id(), |progress| {
             progress.first = restorable.map(|range| range.first);
             progress.last = restorable.map_or(0, |range| range.last);
+            progress.gaps = gaps;
         });
         let pages = u32::try_from(names / NAMES_PER_REQUEST + 1).unwrap_or(u32::MAX);
         Ok(Place {
@@ -275,6 +276,9 @@ impl Archiver {
             // Records that follow no complete copy can't be restored.
             let Some(base) = place.base else { return };
             if place.mark > base {
+                if progress.first.is_some() && base > progress.last {
+                    progress.gaps.push((progress.last, place.mark));
+                }
                 progress.first.get_or_insert(place.mark);
                 progress.last = place.mark;
             }

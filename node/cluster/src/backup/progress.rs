@@ -15,6 +15,8 @@ pub struct GroupProgress {
     pub first: Option<Mark>,
     /// The highest backup mark to which the group can be restored, if there is a first one.
     pub last: Mark,
+    /// The known gaps among the latest times: for each, the marks before and after it that can be restored.
+    pub gaps: Vec<(Mark, Mark)>,
     /// When all records of the group were last known to be in the archive.
     pub complete_at: Option<Timestamp>,
     /// True while a copy of the state is written.

@@ -11,6 +11,8 @@ pub(super) struct Found {
     pub(super) end: Option<End>,
     /// The oldest and the newest time that can be restored. There may be gaps between them.
     pub(super) restorable: Option<MarkRange>,
+    /// The gaps between the listed files: for each, the marks before and after it that can be restored.
+    pub(super) gaps: Vec<(Mark, Mark)>,
     /// How many names were listed.
     pub(super) names: usize,
 }
@@ -43,7 +45,12 @@ pub(super) async fn find(archive: &Archive, group: &Group, since: Mark, parts: &
     names.extend(archive.list(&format!("{folder}/log"), from.as_deref()).await?);
     let files = GroupFiles::of(group.id(), names.iter().map(String::as_str));
     let is_in_log = |index| matches!(group.history(index, 1), Ok(History::Records { .. }));
-    let found = Found { end: end(&files, since, is_in_log), restorable: restorable(&files, from.is_none()), names: names.len() };
+    let found = Found {
+        end: end(&files, since, is_in_log),
+        restorable: restorable(&files, from.is_none()),
+        gaps: gaps(&files),
+        names: names.len(),
+    };
     let Some(last) = found.end else { return Ok(found) };
     match must_continue(archive, group, last).await {
         Err(BackupError::Archive(error @ ArchiveError::Damaged { .. })) => {
@@ -79,6 +86,10 @@ fn restorable(files: &GroupFiles, has_all: bool) -> Option<MarkRange> {
     // The first mark after the oldest copy is not known, only by when it was due.
     let due = files.copies.first()?.mark + 2 * 1_000 * MARK_EVERY.as_secs();
     Some(MarkRange { first: listed.min(due), last })
+}
+
+fn gaps(files: &GroupFiles) -> Vec<(Mark, Mark)> {
+    files.restorable().windows(2).map(|pair| (pair[0].last, files.shown(pair[1]).first)).collect()
 }
 
 /// Returns an error if the log of the group has other records than the archive, or ends before it.
@@ -123,6 +134,12 @@ mod tests {
         assert_eq!(restorable(&files, true), Some(MarkRange { first: 200, last: 200 }));
         let place = |is_in_log: bool| end(&files, 0, |_| is_in_log).map(|end| (end.next, end.base));
         assert_eq!([place(true), place(false)], [Some((21, 100)), Some((31, 400))]);
+    }
+
+    #[test]
+    fn a_gap_ends_with_the_first_mark_after_the_next_copy() {
+        let files = files(&[(10, 100), (30, 400)], &[(11, 20, 200), (31, 35, 460), (36, 40, 520)]);
+        assert_eq!(gaps(&files), [(200, 460)]);
     }
 
     #[test]
