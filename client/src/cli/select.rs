@@ -44,6 +44,9 @@ pub(crate) struct Select {
     /// Not done when they were expected to be
     #[arg(long)]
     pub(crate) late: bool,
+    /// Repaired by somebody: with retry, restart, skip, compensate or migrate
+    #[arg(long)]
+    pub(crate) repaired: bool,
     /// Started as a child of this run
     #[arg(long, value_name = "RUN")]
     pub(crate) parent: Option<String>,
@@ -75,6 +78,7 @@ impl Select {
         parts.extend(time("ended<", &self.ended_until));
         parts.extend(some("error", &self.error));
         parts.extend(self.late.then(|| "late=true".to_owned()));
+        parts.extend(self.repaired.then(|| "repaired=true".to_owned()));
         parts.extend(self.parent.as_ref().map(|parent| format!("parent={}", word(parent))));
         parts.extend(self.prefix.as_ref().map(|prefix| format!("id={}*", word(prefix))));
         parts.join(" ")

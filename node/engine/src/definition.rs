@@ -82,14 +82,15 @@ pub enum OnConflict {
     Replace,
 }
 
-/// The `expect` section of a definition: the time by which a run should be done. If both fields are set, the earlier
-/// time counts.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The `expect` section of a definition: the time by which a run should be done. The earliest time counts.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExpectDefinition {
     /// Time from the start of the run.
     pub within: Option<Millis>,
     /// A time of the day with an IANA time zone, such as `06:00 Europe/Berlin`. Empty for none.
     pub done_by: String,
+    /// A factor for the usual duration of the runs.
+    pub times_usual: Option<f64>,
 }
 
 /// The `budget` section of a definition: limits what attempts may use.

@@ -357,6 +357,8 @@ pub enum EventKind {
         reason: String,
         /// The repair bypasses an approval that was not given.
         overrides: bool,
+        /// The failure that the repair addresses. If this is set, the head keeps the repair. Since format 4.
+        addresses: Option<Box<crate::FailureKey>>,
     },
     /// The run continues after its end, or after it needed attention.
     RunReopened {

@@ -5,12 +5,17 @@ use std::sync::Arc;
 use crate::{ExpectDefinition, Millis, Timestamp, Zone};
 
 const DAY: i64 = 24 * 60 * 60;
+/// The largest `times_usual`.
+const TIMES_USUAL_MAX: f64 = 1_000.0;
+/// The least that a duration must exceed the usual one to be unusual. Smaller differences are noise.
+const UNUSUAL_EXCESS_MIN: Millis = Millis(1_000);
 
-/// The rule for when a run should be done. If both fields are set, the earlier time counts.
+/// The rule for when a run should be done. If several fields are set, the earliest time counts.
 #[derive(Clone, Debug)]
 pub struct Expect {
     within: Option<Millis>,
     done_by: Option<TimeOfDay>,
+    times_usual: Option<f64>,
 }
 
 /// A mistake in an expectation.
@@ -38,12 +43,16 @@ impl Expect {
     /// # Errors
     /// Returns the first mistake.
     pub fn new(definition: &ExpectDefinition) -> Result<Self, ExpectError> {
-        if definition.within.is_none() && definition.done_by.is_empty() {
+        if definition.within.is_none() && definition.done_by.is_empty() && definition.times_usual.is_none() {
             let hint = "give it `within: 15m` or `done_by: \"06:00 Europe/Berlin\"`";
             return Err(ExpectError { field: "", message: "`expect` names no time".to_owned(), hint });
         }
         if definition.within == Some(Millis(0)) {
             return Err(ExpectError { field: ".within", message: "`within` can't be zero".to_owned(), hint: "write for example `15m`" });
+        }
+        if let Some(times) = definition.times_usual.filter(|times| !(1.0..=TIMES_USUAL_MAX).contains(times)) {
+            let message = format!("`times_usual` must be from 1 to {TIMES_USUAL_MAX}, not {times}");
+            return Err(ExpectError { field: ".times_usual", message, hint: "write for example `2`, for twice the usual duration" });
         }
         let done_by = match definition.done_by.as_str() {
             "" => None,
@@ -53,7 +62,7 @@ impl Expect {
                 hint: "write for example `06:00 Europe/Berlin`; without a time zone it is UTC",
             })?),
         };
-        Ok(Self { within: definition.within, done_by })
+        Ok(Self { within: definition.within, done_by, times_usual: definition.times_usual })
     }
 
     /// The time by which a run that starts at `start` should be done.
@@ -62,6 +71,16 @@ impl Expect {
         let done_by = self.done_by.as_ref().and_then(|time| time.next_after(start));
         within.into_iter().chain(done_by).min()
     }
+
+    /// The factor for the usual duration of runs. [`Self::due`] does not know that duration; see [`times_usual`].
+    pub fn times_usual(&self) -> Option<f64> {
+        self.times_usual
+    }
+}
+
+/// The duration beyond which something has taken `times` as long as usual. It is at least a second longer than `usual`.
+pub fn times_usual(usual: Millis, times: f64) -> Millis {
+    Millis(((usual.0 as f64 * times) as u64).max(usual.0.saturating_add(UNUSUAL_EXCESS_MIN.0)))
 }
 
 impl TimeOfDay {
@@ -96,7 +115,7 @@ mod tests {
     use super::*;
 
     fn expect(within: Option<u64>, done_by: &str) -> Result<Expect, ExpectError> {
-        Expect::new(&ExpectDefinition { within: within.map(Millis), done_by: done_by.to_owned() })
+        Expect::new(&ExpectDefinition { within: within.map(Millis), done_by: done_by.to_owned(), times_usual: None })
     }
 
     fn at(text: &str) -> Timestamp {
@@ -121,6 +140,17 @@ mod tests {
         assert_eq!(due("02:30 Europe/Berlin", "2026-03-28T12:00:00Z"), at("2026-03-29T01:30:00Z"), "03:30, after the gap");
         assert_eq!(due("06:00 Europe/Berlin", "2026-10-24T12:00:00Z"), at("2026-10-25T05:00:00Z"));
         assert_eq!(due("23:30 America/Los_Angeles", "2026-11-24T07:00:00Z"), at("2026-11-24T07:30:00Z"));
+    }
+
+    #[test]
+    fn times_usual_is_a_factor_from_one_on_and_ignores_noise() {
+        let of = |times| Expect::new(&ExpectDefinition { times_usual: Some(times), ..ExpectDefinition::default() });
+        assert_eq!(of(1.5).unwrap().times_usual(), Some(1.5));
+        assert_eq!(of(1.5).unwrap().due(Timestamp(0)), None);
+        for times in [0.0, 0.5, -2.0, 1_001.0, f64::NAN, f64::INFINITY] {
+            assert_eq!(of(times).unwrap_err().field, ".times_usual", "{times}");
+        }
+        assert_eq!([times_usual(Millis(60_000), 1.5), times_usual(Millis(20), 2.0)], [Millis(90_000), Millis(1_020)]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod id;
 mod outcome;
 mod payload;
 mod plan;
+mod repairs;
 mod run;
 mod shell;
 mod state;
@@ -35,7 +36,7 @@ pub use command::*;
 pub use decide::{Decisions, apply, decide, decide_with_state};
 pub use definition::*;
 pub use event::*;
-pub use expect::{Expect, ExpectError};
+pub use expect::{Expect, ExpectError, times_usual};
 pub use expr::{
     DurationError, ENCRYPTED_MARKER, EvaluationError, Formula, FormulaTemplate, GateCondition, INCOMPLETE_MEMBER, ResponseValue,
     SecretReferences, UrlFault, UrlPart, UrlValue, build_url, parse_duration, url_encoded, with_values_in_place,
@@ -46,6 +47,7 @@ pub use id::*;
 pub use outcome::*;
 pub use payload::*;
 pub use plan::*;
+pub use repairs::{FailureKey, RecordedRepair};
 pub use run::{Audience, Captions, NextState, Owed, Progress, Run, goes_forward};
 pub use state::*;
 pub use usage::*;

@@ -277,6 +277,8 @@ pub struct RunHead {
     pub late_since: Option<Timestamp>,
     /// True once a note says that the run caused an incident.
     pub caused_incident: bool,
+    /// The last repairs of the run, oldest first. Since format 4.
+    pub repairs: Vec<crate::RecordedRepair>,
 }
 
 /// The entries of a run's steps. They are boxed because a map node has room for eleven entries of

@@ -74,7 +74,14 @@ pub(crate) fn explain(
     size_limit.share(4).cut(&mut last_lines);
     let room = last_lines.iter().fold(size_limit.beside(&summary), |room, lines| room.beside(lines));
     let waiting_left_out = room.cut(&mut waiting).saturating_add(u32::try_from(beyond).unwrap_or(u32::MAX));
-    Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out, last_lines })
+    Ok(v1::ExplainRunResponse {
+        run: Some(summary),
+        run_reasons,
+        waiting,
+        waiting_left_out,
+        last_lines,
+        ..v1::ExplainRunResponse::default()
+    })
 }
 
 /// Why a run has failed or was stopped, also while it is still compensating. Empty for all other runs. `name` gives a

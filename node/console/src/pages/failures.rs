@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use maud::{Markup, html};
-use quorus_engine::failed_step;
+use quorus_engine::{FailureKey, failed_step};
 use quorus_proto::v1;
 use quorus_spec::text;
 use tonic::{Code, Status};
@@ -49,8 +49,8 @@ impl Groups {
     /// Adds a run. Runs must be added from the newest to the oldest.
     fn add(&mut self, run: v1::Run) {
         let Some(failure) = &run.failure else { return };
-        let step = failed_step(&failure.message).map(|(step, _)| step.planned().to_owned()).unwrap_or_default();
-        let key = Key { workflow: run.workflow.clone(), step, kind: failure.r#type.clone() };
+        let FailureKey { step, kind } = FailureKey::new(&failure.r#type, &failure.message);
+        let key = Key { workflow: run.workflow.clone(), step, kind };
         self.runs += 1;
         self.groups.entry(key).or_insert((0, run)).0 += 1;
     }

@@ -178,7 +178,12 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             state.step(step)?.no_return = false;
         }
         EventKind::AttentionRequested { cause, step, failure } => run::attention_requested(head, event.time, *cause, step, failure),
-        EventKind::Repaired { repair, step, .. } => run::repaired(head, *repair, step),
+        EventKind::Repaired { repair, step, principal, reason, addresses, overrides: _ } => {
+            run::repaired(head, *repair, step);
+            if let Some(failure) = addresses {
+                crate::repairs::remember(head, event.time, *repair, step, failure, principal, reason);
+            }
+        }
         EventKind::RunReopened { phase, deadline, notify } => run::reopened(head, *phase, *deadline, notify),
         EventKind::RunMigrated { version, digest, steps_total } => {
             head.migrated = Some(Migrated { version: *version, digest: *digest, steps_total: *steps_total });

@@ -101,7 +101,7 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
             let step = step.as_ref().map(|step| format!(" at {step}")).unwrap_or_default();
             format!("run needs attention: {cause:?}{step}{}", self::failure(failure.as_ref()))
         }
-        EventKind::Repaired { repair, step, principal, reason, overrides } => {
+        EventKind::Repaired { repair, step, principal, reason, overrides, addresses: _ } => {
             let step = step.as_ref().map(|step| format!(" {step}")).unwrap_or_default();
             format!("{repair:?}{step} by {} because: {reason}{}", principal.subject, flag(*overrides, "OVERRIDE"))
         }

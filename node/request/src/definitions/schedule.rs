@@ -298,13 +298,18 @@ impl Compiler {
     }
 
     fn expect(&mut self, expect: &v1::Expect) -> Option<Expect> {
+        if expect.times_usual.is_some() {
+            let hint = "put it into the `expect` of the workflow; it then holds for the runs of this schedule, too";
+            self.error("spec.expect.times_usual", "invalid-expect", "a schedule can't have `times_usual`".to_owned(), hint);
+            return None;
+        }
         let range = "between 1ms and 10 years";
         let within = expect.within.as_ref().map(|within| self.duration("spec.expect.within", Some(within), 0, 1..=i64::MAX, range));
         let within = within.map(|within| Millis(u64::try_from(within).unwrap_or(0)));
         if within == Some(Millis(0)) {
             return None;
         }
-        let compiled = Expect::new(&ExpectDefinition { within, done_by: expect.done_by.clone() });
+        let compiled = Expect::new(&ExpectDefinition { within, done_by: expect.done_by.clone(), times_usual: None });
         compiled.map_err(|why| self.error(&format!("spec.expect{}", why.field), "invalid-expect", why.message, why.hint)).ok()
     }
 

@@ -221,7 +221,7 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.failure = why.as_ref().map(failure);
             wire.run_status = v1::RunStatus::NeedsAttention.into();
         }
-        EventKind::Repaired { repair, step, principal: who, reason, overrides } => {
+        EventKind::Repaired { repair, step, principal: who, reason, overrides, addresses: _ } => {
             wire.r#type = EventType::Repaired.into();
             wire.repair = repair_name(*repair).to_owned();
             wire.step = step.as_ref().map(StepId::to_string).unwrap_or_default();
@@ -270,7 +270,7 @@ pub fn attention_cause(cause: AttentionCause) -> &'static str {
     }
 }
 
-fn repair_name(repair: Repair) -> &'static str {
+pub(super) fn repair_name(repair: Repair) -> &'static str {
     match repair {
         Repair::Retry => "retry",
         Repair::RestartFrom => "restart",

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use prost_types::Timestamp as WireTime;
 use quorus_engine::{
-    Compensation, Failure, Payload, Phase, Principal, RunHead, RunInfo, RunStatus, SignalKey, SignalState, SkipCause, StepStatus, Timestamp,
+    Compensation, Failure, Payload, Phase, Principal, RecordedRepair, RunHead, RunInfo, RunStatus, SignalKey, SignalState, SkipCause,
+    StepStatus, Timestamp,
 };
 use quorus_proto::{log, peer, v1};
 
@@ -132,6 +133,8 @@ pub fn run_summary(shard: u32, info: &RunInfo, head: &RunHead) -> v1::Run {
         }),
         expected_by: head.expected_by.map(time),
         late_since: head.late_since.map(time),
+        repaired: !head.repairs.is_empty(),
+        repairs: head.repairs.iter().map(repair).collect(),
         dry_run: info.dry_run,
         ..v1::Run::default()
     }
@@ -147,6 +150,19 @@ pub fn unread(signals: &BTreeMap<SignalKey, SignalState>) -> Vec<v1::UnreadSigna
         }
     }
     unread
+}
+
+/// Converts a repair that the head of a run keeps.
+fn repair(repair: &RecordedRepair) -> v1::RunRepair {
+    v1::RunRepair {
+        repair: super::history_event::repair_name(repair.repair).to_owned(),
+        step: repair.step.as_ref().map(ToString::to_string).unwrap_or_default(),
+        failure_type: repair.failure.kind.clone(),
+        failed_step: repair.failure.step.clone(),
+        by: repair.by.clone(),
+        reason: repair.reason.clone(),
+        time: Some(time(repair.time)),
+    }
 }
 
 /// Converts how far the compensation of a run is.

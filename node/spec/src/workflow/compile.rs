@@ -87,7 +87,11 @@ impl Compiler {
     }
 
     fn expect(&mut self, path: &str, expect: &v1::Expect) -> ExpectDefinition {
-        ExpectDefinition { within: self.millis(&format!("{path}.within"), expect.within.as_ref()), done_by: expect.done_by.clone() }
+        ExpectDefinition {
+            within: self.millis(&format!("{path}.within"), expect.within.as_ref()),
+            done_by: expect.done_by.clone(),
+            times_usual: expect.times_usual,
+        }
     }
 
     fn budget(&mut self, path: &str, budget: &v1::Budget) -> Budget {

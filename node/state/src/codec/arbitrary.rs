@@ -8,10 +8,10 @@ use proptest::{
     strategy::Union,
 };
 use quorus_engine::{
-    Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, Lease, Migrated, Millis,
-    OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RootRun, RunHead, RunInfo, RunStatus,
-    RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepId, StepState, StepStatus, StepUsage, Timestamp, Token,
-    Usage, WorkerId,
+    Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, FailureKey, Lease, Migrated,
+    Millis, OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, RecordedRepair, Repair, RootRun, RunHead,
+    RunInfo, RunStatus, RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepId, StepState, StepStatus, StepUsage,
+    Timestamp, Token, Usage, WorkerId,
 };
 
 fn text() -> impl Strategy<Value = String> {
@@ -235,7 +235,7 @@ pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
     let undoing = (compensations, option::of(time()), option::of(step_id()), any::<u32>(), any::<u32>());
     let others = (option::of(slot()), option::of(parent()), option::of(step_id()), any::<bool>(), option::of(migrated()));
     let money = (usage(), amount(), option::of(spent()));
-    let later = (option::of(time()), option::of(time()), any::<bool>());
+    let later = (option::of(time()), option::of(time()), any::<bool>(), vec(recorded_repair(), 0..2));
     (run_status(), any::<u64>(), any::<u32>(), times, rest, repairs, undoing, others, money, later).prop_map(
         |(
             status,
@@ -247,7 +247,7 @@ pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
             (compensation, compensation_deadline, rewinds_to, no_return, signals_unread),
             (slot, parent, notify, parent_notified, migrated),
             (usage, budget_raised, spent),
-            (expected_by, late_since, caused_incident),
+            (expected_by, late_since, caused_incident, repairs),
         )| RunHead {
             status,
             seq,
@@ -280,8 +280,19 @@ pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
             expected_by,
             late_since,
             caused_incident,
+            repairs,
         },
     )
+}
+
+fn failure_key() -> impl Strategy<Value = FailureKey> {
+    (text(), text()).prop_map(|(step, kind)| FailureKey { step, kind })
+}
+
+fn recorded_repair() -> BoxedStrategy<RecordedRepair> {
+    (prop::sample::select(vec![Repair::Retry, Repair::Skip]), option::of(step_id()), failure_key(), text(), text(), time())
+        .prop_map(|(repair, step, failure, by, reason, time)| RecordedRepair { repair, step, failure, by, reason, time })
+        .boxed()
 }
 
 fn lease() -> impl Strategy<Value = Lease> {
@@ -431,8 +442,15 @@ fn life_events() -> Vec<BoxedStrategy<EventKind>> {
         (attention_cause(), option::of(step_id()), option::of(failure()))
             .prop_map(|(cause, step, failure)| EventKind::AttentionRequested { cause, step, failure })
             .boxed(),
-        (repair, option::of(step_id()), principal(), text(), any::<bool>())
-            .prop_map(|(repair, step, principal, reason, overrides)| EventKind::Repaired { repair, step, principal, reason, overrides })
+        (repair, option::of(step_id()), principal(), text(), any::<bool>(), option::of(failure_key().prop_map(Box::new)))
+            .prop_map(|(repair, step, principal, reason, overrides, addresses)| EventKind::Repaired {
+                repair,
+                step,
+                principal,
+                reason,
+                overrides,
+                addresses,
+            })
             .boxed(),
         (phase(), option::of(time()), option::of(step_id()))
             .prop_map(|(phase, deadline, notify)| EventKind::RunReopened { phase, deadline, notify })

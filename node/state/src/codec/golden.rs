@@ -14,9 +14,10 @@ use proptest::{
     test_runner::TestRunner,
 };
 use quorus_engine::{
-    Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, Lease, Migrated, Millis,
-    OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, Repair, RootRun, RunHead, RunInfo, RunStatus,
-    RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepState, StepStatus, StepUsage, Timestamp, Token, WorkerId,
+    Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, FailureKey, Lease, Migrated,
+    Millis, OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, RecordedRepair, Repair, RootRun, RunHead,
+    RunInfo, RunStatus, RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepState, StepStatus, StepUsage,
+    Timestamp, Token, WorkerId,
 };
 use quorus_node_request::wire::history_event;
 
@@ -314,6 +315,7 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
                 principal: principal(),
                 reason: "again".into(),
                 overrides: true,
+                addresses: None,
             },
         ),
         (
@@ -328,6 +330,17 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         ("budget_raised_v1", EventKind::BudgetRaised { by: 5.0, principal: principal(), reason: "nearly done".into() }),
         ("run_started_v3", EventKind::RunStarted(Box::new(RunInfo { expected_by: Some(Timestamp(8_000)), ..info() }))),
         ("run_late_v1", EventKind::RunLate),
+        (
+            "repaired_v2",
+            EventKind::Repaired {
+                repair: Repair::Retry,
+                step: None,
+                principal: principal(),
+                reason: "again".into(),
+                overrides: false,
+                addresses: Some(Box::new(FailureKey { step: "push".into(), kind: "Down".into() })),
+            },
+        ),
         ("run_annotated_v2", EventKind::RunAnnotated { principal: principal(), text: "see the post-mortem".into(), incident: true }),
     ]
 }
@@ -483,6 +496,10 @@ fn state_keeps_its_bytes() {
     check("state_head_v5", &encode_head(&head, HeadNotes { steps_open: Some(3), ..notes }));
     let head = RunHead { caused_incident: true, ..head };
     check("state_head_v6", &encode_head(&head, HeadNotes { steps_open: Some(3), ..notes }));
+    let failure = FailureKey { step: "push".into(), kind: "Down".into() };
+    let (by, reason) = ("ada".to_owned(), "not needed".to_owned());
+    let repairs = vec![RecordedRepair { repair: Repair::Skip, step: Some("push".into()), failure, by, reason, time: Timestamp(11) }];
+    check("state_head_repaired_v1", &encode_head(&RunHead { repairs, ..RunHead::default() }, notes));
 
     let signal = SignalState {
         id: "s1".into(),

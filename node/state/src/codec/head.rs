@@ -15,7 +15,9 @@ use super::{
         attention_from_proto, attention_to_proto, compensation_from_proto, compensation_to_proto, migrated_from_proto, migrated_to_proto,
         optional_step, parent_from_proto, parent_to_proto, phase_from_proto, phase_to_proto, slot_from_proto, slot_to_proto,
     },
-    principal_from_proto, principal_to_proto, run_status_from_proto, run_status_to_proto,
+    principal_from_proto, principal_to_proto,
+    repairs::{recorded_repair_from_proto, recorded_repair_to_proto},
+    run_status_from_proto, run_status_to_proto,
     usage::{spent_from_proto, spent_to_proto},
 };
 
@@ -70,6 +72,7 @@ pub fn encode_head(head: &RunHead, notes: HeadNotes) -> Bytes {
         expected_by_ms: head.expected_by.map(|time| time.0),
         late_since_ms: head.late_since.map(|time| time.0),
         caused_incident: head.caused_incident,
+        repairs: head.repairs.iter().map(recorded_repair_to_proto).collect(),
     }
     .encode_to_vec()
     .into()
@@ -112,6 +115,7 @@ pub fn decode_head(bytes: Bytes) -> Result<(RunHead, HeadNotes), CodecError> {
         expected_by: proto.expected_by_ms.map(Timestamp),
         late_since: proto.late_since_ms.map(Timestamp),
         caused_incident: proto.caused_incident,
+        repairs: proto.repairs.into_iter().map(recorded_repair_from_proto).collect::<Result<_, _>>()?,
     };
     Ok((head, HeadNotes { has_output: proto.has_output, steps_open: proto.steps_open }))
 }

@@ -19,6 +19,7 @@ mod info;
 mod lifecycle;
 mod named;
 mod outcome;
+mod repairs;
 mod status;
 mod step;
 mod usage;

@@ -31,6 +31,8 @@ pub struct RunRow {
     pub parent: String,
     /// True if the run became late, whether or not it has ended.
     pub late: bool,
+    /// True if somebody repaired the run.
+    pub repaired: bool,
 }
 
 /// A text, or the beginning of a text.
@@ -111,6 +113,8 @@ pub enum Condition {
     },
     /// The run became late, whether or not it has ended (`true`), or did not (`false`).
     Late(bool),
+    /// Somebody repaired the run (`true`), or nobody did (`false`).
+    Repaired(bool),
     /// The run is a dry run (`true`), or is not (`false`).
     DryRun(bool),
     /// Compares the version of the run's workflow.
@@ -168,6 +172,7 @@ impl Condition {
             }
             Self::Status { negated, any } => any.contains(&row.status) != *negated,
             Self::Late(late) => row.late == *late,
+            Self::Repaired(repaired) => row.repaired == *repaired,
             Self::Version(comparison, version) => comparison.holds(row.version, *version),
             Self::DryRun(dry_run) => row.dry_run == *dry_run,
             Self::Started(comparison, time) => comparison.holds(row.started_at, *time),

@@ -6,6 +6,7 @@
 //!            | ["!"] "label." NAME                             has the label, whatever its value
 //!            | "status" ("=" | "!=") name { "," name }         running, failed, needs_attention, ...; open, ended
 //!            | "late" ("=" | "!=") ("true" | "false")             was not done when it was expected to be
+//!            | "repaired" ("=" | "!=") ("true" | "false")
 //!            | "version" comparison number
 //!            | "dry_run" ("=" | "!=") ("true" | "false")
 //!            | ("started" | "ended") ("<" | "<=" | ">" | ">=") time
@@ -28,7 +29,8 @@ const CONDITIONS_MAX: usize = 64;
 const VALUES_MAX: usize = 1_000;
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// All fields, for error messages.
-const FIELDS: [&str; 11] = ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error", "dry_run"];
+const FIELDS: [&str; 12] =
+    ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error", "dry_run", "repaired"];
 
 /// A mistake in the text of a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,23 +120,14 @@ impl Reader<'_> {
                 }
                 Ok(Condition::Status { negated, any })
             }
-            "late" => {
-                let negated = self.equality(comparison, operator_at, "late")?;
-                let word = self.single()?;
-                let late: bool = word.text.parse().map_err(|_| self.error(word.begin, "write late=true or late=false"))?;
-                Ok(Condition::Late(late != negated))
-            }
+            "late" => Ok(Condition::Late(self.flag(comparison, operator_at, "late")?)),
+            "repaired" => Ok(Condition::Repaired(self.flag(comparison, operator_at, "repaired")?)),
             "version" => {
                 let word = self.single()?;
                 let version = word.text.parse().map_err(|_| self.error(word.begin, "a version is a whole number"))?;
                 Ok(Condition::Version(comparison, version))
             }
-            "dry_run" => {
-                let negated = self.equality(comparison, operator_at, "dry_run")?;
-                let word = self.single()?;
-                let dry_run: bool = word.text.parse().map_err(|_| self.error(word.begin, "write dry_run=true or dry_run=false"))?;
-                Ok(Condition::DryRun(dry_run != negated))
-            }
+            "dry_run" => Ok(Condition::DryRun(self.flag(comparison, operator_at, "dry_run")?)),
             "started" | "ended" => {
                 if matches!(comparison, Comparison::Equal | Comparison::NotEqual) {
                     return Err(self.error(operator_at, format!("`{field}` takes <, <=, > or >=; write for example {field}>2h")));
@@ -199,6 +192,14 @@ impl Reader<'_> {
                 Err(self.error(at, format!("{what} takes = or !=")))
             }
         }
+    }
+
+    /// Reads the value of a field that is true or false.
+    fn flag(&mut self, comparison: Comparison, at: usize, field: &str) -> Result<bool, FilterError> {
+        let negated = self.equality(comparison, at, field)?;
+        let word = self.single()?;
+        let value: bool = word.text.parse().map_err(|_| self.error(word.begin, format!("write {field}=true or {field}=false")))?;
+        Ok(value != negated)
     }
 
     fn patterns(&mut self) -> Result<Vec<Pattern>, FilterError> {
@@ -332,6 +333,7 @@ fn example(field: &str) -> &'static str {
         "started" => "started>2h",
         "ended" => "ended<7d",
         "late" => "late=true",
+        "repaired" => "repaired=true",
         "parent" => "parent=release-7",
         "dry_run" => "dry_run=true",
         _ => "error=SchemaConflict",

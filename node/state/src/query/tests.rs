@@ -41,6 +41,7 @@ pub(crate) fn condition() -> impl Strategy<Value = Condition> {
             .prop_map(|(name, negated, any)| Condition::Label { name, negated, any }),
         (any::<bool>(), statuses).prop_map(|(negated, any)| Condition::Status { negated, any }),
         any::<bool>().prop_map(Condition::Late),
+        any::<bool>().prop_map(Condition::Repaired),
         (comparison(), 0u64..4).prop_map(|(comparison, version)| Condition::Version(comparison, version)),
         any::<bool>().prop_map(Condition::DryRun),
         (order(), time()).prop_map(|(comparison, time)| Condition::Started(comparison, time)),
@@ -66,6 +67,7 @@ pub(crate) fn row() -> impl Strategy<Value = RunRow> {
             error_type,
             parent,
             late: uid.is_multiple_of(2),
+            repaired: uid.is_multiple_of(5),
         },
     )
 }
@@ -125,6 +127,7 @@ fn a_text_means_what_it_reads_like() {
     assert!(RunFilter::all("ns").and(one("status=open")).only_open());
     assert!(!RunFilter::all("ns").and(one("status=open,failed")).only_open());
     assert_eq!((one("late=true"), one("late!=true")), (Condition::Late(true), Condition::Late(false)));
+    assert_eq!((one("repaired=true"), one("repaired!=true")), (Condition::Repaired(true), Condition::Repaired(false)));
     assert_eq!(one("version>=3"), Condition::Version(Comparison::GreaterOrEqual, 3));
     assert_eq!((one("dry_run=true"), one("dry_run!=true")), (Condition::DryRun(true), Condition::DryRun(false)));
 }

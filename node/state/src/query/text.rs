@@ -33,6 +33,7 @@ impl fmt::Display for Condition {
                 write!(f, "status{}{}", equals(*negated), names.join(","))
             }
             Self::Late(late) => write!(f, "late={late}"),
+            Self::Repaired(repaired) => write!(f, "repaired={repaired}"),
             Self::Version(comparison, version) => write!(f, "version{comparison}{version}"),
             Self::DryRun(dry_run) => write!(f, "dry_run={dry_run}"),
             Self::Started(comparison, time) => write!(f, "started{comparison}{}", absolute(*time)),

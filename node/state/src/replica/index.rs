@@ -102,6 +102,7 @@ pub(super) struct ChangingListFields {
     /// The version of the workflow that the run migrated to; `None` if it never migrated.
     version: Option<u64>,
     late: bool,
+    repaired: bool,
 }
 
 /// The part of a run's list entry that never changes.
@@ -127,7 +128,14 @@ impl ChangingListFields {
     pub(super) fn of(head: &RunHead) -> Self {
         let error_type = head.failure.as_ref().map(|failure| failure.kind.clone()).unwrap_or_default();
         let version = head.migrated.as_ref().map(|migrated| migrated.version);
-        Self { status: head.status, ended_at: head.ended_at, error_type, version, late: head.late_since.is_some() }
+        Self {
+            status: head.status,
+            ended_at: head.ended_at,
+            error_type,
+            version,
+            late: head.late_since.is_some(),
+            repaired: !head.repairs.is_empty(),
+        }
     }
 
     /// Updates the list of runs and its smaller indexes. `before` is `None` when the run starts,
@@ -143,10 +151,18 @@ impl ChangingListFields {
         let uid = listing.row.uid;
         let key = |source: ListIndex<'_>| source.key(group, &listing.namespace, started_at, uid);
         match after {
-            Some(Self { status, ended_at, error_type, version, late }) => {
+            Some(Self { status, ended_at, error_type, version, late, repaired }) => {
                 let (error_type, version) = (error_type.clone(), version.unwrap_or(listing.row.version));
-                let row =
-                    RunRow { status: *status, ended_at: *ended_at, error_type, version, late: *late, started_at, ..listing.row.clone() };
+                let row = RunRow {
+                    status: *status,
+                    ended_at: *ended_at,
+                    error_type,
+                    version,
+                    late: *late,
+                    repaired: *repaired,
+                    started_at,
+                    ..listing.row.clone()
+                };
                 batch.put(Table::State, key(ListIndex::List), list::encode(&row));
             }
             None => batch.delete(Table::State, key(ListIndex::List)),

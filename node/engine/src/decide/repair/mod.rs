@@ -15,7 +15,7 @@ pub(super) use retry::retry;
 pub(super) use skip::skip;
 
 use super::Decider;
-use crate::{AttentionCause, EventKind, Phase, Principal, Rejection, Repair, RunStatus, StepId, Timestamp};
+use crate::{AttentionCause, EventKind, FailureKey, Phase, Principal, Rejection, Repair, RunStatus, StepId, Timestamp};
 
 /// The person who asks for a change, and their reason.
 #[derive(Clone, Copy)]
@@ -40,7 +40,8 @@ impl Decider<'_, '_, '_> {
 
     fn repaired(&mut self, repair: Repair, step: Option<StepId>, why: Justification<'_>, overrides: bool) {
         let (principal, reason) = (why.principal.clone(), why.reason.to_owned());
-        self.push(EventKind::Repaired { repair, step, principal, reason, overrides });
+        let addresses = (self.context.format >= 4).then(|| Box::new(FailureKey::of_run(self.draft.head()).unwrap_or_default()));
+        self.push(EventKind::Repaired { repair, step, principal, reason, overrides, addresses });
     }
 
     fn reopen_run(&mut self, phase: Phase) {

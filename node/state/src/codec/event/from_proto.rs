@@ -173,6 +173,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             principal: principal(event.principal),
             reason: event.reason,
             overrides: event.overrides,
+            addresses: event.addresses.map(crate::codec::repairs::failure_key_from_proto).map(Box::new),
         },
         Kind::RunReopened(event) => EventKind::RunReopened {
             phase: phase_from_proto(event.phase)?,

@@ -170,12 +170,13 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             step: optional_text(step),
             failure: failure.as_ref().map(failure_to_proto),
         }),
-        EventKind::Repaired { repair, step, principal, reason, overrides } => Kind::Repaired(log::Repaired {
+        EventKind::Repaired { repair, step, principal, reason, overrides, addresses } => Kind::Repaired(log::Repaired {
             repair: repair_to_proto(*repair).into(),
             step: optional_text(step),
             principal: Some(principal_to_proto(principal)),
             reason: reason.clone(),
             overrides: *overrides,
+            addresses: addresses.as_deref().map(crate::codec::repairs::failure_key_to_proto),
         }),
         EventKind::RunReopened { phase, deadline, notify } => Kind::RunReopened(log::RunReopened {
             phase: phase_to_proto(*phase).into(),

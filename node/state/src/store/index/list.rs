@@ -142,6 +142,7 @@ pub(crate) fn encode(row: &RunRow) -> Bytes {
         parent: row.parent.clone(),
         dry_run: row.dry_run,
         late: row.late,
+        repaired: row.repaired,
     };
     entry.encode_to_vec().into()
 }
@@ -161,6 +162,7 @@ pub fn row_of(info: &RunInfo, head: &RunHead) -> RunRow {
         error_type: head.failure.as_ref().map(|failure| failure.kind.clone()).unwrap_or_default(),
         parent: info.parent.as_ref().map(|parent| parent.run_id.clone()).unwrap_or_default(),
         late: head.late_since.is_some(),
+        repaired: !head.repairs.is_empty(),
     }
 }
 
@@ -343,6 +345,7 @@ fn row(reader: &(impl Reader + ?Sized), group: GroupId, cursor: RunCursor, value
         error_type: entry.error_type,
         parent: entry.parent,
         late: entry.late,
+        repaired: entry.repaired,
     })
 }
 
