@@ -459,8 +459,8 @@ pub trait Credits {
 
     /// Reserves a worker for the task of this step. It must have the labels that the step selects,
     /// and the task must not have to wait for a limit.
-    fn take_for(&mut self, queue: &str, step: &crate::PlannedStep, task: &crate::PlannedTask) -> Option<WorkerId> {
-        let _ = (step, task);
+    fn take_for(&mut self, queue: &str, step: &crate::PlannedStep, task: &crate::PlannedTask, info: &RunInfo) -> Option<WorkerId> {
+        let _ = (step, task, info);
         self.take(queue)
     }
 }

@@ -80,6 +80,7 @@ pub use resources::{
     calendar::{calendar_day, calendar_days, calendar_problems},
     limit::{KeyTemplate, limit_problems},
     notifier::{NOTIFIER_ROOTS, notifier_problems, secrets_in},
+    run_match::{compile_match, matched_run},
     slo::{Objective, slo_problems},
 };
 pub use values::{

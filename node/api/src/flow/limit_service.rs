@@ -7,9 +7,13 @@ use std::cmp::Reverse;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
 use quorus_node_service::{
     open_runs_here,
-    system::change::{FlowChange, change_flow},
+    system::change::{FlowChange, change_flow, require_format},
 };
-use quorus_node_state::{limits::LimitSpec, system::FlowCommand};
+use quorus_node_state::{
+    formats::Format,
+    limits::{LimitSpec, LimitTarget},
+    system::FlowCommand,
+};
 use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_service_server::LimitService};
 use quorus_raft::NodeId;
 use tonic::{Code, Request, Response, Status};
@@ -28,6 +32,9 @@ impl LimitService for Api {
             return Err(errors::invalid(problems));
         }
         let limit = LimitSpec::from_proto(limit).map_err(|error| errors::invalid(vec![("limit".into(), error.to_string())]))?;
+        if matches!(limit.target, LimitTarget::Match(_)) {
+            require_format(&self.context, Format::V4, "the field `match` of a limit can be used").await?;
+        }
         let command = FlowCommand::PutLimit { limit, principal: from_proto::principal(principal) };
         let FlowChange { changed, revision, .. } = change_flow(&self.context, &request_context, command).await?;
         Ok(Response::new(v1::ApplyLimitResponse { changed, revision }))

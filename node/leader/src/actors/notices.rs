@@ -14,7 +14,6 @@ use quorus_proto::{
     log::{self, NoticeCause},
     v1::NotifierEvent,
 };
-use serde_json::json;
 
 /// The state of a run before a decision, as far as notifiers report it.
 pub(super) struct Told {
@@ -60,13 +59,7 @@ impl Told {
             return Vec::new();
         }
         let info = run.info();
-        let read = Arc::new(json!({
-            "id": info.run_id,
-            "uid": info.uid.to_string(),
-            "workflow": info.workflow,
-            "namespace": info.namespace,
-            "labels": info.labels,
-        }));
+        let read = quorus_spec::matched_run(info);
         let time_ms = events.last().map_or(0, |event| event.time.0);
         let notifiers: Vec<_> = self.book.notifiers.iter().filter(|(_, notifier)| notifier.resource.is_about(&read)).collect();
         let mut notices = Vec::new();

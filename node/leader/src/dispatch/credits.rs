@@ -1,7 +1,7 @@
 //! The credits that one decision has taken. A credit is a worker's capacity for one task. Credits that the decision
 //! does not spend are returned when this value is dropped.
 
-use quorus_engine::{Credits, PlannedStep, PlannedTask, WorkerId};
+use quorus_engine::{Credits, PlannedStep, PlannedTask, RunInfo, WorkerId};
 
 use super::{Dispatcher, Selectors, SubQueue};
 use crate::mailboxes::{Credit, ReservedCredit};
@@ -41,8 +41,8 @@ impl Credits for CreditDraw<'_> {
 
     /// Takes no credit for a task that may count against limits: such a task is queued first, and
     /// waits for its permits.
-    fn take_for(&mut self, queue: &str, step: &PlannedStep, task: &PlannedTask) -> Option<WorkerId> {
-        if self.dispatcher.is_limited(step, task) {
+    fn take_for(&mut self, queue: &str, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> Option<WorkerId> {
+        if self.dispatcher.is_limited(step, task, info) {
             return None;
         }
         let selectors = if task.selectors.is_empty() { Selectors::default() } else { task.selectors.clone().into() };

@@ -69,12 +69,12 @@ impl Dispatcher {
     }
 
     /// True if the task may count against limits.
-    pub fn is_limited(&self, step: &PlannedStep, task: &PlannedTask) -> bool {
+    pub fn is_limited(&self, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> bool {
         if !self.inner.limited.load(Ordering::Acquire) {
             return false;
         }
         let rules = self.inner.tables.lock().rules.clone();
-        rules.concern(step, task)
+        rules.concern_run(step, task, info)
     }
 
     /// The limits that a task counts against. Calls `info` only if limits may apply.

@@ -2,7 +2,9 @@
 //! before it stores one.
 
 use quorus_engine::is_unit;
-use quorus_proto::v1::{Budget, BudgetPer, Limit, OnLimit, budget};
+use quorus_proto::v1::{Budget, BudgetPer, Limit, OnLimit, budget, limit_spec::Target};
+
+use crate::resources::run_match::{compile_match, is_no_condition};
 
 mod key;
 
@@ -28,6 +30,15 @@ pub fn limit_problems(limit: &Limit) -> Vec<(String, String)> {
         must(budget.limit.is_finite() && budget.limit > 0.0, "spec.budget.limit", "must be a number above 0");
         must(is_shared(budget), "spec.budget.per", "must be hour, day or month: all runs share a limit");
         must(budget::OnExceeded::try_from(budget.on_exceeded).is_ok(), "spec.budget.on_exceeded", "is not one that this version knows");
+    }
+    if let Some(Target::Match(condition)) = &spec.target {
+        match compile_match(condition) {
+            _ if condition.trim().is_empty() => must(false, "spec.match", "is empty: write a condition, or \"true\" for all runs"),
+            Ok(compiled) => {
+                must(!is_no_condition(&compiled, condition), "spec.match", "must be true or false, as `has(run.labels.team)` is");
+            }
+            Err(problem) => must(false, "spec.match", &problem),
+        }
     }
     if let Err(problem) = KeyTemplate::parse(&spec.key) {
         must(false, "spec.key", &problem);
@@ -73,5 +84,20 @@ mod tests {
         assert_eq!(fields(limit(LimitSpec::default())), ["spec"]);
         let spec = LimitSpec { rate: Some(Rate::default()), key: "${steps.a}".into(), ..LimitSpec::default() };
         assert_eq!(fields(limit(spec)), ["spec.key", "spec.rate.count"]);
+    }
+
+    #[test]
+    fn a_wrong_match_of_a_limit_is_refused() {
+        let problems = |condition: &str| {
+            let spec = LimitSpec { target: Some(Target::Match(condition.into())), concurrency: 1, ..LimitSpec::default() };
+            let metadata = Some(Metadata { name: "teams".into(), ..Metadata::default() });
+            limit_problems(&Limit { metadata, spec: Some(spec), ..Limit::default() })
+        };
+        for good in ["true", "run.namespace == 'ml'", "has(run.labels.team)"] {
+            assert!(problems(good).is_empty(), "{good}");
+        }
+        for bad in ["", "run.namspace == 'ml'", "input.team == 'a'", "run.namespace ==", "run.labels.team", "run.workflow"] {
+            assert_eq!(problems(bad).iter().map(|(field, _)| field).collect::<Vec<_>>(), ["spec.match"], "{bad}");
+        }
     }
 }

@@ -6,4 +6,5 @@ pub(crate) mod access;
 pub(crate) mod calendar;
 pub(crate) mod limit;
 pub(crate) mod notifier;
+pub(crate) mod run_match;
 pub(crate) mod slo;

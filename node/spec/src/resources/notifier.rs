@@ -3,16 +3,12 @@
 
 use std::ops::Range;
 
-use quorus_engine::Formula;
 use quorus_proto::v1::{HttpReceiver, Notifier, NotifierEvent, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver};
 
-use crate::resources::limit::is_name;
+use crate::resources::{limit::is_name, run_match::compile_match};
 
 /// The variables that the condition in `match` can use.
 pub const NOTIFIER_ROOTS: &[&str] = &["run"];
-
-/// The members of `run` there. Other ones are mistakes: the condition would hold for no run.
-const RUN_MEMBERS: &[&str] = &["id", "labels", "namespace", "uid", "workflow"];
 
 /// Returns all mistakes in a notifier, each as the name of the field and what is wrong with it.
 pub fn notifier_problems(notifier: &Notifier) -> Vec<(String, String)> {
@@ -36,11 +32,9 @@ pub fn notifier_problems(notifier: &Notifier) -> Vec<(String, String)> {
         must(is_known, &format!("spec.on[{index}]"), "is not one that this version knows");
     }
     if !spec.r#match.is_empty()
-        && let Err(found) = Formula::compile_for(&spec.r#match, "run", RUN_MEMBERS)
-        && let Some(problem) = found.first()
+        && let Err(problem) = compile_match(&spec.r#match)
     {
-        let hint = problem.hint.as_ref().map(|hint| format!(": {hint}")).unwrap_or_default();
-        must(false, "spec.match", &format!("{}{hint}", problem.message));
+        must(false, "spec.match", &problem);
     }
     must(!spec.to.is_empty(), "spec.to", "is required: who gets the messages?");
     for (index, receiver) in spec.to.iter().enumerate() {

@@ -1,20 +1,24 @@
 //! Finds the limits that a task counts against.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use quorus_engine::{Payload, PlannedStep, PlannedTask, Role, RunInfo};
+use quorus_engine::{Formula, Payload, PlannedStep, PlannedTask, Role, RunInfo};
 use quorus_node_base::net::http_url;
 use quorus_spec::KeyTemplate;
 use serde_json::Value;
 
 use super::{LimitRef, LimitRefs, LimitSpec, LimitTarget};
 
-/// All limits of the cluster, by name, by task type and by host.
+/// All limits of the cluster, by name, by task type, by host and by condition.
 #[derive(Clone, Debug, Default)]
 pub struct LimitRules {
     limits: BTreeMap<String, (LimitSpec, KeyTemplate)>,
     by_type: BTreeMap<String, Vec<String>>,
     by_host: BTreeMap<String, Vec<String>>,
+    by_match: Vec<(String, Arc<Formula>)>,
 }
 
 impl LimitRules {
@@ -26,6 +30,11 @@ impl LimitRules {
                 LimitTarget::Named => {}
                 LimitTarget::TaskType(task_type) => rules.by_type.entry(task_type.clone()).or_default().push(limit.name.clone()),
                 LimitTarget::Host(host) => rules.by_host.entry(http_url::named_host(host)).or_default().push(limit.name.clone()),
+                LimitTarget::Match(source) => match quorus_spec::compile_match(source) {
+                    Ok(condition) => rules.by_match.push((limit.name.clone(), Arc::new(condition))),
+                    // Nodes check a limit before they store it, so only a newer version can have stored this one.
+                    Err(problem) => tracing::error!(limit = limit.name, problem, "`match` of a limit can't be read, so it selects no run"),
+                },
             }
             // A key that can't be parsed is from a newer version, because this one refuses it when
             // a user defines the limit. Then all tasks share one limit.
@@ -50,8 +59,33 @@ impl LimitRules {
         self.limits.values().map(|(limit, _)| limit)
     }
 
-    /// True if limits may apply to a task. [`LimitRules::refs`] returns them.
+    /// True if limits may apply to a task, in some run. [`LimitRules::refs`] returns them.
     pub fn concern(&self, step: &PlannedStep, task: &PlannedTask) -> bool {
+        self.concern_all_runs(step, task) || self.may_match(task)
+    }
+
+    /// True if limits may apply to a task of this run.
+    pub fn concern_run(&self, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> bool {
+        self.concern_all_runs(step, task) || !self.matching(task, info).is_empty()
+    }
+
+    /// Built-in steps are never selected by `match`: they have no price, and a guard would hold the permit that the steps
+    /// of its group wait for.
+    fn may_match(&self, task: &PlannedTask) -> bool {
+        !self.by_match.is_empty() && task.builtin.is_none()
+    }
+
+    /// The names of the limits whose `match` selects a task of this run. A condition that can't be evaluated does not
+    /// hold, for example because the run lacks a label.
+    fn matching(&self, task: &PlannedTask, info: &RunInfo) -> Vec<&String> {
+        if !self.may_match(task) {
+            return Vec::new();
+        }
+        let run = [quorus_spec::matched_run(info)];
+        self.by_match.iter().filter(|(_, condition)| condition.holds(&run).unwrap_or(false)).map(|(name, _)| name).collect()
+    }
+
+    fn concern_all_runs(&self, step: &PlannedStep, task: &PlannedTask) -> bool {
         !self.is_empty()
             && (step.limits.iter().any(|name| self.limits.contains_key(name))
                 || self.by_type.contains_key(&task.task_type)
@@ -64,15 +98,23 @@ impl LimitRules {
         if !self.concern(step, task) {
             return LimitRefs::default();
         }
-        let names = self.names(step, task, || hosts(input));
+        let mut names = self.names(step, task, || hosts(input));
+        names.extend(self.matching(task, info));
         let known: Vec<_> = names.into_iter().filter_map(|name| self.limits.get(name)).collect();
-        let is_exempt = matches!(step.role, Role::Compensation { .. }) && known.iter().any(|(limit, _)| limit.budget.is_some());
+        let mut budgets = known.iter().map(|(limit, _)| limit).filter(|limit| limit.budget.is_some()).peekable();
+        let is_exempt = budgets.peek().is_some()
+            && match step.role {
+                Role::Compensation { .. } => true,
+                // `match` selects these steps without naming them. They release machines and call for help.
+                Role::Finally | Role::OnAttention => budgets.all(|limit| matches!(limit.target, LimitTarget::Match(_))),
+                Role::Body | Role::Guard { .. } => false,
+            };
         let limits = known.into_iter().map(|(limit, key)| LimitRef { limit: limit.name.clone(), key: key.render(info) });
         is_exempt.then(LimitRef::compensation_marker).into_iter().chain(limits).collect()
     }
 
-    /// The names of the limits that will apply to a step, as far as they are known before it runs.
-    /// `hosts` are the step's hosts from [`hosts_by_step`].
+    /// The names of the limits that will apply to a step, as far as they are known before it runs. Those with `match` depend
+    /// on the run, so they are not. `hosts` are the step's hosts from [`hosts_by_step`].
     pub fn foreseen(&self, step: &PlannedStep, hosts: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
         let Some(task) = step.kind.task() else { return step.limits.clone() };
         let names = self.names(step, task, || hosts.get(step.id.as_str()).cloned().unwrap_or_default());
@@ -195,6 +237,58 @@ mod tests {
         assert_eq!(hosts(Some(&Payload::json(&site))).into_iter().collect::<Vec<_>>(), ["evil.test", "shared.test"]);
         let signal = serde_json::json!({"signal": {"run_id": "r", "input": {"url": "http://not.test"}}});
         assert!(hosts(Some(&Payload::json(&signal))).is_empty());
+    }
+
+    /// The limits of a step of a small saga, as `limit/key`, in a run with these labels.
+    fn refs_of(rules: &LimitRules, step: &str, namespace: &str, labels: &[(&str, &str)]) -> Vec<String> {
+        let text = "
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: train}
+spec:
+  steps:
+    - {id: fit, task: {type: gpu}, compensate: {task: {type: cpu}}}
+    - {id: tell, http: {url: 'https://chat.example.org'}}
+  finally:
+    - {id: release, task: {type: cpu}}
+";
+        let plan = quorus_spec::load(text, "train.yaml").unwrap().plan;
+        let planned = plan.planned(&step.into()).unwrap();
+        let task = planned.kind.task().unwrap();
+        let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let info = RunInfo { namespace: namespace.to_owned(), labels, ..RunInfo::default() };
+        let refs = rules.refs(planned, task, &info, None);
+        assert_eq!(rules.concern_run(planned, task, &info), !refs.is_empty(), "other tasks are leased without a queue");
+        refs.iter().map(|limit| format!("{}/{}", limit.limit, limit.key)).collect()
+    }
+
+    fn budget_of(name: &str, target: LimitTarget) -> LimitSpec {
+        let budget = quorus_engine::Budget { unit: "usd".to_owned(), limit: 5.0, per: quorus_engine::BudgetPer::Month, fail: false };
+        LimitSpec { name: name.to_owned(), target, key: "${run.labels.team}".to_owned(), budget: Some(budget), ..LimitSpec::default() }
+    }
+
+    #[test]
+    fn match_selects_the_tasks_of_runs_and_keys_them_by_a_label() {
+        let rules = LimitRules::new([&budget_of("teams", LimitTarget::Match("run.namespace == 'ml'".to_owned()))].into_iter());
+        assert_eq!(refs_of(&rules, "fit", "ml", &[("team", "a")]), ["teams/a"]);
+        assert_eq!(refs_of(&rules, "fit", "ml", &[]), ["teams/"], "runs without the label share a budget");
+        assert!(refs_of(&rules, "fit", "shop", &[("team", "a")]).is_empty());
+        assert!(refs_of(&rules, "tell", "ml", &[("team", "a")]).is_empty());
+
+        let rules = LimitRules::new([&budget_of("teams", LimitTarget::Match("run.labels.team == 'a'".to_owned()))].into_iter());
+        assert_eq!(refs_of(&rules, "fit", "ml", &[("team", "a")]), ["teams/a"]);
+        assert!(refs_of(&rules, "fit", "ml", &[]).is_empty(), "a condition without a value does not hold");
+    }
+
+    #[test]
+    fn a_budget_with_match_stops_neither_compensations_nor_final_steps() {
+        let teams = budget_of("teams", LimitTarget::Match("true".to_owned()));
+        let rules = LimitRules::new([&teams].into_iter());
+        for step in ["fit:compensate", "release"] {
+            assert_eq!(refs_of(&rules, step, "ml", &[("team", "a")]), ["/undoing", "teams/a"], "{step}");
+        }
+        let rules = LimitRules::new([&budget_of("cpus", LimitTarget::TaskType("cpu".to_owned()))].into_iter());
+        assert_eq!(refs_of(&rules, "release", "ml", &[("team", "a")]), ["cpus/a"], "a budget of its own type stops it");
     }
 
     #[test]

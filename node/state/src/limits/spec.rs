@@ -46,6 +46,8 @@ pub enum LimitTarget {
     TaskType(String),
     /// All attempts of built-in steps that call this host.
     Host(String),
+    /// All attempts of `task` steps in the runs for which this condition holds. Since format 4.
+    Match(String),
 }
 
 /// How often attempts may begin: a bucket of at most `burst` tokens, which gets `count` tokens in
@@ -111,6 +113,7 @@ impl LimitSpec {
             LimitTarget::Named => None,
             LimitTarget::TaskType(task_type) => Some(Target::TaskType(task_type.clone())),
             LimitTarget::Host(host) => Some(Target::Host(host.clone())),
+            LimitTarget::Match(condition) => Some(Target::Match(condition.clone())),
         };
         let spec = v1::LimitSpec {
             target,
@@ -156,6 +159,7 @@ impl LimitSpec {
             None => LimitTarget::Named,
             Some(Target::TaskType(task_type)) => LimitTarget::TaskType(task_type),
             Some(Target::Host(host)) => LimitTarget::Host(host),
+            Some(Target::Match(condition)) => LimitTarget::Match(condition),
         };
         Ok(Self {
             name: metadata.name,

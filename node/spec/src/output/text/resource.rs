@@ -70,11 +70,12 @@ pub fn trigger_start(spec: &TriggerSpec) -> EventRun {
     spec.start.clone().or_else(of_signal).unwrap_or_default()
 }
 
-/// The task type or host that a limit applies to, or `named` if it only applies to steps that name it.
+/// The task type, host or condition that a limit applies to, or `named` if it only applies to steps that name it.
 pub fn limit_target(spec: &LimitSpec) -> String {
     match &spec.target {
         Some(Target::TaskType(task_type)) => format!("task {task_type}"),
         Some(Target::Host(host)) => format!("host {host}"),
+        Some(Target::Match(condition)) => format!("match {condition}"),
         None => "named".to_owned(),
     }
 }
