@@ -49,7 +49,7 @@ pub(crate) struct Common {
     /// Queues to take tasks from, separated by commas [default: default; for replay: replay]
     #[arg(long, value_delimiter = ',', value_name = "LIST")]
     queue: Vec<String>,
-    /// How many tasks to execute at a time
+    /// How many tasks to execute at a time; a task with `slots: 4` counts as four
     #[arg(long, short, default_value_t = 1, value_name = "NUMBER")]
     concurrency: usize,
     /// Name for people; several processes may have the same one [default: host, process id and a random part, after the

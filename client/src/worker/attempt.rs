@@ -39,9 +39,11 @@ pub(super) struct Shared {
     pub(super) encryption: Option<Encryption>,
     /// The worker's name and incarnation, in the form that the ledger has.
     pub(super) worker: String,
-    /// Permits to execute an attempt. Nodes may briefly send more tasks than the worker's capacity
+    /// A permit for each slot of the worker. Nodes may briefly send more tasks than the worker's capacity
     /// when it changes its session. These tasks wait here.
     pub(super) permits: Arc<Semaphore>,
+    /// The number of all permits.
+    pub(super) slots: u32,
 }
 
 /// Executes an attempt, and reports its outcome to the driver.
@@ -62,7 +64,7 @@ async fn attempt(shared: &Shared, mut context: TaskContext) -> Ending {
     let _permit = tokio::select! {
         biased;
         _ = context.cancelled() => return cancelled_before_start(&context),
-        permit = shared.permits.acquire() => permit,
+        permit = shared.permits.acquire_many(context.task.slots.clamp(1, shared.slots)) => permit,
     };
     // A copy of the task without the values of secrets, for the ledger. The ledger has digests of
     // the input, and the digest of a short secret could reveal it.

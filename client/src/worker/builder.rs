@@ -134,7 +134,8 @@ impl WorkerBuilder {
         self
     }
 
-    /// Sets how many attempts the worker executes at the same time. Default: 1.
+    /// Sets the worker's slots: how many attempts it executes at the same time, unless their steps take several slots.
+    /// Default: 1.
     pub fn concurrency(mut self, concurrency: usize) -> Self {
         self.concurrency = concurrency;
         self
@@ -223,6 +224,7 @@ impl WorkerBuilder {
         if queues.is_empty() {
             queues.push("default".to_owned());
         }
+        let concurrency = u32::try_from(self.concurrency).unwrap_or(u32::MAX);
         let shared = Shared {
             registry: self.registry,
             ledger: self.ledger,
@@ -230,8 +232,8 @@ impl WorkerBuilder {
             encryption: self.encryption,
             worker: format!("{name}/{incarnation}"),
             permits: Arc::new(Semaphore::new(self.concurrency)),
+            slots: concurrency,
         };
-        let concurrency = u32::try_from(self.concurrency).unwrap_or(u32::MAX);
         let credential = self.credential.unwrap_or_else(|| Credential::new(None));
         Ok(Worker {
             nodes: Arc::new(Nodes::new(&self.endpoints, self.region, self.connector, &credential)?),

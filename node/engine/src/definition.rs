@@ -290,6 +290,8 @@ pub struct TaskDefinition {
     pub selectors: BTreeMap<String, String>,
     /// Worker pools that are tried one after another.
     pub pools: Vec<PoolDefinition>,
+    /// How many of a worker's slots the task takes. `None` means 1.
+    pub slots: Option<u32>,
 }
 
 /// A worker pool: one of the queues in which a task is tried.

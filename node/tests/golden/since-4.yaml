@@ -41,7 +41,7 @@ kind: Workflow
 metadata: {name: second-try}
 spec:
   steps:
-    - {id: try, task: {type: exec}, with: {command: 'test "$QUORUS_ATTEMPT" -gt 1'}, retry: {max_attempts: 1}}
+    - {id: try, task: {type: exec, slots: 2}, with: {command: 'test "$QUORUS_ATTEMPT" -gt 1'}, retry: {max_attempts: 1}}
     - {id: rest, needs: [try], wait: {for: 1h}}
   output: repaired
 ---

@@ -65,7 +65,7 @@ impl Local {
                 "exec",
                 "--attached",
                 &format!("--name=local-{number}"),
-                &format!("--concurrency={}", args.concurrency),
+                &format!("--concurrency={}", setup.slots.max(args.concurrency.into())),
             ]);
             worker.args(queues.iter().map(|queue| format!("--queue={queue}")));
             worker.args(labels.iter().map(|(name, value)| format!("--label={name}={value}")));

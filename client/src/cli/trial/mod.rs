@@ -67,7 +67,7 @@ pub(crate) struct Args {
     /// Send this signal when a step waits for it; may be repeated
     #[arg(long, value_name = "NAME[=JSON]")]
     signal: Vec<String>,
-    /// How many commands a worker executes at a time
+    /// How many commands a worker executes at a time; raised to the largest `slots` of a task
     #[arg(long, short, default_value_t = 8, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     concurrency: u16,
     /// Folder with a file for each secret; `QUORUS_SECRET_<NAME>` in the environment comes first

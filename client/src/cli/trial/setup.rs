@@ -22,6 +22,8 @@ pub(super) struct Setup {
     pub(super) workflow: Name,
     /// The queues of each worker, by its labels. Steps may select different values of a label, so one worker can't serve all.
     pub(super) workers: BTreeMap<BTreeMap<String, String>, BTreeSet<String>>,
+    /// The most slots that a command takes.
+    pub(super) slots: u32,
     /// What the person should know before the run begins.
     pub(super) remarks: Vec<String>,
 }
@@ -34,6 +36,7 @@ impl Setup {
         let mut remarks: Vec<String> =
             others.iter().map(Resource::name).map(|other| format!("{} {} is left out of this try", other.kind, other.name)).collect();
         let mut workers: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let mut slots = 1;
         let (mut waiting, mut reached) = (vec![first], BTreeSet::from([first.name().name]));
         while let Some(Resource::Workflow { loaded, .. }) = waiting.pop() {
             for step in &loaded.plan.steps {
@@ -42,6 +45,7 @@ impl Setup {
                     PlannedKind::Task(task) if task.task_type == TASK_TYPE => {
                         let queues = task.pools.iter().map(|pool| &pool.queue).chain([&task.queue]);
                         workers.entry(task.selectors.clone()).or_default().extend(queues.cloned());
+                        slots = task.slots.max(slots);
                     }
                     PlannedKind::Task(task) if task.builtin.is_none() => {
                         let (task_type, queue) = (&task.task_type, &task.queue);
@@ -59,7 +63,7 @@ impl Setup {
             }
         }
         let workflow = first.name().in_namespace(globals);
-        Ok(Self { resources, workflow, workers, remarks })
+        Ok(Self { resources, workflow, workers, slots, remarks })
     }
 }
 

@@ -64,7 +64,7 @@ impl ClusterService for Api {
             name: worker.name,
             queues: worker.queues,
             capacity: worker.capacity,
-            tasks: worker.tasks,
+            tasks: worker.in_use,
         });
         Ok(Response::new(v1::GetClusterStatusResponse {
             cluster_id: cluster.as_ref().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default(),

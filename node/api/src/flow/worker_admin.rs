@@ -103,7 +103,7 @@ fn here(context: &ServiceContext) -> Vec<v1::WorkerInfo> {
             queues: worker.queues,
             labels: worker.labels,
             capacity: worker.capacity,
-            in_use: worker.tasks,
+            in_use: worker.in_use,
             since: Some(to_proto::time(Timestamp(now.0.saturating_sub(age)))),
             task_types: worker.task_types,
         }

@@ -313,22 +313,28 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
 
 /// Says which worker a queued step needs, and whether such a worker is connected.
 fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, step: &PlannedStep, state: &StepState) -> String {
-    let selectors = match &step.kind {
-        PlannedKind::Task(task) => task.selectors.clone(),
-        _ => BTreeMap::new(),
+    let (selectors, slots) = match &step.kind {
+        PlannedKind::Task(task) => (task.selectors.clone(), task.slots),
+        _ => (BTreeMap::new(), 1),
     };
-    let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors) };
-    let QueueWorkers { of_queue, fitting } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
+    let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots };
+    let QueueWorkers { of_queue, fitting, too_few_slots } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
     let queue = &sub_queue.queue;
     if of_queue == 0 {
         // There is a ready-made worker for commands only.
         let remedy = match &step.kind {
             PlannedKind::Task(task) if task.task_type == "exec" => {
-                format!("; `quorus worker exec --queue {}` starts one", shell_word(queue))
+                let concurrency = if slots > 1 { format!(" --concurrency {slots}") } else { String::new() };
+                format!("; `quorus worker exec --queue {}{concurrency}` starts one", shell_word(queue))
             }
             _ => String::new(),
         };
         return format!("a worker for queue {queue:?}: none is connected that serves it{remedy}");
+    }
+    if let Some(most) = too_few_slots {
+        return format!(
+            "a worker for queue {queue:?} with {slots} slots: the largest has {most}; start one with a concurrency of {slots} or more"
+        );
     }
     if fitting.is_empty() && sub_queue.selectors.is_empty() {
         return format!(
@@ -344,6 +350,9 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     }
     if fitting.iter().all(|worker| flow.drained_workers.contains_key(worker)) {
         return format!("a worker for queue {queue:?}: all that serve it are drained, see `quorus workers list`");
+    }
+    if slots > 1 {
+        return format!("{slots} free slots of one worker for queue {queue:?}, priority {}", state.priority);
     }
     format!("a free worker for queue {queue:?}, priority {}", state.priority)
 }

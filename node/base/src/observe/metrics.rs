@@ -23,6 +23,8 @@ const WAITS: &[f64] = &[
 const STEPS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3_600.0, 14_400.0, 86_400.0, 604_800.0, 2_592_000.0];
 /// Buckets for the number of items in a group, such as the decisions in one record.
 const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 1_024.0];
+/// Buckets for the attempts of a step, up to the largest `max_attempts`.
+const ATTEMPTS: &[f64] = &[1.0, 2.0, 3.0, 5.0, 10.0, 30.0, 100.0, 1_000.0];
 
 /// The buckets of each histogram, by the name of the metric or by its ending. A quantile above the
 /// last bound can't be computed, so the last bound is above every threshold for alarms.
@@ -33,6 +35,7 @@ const BOUNDS: &[(&str, &[f64])] = &[
     (names::PROVISIONING, STEPS),
     (names::SCHEDULE_TO_START, WAITS),
     (names::SCHEDULE_DELAY, WAITS),
+    (names::STEP_ATTEMPTS, ATTEMPTS),
     ("_seconds", CALLS),
     ("_batches", COUNTS),
     ("_jobs", COUNTS),

@@ -54,6 +54,8 @@ pub const STEPS_ENDED: &str = "quorus_steps_ended_total";
 pub const ATTEMPTS: &str = "quorus_attempts_total";
 /// Attempts that followed a failed one.
 pub const RETRIES: &str = "quorus_retries_total";
+/// Attempts that a step has had when it ends.
+pub const STEP_ATTEMPTS: &str = "quorus_step_attempts";
 /// Time from when a step is ready until it ends.
 pub const STEP_DURATION: &str = "quorus_step_duration_seconds";
 /// Time from when a task is ready until it is leased.
@@ -64,6 +66,10 @@ pub const QUEUE_DEPTH: &str = "quorus_task_queue_depth";
 pub const LEASES: &str = "quorus_leases";
 /// Workers with a stream to this node.
 pub const WORKERS: &str = "quorus_workers";
+/// Slots that the workers of this node offer; label `queue`.
+pub const SLOTS_OFFERED: &str = "quorus_worker_slots_offered";
+/// Slots that the tasks of these workers take; label `queue`.
+pub const SLOTS_USED: &str = "quorus_worker_slots_used";
 /// gRPC calls answered; labels `method`, `code`.
 pub const RPC_REQUESTS: &str = "quorus_rpc_requests_total";
 /// Time from the arrival of a gRPC call to the head of its response; label `method`.
@@ -166,11 +172,14 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(STEPS_ENDED, Kind::Counter, "Steps ended on shards that this node leads, by status and kind"),
     row(ATTEMPTS, Kind::Counter, "Attempts ended on shards that this node leads, by outcome"),
     row(RETRIES, Kind::Counter, "Attempts that followed a failed one, on shards that this node leads"),
+    row(STEP_ATTEMPTS, Kind::Histogram, "Attempts that a step has had when it ends; steps without an attempt are left out"),
     row(STEP_DURATION, Kind::Histogram, "Seconds from a step's readiness to its end, retries and waits included"),
     row(SCHEDULE_TO_START, Kind::Histogram, "Seconds from a task's readiness to its lease: how long it waited for a worker"),
     row(QUEUE_DEPTH, Kind::Gauge, "Tasks that wait for a worker on shards that this node leads, by queue"),
     row(LEASES, Kind::Gauge, "Leases held by workers on shards that this node leads"),
     row(WORKERS, Kind::Gauge, "Workers whose streams end at this node"),
+    row(SLOTS_OFFERED, Kind::Gauge, "Slots of the workers at this node that are not drained, by each queue that they serve"),
+    row(SLOTS_USED, Kind::Gauge, "Slots that tasks take of the workers at this node, by each queue that they serve"),
     row(RPC_REQUESTS, Kind::Counter, "gRPC calls answered, by method and code"),
     row(RPC_DURATION, Kind::Histogram, "Seconds from a gRPC call's arrival to the head of its answer, by method"),
     row(RECORD_BATCHES, Kind::Histogram, "Decisions that shared one record of a shard's log, on its leader"),
@@ -215,7 +224,7 @@ mod tests {
             assert!(seen.insert(name), "{name} is described twice");
             assert!(name.starts_with("quorus_") || name.starts_with("process_"), "{name} has no known prefix");
             assert_eq!(*kind == Kind::Counter, name.ends_with("_total"), "{name}: _total is for counters, and all of them");
-            let unit = ["_seconds", "_bytes", "_batches"].iter().any(|unit| name.ends_with(unit));
+            let unit = ["_seconds", "_bytes", "_batches", "_attempts"].iter().any(|unit| name.ends_with(unit));
             assert!(*kind != Kind::Histogram || unit, "{name}: a histogram without its unit");
             assert!(!help.ends_with('.') && help.starts_with(|first: char| first.is_uppercase() || first == 'g'), "{name}: {help}");
         }

@@ -34,5 +34,5 @@ pub use matrix::{FIELDS, KINDS};
 pub use problem::Problem;
 pub(crate) use problem::did_you_mean;
 pub use recursion::indirect_recursions;
-pub use task::{PlannedPool, PlannedTask, RetryPolicy};
+pub use task::{PlannedPool, PlannedTask, RetryPolicy, SLOTS_MAX};
 pub use types::*;

@@ -10,6 +10,9 @@ use super::BuiltIn;
 /// The type of tasks that run a command. `quorus worker exec` executes them.
 pub(super) const COMMAND_TASK: &str = "exec";
 
+/// Maximum number of a worker's slots that a task takes.
+pub const SLOTS_MAX: u32 = 1_000;
+
 /// A planned task, with defaults filled in.
 #[derive(Debug)]
 pub struct PlannedTask {
@@ -31,6 +34,8 @@ pub struct PlannedTask {
     pub selectors: BTreeMap<String, String>,
     /// Worker pools that are tried one after another. Empty for a task with a single queue.
     pub pools: Vec<PlannedPool>,
+    /// How many of a worker's slots the task takes, from 1 to [`SLOTS_MAX`].
+    pub slots: u32,
     /// Set if nodes execute the task themselves.
     pub builtin: Option<BuiltIn>,
     /// True for gates, and for requests such as GET. They leave nothing that could be undone.

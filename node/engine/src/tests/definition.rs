@@ -100,6 +100,7 @@ fn kind(word: &str, args: &Args) -> Kind {
             task_type: args.get("type").unwrap_or("work").to_owned(),
             queue: text("queue"),
             priority: args.get("priority").map_or(0, |text| text.parse().unwrap()),
+            slots: args.get("slots").map(|text| text.parse().unwrap()),
             pools: args.get("pools").map(|pools| pools.split(',').map(pool).collect()).unwrap_or_default(),
             ..TaskDefinition::default()
         }),

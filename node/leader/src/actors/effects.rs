@@ -72,11 +72,12 @@ impl Effects<'_> {
                 EventKind::StepLeased { step, attempt, token, worker, step_deadline, .. } => {
                     self.arm(uid, Some(step), TimerKind::StepTimeout, *step_deadline);
                     self.dispatcher.dequeued(uid, step);
-                    let credit = draw.spend(worker);
+                    let slots = task::slots(self.run.plan(), step);
+                    let credit = draw.spend(worker, slots);
                     let attempt = AttemptRef { step: step.clone(), attempt: *attempt, token: *token };
                     match credit {
                         Some(credit) if current && self.is_leased(step, *token) => match self.refusal(step) {
-                            None => self.lease(attempt, credit),
+                            None => self.lease(attempt, slots, credit),
                             Some(failure) => {
                                 self.dispatcher.release(credit);
                                 refused.push((attempt, failure));
@@ -219,8 +220,8 @@ impl Effects<'_> {
     }
 
     /// Pushes the task of a new lease to the worker whose credit the decision has spent.
-    fn lease(&self, attempt: AttemptRef, Credit { session, worker }: Credit) {
-        let name = LeaseName { shard: self.shard, key: self.key.clone(), uid: self.run.info().uid, attempt };
+    fn lease(&self, attempt: AttemptRef, slots: u32, Credit { session, worker, .. }: Credit) {
+        let name = LeaseName { shard: self.shard, key: self.key.clone(), uid: self.run.info().uid, attempt, slots };
         let Some(state) = self.run.step(&name.attempt.step) else { return };
         let Some(lease) = &state.lease else { return };
         let Some(task) = self.task(state, &name) else { return };
@@ -245,7 +246,13 @@ impl Effects<'_> {
         let state = self.run.step(step)?;
         let token = state.lease.as_ref()?.token;
         let attempt = AttemptRef { step: step.clone(), attempt: state.attempt, token };
-        Some(LeaseName { shard: self.shard, key: self.key.clone(), uid: self.run.info().uid, attempt })
+        Some(LeaseName {
+            shard: self.shard,
+            key: self.key.clone(),
+            uid: self.run.info().uid,
+            attempt,
+            slots: task::slots(self.run.plan(), step),
+        })
     }
 
     fn arm(&self, uid: RunUid, step: Option<&StepId>, kind: TimerKind, due: Option<Timestamp>) {
@@ -269,6 +276,9 @@ impl Effects<'_> {
         let kind = planned.map_or("unknown", |step| step.kind.name());
         handles::STEPS_ENDED.with([status.name(), kind]).increment(1);
         let state = self.run.step(step);
+        if let Some(state) = state.filter(|state| state.attempt > 0 && planned.is_some_and(|step| step.kind.task().is_some())) {
+            handles::STEP_ATTEMPTS.record(f64::from(state.attempt));
+        }
         if let Some((ready, ended)) = state.and_then(|state| state.ready_at.zip(state.ended_at)) {
             handles::STEP_DURATION.with([kind]).record(seconds_between(ready, ended));
             if planned.is_some_and(|step| step.labels.get(SLI).is_some_and(|value| value == PROVISIONING)) {
@@ -408,7 +418,7 @@ mod tests {
         let told = responses.try_recv().ok().and_then(|response| response.message);
         let Some(Message::Cancel(cancel)) = &told else { panic!("{told:?}") };
         let attempt = AttemptRef { step: step.clone(), attempt: 1, token: Token(2) };
-        let name = LeaseName { shard: 1, key: key.clone(), uid: RunUid(1), attempt };
+        let name = LeaseName { shard: 1, key: key.clone(), uid: RunUid(1), attempt, slots: 1 };
         assert_eq!(LeaseName::decode(&cancel.cancel.clone().unwrap().lease), Some(name));
         assert!(responses.try_recv().is_err(), "and nothing is pushed");
         timers.stop(None);

@@ -350,8 +350,9 @@ async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) ->
                     let heartbeat = plan.as_deref().and_then(|plan| super::task::heartbeat_timeout(plan, &step));
                     let limits = super::task::limits(dispatcher, plan.as_deref(), &step, &state, info);
                     let (duration, deadline) = (Duration::from_millis(lease.duration.0), lease.attempt_deadline);
+                    let slots = plan.as_deref().map_or(1, |plan| super::task::slots(plan, &step));
                     let attempt = quorus_engine::AttemptRef { step, attempt: state.attempt, token: lease.token };
-                    let name = LeaseName { shard, key, uid, attempt };
+                    let name = LeaseName { shard, key, uid, attempt, slots };
                     let mut entry = LeaseEntry::new(name, state.worker.unwrap_or_default(), duration, deadline, heartbeat);
                     // The worker belongs to the cluster from whose backup this one was restored, so the attempt is
                     // lost.

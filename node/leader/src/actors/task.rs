@@ -49,6 +49,7 @@ pub(crate) fn task(
         tracestate: info.tracestate.clone(),
         labels: planned.labels.clone(),
         shard: name.shard,
+        slots: lease.slots,
         secret_places: secrets::places(secrets, &names),
         secrets: names,
         starter: task.builtin.is_some().then(|| to_proto::principal(info.starter())),
@@ -88,6 +89,7 @@ pub(crate) fn waiting<'i>(
         step: address.step,
         queue: state.queue.clone(),
         selectors,
+        slots: task.map_or(1, |task| task.slots),
         priority: state.priority,
         since: waits_since(task.map(|task| task.schedule_timeout), state),
         deadline: state.schedule_deadline,
@@ -122,6 +124,11 @@ pub(crate) fn limits<'i>(
 /// Returns how long the code of a step may run without a heartbeat; `None` if there is no limit.
 pub(crate) fn heartbeat_timeout(plan: &Plan, step: &StepId) -> Option<Millis> {
     plan.planned(step)?.kind.task()?.heartbeat_timeout
+}
+
+/// Returns how many of a worker's slots the task of a step takes.
+pub(crate) fn slots(plan: &Plan, step: &StepId) -> u32 {
+    plan.planned(step).and_then(|step| step.kind.task()).map_or(1, |task| task.slots)
 }
 
 /// Returns the idempotency key of a step. All attempts of one generation of the step share it;

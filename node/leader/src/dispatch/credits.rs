@@ -1,4 +1,4 @@
-//! The credits that one decision has taken. A credit is a worker's capacity for one task. Credits that the decision
+//! The credits that one decision has taken. A credit is a free slot of a worker. Credits that the decision
 //! does not spend are returned when this value is dropped.
 
 use quorus_engine::{Credits, PlannedStep, PlannedTask, RunInfo, WorkerId};
@@ -26,10 +26,12 @@ impl<'a> CreditDraw<'a> {
         self.taken.extend(reserved.and_then(ReservedCredit::take));
     }
 
-    /// Removes a credit of this worker, to spend it on a lease. `None` if the decision has no
+    /// Removes a credit of this worker, to spend it on the lease of a task with these slots. `None` if the decision has no
     /// credit of this worker.
-    pub fn spend(&mut self, worker: &WorkerId) -> Option<Credit> {
-        let place = self.taken.iter().position(|credit| credit.worker == *worker)?;
+    pub fn spend(&mut self, worker: &WorkerId, slots: u32) -> Option<Credit> {
+        let exact = self.taken.iter().position(|credit| credit.worker == *worker && credit.slots == slots);
+        // A lease must not stay without a task if the run was migrated after its credit was taken.
+        let place = exact.or_else(|| self.taken.iter().position(|credit| credit.worker == *worker))?;
         Some(self.taken.remove(place))
     }
 }
@@ -46,7 +48,7 @@ impl Credits for CreditDraw<'_> {
             return None;
         }
         let selectors = if task.selectors.is_empty() { Selectors::default() } else { task.selectors.clone().into() };
-        self.take_of(&SubQueue { queue: queue.to_owned(), selectors })
+        self.take_of(&SubQueue { queue: queue.to_owned(), selectors, slots: task.slots })
     }
 }
 

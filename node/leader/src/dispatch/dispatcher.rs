@@ -7,8 +7,8 @@
 //! Rules:
 //! - Only a shard's leader renews leases, and only if a quorum acknowledged it lately.
 //! - A task is delivered again only to the worker process that holds its lease.
-//! - The decision that grants a lease spends a credit, which is a worker's capacity for one task. The outcome of the
-//!   attempt brings the credit back.
+//! - The decision that grants a lease spends a credit for each of the worker's slots that the task takes. The outcome
+//!   of the attempt brings them back.
 
 use std::{
     sync::{
@@ -202,7 +202,7 @@ impl Dispatcher {
         if tables.waiting.len(sub_queue) > 0 || tables.is_paused(&sub_queue.queue) {
             return None;
         }
-        tables.sessions.take(sub_queue)
+        tables.take_credit(sub_queue)
     }
 
     /// Returns a credit that a decision did not spend, and offers it to waiting tasks.

@@ -283,7 +283,7 @@ mod tests {
 
     fn entry(step: &str) -> LeaseEntry {
         let attempt = AttemptRef { step: step.into(), attempt: 1, token: Token(5) };
-        let name = LeaseName { shard: 1, key: RunKey::new("default", "r"), uid: RunUid(1), attempt };
+        let name = LeaseName { shard: 1, key: RunKey::new("default", "r"), uid: RunUid(1), attempt, slots: 1 };
         LeaseEntry::new(name, WorkerId { name: "w".into(), incarnation: "i".into() }, LEASE, None, None)
     }
 

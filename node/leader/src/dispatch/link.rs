@@ -49,6 +49,7 @@ fn handle(dispatcher: &Dispatcher, number: u64, link: &LinkSender, message: link
                 worker_session: opened.worker_session,
                 queues: opened.queues,
                 labels: opened.labels,
+                slots: opened.slots,
                 credits: 0,
                 owed: 0,
                 link: link.clone(),
@@ -57,7 +58,7 @@ fn handle(dispatcher: &Dispatcher, number: u64, link: &LinkSender, message: link
         }
         Message::SessionClosed(closed) => dispatcher.session_closed(key(closed.session)),
         Message::Grant(grant) => dispatcher.granted(key(grant.session), grant.credits),
-        Message::Recall(recall) => dispatcher.recalled(key(recall.session), recall.credits),
+        Message::Recall(recall) => dispatcher.recalled(key(recall.session), &recall),
         Message::Renew(renew) => renew_leases(dispatcher, key(renew.session), link, renew),
         Message::Outcome(report) => {
             // The finished task frees one credit. It is granted first, so that the decision about
@@ -238,8 +239,13 @@ mod tests {
     #[test]
     fn a_lease_that_was_unknown_when_its_checkpoint_came_is_not_told_as_renewed() {
         let attempt = quorus_engine::AttemptRef { step: "s".into(), attempt: 1, token: quorus_engine::Token(2) };
-        let name =
-            LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new("default", "r"), uid: quorus_engine::RunUid(3), attempt };
+        let name = LeaseName {
+            shard: 1,
+            key: quorus_node_request::routing::RunKey::new("default", "r"),
+            uid: quorus_engine::RunUid(3),
+            attempt,
+            slots: 1,
+        };
         let one = std::slice::from_ref(&name);
         let (with, without) = (BTreeSet::from([name.encode()]), BTreeSet::new());
         assert!(second_answer(1, 7, &with, one, &[]).is_none());

@@ -144,7 +144,7 @@ impl Dispatcher {
         tables.leases.detach(key);
     }
 
-    /// Adds credits to a session: its worker can take this many more tasks.
+    /// Adds credits to a session: its worker has this many more free slots.
     pub(super) fn granted(&self, key: SessionKey, credits: u32) {
         {
             let mut tables = self.inner.tables.lock();
@@ -155,10 +155,13 @@ impl Dispatcher {
     }
 
     /// The gateway asks for credits back. Returns unspent ones at once, and the rest as soon as
-    /// tasks finish.
-    pub(super) fn recalled(&self, key: SessionKey, most: u32) {
+    /// tasks finish, if the gateway wants that.
+    pub(super) fn recalled(&self, key: SessionKey, recall: &peer::RecallCredits) {
         let mut tables = self.inner.tables.lock();
-        let credits = tables.sessions.recall(key, most);
+        let credits = match recall.unspent_only {
+            true => tables.sessions.recall_unspent(key, recall.credits),
+            false => tables.sessions.recall(key, recall.credits),
+        };
         if let Some(session) = tables.sessions.get(key) {
             send(&session.link, Message::Returned(peer::ReturnCredits { session: key.session, credits }));
         }
@@ -276,7 +279,7 @@ mod tests {
 
     fn name(step: &str) -> LeaseName {
         let attempt = AttemptRef { step: step.into(), attempt: 1, token: Token(2) };
-        LeaseName { shard: 1, key: RunKey::new("default", "r"), uid: RunUid(1), attempt }
+        LeaseName { shard: 1, key: RunKey::new("default", "r"), uid: RunUid(1), attempt, slots: 1 }
     }
 
     fn lease(dispatcher: &Dispatcher, step: &str, incarnation: &str) {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{AttemptRef, RunUid, StepId, Token};
+use quorus_engine::{AttemptRef, RunUid, SLOTS_MAX, StepId, Token};
 use quorus_node_request::routing::RunKey;
 use quorus_proto::peer;
 
@@ -29,11 +29,13 @@ struct Fields {
     attempt: u32,
     #[prost(uint64, tag = "7")]
     token: u64,
+    #[prost(uint32, tag = "8")]
+    slots: u32,
 }
 
 impl Fields {
     fn read(bytes: &Bytes) -> Option<Self> {
-        Self::decode((bytes.len() <= BYTES_MAX).then(|| bytes.clone())?).ok()
+        Self::decode((bytes.len() <= BYTES_MAX).then(|| bytes.clone())?).ok().filter(|fields| fields.slots <= SLOTS_MAX)
     }
 
     /// Namespace, run id and step.
@@ -44,6 +46,12 @@ impl Fields {
     fn uid(&self) -> Option<RunUid> {
         RunUid::from_bytes(&self.run_uid)
     }
+}
+
+/// Messages leave a single slot out. So nothing differs for tasks that take one, and their leases keep the names that
+/// earlier versions gave them.
+pub(super) fn slots_on_wire(slots: u32) -> u32 {
+    if slots > 1 { slots } else { 0 }
 }
 
 fn text(bytes: &Bytes) -> Option<&str> {
@@ -61,6 +69,8 @@ pub struct LeaseName {
     pub uid: RunUid,
     /// The attempt: its step, its number and its fencing token.
     pub attempt: AttemptRef,
+    /// How many of the worker's slots the task takes. At least 1.
+    pub slots: u32,
 }
 
 impl LeaseName {
@@ -79,6 +89,7 @@ impl LeaseName {
             step: self.attempt.step.to_string(),
             attempt: self.attempt.attempt,
             token: self.attempt.token.0,
+            slots: slots_on_wire(self.slots),
         }
     }
 
@@ -91,6 +102,7 @@ impl LeaseName {
             key: RunKey::new(namespace, run_id),
             uid: fields.uid()?,
             attempt: AttemptRef { step: StepId::from(step), attempt: fields.attempt, token: Token(fields.token) },
+            slots: fields.slots.max(1),
         })
     }
 
@@ -112,9 +124,14 @@ mod tests {
             key: RunKey::new("default", "r"),
             uid: RunUid(42),
             attempt: AttemptRef { step: "build".into(), attempt: 2, token: Token(9) },
+            slots: 1,
         };
         let decode = |bytes: &Bytes| LeaseName::decode(bytes).inspect(|name| assert_eq!(LeaseName::decode_shard(bytes), Some(name.shard)));
         assert_eq!(decode(&name.encode()), Some(name.clone()));
+        assert_eq!(name.to_proto().slots, 0, "the name is that of earlier versions");
+        let large = LeaseName { slots: 4, ..name.clone() };
+        assert_eq!(decode(&large.encode()), Some(large));
+        let too_large = LeaseName { slots: SLOTS_MAX + 1, ..name.clone() };
         let not_text = peer::LeaseName { step: "ab".into(), ..name.to_proto() }.encode_to_vec();
         let not_text: Vec<u8> = not_text.into_iter().map(|byte| if byte == b'b' { 0xff } else { byte }).collect();
         let endless = LeaseName { key: RunKey::new(&"n".repeat(BYTES_MAX), "r"), ..name };
@@ -122,6 +139,7 @@ mod tests {
             (Bytes::from_static(b"\xff\xff"), "no message"),
             (Bytes::new(), "an empty name has no uid"),
             (not_text.into(), "the step is not a text"),
+            (too_large.encode(), "no task takes so many slots"),
             (endless.encode(), "a longer name could break the link to the leader"),
         ] {
             assert_eq!((LeaseName::decode(&bytes), LeaseName::decode_shard(&bytes)), (None, None), "{why}");

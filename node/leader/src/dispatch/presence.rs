@@ -15,8 +15,10 @@ use super::{Dispatcher, SubQueue};
 pub struct QueueWorkers {
     /// Number of workers that serve the queue.
     pub of_queue: usize,
-    /// Names of those workers that also have the labels which the sub-queue demands.
+    /// Names of those workers that also have the labels and the slots which the sub-queue demands.
     pub fitting: Vec<String>,
+    /// The slots of the largest worker with these labels, if none of them has enough for a task of the sub-queue.
+    pub too_few_slots: Option<u32>,
 }
 
 /// The worker of an attempt is missing: it has stopped renewing the lease.
@@ -33,8 +35,10 @@ impl Dispatcher {
     pub fn workers_for(&self, sub_queue: &SubQueue) -> QueueWorkers {
         let tables = self.inner.tables.lock();
         let serve = || tables.sessions.all().filter(|session| session.queues.contains(&sub_queue.queue));
-        let fitting = serve().filter(|session| sub_queue.fits(&session.labels)).map(|session| session.worker.name.clone()).collect();
-        QueueWorkers { of_queue: serve().count(), fitting }
+        let fitting: Vec<_> = serve().filter(|session| session.can_take(sub_queue)).map(|session| session.worker.name.clone()).collect();
+        let labelled = serve().filter(|session| fitting.is_empty() && sub_queue.fits(&session.labels));
+        let too_few_slots = labelled.map(|session| session.slots).max();
+        QueueWorkers { of_queue: serve().count(), fitting, too_few_slots }
     }
 
     /// Names of the limits for whose permits a step's task waits. Empty if it waits for none.
@@ -91,19 +95,36 @@ mod tests {
     fn connect(dispatcher: &Dispatcher, key: SessionKey) {
         let (link, _) = tokio::sync::mpsc::unbounded_channel();
         let labels = BTreeMap::from([("gpu".to_owned(), "yes".to_owned())]);
-        let session =
-            Session { worker: worker(), worker_session: key.session, queues: vec!["io".into()], labels, credits: 0, owed: 0, link };
+        let session = Session {
+            worker: worker(),
+            worker_session: key.session,
+            queues: vec!["io".into()],
+            labels,
+            slots: 2,
+            credits: 0,
+            owed: 0,
+            link,
+        };
         dispatcher.inner.tables.lock().sessions.open(key, session);
     }
 
     #[tokio::test]
     async fn workers_are_known_by_queue_and_labels() {
         let dispatcher = dispatcher();
-        let sub_queue =
-            |queue: &str, gpu: &str| SubQueue { queue: queue.into(), selectors: Arc::new([("gpu".to_owned(), gpu.to_owned())].into()) };
-        assert_eq!(dispatcher.workers_for(&SubQueue::plain("io")), QueueWorkers { of_queue: 1, fitting: vec!["w".into()] });
+        let sub_queue = |queue: &str, gpu: &str| SubQueue {
+            queue: queue.into(),
+            selectors: Arc::new([("gpu".to_owned(), gpu.to_owned())].into()),
+            slots: 1,
+        };
+        assert_eq!(
+            dispatcher.workers_for(&SubQueue::plain("io")),
+            QueueWorkers { of_queue: 1, fitting: vec!["w".into()], too_few_slots: None }
+        );
         assert_eq!(dispatcher.workers_for(&sub_queue("io", "yes")).fitting, ["w"]);
-        assert_eq!(dispatcher.workers_for(&sub_queue("io", "no")), QueueWorkers { of_queue: 1, fitting: Vec::new() });
+        assert_eq!(dispatcher.workers_for(&sub_queue("io", "no")), QueueWorkers { of_queue: 1, fitting: Vec::new(), too_few_slots: None });
+        let large = |slots| dispatcher.workers_for(&SubQueue { slots, ..SubQueue::plain("io") });
+        assert_eq!((large(2).fitting.len(), large(2).too_few_slots), (1, None));
+        assert_eq!((large(3).fitting.len(), large(3).too_few_slots), (0, Some(2)));
         assert_eq!(dispatcher.workers_for(&SubQueue::plain("other")), QueueWorkers::default());
     }
 
@@ -112,7 +133,7 @@ mod tests {
         let dispatcher = dispatcher();
         let (uid, step) = (RunUid(1), StepId::from("s"));
         let attempt = AttemptRef { step: step.clone(), attempt: 1, token: Token(5) };
-        let name = LeaseName { shard: 1, key: RunKey::new("default", "r"), uid, attempt: attempt.clone() };
+        let name = LeaseName { shard: 1, key: RunKey::new("default", "r"), uid, attempt: attempt.clone(), slots: 1 };
         let lease = dispatcher.times().lease;
         assert_eq!(dispatcher.absence(uid, &step), None, "no worker executes the step");
         let mut entry = LeaseEntry::new(name, worker(), lease, None, None);

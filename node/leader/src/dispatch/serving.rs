@@ -2,7 +2,7 @@
 //! about it.
 //!
 //! Invariant, restored by each tick: while a task waits in a sub-queue that is not paused, no
-//! session with a credit can take it. So a match is only looked for when a task becomes the first
+//! session with enough credits can take it, unless it keeps them for an earlier task with several slots. So a match is only looked for when a task becomes the first
 //! of its sub-queue, and when a session gets a credit. No step looks at all tasks or at all
 //! sessions.
 
@@ -62,7 +62,7 @@ impl Dispatcher {
             if tables.is_paused(&sub_queue.queue) || tables.waiting.len(sub_queue) == 0 {
                 return None;
             }
-            let credit = tables.sessions.take(sub_queue)?;
+            let credit = tables.take_credit(sub_queue)?;
             let Some(task) = tables.waiting.pop(sub_queue) else {
                 tables.sessions.release(credit);
                 return None;
@@ -75,9 +75,9 @@ impl Dispatcher {
     pub(super) fn serve_session(&self, key: SessionKey) {
         self.serve(|tables| {
             let session = tables.sessions.get(key).filter(|session| session.credits > 0)?;
-            let paused = |queue: &str| tables.is_paused(queue);
-            let sub_queue = tables.waiting.first_sub_queue(&session.queues, &session.labels, |queue| !paused(queue))?;
-            let credit = tables.sessions.take_from(key)?;
+            let can_take = |sub_queue: &SubQueue| !tables.is_paused(&sub_queue.queue) && session.can_take(sub_queue);
+            let sub_queue = tables.waiting.first_sub_queue(&session.queues, can_take)?;
+            let credit = tables.sessions.take_from(key, sub_queue.slots)?;
             let Some(task) = tables.waiting.pop(&sub_queue) else {
                 tables.sessions.release(credit);
                 return None;
@@ -156,6 +156,10 @@ impl Dispatcher {
             }
         }
         for (uid, step) in tables.permits.tick() {
+            // While it waited for a new permit, smaller tasks would take the slots that have come free for it.
+            if tables.has_credits_kept(uid, &step) {
+                continue;
+            }
             // A task that is not in `waiting` is being decided on, and keeps its permit.
             if let Some(task) = tables.waiting.remove(uid, &step) {
                 tables.wait(task);

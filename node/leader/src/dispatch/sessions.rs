@@ -33,13 +33,27 @@ pub struct Session {
     pub queues: Vec<String>,
     /// Labels of the worker. A task's selectors must match them.
     pub labels: BTreeMap<String, String>,
-    /// Worker credits that no decision has spent.
+    /// The worker's slots. 0 if its gateway does not say.
+    pub slots: u32,
+    /// Worker credits that no decision has spent, one for each slot.
     pub credits: u32,
     /// Credits that the gateway asked back while they were spent. They are returned as soon as the worker's session has
     /// credits again.
     pub owed: u32,
     /// Sends messages to the gateway of the worker's session.
     pub link: LinkSender,
+}
+
+impl Session {
+    /// True if the worker can take the tasks of a sub-queue, once enough of its slots are free.
+    pub fn can_take(&self, sub_queue: &SubQueue) -> bool {
+        self.is_large_enough(sub_queue) && self.queues.contains(&sub_queue.queue) && sub_queue.fits(&self.labels)
+    }
+
+    /// True if the worker has as many slots as a task of the sub-queue takes.
+    pub fn is_large_enough(&self, sub_queue: &SubQueue) -> bool {
+        sub_queue.slots <= self.slots.max(1)
+    }
 }
 
 /// How many worker processes are remembered as sharing their worker name with another one. It takes
@@ -175,24 +189,29 @@ impl Sessions {
     /// Takes a credit for a task of this sub-queue. The sessions take turns.
     ///
     /// If the tasks take any worker, this is the first session in turn. Otherwise the search passes
-    /// all sessions before the first one with the right labels.
-    pub fn take(&mut self, sub_queue: &SubQueue) -> Option<Credit> {
+    /// all sessions before the first one with the right labels and enough credits. It also passes
+    /// sessions whose credits are `kept` for another task.
+    pub fn take(&mut self, sub_queue: &SubQueue, kept: impl Fn(&Session) -> bool) -> Option<Credit> {
         let sessions = &self.sessions;
         let queue = self.by_queue.get_mut(&sub_queue.queue)?;
         let fits = |key: &SessionKey| {
-            sub_queue.selectors.is_empty() || sessions.get(key).is_some_and(|known| fits(&sub_queue.selectors, &known.labels))
+            sessions.get(key).is_some_and(|known| {
+                known.credits >= sub_queue.slots
+                    && (sub_queue.selectors.is_empty() || fits(&sub_queue.selectors, &known.labels))
+                    && !kept(known)
+            })
         };
         let place = queue.iter().position(fits)?;
         let key = queue.remove(place)?;
         queue.push_back(key);
-        self.take_from(key)
+        self.take_from(key, sub_queue.slots)
     }
 
-    /// Takes a credit of this worker's session. `None` if the session has no unspent credit.
-    pub fn take_from(&mut self, key: SessionKey) -> Option<Credit> {
+    /// Takes credits of this worker's session for a task with these slots. `None` if the session has too few.
+    pub fn take_from(&mut self, key: SessionKey, slots: u32) -> Option<Credit> {
         let session = self.sessions.get_mut(&key)?;
-        session.credits = session.credits.checked_sub(1)?;
-        let credit = Credit { session: key, worker: session.worker.clone() };
+        session.credits = session.credits.checked_sub(slots)?;
+        let credit = Credit { session: key, worker: session.worker.clone(), slots };
         if session.credits == 0 {
             let queues = session.queues.clone();
             self.unlist(&queues, key);
@@ -203,10 +222,18 @@ impl Sessions {
     /// Takes `wanted` credits back from a worker's session: unspent ones at once, the others as soon as the session has
     /// credits again. Returns how many were taken at once.
     pub fn recall(&mut self, key: SessionKey, wanted: u32) -> u32 {
+        let taken = self.recall_unspent(key, wanted);
+        if let Some(session) = self.sessions.get_mut(&key) {
+            session.owed = wanted - taken;
+        }
+        taken
+    }
+
+    /// Takes up to `wanted` unspent credits back from a worker's session. Returns how many.
+    pub fn recall_unspent(&mut self, key: SessionKey, wanted: u32) -> u32 {
         let Some(session) = self.sessions.get_mut(&key) else { return 0 };
         let taken = session.credits.min(wanted);
         session.credits -= taken;
-        session.owed = wanted - taken;
         if taken > 0 && session.credits == 0 {
             let queues = session.queues.clone();
             self.unlist(&queues, key);
@@ -222,7 +249,7 @@ impl Sessions {
 
     /// Returns an unspent credit to its worker's session.
     pub fn release(&mut self, credit: Credit) {
-        self.grant(credit.session, 1);
+        self.grant(credit.session, credit.slots);
     }
 
     fn unlist(&mut self, queues: &[String], key: SessionKey) {
@@ -254,7 +281,7 @@ mod tests {
             let queues = queues.iter().map(|queue| (*queue).to_owned()).collect();
             sessions.open(
                 key(number as u64),
-                Session { worker, worker_session: 1, queues, labels: BTreeMap::new(), credits: 0, owed: 0, link },
+                Session { worker, worker_session: 1, queues, labels: BTreeMap::new(), slots: 2, credits: 0, owed: 0, link },
             );
         }
         sessions
@@ -269,9 +296,10 @@ mod tests {
         let mut sessions = sessions(&[("a", &["x"]), ("b", &["x", "y"])]);
         sessions.grant(key(0), 2);
         sessions.grant(key(1), 2);
-        let order: Vec<_> = std::iter::from_fn(|| sessions.take(&SubQueue::plain("x"))).map(|credit| credit.worker.name).collect();
+        let order: Vec<_> =
+            std::iter::from_fn(|| sessions.take(&SubQueue::plain("x"), |_| false)).map(|credit| credit.worker.name).collect();
         assert_eq!(order, ["a", "b", "a", "b"]);
-        assert!(sessions.take(&SubQueue::plain("y")).is_none(), "the session's credits were spent on the other queue");
+        assert!(sessions.take(&SubQueue::plain("y"), |_| false).is_none(), "the session's credits were spent on the other queue");
     }
 
     #[test]
@@ -280,20 +308,21 @@ mod tests {
         sessions.sessions.get_mut(&key(1)).unwrap().labels.insert("gpu".into(), "yes".into());
         sessions.grant(key(0), 1);
         sessions.grant(key(1), 1);
-        let sub_queue = SubQueue { queue: "x".into(), selectors: std::sync::Arc::new([("gpu".to_owned(), "yes".to_owned())].into()) };
-        assert_eq!(sessions.take(&sub_queue).map(|credit| credit.worker.name), Some("b".to_owned()));
-        assert!(sessions.take(&sub_queue).is_none());
-        assert_eq!(sessions.take(&SubQueue::plain("x")).map(|credit| credit.worker.name), Some("a".to_owned()));
+        let sub_queue =
+            SubQueue { queue: "x".into(), selectors: std::sync::Arc::new([("gpu".to_owned(), "yes".to_owned())].into()), slots: 1 };
+        assert_eq!(sessions.take(&sub_queue, |_| false).map(|credit| credit.worker.name), Some("b".to_owned()));
+        assert!(sessions.take(&sub_queue, |_| false).is_none());
+        assert_eq!(sessions.take(&SubQueue::plain("x"), |_| false).map(|credit| credit.worker.name), Some("a".to_owned()));
     }
 
     #[test]
     fn a_credit_given_back_can_be_taken_again() {
         let mut sessions = sessions(&[("a", &["x"])]);
         sessions.grant(key(0), 1);
-        let credit = sessions.take(&SubQueue::plain("x")).unwrap();
-        assert!(sessions.take(&SubQueue::plain("x")).is_none());
+        let credit = sessions.take(&SubQueue::plain("x"), |_| false).unwrap();
+        assert!(sessions.take(&SubQueue::plain("x"), |_| false).is_none());
         sessions.release(credit);
-        assert!(sessions.take(&SubQueue::plain("x")).is_some());
+        assert!(sessions.take(&SubQueue::plain("x"), |_| false).is_some());
     }
 
     #[test]
@@ -302,20 +331,20 @@ mod tests {
         sessions.grant(key(0), 3);
         assert_eq!(sessions.recall(key(0), 2), 2);
         assert_eq!(sessions.recall(key(0), 2), 1);
-        assert!(sessions.take(&SubQueue::plain("x")).is_none());
+        assert!(sessions.take(&SubQueue::plain("x"), |_| false).is_none());
     }
 
     #[test]
     fn a_credit_that_was_spent_is_paid_when_its_room_comes_free() {
         let mut sessions = sessions(&[("a", &["x"])]);
         sessions.grant(key(0), 1);
-        let credit = sessions.take(&SubQueue::plain("x")).unwrap();
+        let credit = sessions.take(&SubQueue::plain("x"), |_| false).unwrap();
         assert_eq!(sessions.recall(key(0), 1), 0);
         assert_eq!(sessions.pay(key(0)), 0);
         sessions.release(credit);
         assert_eq!(sessions.pay(key(0)), 1);
         assert_eq!(sessions.pay(key(0)), 0);
-        assert!(sessions.take(&SubQueue::plain("x")).is_none());
+        assert!(sessions.take(&SubQueue::plain("x"), |_| false).is_none());
     }
 
     #[test]
@@ -329,12 +358,13 @@ mod tests {
             worker_session,
             queues: vec!["x".into()],
             labels: BTreeMap::new(),
+            slots: 2,
             credits: 0,
             owed: 0,
             link: link.clone(),
         };
         assert!(sessions.open(key(9), again(2)));
-        assert!(sessions.take(&SubQueue::plain("x")).is_none(), "the older session's credits are gone");
+        assert!(sessions.take(&SubQueue::plain("x"), |_| false).is_none(), "the older session's credits are gone");
         assert!(!sessions.open(key(10), again(1)), "a late message about an older session changes nothing");
         for open in [0, 9, 10] {
             assert_eq!(sessions.worker(key(open)), Some(&worker), "what still comes from an older stream comes from this worker");
@@ -350,7 +380,10 @@ mod tests {
         let open = |sessions: &mut Sessions, number, incarnation, worker_session| {
             let (link, _) = tokio::sync::mpsc::unbounded_channel();
             let (queues, labels) = (vec!["x".into()], BTreeMap::new());
-            sessions.open(key(number), Session { worker: worker(incarnation), worker_session, queues, labels, credits: 0, owed: 0, link });
+            sessions.open(
+                key(number),
+                Session { worker: worker(incarnation), worker_session, queues, labels, slots: 2, credits: 0, owed: 0, link },
+            );
         };
         open(&mut sessions, 1, "first", 1);
         open(&mut sessions, 2, "second", 1);
@@ -376,10 +409,10 @@ mod tests {
     fn credits_die_with_their_link() {
         let mut sessions = sessions(&[("a", &["x"])]);
         sessions.grant(key(0), 1);
-        let credit = sessions.take(&SubQueue::plain("x")).unwrap();
+        let credit = sessions.take(&SubQueue::plain("x"), |_| false).unwrap();
         sessions.grant(key(0), 1);
         assert_eq!(sessions.close_link(1), [key(0)]);
         sessions.release(credit);
-        assert!(sessions.take(&SubQueue::plain("x")).is_none());
+        assert!(sessions.take(&SubQueue::plain("x"), |_| false).is_none());
     }
 }

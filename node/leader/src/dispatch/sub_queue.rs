@@ -1,4 +1,4 @@
-//! Sub-queues: the waiting tasks of one queue, split by the worker labels that they demand.
+//! Sub-queues: the waiting tasks of one queue, split by the worker labels that they demand and the slots that they take.
 //!
 //! The key of a worker can be for some namespaces alone. The worker then has the label [`NAMESPACES`], which its gateway
 //! sets, and a leader that knows such a worker splits its tasks by namespace, too: each demands [`NAMESPACE`].
@@ -14,29 +14,31 @@ pub const NAMESPACES: &str = "quorus.namespaces";
 /// others can take the task.
 const NAMESPACE: &str = "quorus.namespace";
 
-/// Names the waiting tasks of one queue that demand the same worker labels. A worker that can take
+/// Names the waiting tasks of one queue that demand the same worker labels and slots. A worker that can take
 /// one of these tasks can take all of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubQueue {
     /// Name of the queue that the task waits in.
     pub queue: String,
     /// Labels that the worker must have.
     pub selectors: Selectors,
+    /// How many of the worker's slots each task takes. At least 1.
+    pub slots: u32,
 }
 
 impl SubQueue {
     /// The sub-queue for the queue's tasks that any worker can take.
     pub fn plain(queue: &str) -> Self {
-        Self { queue: queue.to_owned(), selectors: Selectors::default() }
+        Self { queue: queue.to_owned(), selectors: Selectors::default(), slots: 1 }
     }
 
     /// The part of the sub-queue with the tasks of one namespace.
     #[must_use]
     pub fn of_namespace(&self, namespace: &str) -> Self {
-        Self { queue: self.queue.clone(), selectors: in_namespace(&self.selectors, namespace) }
+        Self { queue: self.queue.clone(), selectors: in_namespace(&self.selectors, namespace), slots: self.slots }
     }
 
-    /// True if a worker with these labels can take the tasks of this sub-queue.
+    /// True if a worker with these labels can take the tasks of this sub-queue, provided that it has enough slots.
     pub fn fits(&self, labels: &BTreeMap<String, String>) -> bool {
         fits(&self.selectors, labels)
     }

@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    LeaseEntry, LeaseName, Leases, LinkSender, Sessions, SubQueue, Waiting, WaitingTask, bound, permits::Permits, sub_queue::in_namespace,
+    LeaseEntry, LeaseName, Leases, LinkSender, Sessions, SubQueue, Waiting, WaitingTask, bound, name::slots_on_wire, permits::Permits,
+    sub_queue::in_namespace,
 };
-use crate::mailboxes::{Ask, SessionKey};
+use crate::mailboxes::{Ask, Credit, SessionKey};
 
 #[derive(Default)]
 pub(super) struct Tables {
@@ -58,6 +59,22 @@ impl Tables {
     /// True if the queue is paused: its tasks are not leased.
     pub(super) fn is_paused(&self, queue: &str) -> bool {
         self.flow.paused_queues.contains_key(queue)
+    }
+
+    /// Takes credits for the first task of a sub-queue, or for a new task if none waits there. A session keeps its credits
+    /// for an earlier task with several slots that it can take. Otherwise smaller tasks could take each slot that comes
+    /// free, and that task would wait for ever.
+    pub(super) fn take_credit(&mut self, sub_queue: &SubQueue) -> Option<Credit> {
+        let (waiting, paused) = (&self.waiting, &self.flow.paused_queues);
+        self.sessions.take(sub_queue, |session| {
+            waiting.large_before(sub_queue).any(|large| session.can_take(large) && !paused.contains_key(&large.queue))
+        })
+    }
+
+    /// True if workers keep their credits for this task until they have enough.
+    pub(super) fn has_credits_kept(&self, uid: RunUid, step: &StepId) -> bool {
+        let large = self.waiting.large_with_first(uid, step).filter(|large| !self.is_paused(&large.queue));
+        large.is_some_and(|large| self.sessions.all().any(|session| session.can_take(large)))
     }
 
     /// True if the worker of this session holds the lease. The name of a lease proves nothing, because
@@ -175,10 +192,81 @@ pub(super) fn demand(sub_queue: &SubQueue, waiting: usize) -> peer::Demand {
         queue: sub_queue.queue.clone(),
         waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
         selectors: BTreeMap::clone(&sub_queue.selectors),
+        slots: slots_on_wire(sub_queue.slots),
     }
 }
 
 pub(super) fn send(link: &LinkSender, message: Message) {
     // An error means that the link is closed. The task that reads from it removes its worker sessions.
     link.send(LinkResponse { message: Some(message) }).ok();
+}
+
+#[cfg(test)]
+mod tests {
+    use quorus_engine::{Timestamp, WorkerId};
+    use quorus_node_request::routing::RunKey;
+
+    use super::*;
+    use crate::dispatch::Session;
+
+    const KEY: SessionKey = SessionKey { link: 1, session: 1 };
+
+    /// Tables with one worker that has these slots, and three credits.
+    fn tables(slots: u32) -> Tables {
+        let (link, _) = tokio::sync::mpsc::unbounded_channel();
+        let worker = WorkerId { name: "w".into(), incarnation: "i".into() };
+        let session =
+            Session { worker, worker_session: 1, queues: vec!["q".into()], labels: BTreeMap::new(), slots, credits: 0, owed: 0, link };
+        let mut tables = Tables::default();
+        tables.sessions.open(KEY, session);
+        tables.sessions.grant(KEY, 3);
+        tables
+    }
+
+    fn wait(tables: &mut Tables, step: &str, slots: u32, since: i64) {
+        tables.wait(WaitingTask {
+            shard: 1,
+            key: RunKey::new("default", "r"),
+            uid: RunUid(1),
+            step: step.into(),
+            queue: "q".into(),
+            selectors: Default::default(),
+            slots,
+            limits: Default::default(),
+            priority: 3,
+            since: Timestamp(since),
+            deadline: None,
+            expires_at: None,
+        });
+    }
+
+    fn take(tables: &mut Tables, slots: u32) -> Option<u32> {
+        tables.take_credit(&SubQueue { slots, ..SubQueue::plain("q") }).map(|credit| credit.slots)
+    }
+
+    #[test]
+    fn a_worker_keeps_its_slots_for_a_large_task_unless_an_earlier_task_waits() {
+        let mut tables = tables(4);
+        wait(&mut tables, "large", 4, 10);
+        assert_eq!([4, 2, 1].map(|slots| take(&mut tables, slots)), [None; 3], "new tasks");
+        wait(&mut tables, "later", 1, 11);
+        assert_eq!(take(&mut tables, 1), None);
+        wait(&mut tables, "earlier", 1, 9);
+        assert_eq!(take(&mut tables, 1), Some(1));
+        tables.sessions.grant(KEY, 2);
+        assert_eq!(take(&mut tables, 4), Some(4));
+        assert_eq!(tables.sessions.get(KEY).unwrap().credits, 0);
+    }
+
+    #[test]
+    fn no_slots_are_kept_for_a_task_that_is_too_large_or_has_left() {
+        let mut tables = tables(4);
+        wait(&mut tables, "huge", 5, 10);
+        assert_eq!(take(&mut tables, 1), Some(1));
+        wait(&mut tables, "large", 4, 10);
+        wait(&mut tables, "next", 4, 11);
+        assert_eq!(["huge", "large", "next"].map(|step| tables.has_credits_kept(RunUid(1), &step.into())), [false, true, false]);
+        tables.waiting.remove_run(RunUid(1));
+        assert_eq!(take(&mut tables, 2), Some(2));
+    }
 }

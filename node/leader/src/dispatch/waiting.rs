@@ -37,6 +37,8 @@ pub struct WaitingTask {
     pub queue: String,
     /// Labels that the worker must have.
     pub selectors: Selectors,
+    /// How many of the worker's slots the task takes. At least 1.
+    pub slots: u32,
     /// Limits that the task counts against.
     pub limits: LimitRefs,
     /// Priority from 1 (first) to 5 (last).
@@ -61,7 +63,7 @@ impl WaitingTask {
 
     /// The sub-queue in which the task waits for a worker, once it has its permits.
     pub fn sub_queue(&self) -> SubQueue {
-        SubQueue { queue: self.queue.clone(), selectors: self.selectors.clone() }
+        SubQueue { queue: self.queue.clone(), selectors: self.selectors.clone(), slots: self.slots }
     }
 }
 
@@ -81,6 +83,8 @@ enum WaitingFor {
 pub struct Waiting {
     next: u64,
     sub_queues: BTreeMap<SubQueue, BTreeMap<QueuePosition, WaitingTask>>,
+    /// The keys of `sub_queues` whose tasks take several slots.
+    large: BTreeSet<SubQueue>,
     awaiting_permits: BTreeMap<LimitRefs, BTreeMap<QueuePosition, WaitingTask>>,
     waiting_for: BTreeMap<TaskKey, WaitingFor>,
     deadlines: BTreeSet<(Timestamp, RunUid, StepId)>,
@@ -126,6 +130,9 @@ impl Waiting {
         let (sub_queue, position) = (task.sub_queue(), self.admit(&task));
         self.waiting_for.insert(task.id(), WaitingFor::SubQueue(sub_queue.clone(), position));
         self.changed.insert(sub_queue.clone());
+        if sub_queue.slots > 1 {
+            self.large.insert(sub_queue.clone());
+        }
         let tasks = self.sub_queues.entry(sub_queue).or_default();
         tasks.insert(position, task);
         tasks.len() == 1
@@ -163,21 +170,34 @@ impl Waiting {
         self.remove(uid, &step)
     }
 
-    /// Finds the sub-queue with the first task that a worker can take, if it serves these queues
-    /// and has these labels. Skips queues for which `open` is false.
-    pub fn first_sub_queue(&self, queues: &[String], labels: &BTreeMap<String, String>, open: impl Fn(&str) -> bool) -> Option<SubQueue> {
+    /// Finds the sub-queue with the first task that a worker can take, if it serves these queues.
+    /// Skips sub-queues for which `can_take` is false.
+    pub fn first_sub_queue(&self, queues: &[String], can_take: impl Fn(&SubQueue) -> bool) -> Option<SubQueue> {
         if self.sub_queues.is_empty() {
             return None;
         }
-        let sub_queues = queues.iter().filter(|queue| open(queue)).flat_map(|queue| self.sub_queues_of(queue));
+        let sub_queues = queues.iter().flat_map(|queue| self.sub_queues_of(queue));
         let firsts = sub_queues
-            .filter(|(sub_queue, _)| sub_queue.fits(labels))
+            .filter(|(sub_queue, _)| can_take(sub_queue))
             .filter_map(|(sub_queue, tasks)| Some((*tasks.first_key_value()?.0, sub_queue)));
         firsts.min_by_key(|(position, _)| *position).map(|(_, sub_queue)| sub_queue.clone())
     }
 
+    /// The sub-queues of tasks with several slots whose first task comes before that of `sub_queue`. All of them if no
+    /// task waits in `sub_queue`.
+    pub fn large_before<'a>(&'a self, sub_queue: &'a SubQueue) -> impl Iterator<Item = &'a SubQueue> {
+        let first = move |sub_queue: &SubQueue| self.sub_queues.get(sub_queue).and_then(|tasks| tasks.keys().next().copied());
+        self.large.iter().filter(move |large| first(sub_queue).is_none_or(|own| first(large) < Some(own)))
+    }
+
+    /// The sub-queue of a task, if the task takes several slots and is the first one there.
+    pub fn large_with_first(&self, uid: RunUid, step: &StepId) -> Option<&SubQueue> {
+        let is_first = |task: &WaitingTask| task.uid == uid && task.step == *step;
+        self.large.iter().find(|large| self.sub_queues.get(*large).and_then(|tasks| tasks.values().next()).is_some_and(is_first))
+    }
+
     fn sub_queues_of<'a>(&'a self, queue: &'a str) -> impl Iterator<Item = (&'a SubQueue, &'a BTreeMap<QueuePosition, WaitingTask>)> {
-        // The sub-queue without selectors sorts before the others of its queue.
+        // The sub-queue without selectors and with one slot sorts before the others of its queue.
         self.sub_queues.range(SubQueue::plain(queue)..).take_while(move |(sub_queue, _)| sub_queue.queue == queue)
     }
 
@@ -189,6 +209,7 @@ impl Waiting {
                 let task = tasks.remove(&position)?;
                 if tasks.is_empty() {
                     self.sub_queues.remove(&sub_queue);
+                    self.large.remove(&sub_queue);
                 }
                 self.changed.insert(sub_queue);
                 task

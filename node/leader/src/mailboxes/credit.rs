@@ -1,4 +1,4 @@
-//! Credits: the free capacity of workers. A run actor spends one credit for each lease that it decides.
+//! Credits: the free capacity of workers. A run actor spends one credit for each slot of a task that it leases.
 
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ pub struct Credit {
     pub session: SessionKey,
     /// The worker that will execute the task.
     pub worker: WorkerId,
+    /// How many of the worker's slots the task takes.
+    pub slots: u32,
 }
 
 /// Takes back worker credits that were reserved, but not spent.

@@ -165,6 +165,10 @@ impl Copier<'_> {
                 task.priority = default.priority;
                 fields.push("task.priority".to_owned());
             }
+            if task.slots.is_none() && default.slots.is_some() {
+                task.slots = default.slots;
+                fields.push("task.slots".to_owned());
+            }
             for (name, value) in &default.selectors {
                 if !task.selectors.contains_key(name) {
                     task.selectors.insert(name.clone(), value.clone());

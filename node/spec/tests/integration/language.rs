@@ -213,6 +213,8 @@ fn mistakes_of_each_kind() {
     only("missing-sink", "{steps: [{id: a, «emit»: {type: t}}]}");
     only("reserved-type", "{steps: [{id: a, fail: {type: «QuorusX»}}]}");
     only("expression-not-allowed", "{steps: [{id: a, task: {type: t, queue: «'${input.q}'»}}]}");
+    only("invalid-slots", "{steps: [{id: a, task: {type: t, slots: «0»}}]}");
+    only("invalid-slots", "{steps: [{id: a, task: {type: t, slots: «1001»}}]}");
     only("expression-not-allowed", "{steps: [{id: a, task: {type: t, selectors: {zone: «'${input.z}'»}}}]}");
     only("queue-and-pools", "{steps: [{id: a, task: {type: t, queue: q, «pools»: [{queue: p}]}}]}");
     only("run-on-without-needs", "{steps: [{id: a, run_on: «failure», set: 1}]}");

@@ -58,7 +58,8 @@ impl Foreign {
         worker
     }
 
-    async fn say(&self, message: work_request::Message) {
+    /// Sends a message, and does not wait for an answer.
+    pub async fn say(&self, message: work_request::Message) {
         self.requests.send(v1::WorkRequest { message: Some(message) }).await.unwrap();
     }
 

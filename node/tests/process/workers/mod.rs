@@ -4,3 +4,4 @@ mod budgets;
 mod flow;
 pub mod foreign_worker;
 mod pools;
+mod slots;

@@ -18,13 +18,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines};
+use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines, slot_gauges::SlotGauges};
 
 /// Pause before a link is opened again. It doubles after each failure, up to the maximum.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How often the gateway looks for outcomes that no leader has acknowledged, and for waiting tasks
-/// whose leader has no credits.
+/// whose leader has no credits. It also updates the metrics of slots then.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The gateway. Cheap to clone.
@@ -62,11 +62,13 @@ impl Gateway {
         let (reporter, stop) = (gateway.clone(), stop.clone());
         tokio::spawn(async move {
             stop.run_until_cancelled(async {
+                let mut gauges = SlotGauges::default();
                 loop {
                     tokio::time::sleep(LOOK_EVERY).await;
                     let mut registry = reporter.registry.lock();
                     registry.report_again();
                     registry.meet_demand();
+                    gauges.update(registry.slots());
                 }
             })
             .await

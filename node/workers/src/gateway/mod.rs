@@ -5,6 +5,7 @@
 //! - [`registry`]: connected workers, the leases that they hold, and their credits.
 //! - [`gateway`]: links to leaders.
 //! - [`session`]: the stream of one worker.
+//! - [`slot_gauges`]: the metrics of used and offered slots.
 //! - [`validation`]: checks what workers report.
 //! - [`oversized`]: answers outcomes that are too long for a message.
 //! - [`step_logs`]: keeps the log lines of steps.
@@ -22,6 +23,7 @@ mod log_file;
 mod oversized;
 mod registry;
 mod session;
+mod slot_gauges;
 mod step_logs;
 mod step_printer;
 mod validation;

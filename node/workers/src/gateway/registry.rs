@@ -1,11 +1,11 @@
 //! The gateway's registry of workers: their streams, the leases that each holds, and the credits
 //! that each leader has for them.
 //!
-//! A worker's capacity is the number of tasks that it takes at a time. The gateway grants it to
-//! leaders as credits: one credit lets a leader send one task.
+//! A worker's capacity is the number of its slots. The gateway grants it to leaders as credits: one
+//! credit lets a leader fill one slot. Most tasks take one slot; [`turns`] is about the others.
 //!
 //! Invariants for each session:
-//! - `unspent credits of all leaders + tasks being executed <= capacity`, so that two leaders can't
+//! - `unspent credits of all leaders + slots of tasks being executed <= capacity`, so that two leaders can't
 //!   use the same capacity. Only tasks that are delivered again may exceed it.
 //! - `held` has a lease from the time its task is sent to the worker until its outcome is
 //!   acknowledged.
@@ -35,6 +35,7 @@ mod credits;
 mod renew;
 mod session;
 mod task;
+mod turns;
 
 pub use session::SessionView;
 use session::{Held, Session};
@@ -48,8 +49,9 @@ pub type LeaderSender = UnboundedSender<LinkRequest>;
 /// Log lines that can be written, now that a leader has confirmed who holds their leases.
 pub(crate) type WaitingLines = Vec<(Bytes, Vec<v1::LogLine>)>;
 
-/// Number of tasks that wait at a leader: by queue, then by the labels that the worker must have.
-type Demands = BTreeMap<String, BTreeMap<Selectors, u32>>;
+/// Number of tasks that wait at a leader: by queue, then by the labels that the worker must have and the slots that
+/// each task takes.
+type Demands = BTreeMap<String, BTreeMap<(Selectors, u32), u32>>;
 
 /// Why an outcome is refused if the worker's key is for other namespaces.
 const NOT_ITS_NAMESPACE: &str = "the key of the worker is not for the namespace of this step";
@@ -65,6 +67,8 @@ pub struct WorkerRegistry {
     links: BTreeMap<u64, LeaderSender>,
     leaders: BTreeMap<u32, (u64, u64)>,
     demand: BTreeMap<u64, Demands>,
+    /// True if `demand` has tasks that take several slots.
+    has_large_demand: bool,
     drained: BTreeSet<String>,
     /// The outcome that the leader of each shard has acknowledged last.
     acknowledged: BTreeMap<u32, Acknowledged>,
@@ -94,11 +98,13 @@ impl WorkerRegistry {
             idle: BTreeMap::new(),
             recalled: BTreeMap::new(),
             last_granted: 0,
+            turn: 0,
             worker,
         };
         for lease in leases {
             session.claims.add(lease.clone());
-            session.hold(lease, Held::Executing(None));
+            let slots = LeaseName::decode(&lease).map_or(1, |name| name.slots);
+            session.hold(lease, Held::Executing { by: None, slots });
         }
         for link in self.links.values() {
             link.send(session.opened(id, 0)).ok();
@@ -115,10 +121,16 @@ impl WorkerRegistry {
         }
     }
 
-    /// Changes how many tasks a worker takes at a time.
+    /// Changes how many slots a worker offers.
     pub fn set_capacity(&mut self, id: u64, capacity: u32) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         session.capacity = capacity;
+        // Leaders must not keep credits for a task that has become too large for the worker.
+        if capacity > 0 && std::mem::replace(&mut session.register.capacity, capacity) != capacity {
+            for link in self.links.values() {
+                link.send(session.opened(id, 0)).ok();
+            }
+        }
         self.distribute(id);
         self.shrink(id);
     }
@@ -149,6 +161,7 @@ impl WorkerRegistry {
     pub fn outcome(&mut self, id: u64, outcome: v1::TaskOutcome) {
         let shard = LeaseName::decode_shard(&outcome.lease);
         let leader = shard.and_then(|shard| self.leader_of_shard(shard));
+        let takes_turns = self.takes_turns(id);
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let refusal = match shard {
             None => Some((reason::INVALID_ARGUMENT, "this is not the name of a lease")),
@@ -164,26 +177,30 @@ impl WorkerRegistry {
         if known.is_none() {
             session.claims.add(outcome.lease.clone());
         }
-        let executing = matches!(known, None | Some(Held::Executing(_)));
-        if let Some(Held::Executing(Some(by))) = known
-            && leader != Some(by)
+        let slots = match known {
+            None => 1,
+            Some(Held::Executing { slots, .. }) => slots,
+            Some(Held::Reported { .. }) => 0,
+        };
+        if let Some(Held::Executing { by: Some(by), .. }) = known
+            && (takes_turns || leader != Some(by))
         {
             // This leader was asked to return the credit of this task. But now the outcome frees
             // the credit at another leader, so don't wait for the return.
             session.recalled.remove(&by);
         }
-        // The finished task frees a credit, unless the worker still executes as many tasks as its
-        // capacity allows.
-        let credit = executing && session.free() > 0;
-        match leader {
-            Some(leader) => {
-                if credit {
-                    *session.idle.entry(leader).or_default() += 1;
-                }
-                self.tell(leader, Message::Outcome(peer::ReportOutcome { session: id, outcome: Some(outcome), credit }));
-            }
-            None => self.distribute(id),
+        // The finished task frees its slots, unless the worker's other tasks still fill its capacity.
+        let credits = if takes_turns { 0 } else { slots.min(u32::try_from(session.free()).unwrap_or(0)) };
+        let Some(leader) = leader else { return self.distribute(id) };
+        if credits > 0 {
+            *session.idle.entry(leader).or_default() += credits;
         }
+        if takes_turns {
+            self.distribute(id);
+        } else if credits > 1 {
+            self.tell(leader, Message::Grant(peer::GrantCredits { session: id, credits }));
+        }
+        self.tell(leader, Message::Outcome(peer::ReportOutcome { session: id, outcome: Some(outcome), credit: credits == 1 }));
     }
 
     /// Reports outcomes again that no leader has acknowledged in time, unless their leader is still answering earlier ones.
@@ -234,13 +251,14 @@ impl WorkerRegistry {
             return;
         }
         self.demand.remove(&node);
+        self.note_large_demand();
         self.leaders.retain(|_, (_, leader)| *leader != node);
         for session in self.sessions.values_mut() {
             session.idle.remove(&node);
             session.recalled.remove(&node);
             for held in session.held.values_mut() {
-                if matches!(held, Held::Executing(by) if *by == Some(node)) {
-                    *held = Held::Executing(None);
+                if let Held::Executing { by, .. } = held {
+                    by.take_if(|by| *by == node);
                 }
             }
             let orphaned = session.executing.remove(&Some(node)).unwrap_or(0);
@@ -273,18 +291,20 @@ impl WorkerRegistry {
 
     /// Forwards a task from a leader to its worker.
     pub fn push(&mut self, node: u64, push: peer::PushTask) {
+        self.end_turn(push.session, node);
         let Some(session) = self.sessions.get_mut(&push.session) else { return };
+        let slots = push.task.as_ref().map_or(1, |task| task.slots.max(1));
         if !push.again
             && let Some(idle) = session.idle.get_mut(&node)
         {
-            *idle = idle.saturating_sub(1);
+            *idle = idle.saturating_sub(slots);
         }
         let Some(task) = push.task else { return };
         if matches!(session.held.get(&task.lease), Some(Held::Reported { .. })) {
             return;
         }
         session.claims.remove(&task.lease);
-        session.hold(task.lease.clone(), Held::Executing(Some(node)));
+        session.hold(task.lease.clone(), Held::Executing { by: Some(node), slots });
         for message in task::messages(task, session.register.max_message_bytes) {
             send(&session.worker, message);
         }
@@ -297,7 +317,7 @@ impl WorkerRegistry {
         let confirmed = renewed.renewed.iter().map(|lease| (lease.clone(), session.claims.remove(lease)));
         let lines = confirmed.filter(|(_, lines)| !lines.is_empty()).collect();
         for lease in &renewed.lost {
-            if let Some(Held::Executing(Some(by))) = session.let_go(lease) {
+            if let Some(Held::Executing { by: Some(by), .. }) = session.let_go(lease) {
                 session.recalled.remove(&by);
             }
         }
@@ -357,13 +377,18 @@ impl WorkerRegistry {
     /// Records how many tasks wait at a leader.
     pub fn demanded(&mut self, node: u64, demand: peer::Demand) {
         let demands = self.demand.entry(node).or_default();
+        let slots = demand.slots.max(1);
+        let key = (Selectors::from(demand.selectors), slots);
         if demand.waiting > 0 {
-            demands.entry(demand.queue).or_default().insert(demand.selectors.into(), demand.waiting);
+            demands.entry(demand.queue).or_default().insert(key, demand.waiting);
         } else if let Some(of_queue) = demands.get_mut(&demand.queue) {
-            of_queue.remove(&demand.selectors);
+            of_queue.remove(&key);
             if of_queue.is_empty() {
                 demands.remove(&demand.queue);
             }
+        }
+        if slots > 1 {
+            self.note_large_demand();
         }
         self.meet_demand();
     }
@@ -376,7 +401,7 @@ impl WorkerRegistry {
         }
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.distribute(id);
-            self.recall(id);
+            if self.takes_turns(id) { self.recall_for_turn(id) } else { self.recall(id) }
         }
     }
 
@@ -392,6 +417,13 @@ impl WorkerRegistry {
     /// The sessions of connected workers, for operators.
     pub fn view(&self) -> Vec<SessionView> {
         self.sessions.values().map(Session::view).collect()
+    }
+
+    /// For each queue of each worker: the slots that the worker's tasks take, and those that it offers.
+    pub(super) fn slots(&self) -> impl Iterator<Item = (&str, u32, u32)> {
+        self.sessions
+            .values()
+            .flat_map(|session| session.register.queues.iter().map(|queue| (queue.as_str(), session.executing(), session.offered())))
     }
 
     fn leader_of(&self, lease: &Bytes) -> Option<u64> {

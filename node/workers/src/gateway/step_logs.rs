@@ -147,7 +147,7 @@ impl StepLogs {
     /// Queues log lines of an attempt for writing. Drops some if too many wait already.
     pub fn append(&self, lease: LeaseName, mut lines: Vec<v1::LogLine>) {
         let Some(kept) = &self.kept else { return };
-        let LeaseName { shard, key, uid, attempt: AttemptRef { step, attempt, .. } } = lease;
+        let LeaseName { shard, key, uid, attempt: AttemptRef { step, attempt, .. }, .. } = lease;
         if kept.has_waiting(2 * WAITING_BYTES) {
             return tracing::warn!(%uid, %step, "log lines of a step are dropped: they arrive faster than they can be written");
         }

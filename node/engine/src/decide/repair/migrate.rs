@@ -48,11 +48,12 @@ impl Decider<'_, '_, '_> {
             let before = instance.step;
             let difference = match to.step(&before.id) {
                 None => Some(format!("step {id} was started, and is missing")),
-                Some(after) => {
-                    difference(from, before, to, after).map(|what| format!("step {id} was started, and its {what} differs")).or_else(|| {
+                Some(after) => difference(from, before, to, after)
+                    .map(|what| format!("step {id} was started, and its {what} differs"))
+                    .or_else(|| {
                         has_other_input(status, before, after).then(|| format!("step {id} was given its input, and its `with` differs"))
                     })
-                }
+                    .or_else(|| has_other_slots(status, before, after).then(|| format!("step {id} has a task, and its `slots` differ"))),
             };
             found.extend(difference.filter(|difference| !found.contains(difference)));
             if found.len() == NAMED_MAX {
@@ -169,6 +170,13 @@ fn needs<'p>(plan: &'p Plan, step: &PlannedStep) -> Vec<(&'p StepId, Accept)> {
 fn has_other_input(status: StepStatus, before: &PlannedStep, after: &PlannedStep) -> bool {
     let given = matches!(status, StepStatus::Queued | StepStatus::Leased | StepStatus::BackingOff | StepStatus::Succeeded);
     given && !has_same(given_to(before), given_to(after))
+}
+
+/// True if the step's task waits or is executed, and its slots differ. The name of a lease has the slots, and must be
+/// the same under every leader.
+fn has_other_slots(status: StepStatus, before: &PlannedStep, after: &PlannedStep) -> bool {
+    let slots = |step: &PlannedStep| step.kind.task().map(|task| task.slots);
+    matches!(status, StepStatus::Queued | StepStatus::Leased) && slots(before) != slots(after)
 }
 
 fn has_same(before: Option<&Template>, after: Option<&Template>) -> bool {

@@ -91,6 +91,7 @@ impl Compiler<'_> {
             heartbeat_timeout: None,
             selectors: std::collections::BTreeMap::new(),
             pools: Vec::<PlannedPool>::new(),
+            slots: 1,
             builtin: Some(builtin),
             only_reads: builtin == BuiltIn::Gate,
             secrets: std::mem::take(&mut self.secrets),

@@ -4,7 +4,7 @@ use super::{AttemptFields, PRIORITY, SCHEDULE, TASK_ATTEMPT};
 use crate::plan::check_fields::zero;
 use crate::plan::check_names::{no_expression, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
-use crate::plan::task::{COMMAND_TASK, PlannedPool, PlannedTask};
+use crate::plan::task::{COMMAND_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
 use crate::{Millis, TaskDefinition};
 
 const QUEUE: &str = "default";
@@ -48,6 +48,7 @@ impl Compiler<'_> {
             heartbeat_timeout: around.heartbeat_timeout,
             selectors: task.selectors.clone(),
             pools,
+            slots: task.slots.unwrap_or(1),
             builtin: None,
             only_reads: false,
             secrets: std::mem::take(&mut self.secrets),
@@ -68,6 +69,10 @@ impl Compiler<'_> {
         if !(0..=5).contains(&task.priority) {
             let message = format!("{} is not a priority", task.priority);
             self.error(format!("{path}.priority"), "invalid-priority", message, "1 (first) to 5 (last); the default is 3");
+        }
+        if let Some(slots) = task.slots.filter(|slots| !(1..=SLOTS_MAX).contains(slots)) {
+            let hint = format!("1 to {SLOTS_MAX}; the default is 1");
+            self.error(format!("{path}.slots"), "invalid-slots", format!("a task can't take {slots} slots"), &hint);
         }
         if !task.pools.is_empty() && !task.queue.is_empty() {
             let message = "a task has either a `queue` or `pools`";

@@ -14,6 +14,7 @@ fn task(step: &str, priority: u8, deadline: Option<i64>) -> WaitingTask {
         step: step.into(),
         queue: "q".into(),
         selectors: Selectors::default(),
+        slots: 1,
         limits: LimitRefs::default(),
         priority,
         since: Timestamp(0),
@@ -83,12 +84,12 @@ fn a_worker_gets_the_first_task_of_the_sub_queues_that_it_fits() {
     let queues = ["q".to_owned()];
     let first = |labels: &[(&str, &str)]| {
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        waiting.first_sub_queue(&queues, &labels, |_| true).map(|sub_queue| !sub_queue.selectors.is_empty())
+        waiting.first_sub_queue(&queues, |sub_queue| sub_queue.fits(&labels)).map(|sub_queue| !sub_queue.selectors.is_empty())
     };
     assert_eq!(first(&[("gpu", "yes"), ("zone", "a")]), Some(true));
     assert_eq!(first(&[("gpu", "no")]), Some(false));
     assert_eq!(first(&[]), Some(false));
-    assert_eq!(waiting.first_sub_queue(&queues, &BTreeMap::new(), |_| false), None, "the queue is paused");
+    assert_eq!(waiting.first_sub_queue(&queues, |_| false), None, "the queue is paused");
 }
 
 #[test]

@@ -60,6 +60,7 @@ impl Compiler {
             queue: task.queue.clone(),
             priority: task.priority,
             selectors: task.selectors.clone(),
+            slots: task.slots,
         }
     }
 

@@ -11,6 +11,9 @@ impl WorkerRegistry {
     /// Grants a worker's free capacity as credits: first to leaders at which tasks wait, then
     /// evenly.
     pub(super) fn distribute(&mut self, id: u64) {
+        if self.takes_turns(id) {
+            self.grant_in_turns(id);
+        }
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let mut free = u32::try_from(session.free()).unwrap_or(0);
         if free == 0 || self.links.is_empty() {
@@ -91,7 +94,10 @@ impl WorkerRegistry {
         for (node, credits) in recalls {
             session.recalled.insert(node, credits);
             if let Some(link) = self.links.get(&node) {
-                link.send(LinkRequest { message: Some(Message::Recall(peer::RecallCredits { session: id, credits })) }).ok();
+                link.send(LinkRequest {
+                    message: Some(Message::Recall(peer::RecallCredits { session: id, credits, unspent_only: false })),
+                })
+                .ok();
             }
         }
     }
@@ -108,7 +114,10 @@ impl WorkerRegistry {
                 continue;
             }
             session.recalled.insert(*node, surplus);
-            link.send(LinkRequest { message: Some(Message::Recall(peer::RecallCredits { session: id, credits: surplus })) }).ok();
+            link.send(LinkRequest {
+                message: Some(Message::Recall(peer::RecallCredits { session: id, credits: surplus, unspent_only: false })),
+            })
+            .ok();
         }
     }
 
@@ -124,7 +133,8 @@ impl WorkerRegistry {
             }
             surplus -= credits;
             session.recalled.insert(*node, credits);
-            link.send(LinkRequest { message: Some(Message::Recall(peer::RecallCredits { session: id, credits })) }).ok();
+            link.send(LinkRequest { message: Some(Message::Recall(peer::RecallCredits { session: id, credits, unspent_only: false })) })
+                .ok();
         }
     }
 }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::{Demands, WorkerSender, claims::Claims};
 
 pub(super) struct Session {
+    /// Its `capacity` is the last one above 0 that the worker has named.
     pub(super) register: v1::RegisterWorker,
     pub(super) capacity: u32,
     /// True if an operator has drained the worker: it gets no new tasks, whatever its capacity.
@@ -23,20 +24,25 @@ pub(super) struct Session {
     pub(super) held: BTreeMap<Bytes, Held>,
     /// The leases in `held` that no leader has confirmed.
     pub(super) claims: Claims,
-    /// How many leases in `held` are being executed, by the leader that sent their tasks. `held`
+    /// The slots of the leases in `held` that are being executed, by the leader that sent their tasks. `held`
     /// may be large, and each outcome needs this number.
     pub(super) executing: BTreeMap<Option<u64>, u32>,
     pub(super) idle: BTreeMap<u64, u32>,
     pub(super) recalled: BTreeMap<u64, u32>,
     /// The leader that got the last worker credit. The next credit goes to the leader after it.
     pub(super) last_granted: u64,
+    /// While leaders take turns: it is the turn of the first one after this number that lacks credits.
+    pub(super) turn: u64,
     pub(super) worker: WorkerSender,
 }
 
 pub(super) enum Held {
-    /// The worker executes the task that this leader sent. `None` if the worker had the task before
-    /// its stream began, or if the link to the leader is down.
-    Executing(Option<u64>),
+    Executing {
+        /// The leader that sent the task. `None` if the worker had the task before its stream
+        /// began, or if the link to the leader is down.
+        by: Option<u64>,
+        slots: u32,
+    },
     Reported {
         outcome: v1::TaskOutcome,
         at: Instant,
@@ -59,15 +65,19 @@ pub struct SessionView {
     pub drained: bool,
     /// Queues that the worker serves.
     pub queues: Vec<String>,
-    /// How many tasks the worker takes at a time.
+    /// The worker's slots.
     pub capacity: u32,
-    /// How many tasks the worker executes now.
-    pub tasks: u32,
+    /// How many of them its tasks take now.
+    pub in_use: u32,
 }
 
 impl Session {
     pub(super) fn executing(&self) -> u32 {
         self.executing.values().sum()
+    }
+
+    pub(super) fn offered(&self) -> u32 {
+        if self.drained { 0 } else { self.capacity }
     }
 
     /// True if the API key of the worker is not valid for the namespace of a lease.
@@ -79,8 +89,8 @@ impl Session {
     /// Records whether the worker executes a lease's task or has reported its outcome. Returns the
     /// previous record.
     pub(super) fn hold(&mut self, lease: Bytes, held: Held) -> Option<Held> {
-        if let Held::Executing(by) = held {
-            *self.executing.entry(by).or_default() += 1;
+        if let Held::Executing { by, slots } = held {
+            *self.executing.entry(by).or_default() += slots;
         }
         let before = self.held.insert(lease, held);
         self.uncount(before.as_ref());
@@ -96,18 +106,17 @@ impl Session {
     }
 
     pub(super) fn uncount(&mut self, held: Option<&Held>) {
-        if let Some(Held::Executing(by)) = held
+        if let Some(Held::Executing { by, slots }) = held
             && let Some(count) = self.executing.get_mut(by)
         {
-            *count = count.saturating_sub(1);
+            *count = count.saturating_sub(*slots);
         }
     }
 
     /// Capacity that is neither in use nor granted to a leader. Negative if tasks were delivered
     /// again, or if the capacity was lowered.
     pub(super) fn free(&self) -> i64 {
-        let capacity = if self.drained { 0 } else { self.capacity };
-        i64::from(capacity) - i64::from(self.executing()) - self.idle.values().map(|idle| i64::from(*idle)).sum::<i64>()
+        i64::from(self.offered()) - i64::from(self.executing()) - self.idle.values().map(|idle| i64::from(*idle)).sum::<i64>()
     }
 
     /// How many of the worker's credits a leader has: unspent ones, and those of tasks that the
@@ -127,16 +136,28 @@ impl Session {
                 labels: self.register.labels.clone(),
                 held: self.held.keys().cloned().collect(),
                 shard,
+                slots: self.register.capacity,
             })),
         }
     }
 
-    /// How many of the tasks that wait at a leader this worker could take.
+    /// The slots of all tasks that wait at a leader, and that this worker could take.
     pub(super) fn wanted_by(&self, demands: Option<&Demands>) -> u32 {
-        let Some(demands) = demands else { return 0 };
-        let of_queue = self.register.queues.iter().filter_map(|queue| demands.get(queue)).flatten();
-        let fitting = of_queue.filter(|(selectors, _)| selectors.is_empty() || fits(selectors, &self.register.labels));
-        fitting.fold(0, |sum, (_, waiting)| sum.saturating_add(*waiting))
+        self.fitting(demands).fold(0, |sum, (slots, waiting)| sum.saturating_add(slots.saturating_mul(waiting)))
+    }
+
+    /// The slots of the largest such task. 0 if there is none.
+    pub(super) fn largest_of(&self, demands: Option<&Demands>) -> u32 {
+        self.fitting(demands).map(|(slots, _)| slots).max().unwrap_or(0)
+    }
+
+    /// The demands that this worker could meet: the slots of a task, and the number of tasks.
+    fn fitting<'a>(&'a self, demands: Option<&'a Demands>) -> impl Iterator<Item = (u32, u32)> {
+        let of_queue = self.register.queues.iter().filter_map(move |queue| demands?.get(queue)).flatten();
+        of_queue.filter_map(move |((selectors, slots), waiting)| {
+            let can_take = *slots <= self.register.capacity.max(1) && (selectors.is_empty() || fits(selectors, &self.register.labels));
+            can_take.then_some((*slots, *waiting))
+        })
     }
 
     /// The worker's session, as operators see it.
@@ -150,7 +171,7 @@ impl Session {
             drained: self.drained,
             queues: self.register.queues.clone(),
             capacity: self.capacity,
-            tasks: self.executing(),
+            in_use: self.executing(),
         }
     }
 }

@@ -181,7 +181,7 @@ fn room_is_not_kept_for_tasks_that_the_worker_can_not_take() {
     let mut world = World::new(1);
     world.told(1);
     let selectors: BTreeMap<String, String> = [("gpu".to_owned(), "yes".to_owned())].into();
-    world.registry.demanded(2, peer::Demand { queue: "q".into(), waiting: 3, selectors });
+    world.registry.demanded(2, peer::Demand { queue: "q".into(), waiting: 3, selectors, slots: 0 });
     assert_eq!(world.told(1).1, 0, "the worker can take none of the tasks that wait there");
     world.demand(2, 1);
     assert_eq!(world.told(1).1, 1);
@@ -233,8 +233,14 @@ fn a_worker_neither_ends_nor_keeps_steps_of_namespaces_that_its_key_is_not_for()
     let session = world.registry.open(v1::RegisterWorker { name: "of-shop".into(), labels, capacity: 1, ..Default::default() }, sender);
     let lease = |namespace: &str| {
         let attempt = quorus_engine::AttemptRef { step: "s".into(), attempt: 1, token: quorus_engine::Token(2) };
-        LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new(namespace, "r"), uid: quorus_engine::RunUid(3), attempt }
-            .encode()
+        LeaseName {
+            shard: 1,
+            key: quorus_node_request::routing::RunKey::new(namespace, "r"),
+            uid: quorus_engine::RunUid(3),
+            attempt,
+            slots: 1,
+        }
+        .encode()
     };
     world.registry.leading(1, peer::Leading { shard: 1, term: 1 });
     let mut told = || worker.try_recv().ok().and_then(|message| message.unwrap().message);
@@ -255,8 +261,14 @@ async fn outcomes_are_not_repeated_to_a_leader_that_still_answers_earlier_ones()
     world.registry.leading(1, peer::Leading { shard: 1, term: 1 });
     let lease = |uid| {
         let attempt = quorus_engine::AttemptRef { step: "s".into(), attempt: 1, token: quorus_engine::Token::default() };
-        LeaseName { shard: 1, key: quorus_node_request::routing::RunKey::new("default", "r"), uid: quorus_engine::RunUid(uid), attempt }
-            .encode()
+        LeaseName {
+            shard: 1,
+            key: quorus_node_request::routing::RunKey::new("default", "r"),
+            uid: quorus_engine::RunUid(uid),
+            attempt,
+            slots: 1,
+        }
+        .encode()
     };
     for uid in 1..=4 {
         world.registry.outcome(1, v1::TaskOutcome { lease: lease(uid), ..Default::default() });
