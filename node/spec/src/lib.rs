@@ -65,6 +65,7 @@ pub use language::{
     json_schema::json_schema,
 };
 pub use output::{
+    counts::EventCounter,
     export,
     print::{to_json_value, to_yaml, value_to_yaml},
     render, text,

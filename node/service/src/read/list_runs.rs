@@ -6,6 +6,7 @@ use quorus_node_state::store::{ListedRun, RunCursor, RunPage, row_of};
 use quorus_proto::v1;
 use tonic::Status;
 
+use super::for_report::{self, EVENTS_OF_PAGE, Removed};
 use crate::{
     ServiceContext, oldest, read_fresh_shards,
     route::{other_nodes, spread, spread::Spread},
@@ -25,27 +26,45 @@ pub async fn list_runs(
     let Spread { here, elsewhere } = Spread::of(context, request_context, &filter)?;
     let mut times = read_fresh_shards(context, &here, request_context, message.max_staleness).await?;
     let mut pages = Vec::new();
-    for shard in here {
+    for &shard in &here {
         pages.push(context.store(shard).list_runs(&filter, cursor, limit).map_err(|error| errors::internal(&error))?);
         // A page may read thousands of keys, so let other tasks of this thread run in between.
         tokio::task::yield_now().await;
     }
     let merged = RunPage::merge(pages, limit);
     let mut runs: Vec<v1::Run> = Vec::with_capacity(merged.runs.len());
-    for ListedRun { shard, cursor } in merged.runs {
-        let run = context.store(shard).run_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
-        // The run may have changed or been removed since the list was read.
-        let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
-        runs.extend(run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)));
-    }
     // Each partial list may end before its last run. Beyond the nearest such end, runs could be
     // missing. So the page ends there, and the rest belongs to the next page.
     let mut horizon = merged.next;
+    let mut events_read = 0;
+    for ListedRun { shard, cursor } in merged.runs {
+        let store = context.store(shard);
+        let run = store.run_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
+        // The run may have changed or been removed since the list was read.
+        let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
+        let Some(mut run) = run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)) else { continue };
+        if message.for_report {
+            run.counts = Some(for_report::counts(&store, cursor.uid, run.sequence).await?);
+            events_read += run.sequence;
+        }
+        runs.push(run);
+        if events_read >= EVENTS_OF_PAGE {
+            horizon = Some(cursor);
+            break;
+        }
+    }
+    // Read after the runs, so that each run is in the list or counts as removed.
+    let (mut removed, mut removed_left_out) = (Removed::default(), 0);
+    if message.for_report {
+        here.iter().try_for_each(|shard| removed.add_shard(&context.store(*shard), &filter))?;
+    }
     for (node, shards) in elsewhere {
         let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
         let forwarded = Spread::forward(request_context, &shards, message.clone());
         let answer = other_nodes::runs(channel).list_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
         runs.extend(answer.runs);
+        removed.add_answer(answer.removed);
+        removed_left_out += answer.removed_left_out;
         times.push(answer.as_of);
         horizon = nearer(horizon, RunCursor::from_token(&answer.next_page_token));
     }
@@ -55,12 +74,15 @@ pub async fn list_runs(
     }
     let is_cut = runs.len() > limit;
     runs.truncate(limit);
-    let next = if size_limit.page(&mut runs, |run| run_name(&run.namespace, &run.run_id, &run.run_uid)) || is_cut {
+    let mut removed = removed.into_proto();
+    removed_left_out += size_limit.half().cut(&mut removed);
+    let answer = v1::ListRunsResponse { removed, removed_left_out, ..v1::ListRunsResponse::default() };
+    let next = if size_limit.beside(&answer).page(&mut runs, |run| run_name(&run.namespace, &run.run_id, &run.run_uid)) || is_cut {
         runs.last().and_then(cursor_of)
     } else {
         horizon
     };
-    Ok(v1::ListRunsResponse { runs, next_page_token: next.map(RunCursor::to_token).unwrap_or_default(), as_of: oldest(times) })
+    Ok(v1::ListRunsResponse { runs, next_page_token: next.map(RunCursor::to_token).unwrap_or_default(), as_of: oldest(times), ..answer })
 }
 
 fn cursor(token: &str) -> Result<Option<RunCursor>, Status> {

@@ -2,10 +2,12 @@
 //!
 //! - [`fresh`]: brings a replica up to date for a read; whether a run has ended.
 //! - [`list_runs`]: lists runs over all shards.
+//! - [`for_report`]: what such a list has in addition for a report.
 //! - [`approvals`]: finds the steps that wait for an approval.
 //! - [`captions`]: names of items and descriptions of approvals.
 
 pub(crate) mod approvals;
 pub mod captions;
+mod for_report;
 pub(crate) mod fresh;
 pub(crate) mod list_runs;

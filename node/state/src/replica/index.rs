@@ -122,6 +122,10 @@ impl FixedListFields {
     pub(super) fn run_id(&self) -> &str {
         &self.row.run_id
     }
+
+    pub(super) fn workflow(&self) -> &str {
+        &self.row.workflow
+    }
 }
 
 impl ChangingListFields {

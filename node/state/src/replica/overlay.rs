@@ -20,7 +20,9 @@ use super::{
 use crate::{
     codec::decode_event,
     limits::Meter,
-    store::{NoticeKey, RequestDigest, ShardStore, StoreError, definition, history, id, meter, notice, overlay::Overlay as MeterOverlay},
+    store::{
+        NoticeKey, RequestDigest, ShardStore, StoreError, definition, history, id, meter, notice, overlay::Overlay as RowOverlay, removed,
+    },
 };
 
 /// The changes of one apply call.
@@ -39,7 +41,9 @@ pub(super) struct Overlay<'a> {
     /// Digests of the workflow definitions that this call writes.
     definitions: HashSet<[u8; 32]>,
     /// Changed meters: usage of budgets that runs share.
-    meters: MeterOverlay<'a>,
+    meters: RowOverlay<'a>,
+    /// Changed starts of removed runs.
+    removed: RowOverlay<'a>,
     changes: Vec<RunChange>,
 }
 
@@ -54,7 +58,8 @@ impl<'a> Overlay<'a> {
             order: Vec::new(),
             ids: HashMap::new(),
             definitions: HashSet::new(),
-            meters: MeterOverlay::new(store.disk()),
+            meters: RowOverlay::new(store.disk()),
+            removed: RowOverlay::new(store.disk()),
             changes: Vec::new(),
         }
     }
@@ -75,8 +80,8 @@ impl<'a> Overlay<'a> {
     }
 
     /// Removes an ended run, if it still has the sequence that the leader saw. The stored requests
-    /// of the run stay. Its run id becomes free, unless a newer run has it.
-    pub(super) fn purge(&mut self, purge: &log::PurgeRun) -> Result<BatchAnswer, StoreError> {
+    /// of the run stay. Its run id becomes free, unless a newer run has it. With `remember`, its start is recorded.
+    pub(super) fn purge(&mut self, purge: &log::PurgeRun, remember: bool) -> Result<BatchAnswer, StoreError> {
         let Some(uid) = RunUid::from_bytes(&purge.run_uid) else { return Ok(BatchAnswer::Malformed) };
         let store = self.store;
         match self.run(uid)? {
@@ -85,7 +90,11 @@ impl<'a> Overlay<'a> {
         }
         let Some(Some(mut run)) = self.runs.insert(uid, None) else { return Err(StoreError::Missing { what: "head", uid }) };
         run.purge(self.store, self.batch)?;
+        let started_at = run.head.started_at;
         let listing = run.listing(self.store)?;
+        if remember {
+            removed::add(&mut self.removed, self.store.group(), &listing.namespace, listing.workflow(), started_at)?;
+        }
         let key = id::key(self.store.group(), &listing.namespace, listing.run_id());
         if self.holder(&key, &listing.namespace, listing.run_id())? == Some(uid) {
             self.batch.delete(Table::State, key.clone());
@@ -122,6 +131,7 @@ impl<'a> Overlay<'a> {
         }
         self.requests.write(self.batch);
         self.meters.write(self.batch);
+        self.removed.write(self.batch);
         Ok(self.changes)
     }
 

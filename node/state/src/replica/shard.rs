@@ -204,7 +204,7 @@ fn fold_record(overlay: &mut Overlay<'_>, record: log::Record) -> Result<Vec<Bat
         answers.push(overlay.fold(decision)?);
     }
     for purge in &record.purges {
-        answers.push(overlay.purge(purge)?);
+        answers.push(overlay.purge(purge, record.remembers_purges)?);
     }
     for discard in &record.discards {
         answers.push(overlay.discard(discard)?);

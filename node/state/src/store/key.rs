@@ -52,6 +52,8 @@ pub enum Family {
     WorkflowRun = b'J',
     /// Index of ended runs by the time of their removal.
     Expiry = b'Z',
+    /// For each workflow, when its removed runs had started. Since format 4.
+    Removed = b'd',
     /// Requests that started or changed runs.
     Request = b'Q',
     /// Index of these requests, oldest first.

@@ -14,6 +14,7 @@
 //! | `list` | `I` namespace, start, uid | fields that filters ask for | start, change of status |
 //! | `listed` | `a` namespace, start, uid and `J` namespace, workflow, start, uid | - | start, end |
 //! | `expiry` | `Z` class, time, uid | - | end |
+//! | `removed` | `d` namespace, workflow | first and last start of its removed runs | the removal of a run |
 //! | `place` | `X`, `A` and `B` uid, step | - | each change of the state that it is derived from |
 //! | `discarded` | `b` uid, step | generation | a discard |
 //! | `signal` | `G` uid, name, sequence | a signal | its arrival, its end |
@@ -48,6 +49,7 @@ pub(crate) mod notice;
 pub(crate) mod overlay;
 pub(crate) mod payload;
 pub mod reader;
+pub(crate) mod removed;
 pub(crate) mod request;
 pub(crate) mod signal;
 pub mod step;
@@ -63,6 +65,7 @@ pub use index::{
     timer::{Timer, TimerEntry},
 };
 pub use notice::NoticeKey;
+pub use removed::RemovedRuns;
 pub use request::{CHANGE_MARK, REQUEST_KEPT, Request, RequestDigest, id_of_change};
 pub use shard::{LoadedRun, ShardStore, digest};
 pub use step::ItemPage;

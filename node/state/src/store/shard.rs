@@ -15,13 +15,13 @@ use quorus_raft::{
 };
 
 use super::{
-    Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, Request, RunCount, RunCursor, RunPage, RunPlace, RunSummary,
-    StoreError, Timer, TimerEntry, definition, discarded, epoch, head, history, id,
+    Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovedRuns, Request, RunCount, RunCursor, RunPage, RunPlace,
+    RunSummary, StoreError, Timer, TimerEntry, definition, discarded, epoch, head, history, id,
     index::{expiry, list, listed, open, place, place::PlaceIndex, timer},
     info, mark, meter, notice, payload,
     payload::PayloadKind,
     reader::Reader,
-    request, signal, step,
+    removed, request, signal, step,
 };
 use crate::{archive::Mark, limits::Meter, query::RunFilter};
 
@@ -359,6 +359,14 @@ impl ShardStore {
     /// If the disk fails, or holds data that this version can't read.
     pub fn list_runs(&self, filter: &RunFilter, after: Option<RunCursor>, limit: usize) -> Result<RunPage, StoreError> {
         list::page(&*self.view(), self.group, filter, after, limit)
+    }
+
+    /// Returns the workflows of which removed runs may have started in the namespace and the time of a filter.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn removed_runs(&self, filter: &RunFilter) -> Result<Vec<(String, RemovedRuns)>, StoreError> {
+        removed::within(self.disk(), self.group, filter)
     }
 
     /// Counts at most `max` matching runs following the cursor, by status. One call reads only a

@@ -365,7 +365,8 @@ impl SystemStore {
         let mark = self.marks.current();
         // A node that has learned of a backup mark from another one may not know yet that format 3 is active.
         let format = if mark > 0 { self.format().max(Format::V3) } else { self.format() };
-        codec::encode_record(&log::Record { mark, ..record }, format)
+        let remembers_purges = format >= Format::V4 && !record.purges.is_empty();
+        codec::encode_record(&log::Record { mark, remembers_purges, ..record }, format)
     }
 
     /// Reads the backup again after a change.

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     query::RunFilter,
     replica::{BatchAnswer, RecordAnswer},
-    store::{key::prefix_end, reader::Reader},
+    store::{RemovedRuns, key::prefix_end, reader::Reader},
 };
 
 /// Returns all keys that contain a uid.
@@ -113,4 +113,29 @@ fn a_discard_is_remembered_with_its_generation_until_the_run_is_removed() {
     let expected = [vec![BatchAnswer::Applied], vec![BatchAnswer::Applied, BatchAnswer::StaleSequence]];
     assert_eq!(answers, expected.map(RecordAnswer::Batches));
     assert_eq!(keys_of(&shard, RunUid(1)), Vec::<Bytes>::new());
+}
+
+#[test]
+fn the_starts_of_removed_runs_are_remembered_if_the_record_says_so() {
+    let mut shard = shard();
+    apply(&mut shard, (1..=5).map(|uid| run(uid, &format!("run-{uid}"), &format!("req-{uid}"), uid as i64 * 10, None)).collect());
+    let removed = |shard: &Shard, namespace: &str, filter: &str| {
+        shard.store.removed_runs(&crate::query::parse(namespace, filter, Timestamp(0)).unwrap()).unwrap()
+    };
+    assert_eq!(purge(&mut shard, 1, 2), BatchAnswer::Applied);
+    assert!(removed(&shard, "ns", "").is_empty(), "older formats have no such row");
+
+    let remembering = |uid: u128, expected_seq| {
+        let purges = vec![log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(uid).to_bytes()), expected_seq }];
+        entry(9, &log::Record { term: 1, purges, remembers_purges: true, ..log::Record::default() })
+    };
+    // The last run has changed, so it stays.
+    shard.apply(&[remembering(4, 2), remembering(2, 2)]);
+    shard.apply(&[remembering(3, 2), remembering(5, 1)]);
+    for filter in ["", "started>=@40", "started<@21"] {
+        assert_eq!(removed(&shard, "ns", filter), [(String::new(), RemovedRuns { first: Timestamp(20), last: Timestamp(40) })], "{filter}");
+    }
+    for (namespace, filter) in [("ns", "started>@40"), ("ns", "started<@20"), ("n", "")] {
+        assert!(removed(&shard, namespace, filter).is_empty(), "{namespace} {filter}");
+    }
 }
