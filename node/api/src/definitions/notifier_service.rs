@@ -5,8 +5,8 @@ use prost::Message as _;
 use quorus_engine::Formula;
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors, errors::reason, to_proto};
-use quorus_node_service::system::change::{change_resource, check_extension};
-use quorus_node_state::system::notifier_entry;
+use quorus_node_service::system::change::{change_resource, check_extension, require_format};
+use quorus_node_state::{formats::Format, system::notifier_entry};
 use quorus_proto::v1::{self, notifier_receiver::Receiver, notifier_service_server::NotifierService};
 use tonic::{Code, Request, Response, Status};
 
@@ -25,6 +25,9 @@ impl NotifierService for Api {
         }
         let condition = notifier.spec.as_ref().and_then(|spec| Formula::compile(&spec.r#match, quorus_spec::NOTIFIER_ROOTS).ok());
         check_extension(&self.context, condition.and_then(|condition| condition.extension())).await?;
+        if notifier.spec.as_ref().is_some_and(|spec| spec.group_by != 0) {
+            require_format(&self.context, Format::V4, "the field `group_by` can be used").await?;
+        }
         let name = notifier.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default();
         let (changed, revision) =
             change_resource(&self.context, &request_context, notifier_entry(&name), notifier.encode_to_vec().into(), principal).await?;

@@ -97,7 +97,7 @@ pub(crate) fn accepted(receiver: &Receiver, body: &[u8]) -> Result<(), String> {
 
 fn pagerduty(key: &str, message: &Message) -> Value {
     let action = if message.over { "resolve" } else { "trigger" };
-    let mut event = json!({"routing_key": key, "event_action": action, "dedup_key": message.key});
+    let mut event = json!({"routing_key": key, "event_action": action, "dedup_key": message.alert_key()});
     if message.over {
         return event;
     }
@@ -158,7 +158,7 @@ fn event(message: &Message) -> CloudEvent {
         time: Some(message.time.to_string()),
         traceparent: None,
         data: Some(json!({
-            "key": message.key,
+            "key": message.alert_key(),
             "over": message.over,
             "title": message.title,
             "reason": message.reason,
@@ -185,6 +185,7 @@ mod tests {
         Message {
             event: NotifierEvent::Failed,
             key: "quorus/run/7/failed".to_owned(),
+            group: None,
             over,
             time: Timestamp(0),
             title: "Run shop/r1 failed".to_owned(),

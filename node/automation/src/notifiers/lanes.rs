@@ -292,7 +292,11 @@ impl Owed {
         let (Some(led), Some(Entry::Shard(key))) = (&self.led, self.entries.last()) else { return Ok(None) };
         let store = api.store(led.shard);
         let Some(run) = store.run_summary(key.uid)? else { return Ok(None) };
-        Ok(Some((receiver, Message::of_run(&self.last, &store, &api.plans, &run, link)?)))
+        let mut message = Message::of_run(&self.last, &store, &api.plans, &run, link)?;
+        if notifier.groups_by_workflow() {
+            message.group_by_workflow(&run.info);
+        }
+        Ok(Some((receiver, message)))
     }
 
     /// Removes the notices. If that fails, the message is sent again.

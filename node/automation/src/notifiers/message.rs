@@ -30,6 +30,8 @@ pub struct Message {
     /// Identifies the condition that the message reports. All messages about its begin and its end have the same key,
     /// no matter which node sends them.
     pub key: String,
+    /// The key that the message shares with those about other runs. `None` if it is not grouped.
+    pub group: Option<String>,
     /// True if the message reports that the condition is over.
     pub over: bool,
     /// When the condition began or ended.
@@ -55,6 +57,17 @@ impl Message {
         if self.over { format!("Over: {}", self.title) } else { self.title.clone() }
     }
 
+    /// The key by which receivers put messages into one alert.
+    pub(crate) fn alert_key(&self) -> &str {
+        self.group.as_deref().unwrap_or(&self.key)
+    }
+
+    /// Puts a message about a run into the alert of its workflow. That the condition is over for one run must not resolve
+    /// this alert, so such a message keeps its own key.
+    pub(crate) fn group_by_workflow(&mut self, info: &RunInfo) {
+        self.group = (!self.over).then(|| key(&format!("quorus/workflow/{}/{}/{}", info.namespace, info.workflow, name_of(self.event))));
+    }
+
     /// Creates the message about a run. `link` is the template in the notifier's definition.
     pub fn of_run(notice: &Notice, store: &ShardStore, plans: &PlanCache, run: &RunSummary, link: &str) -> Result<Self, StoreError> {
         let info = &run.info;
@@ -69,6 +82,7 @@ impl Message {
         Ok(Self {
             event,
             key: key(&format!("quorus/run/{}/{}{about}", info.uid, name_of(event))),
+            group: None,
             over: notice.over,
             time: Timestamp(notice.time_ms),
             title,
@@ -84,6 +98,7 @@ impl Message {
         Self {
             event,
             key: key(&format!("quorus/{}/{}", subject.key, name_of(event))),
+            group: None,
             over: notice.over,
             time: Timestamp(notice.time_ms),
             title: subject.title.clone(),
@@ -243,6 +258,18 @@ mod tests {
         ];
         assert_eq!(different.iter().collect::<std::collections::BTreeSet<_>>().len(), different.len());
         assert!(different.iter().all(|key| key.len() <= KEY_MAX), "{different:?}");
+    }
+
+    #[test]
+    fn a_grouped_message_has_the_key_of_its_workflow_and_event_and_resolves_nothing() {
+        let grouped = |cause, over| {
+            let mut message = message(&Notice { over, ..notice(cause, "charge") });
+            message.group_by_workflow(&run().info);
+            message.alert_key().to_owned()
+        };
+        assert_eq!(grouped(NoticeCause::Failed, false), "quorus/workflow/shop/pay/failed");
+        assert_eq!(grouped(NoticeCause::ApprovalWaits, false), "quorus/workflow/shop/pay/approval_waits");
+        assert_eq!(grouped(NoticeCause::Failed, true), message(&notice(NoticeCause::Failed, "")).key);
     }
 
     #[test]

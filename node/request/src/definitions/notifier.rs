@@ -61,6 +61,11 @@ impl Notifier {
         }
     }
 
+    /// True if the messages about all runs of a workflow have the same key.
+    pub fn groups_by_workflow(&self) -> bool {
+        self.message.spec.as_ref().is_some_and(|spec| spec.group_by() == v1::NotifierGrouping::Workflow)
+    }
+
     /// The receivers of the messages.
     pub fn receivers(&self) -> &[NotifierReceiver] {
         self.message.spec.as_ref().map_or(&[], |spec| &spec.to)

@@ -3,7 +3,9 @@
 
 use std::ops::Range;
 
-use quorus_proto::v1::{HttpReceiver, Notifier, NotifierEvent, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver};
+use quorus_proto::v1::{
+    HttpReceiver, Notifier, NotifierEvent, NotifierGrouping, PagerDutyReceiver, SlackReceiver, notifier_receiver::Receiver,
+};
 
 use crate::resources::{limit::is_name, run_match::compile_match};
 
@@ -45,6 +47,7 @@ pub fn notifier_problems(notifier: &Notifier) -> Vec<(String, String)> {
         }
     }
     must(spec.link.is_empty() || is_url(&spec.link), "spec.link", NO_URL);
+    must(NotifierGrouping::try_from(spec.group_by).is_ok(), "spec.group_by", "is not one that this version knows");
     problems
 }
 
