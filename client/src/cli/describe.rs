@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorus_client::v1::{CompensationState, Decision, Run, RunBudget, StepState, StepStatus};
+use quorus_client::v1::{CompensationState, Decision, Run, RunBudget, RunStatus, StepState, StepStatus};
 use quorus_engine::{UNITS_MAX, failed_step};
 use quorus_spec::text::tree;
 
@@ -29,10 +29,14 @@ pub(crate) fn run(run: &Run) -> String {
         ("Namespace", run.namespace.clone()),
         ("Workflow", format!("{}, version {}", run.workflow, run.workflow_version)),
         ("Status", painted(run_style(run.status()), &run_status(run.status()))),
+        ("Dry run", if run.dry_run { "only steps that change nothing are executed" } else { "" }.to_owned()),
         ("Paused", run.paused_by.as_ref().filter(|_| run.paused).map(decision).unwrap_or_default()),
         ("Used", used(run)),
         ("Budget", run.budget.as_ref().map(of_budget).unwrap_or_default()),
-        ("Failure", quorus_spec::text::named_failure(run.failure.as_ref(), &run.steps)),
+        (
+            if run.dry_run && run.status() == RunStatus::Succeeded { "Stopped" } else { "Failure" },
+            quorus_spec::text::named_failure(run.failure.as_ref(), &run.steps),
+        ),
         ("Stopped by", run.stopped_by.as_ref().map(decision).unwrap_or_default()),
         ("Compensation", compensation(run).to_owned()),
         ("Not undone", quorus_spec::text::not_undone(run)),

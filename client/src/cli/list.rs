@@ -129,9 +129,12 @@ fn counts(counted: &v1::CountRunsResponse) -> String {
     table::table(["STATUS", "RUNS"], counted.by_status.iter().map(row).chain([total]))
 }
 
-/// The status of a run, and whether it is late.
+/// The status of a run, and whether it is late or a dry run.
 fn status(run: &v1::Run) -> String {
     let status = painted(run_style(run.status()), &run_status(run.status()));
+    if run.dry_run {
+        return format!("{status}, dry run");
+    }
     if run.late_since.is_some() && run.ended_at.is_none() { format!("{status}, late") } else { status }
 }
 

@@ -30,6 +30,7 @@ mod deadletters;
 mod definition;
 mod describe;
 mod diff;
+mod dry_run;
 mod dynamic;
 mod escape;
 mod export;

@@ -104,7 +104,11 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         }
         Command::Describe(target) => {
             let run = get(v1::GetRunRequest { run_id: target.id, with_commands: true, ..Default::default() }, globals).await?;
-            term::print_as(globals, || render::value(&run), || describe::run(&run))
+            let mut text = describe::run(&run);
+            if run.dry_run {
+                text += &format!("\n{}", super::dry_run::Report::read(&client::connect(globals)?, &run).await?.text());
+            }
+            term::print_as(globals, || render::value(&run), || text)
         }
         Command::Watch { run, from } => wait(globals, &run, from, Show::Events).await,
         Command::Wait(target) => wait(globals, &target, 1, Show::Nothing).await,

@@ -6,7 +6,7 @@ use quorus_client::v1;
 use super::{
     apply,
     args::{Format, Globals, json_text, key_value, labels},
-    client,
+    client, dry_run,
     failure::Failure,
     names, render, repeat, source, term,
     watch::{self, Show},
@@ -47,6 +47,9 @@ pub(crate) struct Args {
     /// Show what happens until the end; exit code 3 unless the run succeeds
     #[arg(long, conflicts_with = "wait")]
     watch: bool,
+    /// Execute only the steps that change nothing, wait, and show what the others would do
+    #[arg(long)]
+    dry_run: bool,
     /// W3C trace context of the run
     #[arg(long, env = "TRACEPARENT", value_name = "TRACEPARENT", hide_env_values = true)]
     traceparent: Option<String>,
@@ -71,8 +74,12 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let show = match (args.wait, args.watch) {
         (true, _) => Some(Show::Nothing),
         (_, true) => Some(Show::Events),
-        _ => None,
+        _ => args.dry_run.then_some(Show::Nothing),
     };
+    if args.dry_run && args.file.is_some() {
+        let hint = "use `quorus try FILE --dry-run`; or apply the file, and name the workflow";
+        return Err(Failure::usage("--file would apply the workflow, which changes the cluster, so --dry-run does not take it").hint(hint));
+    }
     if args.file.as_deref() == Some("-") && args.input.as_deref() == Some("-") {
         return Err(Failure::usage("--file and --input can't both be stdin"));
     }
@@ -115,7 +122,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         );
     }
     let (workflow, request_id, input) = (request.workflow.clone(), request.request_id.clone(), request.input.clone());
-    let answer = match client.start_run(request).await {
+    let answer = match dry_run::start(&client, request, args.dry_run).await {
         Ok(answer) => answer,
         Err(error) if error.reason() == "WORKFLOW_NOT_FOUND" => return Err(names::of_workflow(&client, &workflow, error).await),
         Err(error) => return Err(repeat::unclear(error, "--request-id", &request_id)),
@@ -131,6 +138,9 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         term::remark(globals, &format!("run {} of {} {what}", run.run_id, run.workflow));
     }
     let ended = watch::follow(&client, globals, &run.namespace, &run.run_id, 1, show).await?;
+    if ended.dry_run {
+        return dry_run::conclude(globals, &ended, &dry_run::Report::read(&client, &ended).await?, show);
+    }
     watch::conclude(globals, &ended, show)
 }
 

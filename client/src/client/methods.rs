@@ -113,6 +113,27 @@ impl Client {
     /// Starts a run. If the request has no request id, this method creates one, so that its own
     /// repetitions do not start a second run.
     pub async fn start_run(&self, mut request: v1::StartRunRequest) -> Result<v1::StartRunResponse, Error> {
+        self.complete_start(&mut request)?;
+        let answer = self.call_about(None, request, |channel, request| async move { runs(channel).start_run(request).await }).await;
+        let started = answer.result?;
+        let run = started.run.as_ref().ok_or(Error::Incomplete("run"))?;
+        if let Some(leader) = answer.leader {
+            self.inner.leaders.learn((run.namespace.clone(), run.run_id.clone()), leader);
+        }
+        Ok(started)
+    }
+
+    /// Starts a dry run, which executes only steps that change nothing. Its id gets the prefix `dry-run-`. A node that does
+    /// not know dry runs refuses the call, and starts nothing.
+    pub async fn start_dry_run(&self, mut start: v1::StartRunRequest) -> Result<v1::StartDryRunResponse, Error> {
+        self.complete_start(&mut start)?;
+        let request = v1::StartDryRunRequest { start: Some(start) };
+        let started = self.call(request, |channel, request| async move { runs(channel).start_dry_run(request).await }).await?;
+        if started.run.is_some() { Ok(started) } else { Err(Error::Incomplete("run")) }
+    }
+
+    /// Fills in what a start leaves out, and encrypts its input.
+    fn complete_start(&self, request: &mut v1::StartRunRequest) -> Result<(), Error> {
         self.fill_namespace(&mut request.namespace);
         self.fill_principal(&mut request.principal);
         if request.request_id.is_empty() {
@@ -121,14 +142,7 @@ impl Client {
         if request.traceparent.is_empty() {
             request.traceparent = self.options().traceparent.clone().unwrap_or_default();
         }
-        self.encrypt(&mut request.input, &request.request_id)?;
-        let answer = self.call_about(None, request, |channel, request| async move { runs(channel).start_run(request).await }).await;
-        let started = answer.result?;
-        let run = started.run.as_ref().ok_or(Error::Incomplete("run"))?;
-        if let Some(leader) = answer.leader {
-            self.inner.leaders.learn((run.namespace.clone(), run.run_id.clone()), leader);
-        }
-        Ok(started)
+        self.encrypt(&mut request.input, &request.request_id)
     }
 
     /// Returns a page of the items of a step.

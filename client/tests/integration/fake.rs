@@ -234,6 +234,9 @@ impl RunService for Script {
     async fn start_run(&self, request: Request<v1::StartRunRequest>) -> Result<Response<v1::StartRunResponse>, Status> {
         answer(&self.start, request)
     }
+    async fn start_dry_run(&self, _: Request<v1::StartDryRunRequest>) -> Result<Response<v1::StartDryRunResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::GetRunResponse>, Status> {
         let mut response = answer(&self.get, request)?;
         if let Some(leader) = &self.leader {

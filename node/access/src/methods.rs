@@ -35,6 +35,8 @@ pub enum Place {
     /// The namespace is that of the run to start and signal. A start that ends another run also needs the permission
     /// `repair`.
     SignalledRun,
+    /// The namespace is that of the dry run to start. A start that ends another dry run also needs the permission `repair`.
+    DryRun,
     /// The namespace is part of the reference to a value in the request.
     Reference,
     /// The namespace is that of the run whose logs are read. If the request names none, the permission is needed in
@@ -46,7 +48,7 @@ pub enum Place {
     All,
 }
 
-use Place::{All, Any, Definition, Field, Logs, Reference, Run, SignalledRun, Workflow};
+use Place::{All, Any, Definition, DryRun, Field, Logs, Reference, Run, SignalledRun, Workflow};
 
 const fn needs(permission: Permission, place: Place) -> Needs {
     Needs::Permission(permission, place)
@@ -164,6 +166,7 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
             ("GetRunHistory", needs(Read, Field)),
             ("ListItems", needs(Read, Field)),
             ("ListRuns", needs(Read, Field)),
+            ("StartDryRun", needs(Start, DryRun)),
             ("StartRun", needs(Start, Run)),
             ("TerminateRun", needs(Repair, Field)),
             ("WatchRun", needs(Read, Field)),

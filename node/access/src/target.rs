@@ -56,6 +56,7 @@ pub(super) fn of(place: Place, message: &[u8]) -> Result<Target, DecodeError> {
         },
         Place::Run => return Ok(of_run(v1::StartRunRequest::decode(message)?)),
         Place::SignalledRun => return Ok(of_run(v1::SignalWithStartRunRequest::decode(message)?.start.unwrap_or_default())),
+        Place::DryRun => return Ok(of_run(v1::StartDryRunRequest::decode(message)?.start.unwrap_or_default())),
         Place::Reference => {
             let reference = v1::GetPayloadRequest::decode(message)?.reference;
             reference.split('/').next().unwrap_or_default().to_owned()

@@ -383,6 +383,9 @@ pub enum Rejection {
     /// The budget can't be raised, because the workflow has none.
     #[error("the run's workflow has no budget")]
     NoBudget,
+    /// A dry run is not repaired, and takes no signals.
+    #[error("a dry run can't be repaired, and takes no signals; start a new one")]
+    DryRun,
     /// The concurrency key of the run can't be evaluated, so the run can't request a slot.
     #[error("the run can't wait for its turn: {0}")]
     NoKey(String),

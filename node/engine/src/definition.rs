@@ -155,6 +155,8 @@ pub struct StepDefinition {
     pub compensate: Option<Box<CompensationDefinition>>,
     /// True if the run can't undo its work once this step has started.
     pub point_of_no_return: bool,
+    /// True if the step changes nothing, so that a dry run executes it.
+    pub read_only: bool,
     /// Names of the limits that each attempt needs a permit from.
     pub limits: Vec<String>,
     /// JSON Schema of the step's output.

@@ -33,7 +33,7 @@ mod zone;
 
 pub use ancestry::{Ancestry, DEPTH_MAX_DEFAULT, RootRun};
 pub use command::*;
-pub use decide::{Decisions, apply, decide, decide_with_state};
+pub use decide::{DRY_RUN_PREFIX, Decisions, apply, decide, decide_with_state};
 pub use definition::*;
 pub use event::*;
 pub use expect::{Expect, ExpectError, times_usual};

@@ -121,6 +121,8 @@ pub mod failure_type {
     pub const ABANDONED: &str = "QuorusAbandoned";
     /// Workers were lost or gave the task back too often.
     pub const PREEMPTION_LIMIT: &str = "QuorusPreemptionLimit";
+    /// A dry run needs a value that only a real run has. It does not fail because of that.
+    pub const DRY_RUN_STOPPED: &str = "QuorusDryRunStopped";
     /// An expression could not be evaluated.
     pub const EXPRESSION: &str = "QuorusExpression";
     /// An output is larger than a payload may be.

@@ -135,6 +135,10 @@ pub enum SkipCause {
     RunOn,
     /// An operator skipped the step.
     Operator,
+    /// A dry run did not execute the step. The output describes what it would have done. Since format 4.
+    DryRun,
+    /// A dry run stopped at the step, in it or before it, because it lacks a value. Since format 4.
+    DryRunStop,
 }
 
 /// Whether the work of a run is undone.

@@ -170,6 +170,8 @@ pub(crate) fn skip_word(cause: SkipCause) -> &'static str {
         SkipCause::Upstream | SkipCause::UpstreamFailure => "upstream",
         SkipCause::RunOn => "run_on",
         SkipCause::Operator => "operator",
+        SkipCause::DryRun => "dry_run",
+        SkipCause::DryRunStop => "dry_run_stop",
     }
 }
 

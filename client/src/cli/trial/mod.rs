@@ -26,6 +26,7 @@ use super::{
     apply,
     args::{Globals, key_value, labels},
     client,
+    dry_run::{self, Report},
     failure::{Failure, INTERRUPTED},
     lifecycle, names, source, term,
     text::span,
@@ -36,7 +37,7 @@ use super::{
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 const EXAMPLES: &str = "\
-The commands of the workflow are really executed, in the current folder. Your clusters and contexts are not used.
+Without --dry-run, the commands of the workflow are really executed, in the current folder. Your clusters and contexts are not used.
 Ctrl-C cancels the run, which undoes its steps; a second Ctrl-C stops at once.
 
 Examples:
@@ -61,6 +62,9 @@ pub(crate) struct Args {
     /// Label of the run, as key=value; may be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
     label: Vec<(String, String)>,
+    /// Execute only the steps that change nothing, and show what the others would do
+    #[arg(long, conflicts_with_all = ["approve", "signal"])]
+    dry_run: bool,
     /// Give every approval that the run asks for
     #[arg(long)]
     approve: bool,
@@ -115,27 +119,42 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         globals,
         &format!("trying {} on a temporary node at {}; in a browser: {}", request.workflow, local.endpoint, local.console),
     );
+    let tried = async {
+        let run = execute(&setup, request, args.dry_run, &mut answers, globals).await?;
+        let report = if run.dry_run { Some(Report::read(&client::connect_to_wait(globals, None)?, &run).await?) } else { None };
+        Ok::<_, Failure>((run, report))
+    };
     let ended = tokio::select! {
-        ended = execute(&setup, request, &mut answers, globals) => ended,
+        ended = tried => ended,
         failure = local.lost() => Err(failure),
     };
     local.stop().await;
     for name in answers.unsent() {
         term::remark(globals, &format!("warning: the signal `{name}` was not sent, because no step waited for it"));
     }
+    let concluded = match ended? {
+        (run, Some(report)) => dry_run::conclude(globals, &run, &report, Show::Nothing),
+        (run, None) => watch::conclude(globals, &run, Show::Nothing),
+    };
     // The usual hint names a command for the cluster, which is gone.
-    watch::conclude(globals, &ended?, Show::Nothing).map_err(|failure| failure.hint(""))
+    concluded.map_err(|failure| failure.hint(""))
 }
 
 /// Applies the definitions, starts the run, and shows it until it ends or the person gives up.
-async fn execute(setup: &Setup, request: v1::StartRunRequest, answers: &mut Answers, globals: &Globals) -> Result<v1::Run, Failure> {
+async fn execute(
+    setup: &Setup,
+    request: v1::StartRunRequest,
+    is_dry_run: bool,
+    answers: &mut Answers,
+    globals: &Globals,
+) -> Result<v1::Run, Failure> {
     let client = client::connect_to_wait(globals, None)?;
     for resource in &setup.resources {
         resource.apply(&client, false).await.map_err(|failure| failure.within(resource.source()))?;
     }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let input = request.input.clone();
-    let run = client.start_run(request).await?.run.unwrap_or_default();
+    let run = dry_run::start(&client, request, is_dry_run).await?.run.unwrap_or_default();
     names::check_input(&client, globals, &run, input.as_ref()).await;
     let timeout = globals.timeout.unwrap_or(Duration::MAX);
     let shown = async {

@@ -54,6 +54,13 @@ pub(crate) fn explain(
         last_lines.iter_mut().for_each(|lines| lines.item_name = captions.item_name(&lines.step));
         let name = |id: &StepId| named(id.as_str(), &captions.item_name(id.as_str()));
         let mut reasons = [causes(&plan, &run, &name), super::rollback::lines(&plan, &run, &name)].concat();
+        if run.info.dry_run {
+            reasons = vec!["this is a dry run: it executes only steps that change nothing".to_owned()];
+            match &run.head.failure {
+                Some(stop) if run.head.status == RunStatus::Succeeded => reasons.push(format!("it stopped at {}", stop.message)),
+                _ => reasons.extend(causes(&plan, &run, &name)),
+            }
+        }
         if is_active {
             if let Some(held) = context.system.held() {
                 let what = format!("the cluster is held since {}: `quorus restore release` ends that", held.since);
@@ -61,7 +68,7 @@ pub(crate) fn explain(
             }
             reasons.extend(of_run(context, &run, &name)?);
         }
-        if matches!(run.head.status, RunStatus::Failed | RunStatus::NeedsAttention) {
+        if matches!(run.head.status, RunStatus::Failed | RunStatus::NeedsAttention) && !run.info.dry_run {
             let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
             reasons.extend(latest.and_then(|latest| newer_version(&summary, latest.version)));
         }

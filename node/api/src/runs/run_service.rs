@@ -10,20 +10,21 @@ use quorus_node_request::{
 };
 use quorus_node_service::{
     Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, read_barrier, read_fresh, route::other_nodes, start_run,
-    uid_of,
+    system::change::require_format, uid_of,
 };
+use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
 use super::{change::change_and_show, commands, history, items, reference::Reference, run_view, steps, watch};
 use crate::Api;
 
-#[tonic::async_trait]
-impl RunService for Api {
-    async fn start_run(&self, request: Request<v1::StartRunRequest>) -> Result<Response<v1::StartRunResponse>, Status> {
+impl Api {
+    /// Starts a run or a dry run, and shows it.
+    async fn start_and_show(&self, request: Request<v1::StartRunRequest>, dry_run: bool) -> Result<Response<v1::StartRunResponse>, Status> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
-        let mut start = StartRun::from(request.into_inner());
+        let mut start = StartRun { dry_run, ..StartRun::from(request.into_inner()) };
         labels::check_start(&start.labels, &request_context)?;
         let StartedRun { shard, uid, existing, run } = match start_run(&self.context, &request_context, &mut start).await? {
             Answered::Here(started) => started,
@@ -37,6 +38,19 @@ impl RunService for Api {
         let run = run_view::read_uid(&self.context, shard, uid, size_limit)?;
         let run = run.ok_or_else(|| errors::run_purged(&start.run_id, uid))?;
         Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing }))
+    }
+}
+
+#[tonic::async_trait]
+impl RunService for Api {
+    async fn start_run(&self, request: Request<v1::StartRunRequest>) -> Result<Response<v1::StartRunResponse>, Status> {
+        self.start_and_show(request, false).await
+    }
+
+    async fn start_dry_run(&self, request: Request<v1::StartDryRunRequest>) -> Result<Response<v1::StartDryRunResponse>, Status> {
+        require_format(&self.context, Format::V4, "dry runs can be started").await?;
+        let answer = self.start_and_show(request.map(|message| message.start.unwrap_or_default()), true).await?;
+        Ok(answer.map(|v1::StartRunResponse { run, existing }| v1::StartDryRunResponse { run, existing }))
     }
 
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::GetRunResponse>, Status> {

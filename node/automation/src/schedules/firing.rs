@@ -159,6 +159,7 @@ fn request(key: &ScheduleKey, definition: &Definition, state: &StoredSchedule, f
         tracestate: String::new(),
         principal: from_proto::principal(starter(state, firing)),
         expected_by: expected_by(definition, firing),
+        dry_run: false,
     })
 }
 

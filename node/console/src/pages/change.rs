@@ -88,6 +88,7 @@ impl Change {
         match self {
             Self::Pause => is_active && !run.paused,
             Self::Resume => run.paused || is_held,
+            Self::Retry | Self::Compensate if run.dry_run => false,
             Self::Retry => matches!(status, RunStatus::Failed | RunStatus::NeedsAttention),
             Self::Compensate => status == RunStatus::NeedsAttention || (status == RunStatus::Failed && !run.undone.is_empty()),
             Self::Cancel => matches!(status, RunStatus::Running | RunStatus::Queued | RunStatus::NeedsAttention),

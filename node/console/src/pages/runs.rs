@@ -171,7 +171,7 @@ pub(crate) fn run_table(params: &Params, runs: &[v1::Run]) -> Markup {
         vec![
             html! { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) { (run.run_id) } },
             plain(&run.workflow),
-            html! { (run_badge(run.status())) @if run.late_since.is_some() { " " (badge(Tone::Unsure, "late")) } },
+            html! { (run_badge(run.status())) @if run.late_since.is_some() { " " (badge(Tone::Unsure, "late")) } @if run.dry_run { " " (badge(Tone::Unsure, "dry run")) } },
             html! { (run.steps_ended) "/" (run.steps_total) },
             when(run.started_at.as_ref()),
             if run.ended_at.is_some() { duration(run.started_at.as_ref(), run.ended_at.as_ref()) } else { Markup::default() },

@@ -1,12 +1,12 @@
 //! Starts a step that became ready.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Decider, End, permanent, task::schedule::GenerationStart};
 use crate::{
     EvaluationError, EventKind, Failure, Payload, Phase, PlannedFail, PlannedKind, PlannedTask, PlannedTemplate, PlannedWait, RunOn,
     SkipCause, StepStatus, Timestamp,
-    expr::{parse_millis, parse_timestamp},
+    expr::{format_timestamp, parse_millis, parse_timestamp},
     failure_type,
     run::{Instance, States, Verdict, verdict},
 };
@@ -23,6 +23,9 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         if instance.is_child_compensation() {
             return self.request_child_compensation(instance);
+        }
+        if self.is_behind_stop(instance) {
+            return self.end_stopped(instance, None);
         }
         if let Verdict::Skip(cause) = self.verdict(instance) {
             return self.end(instance, End { skip: Some(cause), ..End::of(StepStatus::Skipped) });
@@ -48,6 +51,9 @@ impl<'d> Decider<'_, 'd, '_> {
             },
             PlannedKind::Wait(wait) => match self.wake_time(instance, wait) {
                 Ok(until) if until <= self.context.now => self.succeed(instance, None),
+                Ok(until) if self.is_dry_run() => {
+                    self.skip_in_dry_run(instance, Some(json!({"kind": "wait", "with": {"until": format_timestamp(until)}})));
+                }
                 Ok(until) => self.push(EventKind::StepWaiting { step: instance.id.clone(), until, step_deadline }),
                 Err(failure) => self.fail_step(instance, failure),
             },
@@ -55,6 +61,13 @@ impl<'d> Decider<'_, 'd, '_> {
                 Ok(input) => self.schedule(instance, task, GenerationStart { input, step_deadline }),
                 Err(failure) => self.fail_step(instance, failure),
             },
+            PlannedKind::Signal(signal) if self.is_dry_run() => {
+                self.skip_in_dry_run(instance, Some(json!({"kind": "signal", "name": signal.name})));
+            }
+            PlannedKind::Approval(approval) if self.is_dry_run() => {
+                let with = json!({"approvers": approval.approvers, "required": approval.required});
+                self.skip_in_dry_run(instance, Some(json!({"kind": "approval", "with": with})));
+            }
             PlannedKind::Signal(signal) => self.await_signal(instance, signal, step_deadline),
             PlannedKind::Approval(_) => self.push(EventKind::StepAwaiting { step: instance.id.clone(), step_deadline }),
             PlannedKind::Group(_) | PlannedKind::ForEach(_) | PlannedKind::Repeat(_) => self.start_scope(instance),
@@ -108,7 +121,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// When the step times out. The time counts from when the step first became ready.
     pub(super) fn step_deadline(&self, instance: &Instance<'d>) -> Option<Timestamp> {
         let ready_at = self.draft.current(instance).and_then(|state| state.ready_at).unwrap_or(self.context.now);
-        instance.step.timeout.map(|timeout| ready_at.plus(timeout))
+        self.step_timeout(instance).map(|timeout| ready_at.plus(timeout))
     }
 
     /// Renders a template to a value that becomes an output.

@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 use super::{
     Decider, End,
     activate::{bounded_input, output},
+    dry_run::{DRY_RUN_DEPTH_MAX, DRY_RUN_PREFIX},
     permanent, reserved,
 };
 use crate::{
@@ -136,13 +137,16 @@ impl<'d> Decider<'_, 'd, '_> {
             Err(failure) => return self.fail_step(instance, failure),
         };
         let info = self.draft.run.info();
+        if info.dry_run && info.depth() >= DRY_RUN_DEPTH_MAX {
+            return self.skip_child(instance, &child.name, input.as_ref());
+        }
         let attempt = self.draft.current(instance).map_or(0, |state| state.attempt) + u32::from(kept.is_none());
         let uid = kept.map_or_else(|| self.child_uid(instance, attempt), |kept| kept.uid);
         self.push(EventKind::ChildRequested {
             step: instance.id.clone(),
             attempt,
             child: uid,
-            run_id: format!("child-{uid}"),
+            run_id: format!("{}child-{uid}", if info.dry_run { DRY_RUN_PREFIX } else { "" }),
             workflow: child.name.clone(),
             version: kept.map_or_else(|| child.version(&info.pinned), |kept| kept.version),
             again: kept.is_some(),
@@ -185,6 +189,15 @@ impl<'d> Decider<'_, 'd, '_> {
                     self.fail_step(instance, failure.clone().filter(|_| refused).unwrap_or_else(unable));
                 }
             };
+        }
+        if status == RunStatus::Succeeded && self.is_dry_run() {
+            if let Some(stop) = &failure {
+                return self.end_stopped(instance, Some(Failure { message: format!("a child run, {}", stop.message), ..stop.clone() }));
+            }
+            // A dry run has no output if it can't be computed.
+            if value.is_none() {
+                return self.skip_in_dry_run(instance, None);
+            }
         }
         if status == RunStatus::Succeeded {
             return match self.child_output(instance, value) {

@@ -35,6 +35,9 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Ends a step as failed. The scope fails, too, unless the step's `continue_on_error` handles
     /// the failure.
     pub(super) fn fail_step(&mut self, instance: &Instance<'d>, failure: Failure) {
+        if self.is_unknown(&failure) {
+            return self.stop_at(instance, failure);
+        }
         let handled = !instance.undoes && instance.step.continue_on_error.matches(&failure.kind);
         self.end(instance, End { failure: Some(failure.clone()), handled, ..End::of(StepStatus::Failed) });
         if !handled {
@@ -58,7 +61,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// True if a compensation may have to undo this step: the step did its work, or may have done
     /// it, and has something that undoes it.
     fn may_need_undoing(&self, instance: &Instance<'d>, status: StepStatus) -> bool {
-        if instance.undoes || instance.step.role != Role::Body {
+        if instance.undoes || instance.step.role != Role::Body || self.is_dry_run() {
             return false;
         }
         let Some(state) = self.draft.current(instance) else { return false };

@@ -116,7 +116,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Ends a step that exceeded its timeout, without a retry. An executing attempt loses its
     /// lease.
     fn time_out(&mut self, instance: &Instance<'d>, state: &StepState) {
-        let failure = reserved(failure_type::STEP_TIMEOUT, self.took_too_long("step", instance.step.timeout));
+        let failure = reserved(failure_type::STEP_TIMEOUT, self.took_too_long("step", self.step_timeout(instance)));
         let failure = Failure { non_retryable: true, ..failure };
         match state.status {
             StepStatus::Leased => {

@@ -6,6 +6,7 @@
 //!
 //! - [`activate`] starts a step that became ready, [`scope`] a container, [`child`] a child run;
 //! - [`budget`] checks whether the budget is used up;
+//! - [`dry_run`] has what is different in a dry run;
 //! - [`task::attempt`] decides what follows from an attempt's outcome, [`end`] records the end of a step,
 //!   [`stop`] stops the open steps of a scope;
 //! - [`settle`] runs at the end of each command: it starts ready steps and reviews each scope that
@@ -18,6 +19,7 @@ mod approve;
 mod budget;
 mod cancel;
 mod child;
+mod dry_run;
 mod end;
 mod fire_timer;
 mod give_up;
@@ -36,6 +38,7 @@ mod task;
 mod terminate;
 mod unwind;
 
+pub use dry_run::DRY_RUN_PREFIX;
 use end::End;
 use repair::Justification;
 
@@ -83,6 +86,7 @@ impl<'d> Decisions<'d> {
             Command::Redrive { info, ended } => start::start(&mut decider, info, ended)?,
             Command::Bury(info) => start::bury(&mut decider, info)?,
             _ if decider.draft.head().seq == 0 => return Err(Rejection::UnknownRun),
+            _ if decider.is_dry_run() && !dry_run::accepts(command) => return Err(Rejection::DryRun),
             _ => decider.carry_out(command)?,
         }
         Ok(Decision { events: self.draft.take_events() })

@@ -100,11 +100,19 @@ impl<'d> Decider<'_, 'd, '_> {
             return;
         }
         if let Some(last) = begun.checked_sub(1).and_then(item) {
+            if self.end_incomplete(instance) {
+                return;
+            }
             self.draft.begin_step();
-            match repeat.until.0.evaluate_bool(&self.draft.view(&last)) {
+            match repeat.until.0.evaluate_bool(&self.draft.view(&last)).map_err(|error| error.into_failure("repeat.until")) {
                 Ok(true) => return self.complete(instance),
-                Ok(false) => {}
-                Err(error) => return self.fail_scope(&Some(instance.id.clone()), error.into_failure("repeat.until")),
+                Err(failure) if !self.is_unknown(&failure) => return self.fail_scope(&Some(instance.id.clone()), failure),
+                // The condition may wait for the effect of a skipped step, so a dry run has only one iteration.
+                _ if self.is_dry_run() => {
+                    let would = serde_json::json!({"kind": "repeat", "with": {"until": repeat.until.source()}});
+                    return self.skip_in_dry_run(instance, Some(would));
+                }
+                _ => {}
             }
         }
         if begun >= repeat.max_iterations {
@@ -118,9 +126,13 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// Ends a scope as succeeded: all its steps ended, without an unhandled failure.
     fn complete(&mut self, instance: &Instance<'d>) {
+        if self.end_incomplete(instance) {
+            return;
+        }
         self.draft.begin_step();
         match self.scope_output(instance) {
             Ok(output) => self.succeed(instance, output),
+            Err(failure) if self.is_unknown(&failure) => self.skip_in_dry_run(instance, None),
             Err(failure) if self.phase(&Some(instance.id.clone())) == Phase::Stopping => self.conclude(instance, Some(failure)),
             Err(failure) => self.fail_scope(&Some(instance.id.clone()), failure),
         }
@@ -180,7 +192,7 @@ impl<'d> Decider<'_, 'd, '_> {
             self.end(instance, End { failure: Some(failure.clone()), ..End::of(StepStatus::Failed) });
             return self.failed(instance, failure);
         }
-        let own = instance.item.is_none() && instance.step.compensation.is_some() && self.has_begun(instance);
+        let own = instance.item.is_none() && instance.step.compensation.is_some() && self.has_begun(instance) && !self.is_dry_run();
         match own || self.draft.index.undo_in(&scope).next().is_some() {
             true if self.is_bound(&scope) => self.point_of_no_return(&scope),
             true => self.enter(instance, Phase::Compensating),

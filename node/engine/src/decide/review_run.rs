@@ -84,7 +84,7 @@ impl Decider<'_, '_, '_> {
         if self.has_no_slot() {
             return self.finish();
         }
-        if !cancelled && self.draft.run.plan().on_failure == OnFailure::Hold {
+        if !cancelled && self.draft.run.plan().on_failure == OnFailure::Hold && !self.is_dry_run() {
             let failure = head.failure.clone();
             return self.ask_for_attention(AttentionCause::Hold, None, failure);
         }
@@ -117,7 +117,7 @@ impl Decider<'_, '_, '_> {
             return self.end_run(RunStatus::Failed, None, None);
         }
         match self.run_output() {
-            Ok(output) => self.end_run(RunStatus::Succeeded, output, None),
+            Ok(output) => self.end_run(RunStatus::Succeeded, output, self.stop_of_run()),
             Err(failure) => self.end_run(RunStatus::Failed, None, Some(failure)),
         }
     }
@@ -132,7 +132,7 @@ impl Decider<'_, '_, '_> {
                 ..Failure::default()
             });
         }
-        output(value, "output").map(Some)
+        output(value, "output").map(Some).or_else(|failure| if self.is_unknown(&failure) { Ok(None) } else { Err(failure) })
     }
 
     fn end_run(&mut self, status: RunStatus, output: Option<Payload>, failure: Option<Failure>) {

@@ -25,7 +25,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Starts an item, or lets it wait. Items of a `for_each` wait for `stagger`, iterations of a
     /// `repeat` for `interval`.
     pub(super) fn start_item(&mut self, instance: &Instance<'d>) {
-        match self.earliest(instance).filter(|earliest| *earliest > self.context.now) {
+        match self.earliest(instance).filter(|earliest| *earliest > self.context.now && !self.is_dry_run()) {
             Some(until) => self.push(EventKind::StepWaiting { step: instance.id.clone(), until, step_deadline: None }),
             None => self.push_scope(instance, None, 0, None),
         }

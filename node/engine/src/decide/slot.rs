@@ -106,7 +106,7 @@ impl Decider<'_, '_, '_> {
         self.draft.head().slot.as_ref().is_some_and(|slot| !slot.granted)
     }
 
-    fn concurrency_key(&self, concurrency: &PlannedConcurrency) -> Result<String, Failure> {
+    pub(super) fn concurrency_key(&self, concurrency: &PlannedConcurrency) -> Result<String, Failure> {
         match concurrency.key.0.render(&self.draft.view_of_run()).map_err(|error| error.into_failure("concurrency.key"))? {
             Value::String(key) if !key.is_empty() => Ok(key),
             Value::Number(number) => Ok(number.to_string()),

@@ -10,7 +10,12 @@ pub(super) fn start(decider: &mut Decider<'_, '_, '_>, info: &RunInfo, ended: &[
     for end in ended.iter().filter(|end| matches!(end, EventKind::StepEnded { .. })) {
         decider.push(end.clone());
     }
-    if let Some(concurrency) = &plan.concurrency {
+    if info.dry_run {
+        // A dry run takes no slot, but shows that a real run would have no key.
+        if let Some(Err(failure)) = plan.concurrency.as_ref().map(|concurrency| decider.concurrency_key(concurrency)) {
+            decider.push(EventKind::RunFailing { failure });
+        }
+    } else if let Some(concurrency) = &plan.concurrency {
         let deadline = concurrency.max_wait.map(|wait| decider.context.now.plus(wait));
         decider.request_slot(concurrency, concurrency.on_conflict, deadline);
     } else if decider.context.parks {
@@ -35,6 +40,7 @@ fn record(decider: &mut Decider<'_, '_, '_>, info: &RunInfo) -> Result<(), Rejec
     let mut info = Box::new(info.clone());
     info.steps_total = crate::run::steps_total(plan);
     info.deadline = info.deadline.or_else(|| plan.timeout.map(|timeout| decider.context.now.plus(timeout)));
+    info.expected_by = info.expected_by.filter(|_| !info.dry_run);
     decider.push(EventKind::RunStarted(info));
     Ok(())
 }

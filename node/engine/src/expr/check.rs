@@ -30,6 +30,8 @@ pub(crate) trait Steps {
     fn allow_cut(&self, _output: Root, _flag: &'static str) {}
     /// Notes that an expression reads this member of a step's output.
     fn note_member(&self, _step: usize, _member: &str) {}
+    /// Notes that an expression reads this member of `run`.
+    fn note_run_member(&self, _member: &str) {}
     /// The constants of the workflow. `None` where expressions can't read any.
     fn constants(&self) -> Option<&Constants> {
         None
@@ -241,6 +243,7 @@ impl Checker<'_> {
                     self.flaw(id, "unknown-field", format!("`run` has no `{field}` here"), Some(hint));
                     return None;
                 }
+                self.steps.note_run_member(first.as_deref().unwrap_or_default());
                 let end = match first.as_deref() {
                     Some("status") => Some((Root::RunStatus, "run.status")),
                     Some("error") => Some((Root::RunError, "run.error")),

@@ -3,6 +3,9 @@
 use super::functions::with_written_names;
 use crate::{Failure, failure_type};
 
+/// The reason why there is no document, if a dry run has not executed the step that makes it.
+pub(crate) const NOT_IN_DRY_RUN: &str = "only a real run has this value";
+
 /// Why an expression has no value. The step that needs the value fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvaluationError {
@@ -32,6 +35,7 @@ impl EvaluationError {
     /// an evaluation are recorded and don't change.
     pub(crate) fn into_failure(self, what: &str) -> Failure {
         let kind = match self {
+            Self::Expression { ref reason, .. } if reason == NOT_IN_DRY_RUN => failure_type::DRY_RUN_STOPPED,
             Self::Expression { .. } => failure_type::EXPRESSION,
             Self::TooLarge => failure_type::INPUT_TOO_LARGE,
         };

@@ -14,7 +14,7 @@ use super::cost;
 use super::duration::to_chrono;
 use super::encrypted::{ENCRYPTED_MARKER, mentions};
 use super::env::{ENV, MEASURED, is_without_result};
-use super::error::{EvaluationError, describe};
+use super::error::{EvaluationError, NOT_IN_DRY_RUN, describe};
 use super::incomplete;
 use super::meter::{self, Meter};
 use super::path::Root;
@@ -272,8 +272,16 @@ impl Expression {
         instead: impl FnOnce(&ExecutionError) -> Option<T>,
     ) -> Result<T, EvaluationError> {
         let mut documents = Vec::with_capacity(self.bindings.len());
+        // These variables stay unbound. That is an error only if the evaluation needs them.
+        let mut unknown: Vec<&str> = Vec::new();
         for binding in &self.bindings {
-            documents.push(document(binding, scope).map_err(|reason| self.error(reason))?);
+            documents.push(match document(binding, scope) {
+                Err(reason) if reason == NOT_IN_DRY_RUN => {
+                    unknown.push(&binding.name);
+                    Arc::default()
+                }
+                found => found.map_err(|reason| self.error(reason))?,
+            });
         }
         let mut sizes = Vec::with_capacity(self.bindings.len());
         let mut context = Context::with_env(ENV.clone());
@@ -293,7 +301,7 @@ impl Expression {
         }
         self.estimate(sizes).and_then(|rounds| scope.spend(rounds)).map_err(|reason| self.error(reason))?;
         for (binding, document) in self.bindings.iter().zip(&documents) {
-            if let Some(value) = bind(binding, document, scope) {
+            if let Some(value) = bind(binding, document, scope).filter(|_| !unknown.contains(&binding.name.as_str())) {
                 context.add_variable_as_val(binding.name.clone(), value);
             }
         }
@@ -305,6 +313,7 @@ impl Expression {
         }
         match result {
             Ok(value) => read(value.as_ref()),
+            Err(ExecutionError::UndeclaredReference(name)) if unknown.contains(&name.as_str()) => Err(self.error(NOT_IN_DRY_RUN)),
             Err(error) => instead(&error).ok_or_else(|| self.error(self.explain(&error, &documents))),
         }
     }

@@ -3,7 +3,7 @@
 use super::path::Root;
 
 /// The members of `run` that are always available.
-pub(crate) const RUN_FIELDS: &[&str] = &["id", "labels", "namespace", "started_at", "uid", "workflow"];
+pub(crate) const RUN_FIELDS: &[&str] = &["depth", "dry_run", "id", "labels", "namespace", "started_at", "uid", "workflow"];
 
 /// The members of `self` in a compensation.
 pub(crate) const SELF_FIELDS: &[&str] = &["checkpoint", "item", "output", "state", "with"];

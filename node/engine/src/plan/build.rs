@@ -178,9 +178,13 @@ struct Edges {
     level: u32,
 }
 
-fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, kind: PlannedKind, edges: Edges) -> PlannedStep {
+fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, mut kind: PlannedKind, edges: Edges) -> PlannedStep {
     let step = vertex.step();
     let undo = vertex.undo();
+    let read_only = step.is_some_and(|step| step.read_only);
+    if let PlannedKind::Task(task) = &mut kind {
+        task.only_reads |= read_only;
+    }
     let default = vertex.kind().and_then(default_timeout);
     let labels = match vertex.source {
         Source::Step(step) => &step.labels,
@@ -209,6 +213,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, ki
         run_on: step.map_or(RunOn::Success, |step| step.run_on),
         continue_on_error: step.map_or_else(ErrorMatch::default, |step| step.continue_on_error.clone()),
         point_of_no_return: step.is_some_and(|step| step.point_of_no_return),
+        read_only,
         compensation: vertex.compensation,
         limits: step.map(|step| &step.limits).or(undo.map(|undo| &undo.limits)).cloned().unwrap_or_default(),
         labels: labels.clone(),

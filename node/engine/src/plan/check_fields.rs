@@ -103,6 +103,11 @@ fn check_step(vertex: &Vertex<'_>, step: &StepDefinition, problems: &mut Vec<Pro
             }
         }
     }
+    for field in ["compensate", "point_of_no_return"].into_iter().filter(|field| step.read_only && is_present(step, field)) {
+        let message = format!("a step with `{field}` changes something, so it can't be `read_only`");
+        let hint = "a dry run would execute it; remove `read_only`";
+        problems.push(Problem::error(format!("{path}.read_only"), "field-not-allowed", message).with_hint(hint));
+    }
     if step.run_on != RunOn::Success && step.needs.is_empty() {
         let message = "`run_on` is about how the needs end, and there are none";
         problems.push(Problem::error(format!("{path}.run_on"), "run-on-without-needs", message).with_hint("add `needs`"));
@@ -151,6 +156,7 @@ fn is_present(step: &StepDefinition, field: &str) -> bool {
         "heartbeat_timeout" => step.heartbeat_timeout.is_some(),
         "compensate" => step.compensate.is_some(),
         "point_of_no_return" => step.point_of_no_return,
+        "read_only" => step.read_only,
         "limits" => !step.limits.is_empty(),
         "output_schema" => step.output_schema.is_some(),
         _ => false,

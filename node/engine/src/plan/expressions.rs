@@ -59,6 +59,12 @@ impl Steps for Ids<'_> {
         }
     }
 
+    fn note_run_member(&self, member: &str) {
+        if matches!(member, "depth" | "dry_run") {
+            self.since_format_4.get_or_init(|| format!("`run.{member}`"));
+        }
+    }
+
     fn constants(&self) -> Option<&Constants> {
         Some(&self.constants)
     }

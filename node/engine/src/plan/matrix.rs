@@ -13,7 +13,7 @@ const TIMED: &[&str] = &["task", "http", "wait", "signal", "approval", "gate", "
 
 /// The fields that only some kinds allow, each with these kinds. All kinds allow the other fields:
 /// `id`, `needs`, `if`, `run_on`, `continue_on_error`, `description` and `labels`.
-pub const FIELDS: [(&str, &[&str]); 10] = [
+pub const FIELDS: [(&str, &[&str]); 11] = [
     ("with", &["task", "workflow"]),
     ("retry", RETRIED),
     ("timeout", TIMED),
@@ -22,6 +22,7 @@ pub const FIELDS: [(&str, &[&str]); 10] = [
     ("heartbeat_timeout", &["task"]),
     ("compensate", UNDONE),
     ("point_of_no_return", &["task", "http", "emit"]),
+    ("read_only", &["task", "http"]),
     ("limits", EXECUTED),
     ("output_schema", &["task", "http", "signal", "workflow"]),
 ];

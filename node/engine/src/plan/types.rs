@@ -126,6 +126,8 @@ pub struct PlannedStep {
     pub continue_on_error: ErrorMatch,
     /// True if the run can't undo its work once this step has started.
     pub point_of_no_return: bool,
+    /// True if the definition says that the step changes nothing, so that a dry run executes it.
+    pub read_only: bool,
     /// Index of the compensation that undoes this step.
     pub compensation: Option<usize>,
     /// Names of the limits that each attempt needs a permit from.

@@ -52,6 +52,8 @@ impl Documents {
                 "workflow": info.workflow,
                 "namespace": info.namespace,
                 "labels": info.labels,
+                "depth": info.depth(),
+                "dry_run": info.dry_run,
                 "started_at": format_timestamp(started_at),
             }))
         });

@@ -439,7 +439,8 @@ impl Index<'_> {
 fn count(mut tally: Tally, instance: &Instance<'_>, before: &EntrySummary, after: &EntrySummary) -> Tally {
     let change = |value: &mut u32, before: bool, after: bool| *value = (*value + u32::from(after)).saturating_sub(u32::from(before));
     if instance.item.is_some() {
-        let well = |summary: &EntrySummary| summary.ended == Some(StepStatus::Succeeded);
+        // Only a dry run skips items.
+        let well = |summary: &EntrySummary| matches!(summary.ended, Some(StepStatus::Succeeded | StepStatus::Skipped));
         change(&mut tally.next, before.exists, after.exists);
         change(&mut tally.open, before.open, after.open);
         change(&mut tally.sleeping, before.sleeping, after.sleeping);

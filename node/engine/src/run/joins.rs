@@ -46,6 +46,9 @@ fn is_accepted(accept: Accept, need: &StepState) -> bool {
             | StepStatus::Cancelled,
             _,
         ) => false,
+        // A dry run assumes that the steps which it skips would succeed.
+        (StepStatus::Skipped, Some(SkipCause::DryRun)) => accept.succeeded,
+        (StepStatus::Skipped, Some(SkipCause::DryRunStop)) => false,
     }
 }
 

@@ -9,8 +9,8 @@ use super::Draft;
 use super::documents::{self, Document, Part};
 use super::instance::{self, Instance};
 use super::states::States;
-use crate::expr::{Root, Scope, format_timestamp};
-use crate::{PlannedKind, PlannedStep, RunInfo, StepId, StepState, StepStatus, Timestamp};
+use crate::expr::{NOT_IN_DRY_RUN, Root, Scope, format_timestamp};
+use crate::{PlannedKind, PlannedStep, RunInfo, SkipCause, StepId, StepState, StepStatus, Timestamp};
 
 /// Read access for the expressions of one step. "The reader" is that step.
 pub(crate) struct View<'v, 'd> {
@@ -38,7 +38,21 @@ impl View<'_, '_> {
         if !state.status.is_final() {
             return Ok(Arc::new(Value::Null));
         }
+        if matches!(state.skip, Some(SkipCause::DryRun | SkipCause::DryRunStop)) {
+            return Err(NOT_IN_DRY_RUN.to_owned());
+        }
         self.draft.document(&id, Part::Output, state)
+    }
+
+    /// A dry run assumes that the steps which it skips would succeed.
+    fn status(&self, index: usize) -> Document {
+        let status = match self.step(index).map(|(_, state)| (state.status, state.skip)) {
+            None => StepStatus::Pending,
+            Some((_, Some(SkipCause::DryRun))) => StepStatus::Succeeded,
+            Some((_, Some(SkipCause::DryRunStop))) => return Err(NOT_IN_DRY_RUN.to_owned()),
+            Some((status, _)) => status,
+        };
+        Ok(Arc::new(status.name().into()))
     }
 
     /// The item of the container that the reader is in.
@@ -79,7 +93,7 @@ impl Scope for View<'_, '_> {
             Root::RunError => value(documents::run_error(self.draft.head())),
             Root::Now => value(format_timestamp(self.draft.now).into()),
             Root::Output(index) => self.output(index),
-            Root::Status(index) => value(self.step(index).map_or(StepStatus::Pending, |(_, state)| state.status).name().into()),
+            Root::Status(index) => self.status(index),
             Root::Error(index) => value(self.step(index).map_or(Value::Null, |(_, state)| documents::error(state))),
             Root::Item(container) => self.item(container),
             Root::Index(container) => {

@@ -62,6 +62,7 @@ fn step(args: &Args) -> StepDefinition {
             })
         }),
         point_of_no_return: args.flag("no_return"),
+        read_only: args.flag("read_only"),
         ..StepDefinition::default()
     }
 }

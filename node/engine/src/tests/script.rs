@@ -252,6 +252,7 @@ impl Script {
             labels: self.labels.clone(),
             principal: Principal { subject: "sam".to_owned(), ..Principal::default() },
             pinned: [("child".to_owned(), 7)].into(),
+            dry_run: args.flag("dry_run"),
             expected_by: args.get("expected").map(|text| START.plus(duration(text))),
             ancestry: args.get("depth").map(|depth| Box::new(crate::Ancestry { depth: depth.parse().unwrap(), root: None })),
             parent: args.get("parent").map(|step| Parent { step: step.to_owned(), ..Parent::default() }),

@@ -36,6 +36,8 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
                 Some(SkipCause::UpstreamFailure) => " by a failure upstream",
                 Some(SkipCause::RunOn) => " by run_on",
                 Some(SkipCause::Operator) => " by an operator",
+                Some(SkipCause::DryRun) => " by the dry run",
+                Some(SkipCause::DryRunStop) => " by a stop of the dry run",
             };
             let flags = format!("{}{}", flag(*handled, "handled"), flag(*undo, "to be undone"));
             format!("{step} {}{skip}{}{}{flags}", status.name(), value("with", output.as_ref()), self::failure(failure.as_ref()))

@@ -30,9 +30,9 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     /// Reads the dead letter that an index entry refers to. Returns `None` if the item did not fail
-    /// for good, if its workflow does not keep failed items, or if an operator discarded it.
+    /// for good, if its workflow does not keep failed items, if an operator discarded it, or if its run is a dry run.
     pub fn at(store: &ShardStore, plans: &PlanCache, place: &RunPlace) -> Result<Option<Self>, PlanError> {
-        let Some(run) = store.run_summary(place.uid)? else { return Ok(None) };
+        let Some(run) = store.run_summary(place.uid)?.filter(|run| !run.info.dry_run) else { return Ok(None) };
         let Some(item) = &place.step else {
             // The head keeps its `attention` after a person has settled the run, so the status
             // decides.

@@ -172,7 +172,7 @@ impl Effects<'_> {
                     self.measure(step, *status);
                 }
                 EventKind::RunEnded { status, reason, .. } => {
-                    metrics::counter!(names::RUNS_ENDED, "status" => status.name()).increment(1);
+                    metrics::counter!(names::RUNS_ENDED, "status" => status.name()).increment(u64::from(!self.run.info().dry_run));
                     self.dispatcher.run_ended(uid, reason);
                 }
             }
@@ -272,6 +272,9 @@ impl Effects<'_> {
     }
 
     fn measure(&self, step: &StepId, status: StepStatus) {
+        if self.run.info().dry_run {
+            return;
+        }
         let planned = self.run.plan().planned(step);
         let kind = planned.map_or("unknown", |step| step.kind.name());
         handles::STEPS_ENDED.with([status.name(), kind]).increment(1);

@@ -40,9 +40,9 @@ struct Standing {
 type Change = (NoticeCause, Option<StepId>, bool);
 
 impl Told {
-    /// Captures the state of the run before `events` are applied. `None` if the cluster has no notifiers.
+    /// Captures the state of the run before `events` are applied. `None` if the cluster has no notifiers, and for a dry run.
     pub(super) fn before(book: Arc<ResourceBook>, run: &Run, events: &[Event]) -> Option<Self> {
-        if book.notifiers.is_empty() {
+        if book.notifiers.is_empty() || run.info().dry_run {
             return None;
         }
         let is_on = |event| book.notifiers.values().any(|notifier| notifier.resource.is_on(event));
@@ -78,6 +78,9 @@ impl Told {
             let step = if over { step } else { step.or_else(|| failed_step(run, cause)) };
             let step = step.map(|step| step.to_string()).unwrap_or_default();
             for (name, notifier) in notifiers.iter().filter(|(_, notifier)| notifier.resource.is_on(event_of(cause))) {
+                if over && notifier.resource.groups_by_workflow() {
+                    continue;
+                }
                 for (receiver, _) in (0..).zip(notifier.resource.receivers()) {
                     notices.push(log::Notice {
                         notifier: (*name).clone(),

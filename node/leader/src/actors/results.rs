@@ -38,7 +38,7 @@ pub(super) struct FirstEnd {
 /// Returns the result of a run if `event` is its first end. `before` is the head of the run before the event.
 pub(super) fn first_result(info: &RunInfo, before: &RunHead, event: &Event) -> Option<RunResult> {
     let ended_before = before.status.is_final() || before.generation > 0 || before.attentions > 0;
-    if ended_before || info.parent.is_some() {
+    if ended_before || info.parent.is_some() || info.dry_run {
         return None;
     }
     match &event.kind {
@@ -61,7 +61,7 @@ pub(super) fn fails_change(info: &RunInfo, before: &RunHead, event: &Event) -> b
     }
     let was_good = before.status == RunStatus::Succeeded && before.generation == 0 && before.attentions == 0;
     let is_in_time = before.ended_at.is_some_and(|ended| between(ended, event.time) <= INCIDENT_WITHIN);
-    is_change(info) && was_good && is_in_time
+    is_change(info) && !info.dry_run && was_good && is_in_time
 }
 
 impl FirstEnd {
@@ -156,6 +156,8 @@ mod tests {
         assert_eq!(first(&given_up, &ended(RunStatus::Terminated)), None, "it was counted when it began to wait");
         let child = RunInfo { parent: Some(Parent::default()), ..RunInfo::default() };
         assert_eq!(first_result(&child, &running, &ended(RunStatus::Failed)), None);
+        let dry_run = RunInfo { dry_run: true, ..RunInfo::default() };
+        assert_eq!(first_result(&dry_run, &running, &ended(RunStatus::Failed)), None);
     }
 
     #[test]

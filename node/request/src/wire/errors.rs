@@ -141,6 +141,8 @@ pub mod reason {
     pub const BUDGET_EXCEEDED: &str = "BUDGET_EXCEEDED";
     /// The run's workflow has no budget that could be raised.
     pub const NO_BUDGET: &str = "NO_BUDGET";
+    /// A dry run is not repaired, and takes no signals.
+    pub const DRY_RUN: &str = "DRY_RUN";
     /// The run's concurrency key can no longer be evaluated.
     pub const NO_CONCURRENCY_KEY: &str = "NO_CONCURRENCY_KEY";
     /// The run can't move to another version of its workflow, because the versions differ in steps

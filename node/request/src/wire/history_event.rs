@@ -14,6 +14,7 @@ pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
             wire.payload = Some(payload(&info.input));
             wire.principal = Some(principal(&info.principal));
             wire.due_at = info.deadline.map(time);
+            wire.dry_run = info.dry_run;
             wire.run_status = v1::RunStatus::Running.into();
         }
         EventKind::StepQueued { step, input, schedule_deadline, .. } => {

@@ -42,7 +42,7 @@ same_names!(StepStatus in [log::StepStatus, v1::StepStatus] {
     Pending, Queued, Leased, Waiting, BackingOff, Succeeded, Failed, Skipped, Cancelled, Running, Awaiting
 });
 same_names!(OutcomeKind in [log::OutcomeKind] { Succeeded, Failed, TimedOut, Abandoned, Released, Cancelled });
-same_names!(SkipCause in [log::SkipCause] { If, Upstream, UpstreamFailure, RunOn, Operator });
+same_names!(SkipCause in [log::SkipCause] { If, Upstream, UpstreamFailure, RunOn, Operator, DryRun, DryRunStop });
 same_names!(AttentionCause in [log::AttentionCause] { Hold, NoReturn, CompensationFailed, CompensationTimeout });
 same_names!(Repair in [log::Repair] { Retry, RestartFrom, Skip, Compensate, Migrate });
 same_names!(OnConflict in [log::SlotConflict] { Queue, Reject, Replace });

@@ -84,6 +84,8 @@ pub fn skip_cause(cause: SkipCause) -> &'static str {
         SkipCause::Upstream | SkipCause::UpstreamFailure => "upstream",
         SkipCause::RunOn => "run_on",
         SkipCause::Operator => "operator",
+        SkipCause::DryRun => "dry_run",
+        SkipCause::DryRunStop => "dry_run_stop",
     }
 }
 

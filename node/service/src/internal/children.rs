@@ -330,7 +330,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         parent: Some(Parent { namespace: parent.namespace, run_id: parent.run_id, uid: parent_uid, step: parent.step }),
         root_principal: child.root_principal.clone().map(|root| principal(context, Some(root))),
         ancestry,
-        dry_run: false,
+        dry_run: child.dry_run,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, None),
     };

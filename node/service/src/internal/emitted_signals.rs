@@ -52,6 +52,7 @@ impl EmittedSignals {
                 .filter(|starter| !starter.subject.is_empty())
                 .map_or_else(sender, |starter| from_proto::principal(Some(starter))),
             expected_by: None,
+            dry_run: false,
         };
         signal_with_start(&self.context, &request_context, &mut SignalWithStart { start, signal }).await.map(drop)
     }

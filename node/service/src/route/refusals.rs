@@ -35,6 +35,7 @@ fn code_of(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::NothingToCompensate(_) => (Code::FailedPrecondition, reason::NOT_COMPENSABLE),
         Rejection::BudgetSpent(_) => (Code::FailedPrecondition, reason::BUDGET_EXCEEDED),
         Rejection::NoBudget => (Code::FailedPrecondition, reason::NO_BUDGET),
+        Rejection::DryRun => (Code::FailedPrecondition, reason::DRY_RUN),
         Rejection::NoKey(_) => (Code::FailedPrecondition, reason::NO_CONCURRENCY_KEY),
         Rejection::CantRestartFrom { .. } => (Code::FailedPrecondition, reason::NOT_RESTARTABLE),
         Rejection::PastNoReturn(_) => (Code::FailedPrecondition, reason::POINT_OF_NO_RETURN),

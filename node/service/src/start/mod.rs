@@ -84,6 +84,11 @@ async fn start_elsewhere(
     channel: Channel,
     request: Request<StartRun>,
 ) -> Result<Response<Answered<StartedRun, v1::StartRunResponse>>, Status> {
+    if request.get_ref().dry_run {
+        let request = request.map(|start| v1::StartDryRunRequest { start: Some(start.into()) });
+        let answer = other_nodes::runs(channel).start_dry_run(request).await?;
+        return Ok(answer.map(|v1::StartDryRunResponse { run, existing }| Answered::Elsewhere(v1::StartRunResponse { run, existing })));
+    }
     Ok(other_nodes::runs(channel).start_run(request.map(v1::StartRunRequest::from)).await?.map(Answered::Elsewhere))
 }
 
@@ -120,7 +125,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         parent: None,
         root_principal: None,
         ancestry: None,
-        dry_run: false,
+        dry_run: start.dry_run,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, start.expected_by),
     };
@@ -142,7 +147,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         }
         None
     } else {
-        metrics::counter!(names::RUNS_STARTED).increment(1);
+        metrics::counter!(names::RUNS_STARTED).increment(u64::from(!start.dry_run));
         slot.lock().take()
     };
     Ok(StartedRun { shard: led.shard, uid: answer.uid, existing: answer.existing, run })
@@ -152,6 +157,9 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
 /// its version and the input count, because they determine what the run does. Principal, labels and
 /// policies may differ, and a request without a version matches any. `with_defaults` completes an input like that of the run.
 fn is_repeated(start: &StartRun, started: &RunInfo, with_defaults: impl FnOnce(&Payload) -> Option<Payload>) -> bool {
+    if started.dry_run != start.dry_run {
+        return false;
+    }
     if started.request_id != start.request_id || OF_NODES.iter().any(|prefix| start.request_id.starts_with(prefix)) {
         return true;
     }
@@ -202,6 +210,7 @@ mod tests {
         assert!(is_repeated(&request("w", 3, same), &started));
         assert!(!is_repeated(&request("w", 4, same), &started));
         assert!(!is_repeated(&request("x", 0, same), &started));
+        assert!(!is_repeated(&StartRun { dry_run: true, ..request("w", 0, same) }, &started));
         assert!(!is_repeated(&request("w", 0, r#"{"a": 2, "b": [2]}"#), &started));
         let by_event = StartRun { request_id: "trigger:t:1".into(), ..request("w", 0, "1") };
         assert!(is_repeated(&by_event, &RunInfo { request_id: "trigger:t:1".into(), ..started.clone() }));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorus_engine::{Payload, Principal, Timestamp};
+use quorus_engine::{DRY_RUN_PREFIX, Payload, Principal, Timestamp};
 use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, from_proto, limits, to_proto};
 use quorus_node_state::store::CHANGE_MARK;
@@ -45,6 +45,8 @@ pub struct StartRun {
     pub principal: Principal,
     /// The time by which the run should be done. If the workflow's `expect` is earlier, that one counts.
     pub expected_by: Option<Timestamp>,
+    /// True for a dry run. The message `StartRunRequest` has no such field, because an older node would ignore it.
+    pub dry_run: bool,
 }
 
 impl StartRun {
@@ -59,6 +61,9 @@ impl StartRun {
         }
         if self.run_id.is_empty() {
             self.run_id = derived_run_id(&self.namespace, &self.request_id);
+        }
+        if self.dry_run && !self.run_id.starts_with(DRY_RUN_PREFIX) {
+            self.run_id.insert_str(0, DRY_RUN_PREFIX);
         }
         if self.traceparent.is_empty() {
             self.traceparent = request_context.metadata("traceparent").unwrap_or_default();
@@ -105,11 +110,13 @@ impl From<v1::StartRunRequest> for StartRun {
             tracestate: message.tracestate,
             principal: from_proto::principal(message.principal),
             expected_by: message.expected_by.as_ref().map(from_proto::time),
+            dry_run: false,
         }
     }
 }
 
-/// Makes the message for another node. What has its default value is left out of it.
+/// Makes the message for another node. What has its default value is left out of it. The message does not say whether
+/// this is a dry run: the method does.
 impl From<StartRun> for v1::StartRunRequest {
     fn from(start: StartRun) -> Self {
         let on_conflict = match start.on_conflict {

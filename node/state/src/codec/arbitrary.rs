@@ -90,6 +90,8 @@ fn skip() -> impl Strategy<Value = Option<SkipCause>> {
         Some(SkipCause::UpstreamFailure),
         Some(SkipCause::RunOn),
         Some(SkipCause::Operator),
+        Some(SkipCause::DryRun),
+        Some(SkipCause::DryRunStop),
     ])
 }
 

@@ -69,6 +69,7 @@ fn request(method: &str) -> Vec<u8> {
         }
         Place::Run => start().encode_to_vec(),
         Place::SignalledRun => v1::SignalWithStartRunRequest { start: Some(start()), ..Default::default() }.encode_to_vec(),
+        Place::DryRun => v1::StartDryRunRequest { start: Some(start()) }.encode_to_vec(),
         Place::Reference => v1::GetPayloadRequest { reference: "shop/r/1/input".into() }.encode_to_vec(),
         Place::Logs => v1::GetRunLogsRequest { namespace: namespace(), ..Default::default() }.encode_to_vec(),
         Place::Any | Place::All => vec![0xff; 3],

@@ -138,6 +138,7 @@ fn head(params: &Params, explained: &ExplainRunResponse, run: &v1::Run, runbook:
         reasons.push(html! { "became late " (when(run.late_since.as_ref())) });
     }
     let words = if run.paused { format!("{}, paused", run_words(run.status())) } else { run_words(run.status()) };
+    let words = if run.dry_run { format!("{words}, dry run") } else { words };
     html! {
         h1 { (run.run_id) }
         (verdict(run_tone(run.status()), &words, &reasons))

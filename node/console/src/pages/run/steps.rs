@@ -91,6 +91,10 @@ fn short(params: &Params, step: &StepState) -> Markup {
             html! { "run " a href=(link) { (child.run_id) } }
         }
         (StepStatus::Leased, None) => html! { "on " (step.worker) },
+        (StepStatus::Skipped, None) if step.failure.is_some() => failure(),
+        (StepStatus::Skipped, None) if is_described(step) => {
+            plain(&step.output.as_ref().map(|output| text::cut(&text::would(output).action, 200)).unwrap_or_default())
+        }
         (StepStatus::Skipped, None) => plain(skipped_because(&step.skip_cause)),
         (StepStatus::Waiting | StepStatus::Awaiting, None) if step.due_at.is_some() => html! { "due " (when(step.due_at.as_ref())) },
         (StepStatus::BackingOff, None) => html! { "next " (when(step.due_at.as_ref())) "; " (failure()) },
@@ -105,8 +109,15 @@ fn skipped_because(cause: &str) -> &str {
         "upstream" => "a step that it needs did not succeed",
         "run_on" => "nothing failed",
         "operator" => "by a person",
+        "dry_run" => "its output is not known in a dry run",
+        "dry_run_stop" => "the dry run stopped before it",
         other => other,
     }
+}
+
+/// True if a dry run has skipped the step, and its output describes what it would have done.
+fn is_described(step: &StepState) -> bool {
+    step.skip_cause == "dry_run" && step.output.is_some()
 }
 
 fn has_items(step: &StepState) -> bool {
@@ -150,7 +161,7 @@ fn detail(params: &Params, step: &StepState) -> Markup {
         ("Used", plain(&text::usage(&step.usage))),
         ("Failure", plain(&text::failure(step.failure.as_ref()))),
         ("Details of the failure", step.failure.as_ref().and_then(|failure| failure.details.as_ref()).map(value).unwrap_or_default()),
-        ("Output", step.output.as_ref().map(value).unwrap_or_default()),
+        (if is_described(step) { "Would have done" } else { "Output" }, step.output.as_ref().map(value).unwrap_or_default()),
         ("Checkpoint", step.checkpoint.as_ref().map(value).unwrap_or_default()),
     ];
     html! {

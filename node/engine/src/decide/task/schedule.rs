@@ -16,6 +16,9 @@ pub(in crate::decide) struct GenerationStart {
 impl<'d> Decider<'_, 'd, '_> {
     /// Leases or queues the task, for its first attempt or a retry.
     pub(in crate::decide) fn schedule(&mut self, instance: &Instance<'d>, task: &PlannedTask, first: GenerationStart) {
+        // Each task comes here before it is queued or leased.
+        let first = if self.is_dry_run() { self.task_of_dry_run(instance, task, first) } else { Some(first) };
+        let Some(first) = first else { return };
         let step_deadline = first.step_deadline.or_else(|| self.draft.current(instance)?.step_deadline);
         self.leave_late_pools(instance, task, step_deadline);
         let queue = self.queue(instance, task);

@@ -151,6 +151,7 @@ impl DeliveryContext {
             principal: principal(&info.principal),
             root_principal: principal(info.starter()),
             depth: info.depth().saturating_add(1),
+            dry_run: info.dry_run,
             ..peer::ChildRun::default()
         }
     }

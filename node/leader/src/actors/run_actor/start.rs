@@ -76,6 +76,10 @@ impl RunState {
     /// allows it.
     fn free_run_id(&mut self, start: &StartAsk, turn: &mut Turn, draw: &mut CreditDraw<'_>) -> Result<RunIdState, Refusal> {
         let Some(run) = &self.run else { return Ok(RunIdState::Free { replaces: None }) };
+        // No policy lets a dry run end a real run or stand for one, or the other way round.
+        if run.info().dry_run != start.info.dry_run {
+            return Err(Rejection::RunExists.into());
+        }
         let (uid, status) = (run.info().uid, run.head().status);
         let principal = start.info.principal.clone();
         if status.is_final() {

@@ -11,6 +11,7 @@ pub fn event(event: &HistoryEvent) -> String {
     let because = |text: String| if text.is_empty() { text } else { format!(": {text}") };
     let due = event.due_at.as_ref().map(|due| time(Some(due)));
     match event.r#type() {
+        EventType::RunStarted if event.dry_run => "started as a dry run".to_owned(),
         EventType::RunStarted => "started".to_owned(),
         EventType::StepQueued => "queued".to_owned(),
         EventType::StepLeased => format!("{attempt} on {}", event.worker),
@@ -22,7 +23,7 @@ pub fn event(event: &HistoryEvent) -> String {
         EventType::StepWaiting => format!("waits{}", due.map(|due| format!(" until {due}")).unwrap_or_default()),
         EventType::StepCancelRequested => "is asked to stop".to_owned(),
         EventType::StepEnded => {
-            let cause = if event.step_status() == StepStatus::Skipped { event.outcome.clone() } else { why };
+            let cause = if event.step_status() == StepStatus::Skipped && why.is_empty() { event.outcome.clone() } else { why };
             format!("{}{}", step_status(event.step_status()), because(cause))
         }
         EventType::RunFailing => format!("fails{}", because(why)),

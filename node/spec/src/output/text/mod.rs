@@ -4,6 +4,7 @@
 //! itself.
 
 mod command;
+mod dry_run;
 mod event;
 mod moves;
 mod resource;
@@ -21,6 +22,7 @@ use quorus_proto::{
 };
 
 pub use command::{namespace_option, shell_word};
+pub use dry_run::{Would, would};
 pub use event::event;
 pub use moves::{move_progress, move_reason};
 pub use resource::{

@@ -38,6 +38,7 @@ impl Compiler {
                 .unwrap_or_default(),
             compensate: step.compensate.as_ref().map(|compensation| Box::new(self.compensation(&at("compensate"), compensation))),
             point_of_no_return: step.point_of_no_return,
+            read_only: step.read_only,
             limits: step.limits.clone(),
             output_schema: self.json(&at("output_schema"), step.output_schema.as_ref()),
         }
