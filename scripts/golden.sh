@@ -82,7 +82,7 @@ children+=("$!")
 echo "golden: defines and starts" >&2
 quietly apply -f definitions --set golden --yes
 format=$(quorus cluster status -o json | jq '.format.active // 1')
-if ((format >= 4)); then quietly apply -f since-4.yaml --yes; fi
+if ((format >= 4)); then quietly apply -f since-4.yaml --yes --reason "commit 4"; fi
 quietly apply -n other -f definitions/workflows.yaml --yes
 
 start hello "done" --input '{"word": "hi"}' --label color=green
@@ -208,6 +208,7 @@ mkdir "$work/said"
 ask() { quorus "$@" -o json >"$work/said/$*.json"; }
 if ((format >= 4)); then
     ask runs items named hosts
+    ask workflows versions named
     ask schedules firings muted
     ask auth list
     ask audit list --changes --since 36500d --object deployer

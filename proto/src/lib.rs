@@ -42,6 +42,12 @@ pub const LEADER_METADATA: &str = "quorus-leader-node";
 /// Metadata in which callers say how many bytes a message to them may have. Without it: 4 MiB, as gRPC libraries have it by default.
 pub const MAX_MESSAGE_METADATA: &str = "max_message_bytes";
 
+/// Metadata with the reason for a call, as a text in UTF-8. It counts if the request has no `reason` of its own.
+pub const REASON_METADATA: &str = "quorus-reason-bin";
+
+/// How many characters of [`REASON_METADATA`] are recorded.
+pub const REASON_CHARS_MAX: usize = 256;
+
 /// The encoding of a payload that stands for another one: its data is the text that `RunService.GetPayload` takes.
 pub const REFERENCE_ENCODING: &str = "quorus-reference";
 

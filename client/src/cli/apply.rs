@@ -6,7 +6,7 @@
 //! applied do not change again, so an interrupted command can be repeated.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{self, BufRead, IsTerminal},
 };
 
@@ -16,6 +16,7 @@ use quorus_client::{
     Client,
     v1::{self, apply_workflow_request::Definition},
 };
+use quorus_proto::REASON_CHARS_MAX;
 use quorus_spec::{Loaded, Severity};
 use serde_json::{Value, json};
 
@@ -25,7 +26,7 @@ use super::{
     definition::{Name, Resource, cluster_warnings},
     diff,
     failure::Failure,
-    source, table, term,
+    set, source, table, term,
     text::{painted, plural},
 };
 
@@ -43,6 +44,12 @@ pub(crate) struct Args {
     /// Delete what the set had before and has no longer
     #[arg(long, requires = "set")]
     prune: bool,
+    /// Change nothing if more definitions than this would be deleted
+    #[arg(long, requires = "prune", value_name = "NUMBER")]
+    max_deletions: Option<usize>,
+    /// Why, such as a commit; shown by `audit list` and `workflows versions`
+    #[arg(long, value_name = "TEXT", value_parser = reason)]
+    reason: Option<String>,
     /// Don't ask
     #[arg(long, short)]
     yes: bool,
@@ -68,20 +75,18 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     // Apply nothing if any definition has a mistake.
     checked.report()?;
     let mut resources = in_order(checked.resources, globals)?;
-    if let Some(set) = &args.set {
-        for resource in &mut resources {
-            resource.adopt_set(&if resource.name().is_shared() { shared_set(globals, set) } else { set.clone() });
-        }
+    if let Some(name) = &args.set {
+        set::join(&mut resources, name, globals);
     }
     if args.dry_run == Some(DryRun::Client) {
         let rows = resources.iter().map(|resource| (resource.name(), "valid".to_owned(), resource.source().to_owned()));
         return show(rows.collect(), globals);
     }
-    let client = client::connect(globals)?;
+    let client = client::connect_with_reason(globals, args.reason.clone())?;
     let mut changes = Vec::new();
     let mut failures = Vec::new();
     for resource in &mut resources {
-        let latest = resource.latest(&client).await?;
+        let latest = resource.name().latest(&client).await?;
         let diff = diff::compare(resource, latest.as_ref());
         let change = match (&latest, diff.is_empty()) {
             (None, _) => Change::Create,
@@ -95,13 +100,16 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         changes.push((resource.name(), change, latest.map_or(0, |latest| latest.version)));
     }
     report_all(failures)?;
-    let stale = if args.prune { stale(&client, &resources, args.set.as_deref().unwrap_or_default(), globals).await? } else { Vec::new() };
+    let stale =
+        if args.prune { set::stale(&client, &resources, args.set.as_deref().unwrap_or_default(), globals).await? } else { Vec::new() };
     changes.extend(stale.iter().map(|name| (name.clone(), Change::Delete, 0)));
     if args.dry_run.is_some() {
         let rows =
             changes.into_iter().map(|(name, change, version)| (name, format!("would be {}", change.done()), version_text(change, version)));
-        return show(rows.collect(), globals);
+        show(rows.collect(), globals)?;
+        return set::check_deletions(&stale, args.max_deletions);
     }
+    set::check_deletions(&stale, args.max_deletions)?;
     confirm(&args, globals, &changes)?;
     let mut answers = Vec::new();
     for resource in &resources {
@@ -128,6 +136,14 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     report_all(failures)
 }
 
+/// Refuses a reason that the cluster would cut.
+fn reason(text: &str) -> Result<String, String> {
+    match text.chars().count() {
+        count if count > REASON_CHARS_MAX => Err(format!("a reason has at most {REASON_CHARS_MAX} characters, and this one has {count}")),
+        _ => Ok(text.to_owned()),
+    }
+}
+
 /// Sets the namespace of each definition, and sorts the definitions in the order in which they must
 /// be applied.
 pub(crate) fn in_order(mut resources: Vec<Resource>, globals: &Globals) -> Result<Vec<Resource>, Failure> {
@@ -149,36 +165,6 @@ fn depth(name: &str, children: &BTreeMap<String, Vec<String>>, above: usize) -> 
         return 0;
     }
     below.iter().filter(|child| children.contains_key(*child)).map(|child| 1 + depth(child, children, above + 1)).max().unwrap_or_default()
-}
-
-/// The namespace of definitions that name none.
-fn default_namespace(globals: &Globals) -> String {
-    globals.namespace.clone().unwrap_or_else(|| quorus_spec::DEFAULT_NAMESPACE.to_owned())
-}
-
-/// The name of a set in definitions that the whole cluster shares. It contains the namespace,
-/// because each namespace has its own sets, and must not delete definitions of another one's sets.
-fn shared_set(globals: &Globals, set: &str) -> String {
-    format!("{}/{set}", default_namespace(globals))
-}
-
-/// Finds definitions that the cluster has in the set, but that the files do not have. Only searches
-/// the namespaces that the files or `-n` name.
-async fn stale(client: &Client, resources: &[Resource], set: &str, globals: &Globals) -> Result<Vec<Name>, Failure> {
-    let default = default_namespace(globals);
-    let kept: BTreeSet<Name> = resources.iter().map(|resource| resource.name().in_namespace(globals)).collect();
-    let named = kept.iter().filter(|name| !name.is_shared()).map(|name| name.namespace.clone());
-    let namespaces: BTreeSet<String> = named.chain([default.clone()]).collect();
-    let mut stale = Vec::new();
-    for namespace in namespaces {
-        let found = Name::of_set(client, &namespace, set).await?;
-        let found = found.into_iter().map(|name| Name { namespace: namespace.clone(), ..name });
-        stale.extend(found.filter(|name| !kept.contains(name)));
-    }
-    // Shared definitions come last, because other definitions may use them.
-    let shared = Name::shared_of_set(client, &shared_set(globals, set)).await?;
-    stale.extend(shared.into_iter().filter(|name| !kept.contains(name)));
-    Ok(stale)
 }
 
 /// Shows the plan and asks for a confirmation, if there is a person at the terminal. Without a

@@ -21,21 +21,27 @@ const NOTICE_AFTER: Duration = Duration::from_secs(1);
 
 /// Creates a client from the global options.
 pub(crate) fn connect(globals: &Globals) -> Result<Client, Failure> {
-    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT), None)
+    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT), Options::default())
 }
 
 /// Like [`connect`], with a trace context that is sent with every call.
 pub(crate) fn connect_with_trace(globals: &Globals, traceparent: Option<String>) -> Result<Client, Failure> {
-    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT), traceparent)
+    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT), Options { traceparent, ..Options::default() })
+}
+
+/// Like [`connect`], with a reason that is sent with every call.
+pub(crate) fn connect_with_reason(globals: &Globals, reason: Option<String>) -> Result<Client, Failure> {
+    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT), Options { reason, ..Options::default() })
 }
 
 /// Creates a client for commands that wait for a run. There, `--timeout` limits the wait, and the
 /// caller enforces it. A single call still has at least the default limit.
 pub(crate) fn connect_to_wait(globals: &Globals, traceparent: Option<String>) -> Result<Client, Failure> {
-    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT).max(CALL_TIMEOUT), traceparent)
+    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT).max(CALL_TIMEOUT), Options { traceparent, ..Options::default() })
 }
 
-fn connect_with(globals: &Globals, timeout: Duration, traceparent: Option<String>) -> Result<Client, Failure> {
+/// `base` has the options that do not come from the global ones.
+fn connect_with(globals: &Globals, timeout: Duration, base: Options) -> Result<Client, Failure> {
     let told = AtomicBool::new(false);
     let quiet = globals.quiet;
     let on_retry = move |retrying: &Retrying<'_>| {
@@ -50,11 +56,10 @@ fn connect_with(globals: &Globals, timeout: Duration, traceparent: Option<String
         namespace: globals.namespace.clone().unwrap_or_else(|| "default".to_owned()),
         principal: Some(globals.principal()),
         credential_source: globals.session.as_ref().map(Session::source),
-        traceparent,
         encryption: globals.encryption.clone(),
         on_retry: Some(Arc::new(on_retry)),
         connector: globals.connector()?,
-        ..Options::default()
+        ..base
     };
     let client = Client::new(options)?;
     let region = globals.region.as_ref().filter(|region| !region.is_empty());

@@ -205,25 +205,6 @@ impl Resource {
         }
     }
 
-    /// Gets the definition that the cluster has under this name.
-    pub(crate) async fn latest(&self, client: &Client) -> Result<Option<Latest>, Failure> {
-        let Name { namespace, name, .. } = self.name();
-        match self {
-            Self::Workflow { .. } => {
-                let request = v1::GetWorkflowRequest { namespace, name, version: 0 };
-                let found = match client.get_workflow(request).await {
-                    Ok(found) => found,
-                    Err(error) if error.api().is_some_and(|api| api.code == Code::NotFound) => return Ok(None),
-                    Err(error) => return Err(error.into()),
-                };
-                let workflow = found.workflow.unwrap_or_default();
-                let set = workflow.metadata.as_ref().and_then(|metadata| metadata.labels.get(SET_LABEL).cloned());
-                Ok(Some(Latest { version: found.version, yaml: workflow_yaml(&workflow), set }))
-            }
-            Self::Other { name, .. } => other::latest(client, name).await,
-        }
-    }
-
     /// Applies the definition. With `dry_run` the cluster only checks it.
     pub(crate) async fn apply(&self, client: &Client, dry_run: bool) -> Result<Applied, Failure> {
         match self {
@@ -294,6 +275,22 @@ impl Name {
             }
             request.page_token = page.next_page_token;
         }
+    }
+
+    /// Gets the definition that the cluster has under this name.
+    pub(crate) async fn latest(&self, client: &Client) -> Result<Option<Latest>, Failure> {
+        if self.kind != "workflow" {
+            return other::latest(client, self).await;
+        }
+        let request = v1::GetWorkflowRequest { namespace: self.namespace.clone(), name: self.name.clone(), version: 0 };
+        let found = match client.get_workflow(request).await {
+            Ok(found) => found,
+            Err(error) if error.api().is_some_and(|api| api.code == Code::NotFound) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let workflow = found.workflow.unwrap_or_default();
+        let set = workflow.metadata.as_ref().and_then(|metadata| metadata.labels.get(SET_LABEL).cloned());
+        Ok(Some(Latest { version: found.version, yaml: workflow_yaml(&workflow), set }))
     }
 
     /// Deletes the definition from the cluster.

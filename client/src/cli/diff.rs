@@ -11,7 +11,7 @@ use super::{
     client,
     definition::{Latest, Name, Resource},
     failure::Failure,
-    source, term,
+    set, source, term,
     text::painted,
 };
 
@@ -19,11 +19,17 @@ const OLD: Style = AnsiColor::Red.on_default();
 const NEW: Style = AnsiColor::Green.on_default();
 const PLACE: Style = AnsiColor::Cyan.on_default();
 
+/// How a unified diff names the side that does not exist.
+const NO_FILE: &str = "/dev/null";
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// File, folder, or - for stdin; may be repeated
     #[arg(long, short, required = true, value_name = "PATH")]
     file: Vec<String>,
+    /// Name of the set that these definitions form; also shows what `apply --prune` would delete
+    #[arg(long, value_name = "NAME")]
+    set: Option<String>,
 }
 
 /// Shows the differences. Exit codes: 0 if there are none, 1 if there are some, 2 if the files have
@@ -34,10 +40,19 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     checked.report().map_err(|_| Failure::silent(exit_code::USAGE))?;
     let client = client::connect(globals)?;
     let (mut text, mut values) = (String::new(), Vec::new());
-    for mut resource in checked.resources {
+    let failed = |failure: Failure| failure.or_code(exit_code::USAGE);
+    let mut resources = checked.resources;
+    for resource in &mut resources {
         resource.adopt_namespace(globals)?;
-        let latest = resource.latest(&client).await.map_err(|failure| failure.or_code(exit_code::USAGE))?;
-        let diff = compare(&mut resource, latest.as_ref());
+    }
+    let mut stale = Vec::new();
+    if let Some(name) = &args.set {
+        set::join(&mut resources, name, globals);
+        stale = set::stale(&client, &resources, name, globals).await.map_err(failed)?;
+    }
+    for resource in &mut resources {
+        let latest = resource.name().latest(&client).await.map_err(failed)?;
+        let diff = compare(resource, latest.as_ref());
         let Name { kind, name, .. } = resource.name();
         let change = match (&latest, diff.is_empty()) {
             (None, _) => "create",
@@ -46,6 +61,13 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
         };
         values.push(json!({"kind": kind, "name": name, "change": change, "diff": diff}));
         text.push_str(&coloured(&diff));
+    }
+    for name in stale {
+        // Somebody may have deleted it since it was listed.
+        let Some(latest) = name.latest(&client).await.map_err(failed)? else { continue };
+        let diff = unified(&name, Some(&latest), "", NO_FILE);
+        text.push_str(&coloured(&diff));
+        values.push(json!({"kind": name.kind, "name": name.name, "change": "delete", "diff": diff}));
     }
     let different = values.iter().any(|value| value["change"] != "unchanged");
     if globals.output == Format::Table {
@@ -64,12 +86,20 @@ pub(crate) fn compare(resource: &mut Resource, latest: Option<&Latest>) -> Strin
     {
         resource.adopt_set(set);
     }
-    let new = resource.yaml();
+    unified(&resource.name(), latest, &resource.yaml(), resource.source())
+}
+
+/// A unified diff from the cluster's definition to the text `new` of the file `source`.
+fn unified(Name { kind, name, .. }: &Name, latest: Option<&Latest>, new: &str, source: &str) -> String {
     let old = latest.map_or("", |latest| latest.yaml.as_str());
-    let Name { kind, name, .. } = resource.name();
-    let before = latest.map_or_else(|| "/dev/null".to_owned(), |latest| format!("cluster: {kind} {name}, version {}", latest.version));
-    let diff = TextDiff::from_lines(old, new.as_str());
-    diff.unified_diff().context_radius(3).header(&before, resource.source()).to_string()
+    let before = match latest.map(|latest| latest.version) {
+        None => NO_FILE.to_owned(),
+        // Only workflows have versions.
+        Some(0) => format!("cluster: {kind} {name}"),
+        Some(version) => format!("cluster: {kind} {name}, version {version}"),
+    };
+    let diff = TextDiff::from_lines(old, new);
+    diff.unified_diff().context_radius(3).header(&before, source).to_string()
 }
 
 fn coloured(diff: &str) -> String {

@@ -70,6 +70,7 @@ mod schedules;
 mod schema;
 mod secrets;
 mod select;
+mod set;
 mod slips;
 mod slo;
 mod source;

@@ -133,6 +133,7 @@ async fn describe(globals: &Globals, name: String) -> Result<(), Failure> {
                 ("Parked runs", if is_paused || version.parked_runs > 0 { version.parked_runs.to_string() } else { String::new() }),
                 ("Applied", format!("{} ({} ago)", time(version.applied_at.as_ref()), age(version.applied_at.as_ref()))),
                 ("Applied by", version.applied_by.clone().unwrap_or_default().subject),
+                ("Reason", version.reason.clone()),
                 ("Digest", version.digest.clone()),
                 ("Steps", workflow.spec.map_or(0, |spec| spec.steps.len()).to_string()),
                 ("Owner", metadata.owner),
@@ -185,10 +186,11 @@ async fn versions(globals: &Globals, name: String, limit: usize) -> Result<(), F
         let steps = version.workflow.as_ref().and_then(|workflow| workflow.spec.as_ref()).map_or(0, |spec| spec.steps.len());
         let by = version.applied_by.clone().unwrap_or_default().subject;
         let digest = version.digest.chars().take(12).collect();
-        [version.version.to_string(), steps.to_string(), age(version.applied_at.as_ref()), by, digest]
+        [version.version.to_string(), steps.to_string(), age(version.applied_at.as_ref()), by, digest, version.reason.clone()]
     };
     let value = || json!({"versions": versions.iter().map(render::value).collect::<Vec<_>>()});
-    term::print_as(globals, value, || table::table(["VERSION", "STEPS", "AGE", "BY", "DIGEST"], versions.iter().map(row)))
+    let header = ["VERSION", "STEPS", "AGE", "BY", "DIGEST", "REASON"];
+    term::print_as(globals, value, || table::table_with(header, &["REASON"], versions.iter().map(row)))
 }
 
 async fn delete(globals: &Globals, names: Vec<String>) -> Result<(), Failure> {

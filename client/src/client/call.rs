@@ -7,9 +7,9 @@
 use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
 
 use prost::Message;
-use quorus_proto::MAX_MESSAGE_METADATA;
+use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Request, Response, Status, transport::Channel};
+use tonic::{Code, Request, Response, Status, metadata::MetadataValue, transport::Channel};
 
 use super::{
     Client, Retrying,
@@ -200,6 +200,9 @@ impl Client {
         // If the trace context is not a valid header value, it is left out.
         if let Some(value) = self.inner.options.traceparent.as_deref().and_then(|text| text.parse().ok()) {
             request.metadata_mut().insert("traceparent", value);
+        }
+        if let Some(reason) = &self.inner.options.reason {
+            request.metadata_mut().insert_bin(REASON_METADATA, MetadataValue::from_bytes(reason.as_bytes()));
         }
         request.metadata_mut().insert(MAX_MESSAGE_METADATA, MESSAGE_BYTES_MAX.into());
         node.identify(request.metadata_mut())?;

@@ -210,6 +210,38 @@ fn pruning_deletes_only_what_the_set_had() {
 }
 
 #[test]
+fn deletions_are_shown_by_diff_and_limited_before_the_first_change() {
+    let stored = Stored::default();
+    let node = registry(&stored);
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_str().unwrap();
+    for name in ["kept", "one", "two"] {
+        write(folder.path(), &format!("{name}.yaml"), &workflow(name, 1));
+    }
+    let prune = |more: &[&str]| quorus(&[&["apply", "-f", path, "--set", "shop", "--prune", "--yes"][..], more].concat(), &node.endpoint);
+    let diff = || quorus(&["diff", "-f", path, "--set", "shop"], &node.endpoint);
+    assert_eq!(prune(&["--max-deletions", "0"]).0, 0);
+    assert_eq!(diff(), (0, String::new(), String::new()));
+    for name in ["one", "two"] {
+        std::fs::remove_file(folder.path().join(format!("{name}.yaml"))).unwrap();
+    }
+    let (code, stdout, _) = diff();
+    assert_eq!((code, stdout.matches("+++ /dev/null").count()), (1, 2), "{stdout}");
+    assert!(stdout.contains("--- cluster: workflow two, version 1") && !stdout.contains("kept"), "{stdout}");
+
+    write(folder.path(), "new.yaml", &workflow("new", 1));
+    for more in [&["--max-deletions", "1"][..], &["--max-deletions", "1", "--dry-run"][..]] {
+        let (code, _, stderr) = prune(more);
+        assert!(code == 1 && stderr.contains("2 definitions would be deleted") && stderr.contains("workflow two"), "{stderr}");
+    }
+    let (code, _, stderr) = prune(&["--reason", &"é".repeat(257)]);
+    assert!(code == 2 && stderr.contains("at most 256 characters"), "{stderr}");
+    assert_eq!(names(&stored), ["kept", "one", "two"]);
+    assert_eq!(prune(&["--max-deletions", "2", "--reason", &"é".repeat(256)]).0, 0);
+    assert_eq!(names(&stored), ["kept", "new"]);
+}
+
+#[test]
 fn nothing_to_apply_is_a_mistake_and_deletes_nothing() {
     let stored = Stored::default();
     let node = registry(&stored);

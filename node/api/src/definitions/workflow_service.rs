@@ -59,6 +59,7 @@ impl WorkflowService for Api {
         let (namespace, name) = names(Some(&checked.workflow));
         origin::is_about(&namespace, &name);
         change::check_format(&self.context, quorus_spec::needed_format(&checked.workflow)).await?;
+        change::check_reason(&self.context).await?;
         checked.warnings.extend(vouching::warning(&self.context, &checked.plan));
         checked.warnings.extend(recursion::warnings(&self.context, &checked.plan));
         checked.warnings.extend(labels::warnings(&checked.plan.labels));
@@ -320,6 +321,7 @@ fn version(stored: &WorkflowVersion) -> Result<v1::WorkflowVersion, Status> {
         digest: data_encoding::HEXLOWER.encode(&stored.digest),
         applied_at: Some(to_proto::time(stored.applied_at)),
         applied_by: Some(to_proto::principal(&stored.applied_by)),
+        reason: stored.reason.clone(),
         ..v1::WorkflowVersion::default()
     })
 }

@@ -34,7 +34,7 @@ use crate::{
     caller::Caller,
     origin,
     origin::{Call, Sender},
-    wire::{errors, is_sent_on},
+    wire::{errors, given_reason, is_sent_on},
 };
 
 /// Writes calls into the audit log.
@@ -111,6 +111,9 @@ where
             return Either::Right(refused);
         }
         let call = Arc::new(Call::from(address));
+        if let Some(reason) = given_reason(request.headers()) {
+            call.tell(|told| told.reason = reason);
+        }
         let reader = Reader::new(&method.fields);
         let mut request = request.map(|body| Body::new(Overheard { body, reader, call: call.clone() }));
         request.extensions_mut().insert(call.clone());

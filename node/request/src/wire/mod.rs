@@ -19,6 +19,6 @@ pub mod to_proto;
 pub mod value_location;
 
 pub use limits::{CAPACITY_MAX, LINK_BYTES_MAX, MESSAGE_BYTES_MAX};
-pub use request_context::{CALLER_METADATA, RequestContext, is_sent_on};
+pub use request_context::{CALLER_METADATA, RequestContext, given_reason, is_sent_on};
 pub use same_name::SameName;
 pub use size_limit::SizeLimit;

@@ -3,7 +3,7 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use quorus_proto::{LEADER_METADATA, MAX_MESSAGE_METADATA};
+use quorus_proto::{LEADER_METADATA, MAX_MESSAGE_METADATA, REASON_CHARS_MAX, REASON_METADATA};
 use tokio::time::Instant;
 use tonic::{
     Request, Response, Status,
@@ -113,8 +113,10 @@ impl RequestContext {
                 request.metadata_mut().insert(name, value.clone());
             }
         }
-        if let Some(caller) = self.metadata.get_bin(CALLER_METADATA) {
-            request.metadata_mut().insert_bin(CALLER_METADATA, caller.clone());
+        for name in [CALLER_METADATA, REASON_METADATA] {
+            if let Some(value) = self.metadata.get_bin(name) {
+                request.metadata_mut().insert_bin(name, value.clone());
+            }
         }
         if let Ok(size_limit) = self.size_limit() {
             request.metadata_mut().insert(MAX_MESSAGE_METADATA, size_limit.bytes().into());
@@ -127,6 +129,15 @@ impl RequestContext {
 /// True if another node forwarded the request.
 pub fn is_sent_on(headers: &HeaderMap) -> bool {
     headers.contains_key(FORWARDED) || headers.contains_key(RELAYED)
+}
+
+/// The reason that the metadata of a request give, as it is recorded. `None` if they give none.
+pub fn given_reason(headers: &HeaderMap) -> Option<String> {
+    if !headers.contains_key(REASON_METADATA) {
+        return None;
+    }
+    let bytes = MetadataMap::from_headers(headers.clone()).get_bin(REASON_METADATA)?.to_bytes().ok()?;
+    Some(quorus_spec::text::cut(&String::from_utf8_lossy(&bytes), REASON_CHARS_MAX))
 }
 
 /// When a request with this timeout is answered at the latest. This is slightly before the caller
@@ -162,6 +173,18 @@ mod tests {
         for bad in ["", "S", "1x", "99999999999999999999S", "-1S", "1é"] {
             assert_eq!(parse_timeout(bad), None, "{bad}");
         }
+    }
+
+    #[test]
+    fn a_reason_goes_along_to_other_nodes_and_a_long_one_is_marked_as_cut() {
+        let forwarded = |reason: &str| {
+            let mut request = Request::new(());
+            request.metadata_mut().insert_bin(REASON_METADATA, MetadataValue::from_bytes(reason.as_bytes()));
+            given_reason(&RequestContext::of(&request).forward(()).metadata().clone().into_headers()).unwrap()
+        };
+        assert_eq!(forwarded("größer\nals gestern"), "größer\nals gestern");
+        assert_eq!(forwarded(&"é".repeat(300)), "é".repeat(REASON_CHARS_MAX - 1) + "…");
+        assert_eq!(given_reason(&HeaderMap::new()), None);
     }
 
     #[test]

@@ -3,7 +3,10 @@
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
-use quorus_node_request::wire::{RequestContext, errors, from_proto, limits};
+use quorus_node_request::{
+    origin,
+    wire::{RequestContext, errors, from_proto, limits},
+};
 use quorus_node_state::{
     codec,
     formats::Format,
@@ -90,6 +93,14 @@ pub async fn check_format(context: &ServiceContext, needed: Option<NeededFormat>
 /// Refuses a definition that calls this extension of CEL while a node may not know it.
 pub async fn check_extension(context: &ServiceContext, extension: Option<&str>) -> Result<(), Status> {
     check_format(context, extension.map(NeededFormat::of_extension)).await
+}
+
+/// Refuses a workflow that is applied with a reason while its version can't store one.
+pub async fn check_reason(context: &ServiceContext) -> Result<(), Status> {
+    if origin::current().is_none_or(|call| call.told().reason.is_empty()) {
+        return Ok(());
+    }
+    require_format(context, Format::V4, "a workflow can be applied with a reason").await
 }
 
 /// Builds the error for a definition with mistakes. Warnings are left out.

@@ -75,7 +75,8 @@ impl StateMachine for SystemReplica {
             let change = Change::of(&command).map(|change| change.with_details(&command, &overlay, at)).transpose()?;
             let answer = match command {
                 SystemCommand::ApplyWorkflow { namespace, name, workflow, digest, principal } => {
-                    let applied = apply_workflow(&mut overlay, at, &namespace, &name, workflow, digest, principal)?;
+                    let reason = origin.as_ref().filter(|_| at.format >= Format::V4).map_or("", |origin| origin.reason.as_str());
+                    let applied = apply_workflow(&mut overlay, at, (&namespace, &name), workflow, digest, principal, reason)?;
                     SystemAnswer::WorkflowApplied(applied)
                 }
                 SystemCommand::DeleteWorkflow { namespace, name, principal: _ } => {
@@ -204,11 +205,11 @@ impl StateMachine for SystemReplica {
 fn apply_workflow(
     overlay: &mut Overlay<'_>,
     at: AppliedAt,
-    namespace: &str,
-    name: &str,
+    (namespace, name): (&str, &str),
     definition: Bytes,
     digest: [u8; 32],
     principal: Principal,
+    reason: &str,
 ) -> Result<WorkflowApplied, StoreError> {
     let name_key = workflow::name_key(namespace, name);
     let known = overlay.get(&name_key)?.map(workflow::decode_name).transpose()?.unwrap_or_default();
@@ -227,6 +228,7 @@ fn apply_workflow(
         applied_at: at.time,
         applied_by: principal,
         revision: at.index,
+        reason: reason.to_owned(),
     };
     let known = WorkflowName {
         latest_version: version.version,

@@ -282,8 +282,10 @@ fn commands_and_state_keep_their_bytes() {
         applied_at: time,
         applied_by: principal(),
         revision: 9,
+        reason: String::new(),
     };
     golden::check("system_workflow_version_v1", &workflow::encode_version(&version));
+    golden::check("system_workflow_version_v4", &workflow::encode_version(&WorkflowVersion { reason: "commit 1".into(), ..version }));
     let name = workflow::WorkflowName { latest_version: 3, latest_digest: Some([7; 32]), first_version: 2 };
     golden::check("system_workflow_name_v1", &workflow::encode_name(&name));
 }

@@ -41,6 +41,8 @@ pub struct WorkflowVersion {
     pub applied_by: Principal,
     /// The log index of the change that created the version.
     pub revision: Index,
+    /// Why the version was applied. Empty if no reason was given, and before format 4.
+    pub reason: String,
 }
 
 /// A page of the list of workflows.
@@ -108,6 +110,7 @@ pub(super) fn encode_version(version: &WorkflowVersion) -> Bytes {
         applied_at_ms: version.applied_at.0,
         applied_by: Some(codec::principal_to_proto(&version.applied_by)),
         revision: version.revision,
+        reason: version.reason.clone(),
     }
     .encode_to_vec()
     .into()
@@ -124,6 +127,7 @@ pub(super) fn decode_version(namespace: &str, name: &str, bytes: Bytes) -> Resul
         applied_at: Timestamp(proto.applied_at_ms),
         applied_by: proto.applied_by.map(codec::principal_from_proto).unwrap_or_default(),
         revision: proto.revision,
+        reason: proto.reason,
     })
 }
 
