@@ -18,6 +18,9 @@ pub type Usage = BTreeMap<String, f64>;
 /// read and written with each step.
 pub const UNITS_MAX: usize = 16;
 
+/// The unit of a limit's budget that the cluster counts itself: 1 for each attempt that begins. Since format 4.
+pub const ATTEMPTS_UNIT: &str = "quorus.attempts";
+
 /// Maximum length of a unit's name.
 const UNIT_CHARS_MAX: usize = 200;
 

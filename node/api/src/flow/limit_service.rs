@@ -35,6 +35,9 @@ impl LimitService for Api {
         if matches!(limit.target, LimitTarget::Match(_)) {
             require_format(&self.context, Format::V4, "the field `match` of a limit can be used").await?;
         }
+        if limit.counts_attempts() {
+            require_format(&self.context, Format::V4, "a budget can count attempts").await?;
+        }
         let command = FlowCommand::PutLimit { limit, principal: from_proto::principal(principal) };
         let FlowChange { changed, revision, .. } = change_flow(&self.context, &request_context, command).await?;
         Ok(Response::new(v1::ApplyLimitResponse { changed, revision }))

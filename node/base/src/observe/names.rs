@@ -34,6 +34,8 @@ pub const RUN_DURATION: &str = "quorus_run_duration_seconds";
 pub const REMEDIATION: &str = "quorus_remediation_seconds";
 /// Time from when a step with the label `sli: provisioning` is ready until it ends; label `workflow`.
 pub const PROVISIONING: &str = "quorus_provisioning_seconds";
+/// Ended steps with the label `sli: drift`; labels `workflow`, `result`.
+pub const DRIFT_CHECKS: &str = "quorus_drift_checks_total";
 /// First ends of runs with the label `change`; label `result`.
 pub const CHANGES: &str = "quorus_changes_total";
 /// Changes that counted as good, and caused an incident within a day after their end.
@@ -162,6 +164,7 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(RUN_DURATION, Kind::Histogram, "Seconds from the start of a run without a parent to its first end, by workflow"),
     row(REMEDIATION, Kind::Histogram, "Seconds from the beginning of an alert to the success of the run that it started, by workflow"),
     row(PROVISIONING, Kind::Histogram, "Seconds from the readiness to the end of steps with the label sli=provisioning, by workflow"),
+    row(DRIFT_CHECKS, Kind::Counter, "Ended steps with the label sli=drift, by workflow and result: in_sync, drift or failed"),
     row(CHANGES, Kind::Counter, "Runs with the label change by their first end, by result: good or bad"),
     row(CHANGE_INCIDENTS, Kind::Counter, "Changes that counted as good, and caused an incident within a day after their end"),
     row(PAGES, Kind::Counter, "Messages that page people, to PagerDuty and to attention_url, by workflow"),

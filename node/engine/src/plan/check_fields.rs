@@ -21,6 +21,11 @@ pub(super) fn check(definition: &Definition, flat: &Flat<'_>, problems: &mut Vec
     concurrency(definition, problems);
     if let Some(budget) = &definition.budget {
         word("spec.budget.unit", "the unit", &budget.unit, "invalid-budget", problems);
+        if budget.unit == crate::ATTEMPTS_UNIT {
+            let message = format!("`{}` is not counted for the budget of a workflow", budget.unit);
+            let hint = "put the budget into a `Limit`, and name that in the `limits` of the steps";
+            problems.push(Problem::error("spec.budget.unit", "invalid-budget", message).with_hint(hint).as_warning());
+        }
         if !(budget.limit.is_finite() && budget.limit > 0.0) {
             let message = format!("{} can't be a budget", budget.limit);
             problems.push(Problem::error("spec.budget.limit", "invalid-budget", message).with_hint("a number above 0"));

@@ -131,6 +131,38 @@ fn numbers_of_json_may_be_ints_or_doubles() {
 }
 
 #[test]
+fn diff_finds_what_is_not_as_desired() {
+    let at = |path: &str, desired: Value, actual: Value| json!({"path": path, "desired": desired, "actual": actual});
+    let actual = json!({"id": 7, "ttl": 300.0, "tags": {"a.b": "x"}, "records": [{"ip": "1", "etag": "e"}, {"ip": "2"}]});
+    assert_values(
+        &actual,
+        &[
+            ("diff({'ttl': 300, 'records': [{'ip': '1'}, {}], 'gone': null}, input)", json!([])),
+            ("diff({'records': [{'ip': '1'}, {'ip': '3'}]}, input)", json!([at("records[1].ip", json!("3"), json!("2"))])),
+            ("diff({'tags': {'a.b': 'y'}}, input)", json!([at(r#"tags["a.b"]"#, json!("y"), json!("x"))])),
+            (
+                "diff({'new': {'a': 1}, 'id': null}, input)",
+                json!([at("id", json!(null), json!(7)), at("new", json!({"a": 1}), json!(null))]),
+            ),
+            ("diff([1], [1, 2])", json!([at("", json!([1]), json!([1, 2]))])),
+            ("diff({'id': '7'}, input).map(d, d.path)", json!(["id"])),
+            ("size(diff(9007199254740993, 9007199254740992))", json!(1)),
+            ("diff(null, null)", json!([])),
+        ],
+    );
+    assert_errors(&actual, &[("diff(b'a', input)", "not JSON (bytes)")]);
+}
+
+#[test]
+fn diff_takes_large_values_but_builds_no_unlimited_paths() {
+    let members = |value: i64| Value::Object((0..50_000).map(|number| (format!("k{number}"), json!(value))).collect());
+    assert_values(&json!({"one": members(1), "two": members(2)}), &[("size(diff(input.one, input.two))", json!(50_000))]);
+    let long = |value: i64| Value::Object([("k".repeat(500_000), json!(vec![value; 1_000]))].into_iter().collect());
+    let cases = ["diff(input.one, input.two)", "diff(input.?one, input.two)"].map(|source| (source, "more time or memory"));
+    assert_errors(&json!({"one": long(1), "two": long(2)}), &cases);
+}
+
+#[test]
 fn a_range_ends_before_its_end() {
     assert_values(
         &json!({"n": 3}),
@@ -269,6 +301,7 @@ fn no_function_gets_a_secret_or_an_encrypted_value() {
         &[
             ("input.card.substring(3)", "is encrypted"),
             ("json.encode(input)", "is encrypted"),
+            ("diff(input, {})", "is encrypted"),
             ("base64.encode(input.text)", "contains an encrypted value"),
             ("json.decode(input.escaped) == 'x'", "has an encrypted value"),
             ("url.encode(input.header)", "contains a reference to a secret"),

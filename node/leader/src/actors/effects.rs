@@ -7,7 +7,8 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::{
-    AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Run, RunUid, StepId, StepState, StepStatus, TimerKind, Timestamp, Token,
+    AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Payload, Run, RunUid, StepId, StepState, StepStatus, TimerKind, Timestamp,
+    Token,
 };
 use quorus_node_base::observe::{handles, names};
 use quorus_node_request::routing::RunKey;
@@ -18,16 +19,17 @@ use quorus_node_state::{
 use quorus_proto::v1;
 use ractor::ActorRef;
 
-use super::{secrets, task, timers::TimerMessage};
+use super::{drift, secrets, task, timers::TimerMessage};
 use crate::{
     dispatch::{CreditDraw, Dispatcher, LeaseEntry, LeaseName, PermitEnd},
     mailboxes::{Credit, SessionKey},
     traces::Traces,
 };
 
-/// The label of steps whose duration is measured for an indicator.
+/// The label of steps that are measured for an indicator.
 const SLI: &str = "sli";
 const PROVISIONING: &str = "provisioning";
+const DRIFT: &str = "drift";
 
 pub(super) struct Effects<'a> {
     pub shard: u32,
@@ -166,10 +168,10 @@ impl Effects<'_> {
                         self.dispatcher.cancel(&name, reason, self.cancel_grace);
                     }
                 }
-                EventKind::StepEnded { step, status, .. } => {
+                EventKind::StepEnded { step, status, output, .. } => {
                     self.dispatcher.closed(uid, step);
                     self.dispatcher.dequeued(uid, step);
-                    self.measure(step, *status);
+                    self.measure(step, *status, output.as_ref());
                 }
                 EventKind::RunEnded { status, reason, .. } => {
                     metrics::counter!(names::RUNS_ENDED, "status" => status.name()).increment(u64::from(!self.run.info().dry_run));
@@ -271,13 +273,17 @@ impl Effects<'_> {
         }
     }
 
-    fn measure(&self, step: &StepId, status: StepStatus) {
+    fn measure(&self, step: &StepId, status: StepStatus, output: Option<&Payload>) {
         if self.run.info().dry_run {
             return;
         }
         let planned = self.run.plan().planned(step);
         let kind = planned.map_or("unknown", |step| step.kind.name());
         handles::STEPS_ENDED.with([status.name(), kind]).increment(1);
+        if planned.is_some_and(|step| step.labels.get(SLI).is_some_and(|value| value == DRIFT)) {
+            let info = self.run.info();
+            drift::count(&self.objectives.workflow_label(&info.namespace, &info.workflow), status, output);
+        }
         let state = self.run.step(step);
         if let Some(state) = state.filter(|state| state.attempt > 0 && planned.is_some_and(|step| step.kind.task().is_some())) {
             handles::STEP_ATTEMPTS.record(f64::from(state.attempt));

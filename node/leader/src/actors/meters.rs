@@ -1,4 +1,4 @@
-//! Usage of budgets that runs share: computes what a usage report adds to which meter, and reports
+//! Usage of budgets that runs share: computes what a usage report or an attempt adds to which meter, and reports
 //! the shard's totals to group 0.
 //!
 //! The totals are part of the shard's state and are written together with the events that they come
@@ -7,9 +7,9 @@
 
 use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
-use quorus_engine::{Event, EventKind, Run, Usage};
+use quorus_engine::{ATTEMPTS_UNIT, Event, EventKind, Run, Usage};
 use quorus_node_state::{
-    limits::Meter,
+    limits::{Meter, MeterOwner},
     store::{ShardStore, StoreError},
     system::{FlowCommand, SystemCommand, SystemPort},
 };
@@ -39,8 +39,27 @@ pub(super) fn added_usage(dispatcher: &Dispatcher, run: &Run, event: &Event, bef
         let limits = task::limits(dispatcher, Some(plan), step, state, || Some(Cow::Borrowed(info)));
         meters.extend(limits.iter().filter_map(|limit| rules.get(&limit.limit)?.meter(limit, event.time)));
     }
+    // The cluster counts attempts itself, whatever workers report.
+    meters.retain(|meter| meter.unit != ATTEMPTS_UNIT || !matches!(meter.owner, MeterOwner::Limit(_)));
     let added = meters.into_iter().map(|meter| (amount(&meter.unit), meter));
     added.filter(|(amount, _)| *amount > 0.0).map(|(amount, meter)| (meter, amount)).collect()
+}
+
+/// Returns what the leases among `events` add to budgets of attempts. The events were just folded into `run`.
+pub(super) fn added_attempts(dispatcher: &Dispatcher, run: &Run, events: &[Event]) -> Vec<(Meter, f64)> {
+    let mut added = Vec::new();
+    for event in events {
+        if let EventKind::StepLeased { step, .. } = &event.kind
+            && dispatcher.counts_attempts()
+            && let Some(state) = run.step(step)
+        {
+            let rules = dispatcher.rules();
+            let limits = task::limits(dispatcher, Some(run.plan()), step, state, || Some(Cow::Borrowed(run.info())));
+            let meters = limits.iter().filter_map(|limit| rules.get(&limit.limit)?.meter(limit, event.time));
+            added.extend(meters.filter(|meter| meter.unit == ATTEMPTS_UNIT).map(|meter| (meter, 1.0)));
+        }
+    }
+    added
 }
 
 /// Tells the reporting task which meters have changed. Cheap to clone.

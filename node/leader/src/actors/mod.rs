@@ -12,6 +12,7 @@
 
 mod courier;
 mod dead_letter;
+mod drift;
 mod due;
 mod effects;
 mod export;

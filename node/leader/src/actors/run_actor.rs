@@ -317,6 +317,7 @@ impl RunState {
         }
         if let Some(batch) = turn.batches.last_mut() {
             batch.usage.extend(usage);
+            batch.usage.extend(meters::added_attempts(&self.with.context.dispatcher, run, &decision.events));
             batch.first_end = batch.first_end.take().or(first_end);
             batch.fails_change |= failed_change;
             batch.traced.extend(traced);

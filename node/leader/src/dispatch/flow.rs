@@ -77,6 +77,11 @@ impl Dispatcher {
         rules.concern_run(step, task, info)
     }
 
+    /// True if any limit has a budget of attempts.
+    pub fn counts_attempts(&self) -> bool {
+        self.inner.limited.load(Ordering::Acquire) && self.inner.tables.lock().rules.counts_attempts()
+    }
+
     /// The limits that a task counts against. Calls `info` only if limits may apply.
     pub fn limits_of<'i>(
         &self,

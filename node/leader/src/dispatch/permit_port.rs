@@ -69,6 +69,15 @@ struct Tenure {
     reserves: bool,
 }
 
+/// The state of the budgets of some limits, as group 0 has it.
+#[derive(Default)]
+struct Budgets {
+    /// The limits whose budget is used up.
+    spent: BTreeSet<LimitRef>,
+    /// What is left of the other budgets, if they count attempts.
+    attempts_left: BTreeMap<LimitRef, u32>,
+}
+
 /// The dependencies of a [`PermitPort`].
 pub struct PermitPortParts {
     /// Id of this node.
@@ -164,7 +173,7 @@ impl PermitPort {
                 // Only tasks in this report are refused: later ones may get permits. If this node's
                 // replica of group 0 is behind, a budget is missing in `spent`. The next report
                 // makes up for that.
-                let spent = self.spent(limits.iter()).unwrap_or_default();
+                let spent = self.budgets(limits.iter()).unwrap_or_default().spent;
                 inner.dispatcher.permits_refused(limits, group.wanted.saturating_sub(granted), &spent);
             }
         }
@@ -308,8 +317,11 @@ impl PermitPort {
         };
         let rules = self.inner.dispatcher.rules();
         let wanted = report.groups.iter().filter(|(_, group)| group.wanted > 0);
-        let spent = self.spent(wanted.flat_map(|(limits, _)| limits.iter()))?;
-        let grants = self.with_coordinator(|now, coordinator| coordinator.report(now, &rules, &spent, report))?;
+        let Budgets { spent, attempts_left } = self.budgets(wanted.flat_map(|(limits, _)| limits.iter()))?;
+        let grants = self.with_coordinator(|now, coordinator| {
+            coordinator.set_attempts_left(now, attempts_left);
+            coordinator.report(now, &rules, &spent, report)
+        })?;
         let (granted, full) = grants.into_iter().map(|grant| (grant.permits, grant.full)).unzip();
         Ok(ReportResponse { granted, full })
     }
@@ -342,18 +354,21 @@ impl PermitPort {
         Ok(used.into_iter().map(|(key, used)| (key, (used, until))).collect())
     }
 
-    /// Returns those of `limits` whose budget is used up.
-    fn spent<'l>(&self, limits: impl Iterator<Item = &'l LimitRef>) -> Result<BTreeSet<LimitRef>, Status> {
+    /// Reads the state of the budgets of `limits`.
+    fn budgets<'l>(&self, limits: impl Iterator<Item = &'l LimitRef>) -> Result<Budgets, Status> {
         let (rules, now) = (self.inner.dispatcher.rules(), self.inner.clock.now());
-        let mut spent = BTreeSet::new();
+        let mut budgets = Budgets::default();
         for limit in limits {
             let Some(spec) = rules.get(&limit.limit) else { continue };
             let Some((budget, meter)) = spec.budget.as_ref().zip(spec.meter(limit, now)) else { continue };
-            if self.inner.system.used(&meter).map_err(|error| errors::internal(&error))? >= budget.limit {
-                spent.insert(limit.clone());
+            let used = self.inner.system.used(&meter).map_err(|error| errors::internal(&error))?;
+            if used >= budget.limit {
+                budgets.spent.insert(limit.clone());
+            } else if spec.counts_attempts() {
+                budgets.attempts_left.insert(limit.clone(), (budget.limit - used).ceil() as u32);
             }
         }
-        Ok(spent)
+        Ok(budgets)
     }
 
     fn reset_here(&self, request: &ResetRequest) -> Result<ResetResponse, Status> {

@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_engine::{Millis, Timestamp};
 
-use super::{Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup, Reservations, rates::Rates};
+use super::{
+    Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup, Reservations, attempts::AttemptBudgets, rates::Rates,
+};
 
 /// Maximum number of permits that a group of tasks gets with one report.
 const GRANTED_AT_ONCE: u32 = 256;
@@ -98,6 +100,7 @@ pub struct LimitCoordinator {
     in_use: BTreeMap<LimitRef, u32>,
     rates: Rates,
     breakers: BTreeMap<LimitRef, Breaker>,
+    attempts: AttemptBudgets,
 }
 
 impl LimitCoordinator {
@@ -114,7 +117,14 @@ impl LimitCoordinator {
             in_use: BTreeMap::new(),
             rates: Rates::new(began, reserved),
             breakers: BTreeMap::new(),
+            attempts: AttemptBudgets::default(),
         }
+    }
+
+    /// Sets how many attempts are left of the budgets that count attempts. Call it before each report, with the limits
+    /// for which the report wants permits.
+    pub fn set_attempts_left(&mut self, now: Millis, left: BTreeMap<LimitRef, u32>) {
+        self.attempts.set_left(now, left);
     }
 
     /// Handles a report. Returns a grant for each of its groups, in the same order. The budgets of
@@ -151,7 +161,9 @@ impl LimitCoordinator {
                 continue;
             }
             let is_spent = limits.iter().any(|limit| spent.contains(limit)) && !limits.contains(&LimitRef::compensation_marker());
-            let grant = if is_spent { Grant { permits: 0, full: true } } else { self.grant(now, rules, limits, group.wanted) };
+            let most = group.wanted.min(self.attempts.room(limits));
+            let grant = if is_spent { Grant { permits: 0, full: true } } else { self.grant(now, rules, limits, most) };
+            self.attempts.granted(now, limits, grant.permits);
             granted[index] = grant;
             if let Some(group) = self.nodes.get_mut(&report.node).and_then(|node| node.groups.get_mut(limits)) {
                 group.held += grant.permits;

@@ -15,6 +15,7 @@
 //! The permits that a node's leaders hold, and the connection of nodes to the coordinator, are in
 //! `dispatch`.
 
+mod attempts;
 mod breaker;
 mod coordinator;
 mod meter;

@@ -16,6 +16,7 @@ use super::{LimitRef, LimitRefs, LimitSpec, LimitTarget};
 #[derive(Clone, Debug, Default)]
 pub struct LimitRules {
     limits: BTreeMap<String, (LimitSpec, KeyTemplate)>,
+    counts_attempts: bool,
     by_type: BTreeMap<String, Vec<String>>,
     by_host: BTreeMap<String, Vec<String>>,
     by_match: Vec<(String, Arc<Formula>)>,
@@ -26,6 +27,7 @@ impl LimitRules {
     pub fn new<'a>(limits: impl Iterator<Item = &'a LimitSpec>) -> Self {
         let mut rules = Self::default();
         for limit in limits {
+            rules.counts_attempts |= limit.counts_attempts();
             match &limit.target {
                 LimitTarget::Named => {}
                 LimitTarget::TaskType(task_type) => rules.by_type.entry(task_type.clone()).or_default().push(limit.name.clone()),
@@ -47,6 +49,11 @@ impl LimitRules {
     /// True if the cluster has no limits.
     pub fn is_empty(&self) -> bool {
         self.limits.is_empty()
+    }
+
+    /// True if any limit has a budget of attempts.
+    pub fn counts_attempts(&self) -> bool {
+        self.counts_attempts
     }
 
     /// The limit with this name.

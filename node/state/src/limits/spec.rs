@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Budget, BudgetPer, Millis, Timestamp};
+use quorus_engine::{ATTEMPTS_UNIT, Budget, BudgetPer, Millis, Timestamp};
 use quorus_proto::v1::{self, limit_spec::Target};
 
 use super::{LimitRef, Meter, MeterOwner};
@@ -193,6 +193,11 @@ impl LimitSpec {
     /// Decodes a stored limit.
     pub fn decode(bytes: Bytes) -> Result<Self, CodecError> {
         Self::from_proto(codec::decode("limit", bytes)?)
+    }
+
+    /// True if the limit has a budget of attempts.
+    pub fn counts_attempts(&self) -> bool {
+        self.budget.as_ref().is_some_and(|budget| budget.unit == ATTEMPTS_UNIT)
     }
 
     /// The meter of the limit's budget at this time. `None` if the limit has no budget.

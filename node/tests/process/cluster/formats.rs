@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use quorus_client::{Client, Error, Output};
+use quorus_client::{Client, Error, Options, Output};
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_raft::disk::{Batch, Disk, Durability, RocksDisk, RocksOptions, Table};
@@ -53,6 +53,22 @@ async fn apply_with_new_function(client: &Client, base: &str) -> [Option<Error>;
     ]
 }
 
+/// Applies a workflow with a reason, and a limit that counts attempts. Each node is asked, so that some have to forward.
+async fn apply_with_reason(cluster: &Cluster) -> Vec<Option<Error>> {
+    let mut errors = Vec::new();
+    for node in 1..=3 {
+        let options = Options { endpoints: vec![cluster.endpoint_of(node)], reason: Some(format!("commit {node}")), ..Options::default() };
+        let client = Client::new(options).unwrap();
+        let source = v1::Source { text: chain("explained", node as usize), name: "test.yaml".into() };
+        let definition = Some(v1::apply_workflow_request::Definition::Source(source));
+        errors.push(client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err());
+    }
+    let text = "api_version: quorus/v1\nkind: Limit\nmetadata: {name: fixes}\nspec: {budget: {unit: quorus.attempts, limit: 3, per: hour}}";
+    let limit = Some(quorus_spec::read_resource(text, "test.yaml", "Limit").unwrap());
+    errors.push(cluster.client().apply_limit(v1::ApplyLimitRequest { limit, ..Default::default() }).await.err());
+    errors
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -77,6 +93,9 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let base = format!("https://{}", unused.local_addr().unwrap());
     for error in apply_with_new_function(&client, &base).await.map(Option::unwrap) {
         assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the function `trim`"), "{error}");
+    }
+    for error in apply_with_reason(&cluster).await {
+        assert_eq!(error.unwrap().reason(), "FORMAT_NOT_ACTIVE");
     }
     let issuer = Some(v1::TokenIssuer { url: base.clone(), audience: "quorus".into(), trust_email: true, ..Default::default() });
     let metadata = Some(v1::Metadata { name: "corp".into(), ..Default::default() });
@@ -111,6 +130,12 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     assert!(client.set_unverified_approvals(allow()).await.unwrap().changed);
     let errors = apply_with_new_function(&client, &base).await;
     assert!(errors.iter().all(Option::is_none), "{errors:?}");
+    let errors = apply_with_reason(&cluster).await;
+    assert!(errors.iter().all(Option::is_none), "{errors:?}");
+    let request = v1::ListWorkflowVersionsRequest { name: "explained".into(), ..Default::default() };
+    let listed = || async { client.list_workflow_versions(request.clone()).await.ok().filter(|page| page.versions.len() == 3) };
+    let reasons: Vec<_> = eventually("all versions are listed", listed).await.versions.into_iter().map(|version| version.reason).collect();
+    assert_eq!(reasons, ["commit 3", "commit 2", "commit 1"]);
     // Every node reads the data from before and after the change of format, also from its log.
     for node in 1..=3 {
         cluster.kill(node);

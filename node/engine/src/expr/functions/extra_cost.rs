@@ -7,7 +7,7 @@ use cel::common::types::{CelInt, CelList};
 use cel::common::value::CowVal;
 
 use super::values::range_of;
-use super::{argument, text};
+use super::{argument, diff, text};
 use crate::expr::cost::{BYTES_PER_ROUND, PATTERN_ROUNDS, VALUE_BYTES};
 use crate::expr::meter::bytes_of;
 
@@ -30,6 +30,7 @@ pub(in crate::expr) fn of(function: &str) -> Option<fn(&[CowVal<'_, '_>]) -> f64
         // Each value is built twice: as JSON, and for CEL.
         "json.decode" => |args| text(args, 0).map_or(0, |text| text.matches([',', ':', '[']).count()) as f64 * 2.0 * VALUE_BYTES,
         "base64.encode" | "strings.quote" | "url.encode" => |args| 3.0 * bytes(args, 0),
+        "diff" => diff::cost,
         "matches" => |_| PATTERN_ROUNDS * BYTES_PER_ROUND,
         _ => return None,
     })

@@ -1,7 +1,7 @@
 //! The functions that expressions may call.
 //!
 //! `table` lists them. The compiler checks calls against that list (`calls`), and the manual is generated from it. The `cel` crate
-//! has most of them, and `values` and `dates` have the others. `extra_cost` has the cost of those that do more than read their
+//! has most of them, and `values`, `diff` and `dates` have the others. `extra_cost` has the cost of those that do more than read their
 //! arguments.
 //!
 //! CEL's standard functions are called *standard*, and all others *extensions*. Extensions came with format 4 of stored data, and an
@@ -9,6 +9,7 @@
 
 mod calls;
 mod dates;
+mod diff;
 pub(super) mod extra_cost;
 pub(crate) mod table;
 mod values;
@@ -29,6 +30,7 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     extensions::math(env)?;
     extensions::encoders(env)?;
     values::declare(env)?;
+    diff::declare(env)?;
     dates::declare(env)
 }
 

@@ -104,6 +104,7 @@ const LISTS: &[Function] = &[
     extension("list.distinct()", "without repetitions", "['b', 'a', 'b'].distinct()"),
     extension("list.flatten([levels])", "with the elements of inner lists in their place; one level by default", "[[1], [2, 3]].flatten()"),
     extension("list.sum()", "the sum of numbers; 0 for an empty list", "[1, 2.5].sum()"),
+    extension("diff(desired, actual)", "the [differences](git-and-drift.md#what-differs); keys that only `actual` has are ignored", "diff({'ttl': 60}, {'ttl': 5, 'id': 7})"),
 ];
 
 #[rustfmt::skip]
