@@ -21,6 +21,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     axe) [[ -d $npm/axe/node_modules/axe-core ]] || echo "scripts/axe.sh" ;;
     browser) has chromium chromedriver || echo "apt-get install chromium chromium-driver" ;;
     celspec) [[ -n ${QUORUS_CEL_SPEC:-} ]] || echo "set QUORUS_CEL_SPEC to a folder with string_ext.textproto and encoders_ext.textproto of cel-spec" ;;
+    git) has git || echo "apt-get install git" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
@@ -40,6 +41,7 @@ install() {
     has prometheus promtool || packages+=(prometheus)
     has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
     has chromium chromedriver || packages+=(chromium chromium-driver)
+    has git || packages+=(git)
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
     has node npm || packages+=(nodejs npm)

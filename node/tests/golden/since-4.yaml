@@ -25,7 +25,7 @@ spec:
 api_version: quorus/v1
 kind: Limit
 metadata: {name: hourly}
-spec: {rate: {count: 3, per: 1h, burst: 3}}
+spec: {rate: {count: 3, per: 1h, burst: 3}, budget: {unit: quorus.attempts, limit: 100, per: month}}
 ---
 # Its child fails, and is repaired. Then it is retried, and waits for that child.
 api_version: quorus/v1

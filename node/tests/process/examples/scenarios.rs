@@ -352,7 +352,9 @@ fn bad_cases() -> Vec<Case> {
 fn workflows(dir: &Path) -> Vec<String> {
     let mut names = Vec::new();
     // `observability` has dashboards and alerts, which `observability.rs` tests.
-    let is_scenario = |path: &PathBuf| path.is_dir() && !path.ends_with("observability");
+    // `git_sync.rs` and `drift.rs` test the other two.
+    let is_scenario =
+        |path: &PathBuf| path.is_dir() && !["observability", "git-sync", "drift-reconciler"].iter().any(|name| path.ends_with(name));
     for entry in fs::read_dir(examples()).unwrap().map(|entry| entry.unwrap().path()).filter(is_scenario) {
         let name = entry.file_name().unwrap().to_str().unwrap().to_owned();
         fs::create_dir(dir.join(&name)).unwrap();

@@ -1,7 +1,7 @@
 //! Tests of how tasks reach workers.
 
 mod budgets;
-mod flow;
+pub mod flow;
 pub mod foreign_worker;
 mod pools;
 mod slots;
