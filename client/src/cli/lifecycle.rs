@@ -76,7 +76,7 @@ pub(crate) enum Command {
         #[arg(long)]
         incident: bool,
     },
-    /// Say what each waiting step of a run waits for, and since when
+    /// Say what a run waits for or why it failed, and compare it with earlier runs
     Why {
         /// Id of the run
         #[arg(value_name = "RUN")]
@@ -248,7 +248,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             changed(globals, &client.annotate_run(request).await?)
         }
         Command::Why { id: run_id } => {
-            let answer = client.explain_run(v1::ExplainRunRequest { run_id, ..Default::default() }).await?;
+            let answer = client.explain_run(v1::ExplainRunRequest { run_id, compare: true, ..Default::default() }).await?;
             term::print_as(globals, || render::value(&answer), || view::why(&answer))
         }
         Command::Many(command) => many::run(command, globals).await,

@@ -38,6 +38,7 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
         text.push_str(&format!("  signals that no step has taken: {}\n", unread(&run)));
     }
     text.extend(answer.last_lines.iter().map(last_lines));
+    text.push_str(&super::comparison_view::comparison(&run, answer));
     if answer.waiting.is_empty() {
         return text;
     }

@@ -23,6 +23,7 @@ mod bulk;
 mod calendars;
 mod client;
 mod cluster;
+mod comparison_view;
 mod completions;
 mod concurrency;
 mod context;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use quorus_engine::{Plan, Timestamp};
+use quorus_engine::{Millis, Plan, Timestamp};
 use quorus_node_access::Access;
 use quorus_node_base::{
     clock::{Clock, bound::ClockBound},
@@ -61,6 +61,8 @@ pub struct ServiceContext {
     pub led: LedShards,
     /// Cache of compiled plans.
     pub plans: PlanCache,
+    /// Cache of the usual durations of runs and steps.
+    pub baselines: crate::Baselines,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
     /// Whether the wall clock agrees with the clocks of the other nodes.
@@ -228,11 +230,13 @@ impl ServiceContext {
         Route { admission: None, ..self.route(group) }
     }
 
-    /// The time by which a run that starts now should be done: that of the workflow's `expect`, or `asked` if it is
-    /// earlier. Always `None` while the active format can't store it.
-    pub fn expected_by(&self, plan: &Plan, now: Timestamp, asked: Option<Timestamp>) -> Option<Timestamp> {
+    /// The time by which a run that starts now should be done: the earliest of the times in the workflow's `expect`,
+    /// of `asked`, and of the end of `allowed`, which comes from `times_usual`. Always `None` while the active format can't
+    /// store it.
+    pub fn expected_by(&self, plan: &Plan, now: Timestamp, asked: Option<Timestamp>, allowed: Option<Millis>) -> Option<Timestamp> {
         let expected = plan.expect.as_ref().and_then(|expect| expect.due(now));
-        expected.into_iter().chain(asked).min().filter(|_| self.system.format() >= Format::V3)
+        let learned = allowed.map(|allowed| now.plus(allowed));
+        expected.into_iter().chain(asked).chain(learned).min().filter(|_| self.system.format() >= Format::V3)
     }
 
     /// The stored state of a shard's replica on this node.

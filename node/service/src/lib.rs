@@ -6,6 +6,7 @@
 //! - [`start`]: starts a run. Begin here.
 //! - [`change`]: signals, cancels, repairs and removes a run.
 //! - [`read`]: reads and lists runs.
+//! - [`compare`]: compares a run with earlier runs.
 //! - [`system`]: changes group 0.
 //! - [`internal`]: the requests of other runs and of `emit` steps.
 //! - [`route`]: the way of all of these to a leader.
@@ -18,6 +19,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod change;
+mod compare;
 mod context;
 pub mod internal;
 mod read;
@@ -33,6 +35,7 @@ pub use change::{
     purge::purge_run,
     redrive::redrive,
 };
+pub use compare::{Baselines, compare_run};
 pub use context::ServiceContext;
 pub use internal::builtin_worker::start_builtin_worker;
 pub use read::{

@@ -29,7 +29,7 @@ use quorus_node_leader::{
     traces::Traces,
 };
 use quorus_node_request::admission::Admission;
-use quorus_node_service::{OpenRuns, ServiceContext};
+use quorus_node_service::{Baselines, OpenRuns, ServiceContext};
 use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
 use quorus_node_workers::gateway::Gateway;
 use quorus_raft::{Host, Options};
@@ -222,6 +222,7 @@ fn service_context(
             .catching_up(port.clone()),
         secrets: Secrets::with_folder(config.secrets_dir.clone()),
         plans: PlanCache::default(),
+        baselines: Baselines::default(),
         changes: Changes::default(),
         backups: backup::Progress::default(),
         storages: platform.storages.clone(),

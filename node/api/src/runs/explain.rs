@@ -3,13 +3,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::FutureExt as _;
 use quorus_engine::{
     BuiltIn, Plan, PlannedKind, PlannedStep, Role, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, Timestamp, UNBOUNDED_KEY,
     failed_step,
 };
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
 use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
-use quorus_node_service::{ServiceContext, captions, system::vouching};
+use quorus_node_service::{ServiceContext, captions, compare_run, system::vouching};
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
     store::LoadedRun,
@@ -29,7 +30,7 @@ const REASONS_MAX: usize = 1_000;
 const CAUSES_MAX: usize = 10;
 
 /// Explains what a run waits for. This node leads the run's shard.
-pub(crate) fn explain(
+pub(crate) async fn explain(
     context: &ServiceContext,
     shard: GroupId,
     message: &v1::ExplainRunRequest,
@@ -40,6 +41,9 @@ pub(crate) fn explain(
     let uid = store.current_uid(&message.namespace, &message.run_id).map_err(|error| errors::internal(&error))?.ok_or_else(unknown)?;
     let run = store.load_run(uid).map_err(|error| errors::internal(&error))?.ok_or_else(unknown)?;
     let plan = context.plans.get(&store, run.digest()).map_err(|error| errors::internal(&error))?;
+    // Boxed, because the compiler limits how deep futures are nested.
+    let compared = if message.compare { compare_run(context, shard, &plan, &run).boxed().await } else { v1::ExplainRunResponse::default() };
+    let size_limit = size_limit.beside(&compared);
     let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
     let is_active = !run.head.status.is_final();
     let (mut waiting, beyond) = match is_active {
@@ -81,14 +85,7 @@ pub(crate) fn explain(
     size_limit.share(4).cut(&mut last_lines);
     let room = last_lines.iter().fold(size_limit.beside(&summary), |room, lines| room.beside(lines));
     let waiting_left_out = room.cut(&mut waiting).saturating_add(u32::try_from(beyond).unwrap_or(u32::MAX));
-    Ok(v1::ExplainRunResponse {
-        run: Some(summary),
-        run_reasons,
-        waiting,
-        waiting_left_out,
-        last_lines,
-        ..v1::ExplainRunResponse::default()
-    })
+    Ok(v1::ExplainRunResponse { run: Some(summary), run_reasons, waiting, waiting_left_out, last_lines, ..compared })
 }
 
 /// Why a run has failed or was stopped, also while it is still compensating. Empty for all other runs. `name` gives a

@@ -169,7 +169,7 @@ impl LifecycleService for Api {
                 self.context.led.get(shard)?;
             }
             Some(match read_barrier(group.as_ref()?, &request_context).await {
-                Ok(()) => explain::explain(&self.context, shard, &message, size_limit),
+                Ok(()) => explain::explain(&self.context, shard, &message, size_limit).await,
                 Err(status) => Err(status),
             })
         };

@@ -306,6 +306,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         }
         Err(status) => return Err(status),
     };
+    let allowed = crate::compare::allowed_duration(context, (&child.namespace, &child.workflow), &plan).await;
     let now = context.clock.now();
     let parent = child.parent.clone().unwrap_or_default();
     let parent_uid = uid_of_text(&parent.run_uid)?;
@@ -332,7 +333,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         ancestry,
         dry_run: child.dry_run,
         pinned: pinned(context, &plan)?,
-        expected_by: context.expected_by(&plan, now, None),
+        expected_by: context.expected_by(&plan, now, None, allowed),
     };
     let (on_conflict, on_reuse) = (OnConflict::Reject, OnReuse::Allow);
     Ok(Ok(StartAsk { info, definition: version.workflow, on_conflict, on_reuse, ended: Vec::new(), started: None }))

@@ -98,6 +98,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     await_revision(context, start.min_revision).await?;
     let named = (start.namespace.as_str(), start.workflow.as_str());
     let (version, plan, input) = version_taking(context, named, start.workflow_version, start.input.as_ref()).await?;
+    let allowed = crate::compare::allowed_duration(context, named, &plan).await;
     let permit = context.admission.start()?;
     if context.access.is_secure() {
         context.admission.count_start(&start.namespace, context.clock.now())?;
@@ -127,7 +128,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         ancestry: None,
         dry_run: start.dry_run,
         pinned: pinned(context, &plan)?,
-        expected_by: context.expected_by(&plan, now, start.expected_by),
+        expected_by: context.expected_by(&plan, now, start.expected_by, allowed),
     };
     let policies = start.on_conflict.zip(start.on_reuse);
     let (on_conflict, on_reuse) = policies.ok_or_else(|| errors::invalid(vec![("on_conflict".into(), "is not known".into())]))?;
