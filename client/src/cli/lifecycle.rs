@@ -81,6 +81,9 @@ pub(crate) enum Command {
         /// Id of the run
         #[arg(value_name = "RUN")]
         id: String,
+        /// Leave out data of the run: names of items, last lines, measurements and answers of services
+        #[arg(long)]
+        no_data: bool,
     },
     #[command(flatten)]
     Many(many::Command),
@@ -247,8 +250,9 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let request = v1::AnnotateRunRequest { run_id, text, incident, ..Default::default() };
             changed(globals, &client.annotate_run(request).await?)
         }
-        Command::Why { id: run_id } => {
-            let answer = client.explain_run(v1::ExplainRunRequest { run_id, compare: true, ..Default::default() }).await?;
+        Command::Why { id: run_id, no_data } => {
+            let answer =
+                client.explain_run(v1::ExplainRunRequest { run_id, compare: true, without_data: no_data, ..Default::default() }).await?;
             term::print_as(globals, || render::value(&answer), || view::why(&answer))
         }
         Command::Many(command) => many::run(command, globals).await,

@@ -46,7 +46,7 @@ pub(crate) async fn follow(
     show: Show,
 ) -> Result<Run, Failure> {
     let request = WatchRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), from_sequence: from, ..Default::default() };
-    let explain = ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), compare: false };
+    let explain = ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), ..Default::default() };
     let mut watch = client.watch_run(request).patience(PATIENCE);
     let place = namespace_option(if namespace.is_empty() { &client.options().namespace } else { namespace });
     let bounded = async {

@@ -9,7 +9,10 @@ use quorus_engine::{
     failed_step,
 };
 use quorus_node_leader::dispatch::{Absence, Dispatcher, QueueWorkers, SubQueue};
-use quorus_node_request::wire::{SizeLimit, errors, history_event::attention_cause, to_proto};
+use quorus_node_request::{
+    caller::Serving,
+    wire::{SizeLimit, errors, history_event::attention_cause, to_proto},
+};
 use quorus_node_service::{ServiceContext, captions, compare_run, system::vouching};
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
@@ -31,6 +34,20 @@ const CAUSES_MAX: usize = 10;
 
 /// Explains what a run waits for. This node leads the run's shard.
 pub(crate) async fn explain(
+    context: &ServiceContext,
+    shard: GroupId,
+    message: &v1::ExplainRunRequest,
+    size_limit: SizeLimit,
+) -> Result<v1::ExplainRunResponse, Status> {
+    if message.without_data {
+        // The permission to read was checked before. This caller has no roles, so it sees no values of approvals either.
+        let without_data = Arc::new(Serving { hides_data: true, ..Serving::default() });
+        return without_data.call(|| explanation(context, shard, message, size_limit));
+    }
+    explanation(context, shard, message, size_limit)
+}
+
+fn explanation(
     context: &ServiceContext,
     shard: GroupId,
     message: &v1::ExplainRunRequest,

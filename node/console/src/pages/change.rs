@@ -166,7 +166,8 @@ pub(crate) fn unknown() -> Refusal {
 
 /// Fails if a newer run has the same id. The API would change that one, and not the run on the visitor's page.
 pub(crate) async fn still_newest(visitor: &Visitor, params: &Params, uid: &str) -> Result<(), Refusal> {
-    let explain = v1::ExplainRunRequest { namespace: params.namespace().to_owned(), run_id: params.get("id").to_owned(), compare: false };
+    let explain =
+        v1::ExplainRunRequest { namespace: params.namespace().to_owned(), run_id: params.get("id").to_owned(), ..Default::default() };
     let newest = visitor.api.lifecycle().explain_run(explain).await?.into_inner().run.unwrap_or_default();
     if newest.run_uid == uid {
         return Ok(());

@@ -54,7 +54,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     if version::is_current(&visitor, &params).await {
         return Ok(visitor.unchanged());
     }
-    let request = v1::ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), compare: false };
+    let request = v1::ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), ..Default::default() };
     let mut explained = visitor.api.lifecycle().explain_run(request).await?.into_inner();
     let is_newest = uid.is_empty() || explained.run.as_ref().is_some_and(|run| run.run_uid == uid);
     if !is_newest {
