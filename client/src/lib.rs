@@ -64,5 +64,6 @@ pub use quorus_proto::v1;
 pub use quorus_secrets::Secrets;
 pub use tls::Tls;
 pub use worker::{
-    CancelReason, Cancellation, CheckpointError, LeaseLost, Output, TaskContext, TaskError, Worker, WorkerBuilder, WorkerError,
+    CancelReason, Cancellation, CheckpointError, LeaseLost, Output, Price, PriceError, TaskContext, TaskError, Worker, WorkerBuilder,
+    WorkerError,
 };

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Subcommand;
 use quorus_client::{
-    Error, Ledger, Secrets, Worker, WorkerBuilder, WorkerError,
+    Error, Ledger, Price, Secrets, Worker, WorkerBuilder, WorkerError,
     executors::{self, Exec, exec::CAPTURE_BYTES_DEFAULT},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -65,6 +65,10 @@ pub(crate) struct Common {
     /// Label of the worker, as key=value; may be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
     label: Vec<(String, String)>,
+    /// What this worker costs, as in usd=1.10/h. Each attempt adds the part for its time and its share of --concurrency to its
+    /// usage; may be repeated for other units
+    #[arg(long, value_name = "UNIT=AMOUNT/TIME")]
+    price: Vec<Price>,
     /// How long running tasks may take to end when the worker is stopped
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = duration)]
     shutdown_grace: Duration,
@@ -169,6 +173,7 @@ fn builder(common: Common, globals: &Globals, default_queue: &str) -> Result<Wor
     for (key, value) in common.label {
         builder = builder.label(key, value);
     }
+    builder = common.price.into_iter().fold(builder, WorkerBuilder::price);
     builder = builder.secrets(Secrets::with_folder(common.secrets_dir));
     if let Some(encryption) = &globals.encryption {
         builder = builder.encryption(encryption.clone());

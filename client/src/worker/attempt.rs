@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use super::{
     CancelReason, Output, TaskContext, TaskError,
     context::Report,
+    price::{Price, charged},
     registry::{Function, Registry},
 };
 use crate::{Encryption, EncryptionError, Ledger, LedgerEntry, LedgerEvent, PAYLOAD_BYTES_MAX, content_digest};
@@ -42,6 +43,8 @@ pub(super) struct Shared {
     /// A permit for each slot of the worker. Nodes may briefly send more tasks than the worker's capacity
     /// when it changes its session. These tasks wait here.
     pub(super) permits: Arc<Semaphore>,
+    /// What the whole worker costs.
+    pub(super) prices: Vec<Price>,
     /// The number of all permits.
     pub(super) slots: u32,
 }
@@ -61,10 +64,11 @@ async fn attempt(shared: &Shared, mut context: TaskContext) -> Ending {
         let message = format!("this worker executes {:?}, not `{}`", shared.registry.task_types(), context.task.r#type);
         return failed(TaskError::failed("UnknownTaskType", message).nothing_done());
     };
+    let slots = context.task.slots.clamp(1, shared.slots);
     let _permit = tokio::select! {
         biased;
         _ = context.cancelled() => return cancelled_before_start(&context),
-        permit = shared.permits.acquire_many(context.task.slots.clamp(1, shared.slots)) => permit,
+        permit = shared.permits.acquire_many(slots) => permit,
     };
     // A copy of the task without the values of secrets, for the ledger. The ledger has digests of
     // the input, and the digest of a short secret could reveal it.
@@ -82,7 +86,9 @@ async fn attempt(shared: &Shared, mut context: TaskContext) -> Ending {
     }
     let started = tokio::time::Instant::now();
     info!(run = task.run_id, step = task.step, attempt = task.attempt, r#type = task.r#type, "attempt begins");
-    let ending = encrypted(shared, masked(&context.secrets, run(function, &context).await));
+    let add_usage = |unit: &str, amount: f64| context.add_usage(unit, amount);
+    let ending = charged(&shared.prices, f64::from(slots) / f64::from(shared.slots), add_usage, run(function, &context)).await;
+    let ending = encrypted(shared, masked(&context.secrets, ending));
     let lost = context.cancellation().is_some_and(|cancellation| cancellation.reason == CancelReason::LeaseLost);
     let outcome = if lost { "lost" } else { name(&ending) };
     info!(run = task.run_id, step = task.step, attempt = task.attempt, outcome, ms = started.elapsed().as_millis() as u64, "attempt ended");

@@ -1,13 +1,18 @@
 //! Builds a [`Worker`] and checks its configuration.
 
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
 
 use data_encoding::BASE64URL_NOPAD;
 use quorus_secrets::Secrets;
 use tokio::sync::Semaphore;
 
 use super::{
-    Output, TaskContext, TaskError,
+    Output, Price, TaskContext, TaskError,
     attempt::Shared,
     driver::{Driver, Identity},
     link::Link,
@@ -55,6 +60,7 @@ pub struct WorkerBuilder {
     queues: Vec<String>,
     concurrency: usize,
     labels: BTreeMap<String, String>,
+    prices: Vec<Price>,
     registry: Registry,
     ledger: Option<Ledger>,
     secrets: Secrets,
@@ -75,6 +81,7 @@ impl Worker {
             queues: Vec::new(),
             concurrency: 1,
             labels: BTreeMap::new(),
+            prices: Vec::new(),
             registry: Registry::default(),
             ledger: None,
             secrets: Secrets::from_environment(),
@@ -147,6 +154,13 @@ impl WorkerBuilder {
         self
     }
 
+    /// Adds a price of the whole worker, at most one for each unit. Each slot of [`Self::concurrency`] costs an equal part.
+    /// The time for which an attempt has its slots is added to its usage, as by [`TaskContext::add_usage`]. Default: none.
+    pub fn price(mut self, price: Price) -> Self {
+        self.prices.push(price);
+        self
+    }
+
     /// Registers a function for a type of tasks. If it panics, the attempt fails.
     pub fn register<F, Fut, O>(mut self, task_type: impl Into<String>, function: F) -> Self
     where
@@ -210,6 +224,10 @@ impl WorkerBuilder {
         if let Some(why) = self.secrets.mistake() {
             return Err(WorkerError::Invalid(why.to_owned()));
         }
+        let mut units = BTreeSet::new();
+        if let Some(unit) = self.prices.iter().map(Price::unit).find(|unit| !units.insert(*unit)) {
+            return Err(WorkerError::Invalid(format!("there are two prices in `{unit}`, expected one for each unit")));
+        }
         if self.registry.task_types().is_empty() {
             return Err(WorkerError::Invalid("no function is registered".to_owned()));
         }
@@ -231,6 +249,7 @@ impl WorkerBuilder {
             secrets: self.secrets,
             encryption: self.encryption,
             worker: format!("{name}/{incarnation}"),
+            prices: self.prices,
             permits: Arc::new(Semaphore::new(self.concurrency)),
             slots: concurrency,
         };

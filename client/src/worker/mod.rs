@@ -9,7 +9,7 @@
 //! - The crate `quorus_lease` has the rules of leases, without IO or a clock. The files here do
 //!   what it decides.
 //! - `attempt.rs` executes one attempt: ledger, function, outcome. `registry.rs` has the functions
-//!   by task type.
+//!   by task type. `price.rs` adds the price of an attempt's time to its usage.
 //! - `driver.rs` is the main loop. It passes messages, results of attempts and the time to
 //!   [`quorus_lease::Leases`], and carries out its actions.
 //! - `link.rs` keeps one stream to one node. When the stream breaks, it connects to the next node.
@@ -25,7 +25,9 @@ mod builder;
 mod context;
 mod driver;
 mod link;
+mod price;
 mod registry;
 
 pub use builder::{Worker, WorkerBuilder, WorkerError};
 pub use context::{CancelReason, Cancellation, CheckpointError, LeaseLost, Output, TaskContext, TaskError};
+pub use price::{Price, PriceError};
