@@ -63,6 +63,7 @@ mod queues;
 mod read;
 mod render;
 mod repeat;
+mod report;
 mod resource;
 mod restore;
 mod runs;
@@ -142,6 +143,9 @@ enum Command {
     /// List, show, watch and stop runs
     #[command(subcommand)]
     Runs(runs::Command),
+    /// Add up the runs and costs of a period, beside those of the period before
+    #[command(after_help = report::EXAMPLES)]
+    Report(report::Args),
     /// Start runs by the clock
     #[command(subcommand, visible_alias = "schedule")]
     Schedules(schedules::Command),
@@ -239,6 +243,9 @@ impl Command {
         if let Self::Bench(options) = self {
             return options.cluster.is_none();
         }
+        if let Self::Report(args) = self {
+            return args.asks_a_cluster();
+        }
         if let Self::Slo(command) = self {
             return command.asks_a_cluster();
         }
@@ -325,6 +332,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Workflows(command) => workflows::run(command, globals).await,
         Command::Start(args) => start::run(args, globals).await,
         Command::Runs(command) => runs::run(command, globals).await,
+        Command::Report(args) => report::run(args, globals).await,
         Command::Schedules(command) => schedules::run(command, globals).await,
         Command::Calendars(command) => calendars::run(command, globals).await,
         Command::Triggers(command) => triggers::run(command, globals).await,
