@@ -27,6 +27,11 @@ kind: Limit
 metadata: {name: hourly}
 spec: {rate: {count: 3, per: 1h, burst: 3}, budget: {unit: quorus.attempts, limit: 100, per: month}}
 ---
+api_version: quorus/v1
+kind: Limit
+metadata: {name: teams}
+spec: {match: "has(run.labels.team)", key: "${run.labels.team}", budget: {unit: usd, limit: 500, per: month}}
+---
 # Its child fails, and is repaired. Then it is retried, and waits for that child.
 api_version: quorus/v1
 kind: Workflow

@@ -102,6 +102,11 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let access = Some(v1::Access { metadata, spec: Some(v1::AccessSpec { issuer, grants: Vec::new() }), ..Default::default() });
     let error = client.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.unwrap_err();
     assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `trust_email`"), "{error}");
+    let spec = v1::LimitSpec { target: Some(v1::limit_spec::Target::Match("true".into())), concurrency: 1, ..Default::default() };
+    let metadata = Some(v1::Metadata { name: "teams".into(), ..Default::default() });
+    let limit = Some(v1::Limit { metadata, spec: Some(spec), ..Default::default() });
+    let error = client.apply_limit(v1::ApplyLimitRequest { limit, principal: None }).await.unwrap_err();
+    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `match`"), "{error}");
 
     // Node 3 restarts with the new program but does not answer. Finalizing the format must not
     // count that as consent.

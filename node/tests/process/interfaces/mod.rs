@@ -2,6 +2,7 @@
 
 mod command_line;
 mod command_output;
+mod costs;
 mod dev;
 mod foreign_client;
 mod refusals;

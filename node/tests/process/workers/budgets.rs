@@ -90,3 +90,62 @@ async fn the_budget_of_a_limit_is_for_all_runs_on_all_nodes() {
     }
     eventually("all of it is counted", || async { status().await.filter(|status| status.used == 32.0) }).await;
 }
+
+const TRAIN: &str = "
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: train}
+spec:
+  steps:
+    - {id: fit, task: {type: work}, compensate: {task: {type: work}}}
+    - {id: go, needs: [fit], signal: {name: go}}
+    - {id: tune, needs: [go], task: {type: work}}
+  finally:
+    - {id: release, task: {type: work}}
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tasks_of_a_team_wait_for_its_budget_while_its_compensations_and_other_teams_go_on() {
+    let cluster = Cluster::start_with(1, &[]).await;
+    let client = cluster.client();
+    let limit = "
+api_version: quorus/v1
+kind: Limit
+metadata: {name: teams}
+spec: {match: \"run.labels.team != 'free'\", key: '${run.labels.team}', budget: {unit: usd, limit: 4, per: month}}
+";
+    let limit = Some(quorus_spec::read_resource::<v1::Limit>(limit, "teams.yaml", "Limit").unwrap());
+    client.apply_limit(v1::ApplyLimitRequest { limit, ..Default::default() }).await.unwrap();
+    apply(&client, &chain("short", 1)).await;
+    let min_revision = apply(&client, TRAIN).await;
+    let record = Record::default();
+    let _worker = costly(&cluster, &record);
+    let start_for = |team: &str, workflow: &str, run_id: &str| {
+        let labels = [("team".to_owned(), team.to_owned())].into();
+        client.start_run(v1::StartRunRequest {
+            workflow: workflow.into(),
+            run_id: run_id.into(),
+            labels,
+            min_revision,
+            ..Default::default()
+        })
+    };
+    let uses = || async { Some(client.list_limits(v1::ListLimitsRequest { name: "teams".into() }).await.ok()?.limits.pop()?.uses) };
+    let of_a = || async { uses().await?.into_iter().find(|used| used.key == "a") };
+
+    start_for("a", "train", "a").await.unwrap();
+    eventually("the budget of team a is used up", || async { of_a().await.filter(|used| used.used == 4.0) }).await;
+    client.signal_run(v1::SignalRunRequest { run_id: "a".into(), name: "go".into(), ..Default::default() }).await.unwrap();
+    eventually("its next task waits", || async { of_a().await.filter(|used| used.waiting == 1) }).await;
+
+    for (team, run_id) in [("b", "b"), ("free", "free-1"), ("free", "free-2")] {
+        start_for(team, "short", run_id).await.unwrap();
+        assert_eq!(end(&client, run_id).await.status(), RunStatus::Succeeded);
+    }
+    client.cancel_run(v1::CancelRunRequest { run_id: "a".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(end(&client, "a").await.status(), RunStatus::Cancelled);
+    let executed: Vec<_> = record.attempts().into_iter().filter(|attempt| attempt.run_id == "a").map(|attempt| attempt.step).collect();
+    assert_eq!(executed, ["fit", "fit:compensate", "release"]);
+    eventually("the compensation and the final step count, too", || async { of_a().await.filter(|used| used.used == 12.0) }).await;
+    assert!(uses().await.unwrap().iter().all(|used| used.key != "free"));
+}
