@@ -49,6 +49,7 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         era: 0,
         format: quorus_engine::FORMAT_NEWEST,
         last_lines: &|_, _| None,
+        policies: &quorus_engine::NoPolicies,
         credits: &mut room,
     };
     decide(run, command, &mut context).ok()

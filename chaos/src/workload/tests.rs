@@ -110,6 +110,7 @@ impl<'w> World<'w> {
             era: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
+            policies: &quorus_engine::NoPolicies,
             credits: &mut credits,
         };
         let Ok(decision) = decide(&self.run, command, &mut context) else { return };

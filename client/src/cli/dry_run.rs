@@ -163,8 +163,8 @@ pub(crate) async fn start(
     if !dry_run {
         return client.start_run(request).await;
     }
-    let v1::StartDryRunResponse { run, existing } = client.start_dry_run(request).await?;
-    Ok(v1::StartRunResponse { run, existing })
+    let v1::StartDryRunResponse { run, existing, warnings } = client.start_dry_run(request).await?;
+    Ok(v1::StartRunResponse { run, existing, warnings })
 }
 
 /// Prints the end of a dry run. Returns an error unless it succeeded.

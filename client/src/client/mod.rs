@@ -29,6 +29,7 @@ mod logs;
 mod methods;
 mod notifiers;
 mod options;
+mod policies;
 mod restore;
 mod schedules;
 mod secrets;

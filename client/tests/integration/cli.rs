@@ -393,7 +393,7 @@ fn cluster(status: RunStatus) -> FakeNode {
             let mut run = run(RunStatus::Running);
             run.labels = request.labels;
             run.input = request.input;
-            Ok(v1::StartRunResponse { run: Some(run), existing: false })
+            Ok(v1::StartRunResponse { run: Some(run), existing: false, warnings: Vec::new() })
         })
         .on_watch(move |_, _| {
             let leased =

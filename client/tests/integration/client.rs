@@ -25,7 +25,7 @@ fn run(status: v1::RunStatus) -> v1::Run {
 }
 
 fn started(_: v1::StartRunRequest) -> Result<v1::StartRunResponse, Status> {
-    Ok(v1::StartRunResponse { run: Some(run(v1::RunStatus::Running)), existing: false })
+    Ok(v1::StartRunResponse { run: Some(run(v1::RunStatus::Running)), existing: false, warnings: Vec::new() })
 }
 
 fn found(run: v1::Run) -> v1::GetRunResponse {

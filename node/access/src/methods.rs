@@ -153,6 +153,16 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
         ],
     ),
     (
+        "quorus.v1.PolicyService",
+        &[
+            ("ApplyPolicy", needs(ClusterAdmin, All)),
+            ("DeletePolicy", needs(ClusterAdmin, All)),
+            // Authors and starters have to know the rules that judge them.
+            ("ListPolicies", needs(Read, Any)),
+            ("OverridePolicy", needs(ClusterOperate, All)),
+        ],
+    ),
+    (
         "quorus.v1.QueueService",
         &[("ListQueues", needs(ClusterRead, All)), ("PauseQueue", needs(ClusterOperate, All)), ("ResumeQueue", needs(ClusterOperate, All))],
     ),

@@ -414,6 +414,9 @@ pub enum Rejection {
     /// The step has no such child run, or that child run has ended.
     #[error("step {0} does not wait for that child")]
     UnknownChild(StepId),
+    /// Policies deny the start of the run.
+    #[error("the start is {0}")]
+    PolicyDenied(Box<crate::Denial>),
     /// The run did not ask for this answer, such as a slot that it never requested.
     #[error("the run does not wait for that answer")]
     UnexpectedAnswer,
@@ -450,6 +453,8 @@ pub struct Context<'a> {
     pub format: u32,
     /// What the command of this attempt of a step wrote last. If the attempt times out, that becomes the details of its failure.
     pub last_lines: &'a dyn Fn(&StepId, u32) -> Option<crate::Payload>,
+    /// Judges the start of the run and its tasks.
+    pub policies: &'a dyn crate::Judge,
     /// The workers that have room, so that one decision can both schedule and lease a ready step.
     pub credits: &'a mut dyn Credits,
 }

@@ -4,11 +4,9 @@
 //! and no definition. If the meaning of an event changes, it becomes a new event kind; its fold
 //! never changes.
 
-use std::collections::BTreeMap;
-
 use crate::{
-    Approval, AttentionCause, Failure, Millis, OnConflict, Outcome, Payload, Phase, Principal, RunStatus, RunUid, SignalKey, SkipCause,
-    StepId, StepStatus, Timestamp, Token, Usage,
+    Approval, AttentionCause, Failure, Millis, OnConflict, Outcome, Payload, Phase, Principal, RunInfo, RunStatus, RunUid, SignalKey,
+    SkipCause, StepId, StepStatus, Timestamp, Token, Usage,
 };
 
 /// A recorded event, with the time of its decision.
@@ -423,6 +421,13 @@ pub enum EventKind {
     },
     /// The run is not done although it was expected to be. It goes on.
     RunLate,
+    /// The start of the run or a step violated a policy. If a step is denied, its end follows. Since format 4.
+    PolicyViolated {
+        /// The step; `None` for the start of the run. The event does not change the step.
+        step: Option<StepId>,
+        /// The policy, and what followed.
+        violation: Box<crate::PolicyViolation>,
+    },
 }
 
 /// The kinds of repair.
@@ -439,79 +444,6 @@ pub enum Repair {
     Compensate,
     /// Continue with another version of the workflow.
     Migrate,
-}
-
-/// The part of a run that never changes after its start.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct RunInfo {
-    /// Namespace of the run.
-    pub namespace: String,
-    /// Id within the namespace. May be reused after the run has ended.
-    pub run_id: String,
-    /// Unique id of this run, which is never reused.
-    pub uid: RunUid,
-    /// Name of the workflow.
-    pub workflow: String,
-    /// Version of the workflow.
-    pub version: u64,
-    /// SHA-256 of the definition that the plan is made from.
-    pub digest: [u8; 32],
-    /// Input of the run.
-    pub input: Payload,
-    /// Labels of the workflow and of the start request.
-    pub labels: BTreeMap<String, String>,
-    /// Who started the run.
-    pub principal: Principal,
-    /// Id of the start request. A repeated request finds this run instead of starting another one.
-    pub request_id: String,
-    /// W3C trace context of the start request.
-    pub traceparent: String,
-    /// W3C trace state of the start request.
-    pub tracestate: String,
-    /// Number of steps in the plan.
-    pub steps_total: u32,
-    /// When the run times out.
-    pub deadline: Option<Timestamp>,
-    /// How long the run is kept after its end. `None` if the definition does not say.
-    pub retention: Option<Millis>,
-    /// The parent run, if this is a child run.
-    pub parent: Option<Parent>,
-    /// Who started the first ancestor of a child run. `None` for a run without a parent.
-    pub root_principal: Option<Principal>,
-    /// The place of a child run below the runs that started it. Since format 4.
-    pub ancestry: Option<Box<crate::Ancestry>>,
-    /// Versions of the workflows that the steps start, fixed when this run was started.
-    pub pinned: BTreeMap<String, u64>,
-    /// The time by which the run should be done. `None` if the definition has no `expect`.
-    pub expected_by: Option<Timestamp>,
-    /// True for a dry run, which executes only steps that change nothing. Since format 4.
-    pub dry_run: bool,
-}
-
-impl RunInfo {
-    /// The person or service that started the run, or the first ancestor of a child run.
-    pub fn starter(&self) -> &Principal {
-        self.root_principal.as_ref().unwrap_or(&self.principal)
-    }
-
-    /// The item of the parent run that this run repeats, as its container and number. `None` for
-    /// all other runs.
-    pub fn redrives(&self) -> Option<(StepId, u32)> {
-        StepId::from(self.parent.as_ref()?.step.as_str()).as_item()
-    }
-}
-
-/// The run that started a child run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Parent {
-    /// Namespace of the parent run.
-    pub namespace: String,
-    /// Run id of the parent run.
-    pub run_id: String,
-    /// Unique id of the parent run.
-    pub uid: RunUid,
-    /// The parent's step that waits for the child run.
-    pub step: String,
 }
 
 /// A worker process that can hold leases.
@@ -568,6 +500,7 @@ impl Event {
             | EventKind::RunAnnotated { .. }
             | EventKind::BudgetExceeded { .. }
             | EventKind::BudgetRaised { .. }
+            | EventKind::PolicyViolated { .. }
             | EventKind::RunLate => None,
         }
     }
@@ -585,6 +518,7 @@ impl EventKind {
             Self::StepCheckpointed { checkpoint, .. } => Some(checkpoint),
             Self::StepEnded { output, .. } | Self::RunEnded { output, .. } => output.as_ref(),
             Self::SignalReceived { payload, .. } => payload.as_ref(),
+            Self::PolicyViolated { violation, .. } => return 300 + violation.message.len(),
             _ => None,
         };
         100 + payload.map_or(0, |payload| payload.data.len())

@@ -146,6 +146,8 @@ pub mod failure_type {
     pub const CHILD_FAILED: &str = "QuorusChildFailed";
     /// A child run could not be started.
     pub const CHILD_REFUSED: &str = "QuorusChildRefused";
+    /// A policy denied a step, or the start of a child run.
+    pub const POLICY_DENIED: &str = "QuorusPolicyDenied";
     /// The run got no slot for its concurrency key.
     pub const CONCURRENCY: &str = "QuorusConcurrency";
     /// The compensations of a run exceeded `compensation_timeout`.

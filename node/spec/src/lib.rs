@@ -81,6 +81,7 @@ pub use resources::{
     calendar::{calendar_day, calendar_days, calendar_problems},
     limit::{KeyTemplate, limit_problems},
     notifier::{NOTIFIER_ROOTS, notifier_problems, secrets_in},
+    policy::{POLICY_TEXT_BYTES_MAX, applied_workflow, compile_policy, stored_policy},
     run_match::{compile_match, matched_run},
     slo::{Objective, slo_problems},
 };

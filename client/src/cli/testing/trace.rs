@@ -111,6 +111,9 @@ impl Trace {
             EventKind::BudgetRaised { by, .. } => self.line(event, "run", &format!("may use {} more", text::amount(*by))),
             EventKind::RunResumed { .. } => self.line(event, "run", "was resumed"),
             EventKind::RunLate => self.line(event, "run", "is late"),
+            EventKind::PolicyViolated { step, violation } => {
+                self.line(event, step.as_ref().map_or("run", |step| step.as_str()), &violation.to_string());
+            }
             EventKind::ChildEnded { status, failure, .. } => {
                 self.line(event, &step, &format!("its child ended as {}{}", word(*status), failure_suffix(failure.as_ref())));
             }

@@ -157,6 +157,7 @@ impl<'t> World<'t> {
             era: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
+            policies: &quorus_engine::NoPolicies,
             credits: &mut credits,
         };
         let decision = decide(&self.run, command, &mut context)?;

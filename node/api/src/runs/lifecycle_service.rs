@@ -46,7 +46,7 @@ impl LifecycleService for Api {
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
         let run = run_view::read_run(&self.context, shard, &request.start.namespace, &request.start.run_id, size_limit)?;
-        Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing }))
+        Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing, warnings: Vec::new() }))
     }
 
     async fn approve_step(&self, request: Request<v1::ApproveStepRequest>) -> Result<Response<v1::ApproveStepResponse>, Status> {

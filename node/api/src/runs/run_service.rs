@@ -30,14 +30,15 @@ impl Api {
             Answered::Here(started) => started,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
+        let warnings = Vec::new();
         if let Some(run) = run {
             let mut run = run_view::show_run(&self.context, &self.context.store(shard), shard, &run)?;
             size_limit.run(&mut run);
-            return Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing }));
+            return Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing, warnings }));
         }
         let run = run_view::read_uid(&self.context, shard, uid, size_limit)?;
         let run = run.ok_or_else(|| errors::run_purged(&start.run_id, uid))?;
-        Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing }))
+        Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing, warnings }))
     }
 }
 
@@ -50,7 +51,7 @@ impl RunService for Api {
     async fn start_dry_run(&self, request: Request<v1::StartDryRunRequest>) -> Result<Response<v1::StartDryRunResponse>, Status> {
         require_format(&self.context, Format::V4, "dry runs can be started").await?;
         let answer = self.start_and_show(request.map(|message| message.start.unwrap_or_default()), true).await?;
-        Ok(answer.map(|v1::StartRunResponse { run, existing }| v1::StartDryRunResponse { run, existing }))
+        Ok(answer.map(|v1::StartRunResponse { run, existing, warnings }| v1::StartDryRunResponse { run, existing, warnings }))
     }
 
     async fn get_run(&self, request: Request<v1::GetRunRequest>) -> Result<Response<v1::GetRunResponse>, Status> {

@@ -57,10 +57,12 @@ impl<'d> Decider<'_, 'd, '_> {
                 Ok(until) => self.push(EventKind::StepWaiting { step: instance.id.clone(), until, step_deadline }),
                 Err(failure) => self.fail_step(instance, failure),
             },
-            PlannedKind::Task(task) => match self.input(instance, task) {
-                Ok(input) => self.schedule(instance, task, GenerationStart { input, step_deadline }),
-                Err(failure) => self.fail_step(instance, failure),
-            },
+            PlannedKind::Task(task) => {
+                match self.input(instance, task).and_then(|input| self.judge(instance, input.as_ref()).map(|()| input)) {
+                    Ok(input) => self.schedule(instance, task, GenerationStart { input, step_deadline }),
+                    Err(failure) => self.fail_step(instance, failure),
+                }
+            }
             PlannedKind::Signal(signal) if self.is_dry_run() => {
                 self.skip_in_dry_run(instance, Some(json!({"kind": "signal", "name": signal.name})));
             }

@@ -149,7 +149,9 @@ impl<'d> Decider<'_, 'd, '_> {
                 child::ended(self, step, *child, ended)
             }
             Command::ChildRefused { step, child, failure } => {
-                let failure = Failure { kind: failure_type::CHILD_REFUSED.to_owned(), ..failure.clone() };
+                let kind =
+                    if failure.kind == failure_type::POLICY_DENIED { failure_type::POLICY_DENIED } else { failure_type::CHILD_REFUSED };
+                let failure = Failure { kind: kind.to_owned(), ..failure.clone() };
                 let ended =
                     child::Ended { status: RunStatus::Failed, output: None, failure: Some(failure), refused: true, no_return: false };
                 child::ended(self, step, *child, ended)

@@ -2,10 +2,16 @@
 //! key are limited, or the workflow may be paused, it requests a slot instead.
 
 use super::Decider;
-use crate::{EventKind, OnConflict, Rejection, RunInfo, UNBOUNDED_KEY};
+use crate::{EventKind, OnConflict, PolicySubject, Rejection, RunInfo, UNBOUNDED_KEY};
 
 pub(super) fn start(decider: &mut Decider<'_, '_, '_>, info: &RunInfo, ended: &[EventKind]) -> Result<(), Rejection> {
+    let subject = PolicySubject::Start { run: decider.draft.run };
+    let verdicts = decider.context.policies.judge(&subject, decider.context.now);
+    if let Some(denial) = verdicts.denial(&subject) {
+        return Err(Rejection::PolicyDenied(Box::new(denial)));
+    }
     record(decider, info)?;
+    decider.record_violations(None, verdicts.violations);
     let plan = decider.draft.run.plan().clone();
     for end in ended.iter().filter(|end| matches!(end, EventKind::StepEnded { .. })) {
         decider.push(end.clone());

@@ -375,7 +375,7 @@ fn parse_flaw(source: &str, error: &cel::ParseError) -> Flaw {
 }
 
 /// Byte offset of a node in the source.
-fn offset(source: &str, info: &SourceInfo, id: u64) -> Option<usize> {
+pub(super) fn offset(source: &str, info: &SourceInfo, id: u64) -> Option<usize> {
     let (start, _) = info.offset_for(id)?;
     Some(start as usize).filter(|start| source.is_char_boundary(*start))
 }

@@ -246,7 +246,7 @@ impl Flaw {
 }
 
 /// Stands for the steps where there is no run. It has the constants that may be read, if any may.
-struct NoSteps(Option<Constants>);
+pub(super) struct NoSteps(pub(super) Option<Constants>);
 
 impl Steps for NoSteps {
     fn index(&self, _id: &str) -> Option<usize> {

@@ -42,6 +42,7 @@ mod schema;
 mod secret;
 mod template;
 mod time;
+mod typed;
 
 pub(crate) use check::{Flaw, StepReference, Steps};
 pub use command::with_values_in_place;
@@ -62,4 +63,6 @@ pub(crate) use placed::Syntax;
 pub use placed::{UrlFault, UrlPart, UrlValue, build_url, url_encoded};
 pub(crate) use reading::{Reading, SELF_FIELDS};
 pub use secret::SecretReferences;
+pub(crate) use secret::with_secrets_named;
 pub(crate) use template::{Found, Located, Template};
+pub(crate) use typed::{Condition, Type, Variables};

@@ -4,6 +4,7 @@
 //! Invariant: rendered values contain a marker in place of the secret, and only the definition can
 //! put a marker there.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::template::until_closed;
@@ -50,6 +51,16 @@ impl SecretReferences {
 /// The marker that stands for a secret in a rendered value.
 pub(super) fn secret_marker(name: &str) -> String {
     format!("{SECRET_MARKER}{name}{MARKER_END}")
+}
+
+/// Replaces each marker of a secret by `${secrets.<name>}`. Functions can compute with that text, and no worker resolves it.
+pub(crate) fn with_secrets_named(text: &str) -> Cow<'_, str> {
+    let Some((first, rest)) = text.split_once(SECRET_MARKER) else { return Cow::Borrowed(text) };
+    let named = rest.split(SECRET_MARKER).map(|part| match part.split_once(MARKER_END) {
+        Some((name, after)) if is_secret_name(name) => format!("${{secrets.{name}}}{after}"),
+        _ => format!("{SECRET_MARKER}{part}"),
+    });
+    Cow::Owned(std::iter::once(first.to_owned()).chain(named).collect())
 }
 
 /// Parses a reference to a secret. `None` if the source is another expression.

@@ -206,6 +206,7 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
         }
         EventKind::BudgetRaised { by, .. } => head.budget_raised += by,
         EventKind::RunLate => head.late_since = Some(event.time),
+        EventKind::PolicyViolated { .. } => {}
     }
     Ok(())
 }

@@ -226,6 +226,11 @@ impl<'a> Draft<'a> {
         std::mem::take(&mut self.events)
     }
 
+    /// Adds the cost of policies. It counts for the decision, but not for the limit of the step's own expressions.
+    pub(crate) fn spend_on_policies(&self, rounds: f64) {
+        self.rounds.set(self.rounds.get() + rounds);
+    }
+
     pub(super) fn spend(&self, rounds: f64) -> Result<(), String> {
         self.rounds.set(self.rounds.get() + rounds);
         self.rounds_of_step.set(self.rounds_of_step.get() + rounds);

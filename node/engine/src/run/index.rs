@@ -267,6 +267,7 @@ impl Index<'_> {
             | EventKind::UsageReported { .. }
             | EventKind::BudgetExceeded { .. }
             | EventKind::BudgetRaised { .. }
+            | EventKind::PolicyViolated { .. }
             | EventKind::RunLate => {}
         }
     }

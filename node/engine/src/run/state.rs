@@ -132,6 +132,11 @@ impl Run {
         &self.info
     }
 
+    /// The input of the run as JSON, or why it is none.
+    pub(crate) fn parsed_input(&self) -> super::documents::Document {
+        self.documents.input(&self.info)
+    }
+
     /// The part of the run that changes with its events: status, phase, timers and so on.
     pub fn head(&self) -> &RunHead {
         &self.stored.head

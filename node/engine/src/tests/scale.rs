@@ -51,6 +51,7 @@ impl Bare {
             era: 0,
             format: crate::FORMAT_NEWEST,
             last_lines: &|_, _| None,
+            policies: &crate::NoPolicies,
             credits: &mut NoCredits,
         };
         let events = decide(&self.run, command, &mut context).unwrap().events;
@@ -351,6 +352,7 @@ fn commands_that_are_decided_together_lead_to_the_same_as_one_after_another() {
             era: 0,
             format: crate::FORMAT_NEWEST,
             last_lines: &|_, _| None,
+            policies: &crate::NoPolicies,
             credits: &mut NoCredits,
         };
         events.extend(decisions.decide(command, &mut context).unwrap().events);

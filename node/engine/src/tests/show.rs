@@ -117,6 +117,7 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::BudgetExceeded { unit, used, limit } => format!("budget exceeded: {used} of {limit} {unit}"),
         EventKind::BudgetRaised { by, principal, reason } => format!("budget raised by {by}, by {} because: {reason}", principal.subject),
         EventKind::RunLate => "run is late".to_owned(),
+        EventKind::PolicyViolated { step, violation } => format!("{} {violation}", step.as_ref().map_or("run", |step| step.as_str())),
     };
     format!("{seq:>4} {what}")
 }

@@ -65,6 +65,7 @@ pub(super) struct World {
     pub(super) parks: bool,
     pub(super) used_by_all: f64,
     pub(super) behind: ApprovalsBehind,
+    pub(super) policies: crate::Policies,
 }
 
 impl World {
@@ -81,6 +82,7 @@ impl World {
             parks: false,
             used_by_all: 0.0,
             behind: ApprovalsBehind::new(),
+            policies: crate::Policies::default(),
         }
     }
 
@@ -127,6 +129,7 @@ impl World {
                     era: 0,
                     format: self.format,
                     last_lines: &|_, _| None,
+                    policies: &self.policies,
                     credits,
                 },
             )

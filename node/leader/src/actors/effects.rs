@@ -144,6 +144,7 @@ impl Effects<'_> {
                 | EventKind::RunAnnotated { .. }
                 | EventKind::PoolChanged { .. }
                 | EventKind::UsageReported { .. }
+                | EventKind::PolicyViolated { .. }
                 | EventKind::BudgetRaised { .. } => {}
                 EventKind::RunLate => metrics::counter!(names::RUNS_LATE).increment(1),
                 EventKind::AttemptEnded { step, attempt, outcome, retry_at, .. } => {

@@ -50,6 +50,7 @@ pub(super) fn check_distinct(
             era: 0,
             format: system.format().number(),
             last_lines: &|_, _| None,
+            policies: &quorus_engine::NoPolicies,
             credits: &mut NoCredits,
         };
         let tried = decide_safely(run, &sent_by(command, known), &mut context);

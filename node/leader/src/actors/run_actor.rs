@@ -282,6 +282,7 @@ impl RunState {
             era: context.system.era(),
             format: context.system.format().number(),
             last_lines: &|step, attempt| context.dispatcher.last_lines(run.info().uid, step, attempt),
+            policies: &quorus_engine::NoPolicies,
             credits: draw,
         };
         let (decision, next) = decide_safely(run, command, &mut context)?;

@@ -67,6 +67,10 @@ pub mod reason {
     pub const CALENDAR_NOT_FOUND: &str = "CALENDAR_NOT_FOUND";
     /// The notifier does not exist.
     pub const NOTIFIER_NOT_FOUND: &str = "NOTIFIER_NOT_FOUND";
+    /// The policy does not exist.
+    pub const POLICY_NOT_FOUND: &str = "POLICY_NOT_FOUND";
+    /// Policies deny the workflow or the start.
+    pub const POLICY_DENIED: &str = "POLICY_DENIED";
     /// The limit does not exist.
     pub const LIMIT_NOT_FOUND: &str = "LIMIT_NOT_FOUND";
     /// The objective does not exist.

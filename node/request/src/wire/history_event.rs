@@ -256,6 +256,11 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.reason = reason.clone();
         }
         EventKind::RunLate => wire.r#type = EventType::RunLate.into(),
+        EventKind::PolicyViolated { step, violation } => {
+            wire.r#type = EventType::PolicyViolated.into();
+            wire.step = step.as_ref().map(StepId::to_string).unwrap_or_default();
+            wire.violation = Some(super::to_proto::violation(violation));
+        }
         // This can't happen: the callers have converted all other kinds of events.
         _ => {}
     }

@@ -191,3 +191,10 @@ pub fn child_end(head: &RunHead) -> peer::ChildEnd {
         no_return: head.no_return > 0,
     }
 }
+
+/// Converts the violation of a policy.
+pub fn violation(violation: &quorus_engine::PolicyViolation) -> v1::PolicyViolation {
+    let quorus_engine::PolicyViolation { policy, revision, mode, verdict, message, owner, runbook, reason, by } = violation.clone();
+    let (mode, verdict) = (mode.name().to_owned(), verdict.name().to_owned());
+    v1::PolicyViolation { policy, revision, mode, verdict, message, owner, runbook, reason, by: by.as_ref().map(principal) }
+}

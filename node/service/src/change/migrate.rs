@@ -98,6 +98,7 @@ impl Migration {
             era: 0,
             format: context.system.format().number(),
             last_lines: &|_, _| None,
+            policies: &quorus_engine::NoPolicies,
             credits: &mut NoCredits,
         };
         let decided = decide(&run, command, &mut inputs).map(drop);

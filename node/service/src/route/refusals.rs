@@ -40,6 +40,7 @@ fn code_of(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::CantRestartFrom { .. } => (Code::FailedPrecondition, reason::NOT_RESTARTABLE),
         Rejection::PastNoReturn(_) => (Code::FailedPrecondition, reason::POINT_OF_NO_RETURN),
         Rejection::CantMigrate(_) => (Code::FailedPrecondition, reason::NOT_MIGRATABLE),
+        Rejection::PolicyDenied(_) => (Code::FailedPrecondition, reason::POLICY_DENIED),
         // Commands with these rejections are sent only by nodes, not by clients.
         Rejection::StaleLease { .. }
         | Rejection::StaleTimer

@@ -87,7 +87,9 @@ async fn start_elsewhere(
     if request.get_ref().dry_run {
         let request = request.map(|start| v1::StartDryRunRequest { start: Some(start.into()) });
         let answer = other_nodes::runs(channel).start_dry_run(request).await?;
-        return Ok(answer.map(|v1::StartDryRunResponse { run, existing }| Answered::Elsewhere(v1::StartRunResponse { run, existing })));
+        return Ok(answer.map(|v1::StartDryRunResponse { run, existing, warnings }| {
+            Answered::Elsewhere(v1::StartRunResponse { run, existing, warnings })
+        }));
     }
     Ok(other_nodes::runs(channel).start_run(request.map(v1::StartRunRequest::from)).await?.map(Answered::Elsewhere))
 }

@@ -6,5 +6,6 @@ pub(crate) mod access;
 pub(crate) mod calendar;
 pub(crate) mod limit;
 pub(crate) mod notifier;
+pub(crate) mod policy;
 pub(crate) mod run_match;
 pub(crate) mod slo;

@@ -466,6 +466,14 @@ fn life_events() -> Vec<BoxedStrategy<EventKind>> {
         (text(), amount(), amount()).prop_map(|(unit, used, limit)| EventKind::BudgetExceeded { unit, used, limit }).boxed(),
         (amount(), principal(), text()).prop_map(|(by, principal, reason)| EventKind::BudgetRaised { by, principal, reason }).boxed(),
         Just(EventKind::RunLate).boxed(),
+        (option::of(step_id()), text(), text(), any::<u64>(), option::of(principal()), 0..12_usize)
+            .prop_map(|(step, policy, message, revision, by, choice)| {
+                use quorus_engine::{PolicyMode::*, PolicyVerdict::*, PolicyViolation};
+                let (mode, verdict) = ([DryRun, Warn, Enforce][choice % 3], [Violated, Denied, Excepted, Overridden][choice % 4]);
+                let violation = PolicyViolation { policy, message, revision, by, mode, verdict, ..PolicyViolation::default() };
+                EventKind::PolicyViolated { step, violation: Box::new(violation) }
+            })
+            .boxed(),
     ]
 }
 

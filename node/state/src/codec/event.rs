@@ -1,6 +1,7 @@
 //! Encodes events. The leader encodes an event once; every replica stores the same bytes.
 
 mod from_proto;
+mod policy;
 mod to_proto;
 
 use bytes::Bytes;

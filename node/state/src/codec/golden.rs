@@ -341,8 +341,23 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
                 addresses: Some(Box::new(FailureKey { step: "push".into(), kind: "Down".into() })),
             },
         ),
+        ("policy_violated_v1", EventKind::PolicyViolated { step: Some("deploy".into()), violation: Box::new(violation()) }),
         ("run_annotated_v2", EventKind::RunAnnotated { principal: principal(), text: "see the post-mortem".into(), incident: true }),
     ]
+}
+
+fn violation() -> quorus_engine::PolicyViolation {
+    quorus_engine::PolicyViolation {
+        policy: "pinned".into(),
+        revision: 7,
+        mode: quorus_engine::PolicyMode::Enforce,
+        verdict: quorus_engine::PolicyVerdict::Overridden,
+        message: "the image is not pinned".into(),
+        owner: "security".into(),
+        runbook: "https://runbooks.example.org/pinned".into(),
+        reason: "the fix".into(),
+        by: Some(principal()),
+    }
 }
 
 #[test]

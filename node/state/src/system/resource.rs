@@ -134,7 +134,7 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeRe
             overlay.delete(self::key(&calendar_override_entry(calendar)));
         }
     } else if changed {
-        let stored = StoredResource { resource: command.resource, changed_at_ms: at.time.0, changed_by: command.principal };
+        let stored = StoredResource { resource: command.resource, changed_at_ms: at.time.0, changed_by: command.principal, revision: 0 };
         overlay.put(key, stored.encode_to_vec().into());
     }
     Ok(ResourceChanged { changed, revision: at.index })

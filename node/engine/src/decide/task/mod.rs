@@ -5,5 +5,6 @@ pub(super) mod backoff;
 pub(super) mod checkpoint;
 pub(super) mod complete;
 pub(super) mod lease;
+mod policies;
 pub(super) mod schedule;
 pub(super) mod schedule_timeout;

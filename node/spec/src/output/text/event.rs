@@ -1,6 +1,7 @@
 //! Describes the events of a run's history.
 
-use quorus_proto::v1::{EventType, HistoryEvent, StepStatus};
+use quorus_engine::{PolicyVerdict, Principal};
+use quorus_proto::v1::{EventType, HistoryEvent, PolicyViolation, StepStatus};
 
 use super::{amount, budget, failure, run_status, step_status, time, usage};
 
@@ -89,7 +90,22 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
         EventType::BudgetExceeded => format!("is out of budget: {}", event.budget.as_ref().map(budget).unwrap_or_default()),
         EventType::BudgetRaised => format!("may use {} more{by}{}", amount(event.budget_raised_by), reason()),
         EventType::RunLate => "is late, and continues".to_owned(),
+        EventType::PolicyViolated => violation(&event.violation.clone().unwrap_or_default()),
         _ => String::new(),
+    }
+}
+
+/// Describes the violation of a policy, for example `denied by policy pinned: the image is not pinned`.
+pub fn violation(violation: &PolicyViolation) -> String {
+    let PolicyViolation { policy, mode, verdict, message, owner, runbook, reason, by, .. } = violation.clone();
+    let verdicts = [PolicyVerdict::Denied, PolicyVerdict::Excepted, PolicyVerdict::Overridden];
+    let verdict = verdicts.into_iter().find(|known| known.name() == verdict).unwrap_or_default();
+    let by = by.map(|by| Principal { subject: by.subject, ..Principal::default() });
+    let text = quorus_engine::PolicyViolation { policy, verdict, message, owner, runbook, reason, by, ..Default::default() }.to_string();
+    match (verdict, mode.as_str()) {
+        (PolicyVerdict::Violated, "dry_run") => format!("{text}; the policy is in mode dry_run"),
+        (PolicyVerdict::Violated, "enforce") => format!("{text}; a compensation is never denied"),
+        _ => text,
     }
 }
 

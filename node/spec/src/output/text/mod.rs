@@ -23,7 +23,7 @@ use quorus_proto::{
 
 pub use command::{namespace_option, shell_word};
 pub use dry_run::{Would, would};
-pub use event::event;
+pub use event::{event, violation};
 pub use moves::{move_progress, move_reason};
 pub use resource::{
     breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,

@@ -202,6 +202,9 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             Kind::BudgetRaised(log::BudgetRaised { by: *by, principal: Some(principal_to_proto(principal)), reason: reason.clone() })
         }
         EventKind::RunLate => Kind::RunLate(log::RunLate {}),
+        EventKind::PolicyViolated { step, violation } => {
+            Kind::PolicyViolated(super::policy::violated_to_proto(optional_text(step), violation))
+        }
     }
 }
 

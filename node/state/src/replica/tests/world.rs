@@ -221,6 +221,7 @@ impl World {
             era: 0,
             format: self.format.number(),
             last_lines: &|_, _| None,
+            policies: &quorus_engine::NoPolicies,
             credits: &mut SomeCredits(op.variant),
         };
         let Ok(decision) = decide(run, &command, &mut context) else { return };

@@ -1,0 +1,73 @@
+//! Finds the hosts that `http`, `emit` and `gate` steps call. Policies and limits see the same hosts.
+//!
+//! Invariant: URLs are read by the parser that the call uses. Two parsers can find different hosts in one text.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use url::Url;
+
+/// The host of a URL in the form that rules use: lower case, without port, without a dot at the end, and without the
+/// brackets of an IPv6 address.
+pub fn host_of(url: &Url) -> String {
+    let host = url.host_str().unwrap_or_default();
+    let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    host.strip_suffix('.').unwrap_or(host).to_owned()
+}
+
+/// The host of every URL in the request of a built-in step. Leaves out URLs that can't be parsed, because the step can't
+/// call them, either.
+pub fn called_hosts(request: &Value) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    collect(request, called_host, &mut hosts);
+    hosts
+}
+
+/// The hosts in the `http`, `emit` or `gate` of a step as it is written. Leaves out those that depend on an expression.
+pub fn foreseen_hosts(written: &Value) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    collect(written, foreseen_host, &mut hosts);
+    hosts
+}
+
+fn collect(value: &Value, host: fn(&str) -> Option<String>, hosts: &mut BTreeSet<String>) {
+    match value {
+        Value::Object(members) => {
+            for (name, member) in members {
+                match (name.as_str(), member) {
+                    ("url" | "http", Value::String(url)) => hosts.extend(host(url)),
+                    // The `Host` header chooses one of several sites that share an address. So its
+                    // host counts, too.
+                    ("headers", Value::Object(headers)) => {
+                        let named = headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("host"));
+                        hosts.extend(named.filter_map(|(_, site)| host(&format!("http://{}/", site.as_str()?))));
+                    }
+                    // The keys of `queries` are names that the author chose, which may look like
+                    // the fields of a request.
+                    ("queries", Value::Object(queries)) => queries.values().for_each(|query| collect(query, host, hosts)),
+                    // Skip the fields with data of the workflow's author, which may look like a
+                    // request.
+                    ("body" | "data" | "form" | "query" | "signal", _) => {}
+                    _ => collect(member, host, hosts),
+                }
+            }
+        }
+        Value::Array(items) => items.iter().for_each(|item| collect(item, host, hosts)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+fn called_host(url: &str) -> Option<String> {
+    Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host()).map(|url| host_of(&url))
+}
+
+/// The host of a URL in a definition. `None` if it depends on an expression.
+fn foreseen_host(url: &str) -> Option<String> {
+    let with = |value: &str| {
+        let mut parts = url.split("${");
+        let first = parts.next().unwrap_or_default().to_owned();
+        let filled = parts.fold(first, |text, part| text + value + part.split_once('}').map_or("", |(_, rest)| rest));
+        called_host(&filled)
+    };
+    with("1").filter(|host| with("2").as_ref() == Some(host))
+}

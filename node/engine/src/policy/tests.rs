@@ -1,0 +1,1 @@
+//! Tests of verdicts, and of the mistakes in policies.
