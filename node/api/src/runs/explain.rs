@@ -24,7 +24,7 @@ use quorus_raft::GroupId;
 use quorus_spec::text::{named, namespace_option, newer_version, plural, shell_word};
 use tonic::Status;
 
-use super::measured;
+use super::{awaited_limits, measured};
 
 /// Maximum number of waiting steps in one response. People don't read more.
 const REASONS_MAX: usize = 1_000;
@@ -64,7 +64,7 @@ fn explanation(
     let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
     let is_active = !run.head.status.is_final();
     let (mut waiting, beyond) = match is_active {
-        true => of_steps(&ReasonContext { flow: &context.system.flow(), dispatcher: &context.dispatcher, plan: &plan, run: &run }),
+        true => of_steps(&ReasonContext { flow: &context.system.flow(), service: context, plan: &plan, run: &run }),
         false => (Vec::new(), 0),
     };
     let mut last_lines = super::commands::last_lines(&plan, &run);
@@ -233,7 +233,7 @@ fn held_by_slo(context: &ServiceContext, run: &LoadedRun) -> Result<Option<Strin
 /// The data from which the reason of a waiting step is derived.
 struct ReasonContext<'a> {
     flow: &'a FlowState,
-    dispatcher: &'a Dispatcher,
+    service: &'a ServiceContext,
     plan: &'a Plan,
     run: &'a LoadedRun,
 }
@@ -285,7 +285,8 @@ fn has_ended(run: &LoadedRun, id: &StepId) -> bool {
 
 /// What an unfinished step waits for, and since when.
 fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &StepState) -> (String, Option<Timestamp>) {
-    let ReasonContext { flow, dispatcher, plan, run } = *context;
+    let ReasonContext { flow, service, plan, run } = *context;
+    let dispatcher = &service.dispatcher;
     let held = match run.head.status {
         _ if run.head.paused_by.is_some() => "the run is paused; then ",
         RunStatus::NeedsAttention if quorus_engine::goes_forward(plan, id) => "the run needs attention; then ",
@@ -299,8 +300,8 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
                     with_reason(format!("the end of the pause of queue {:?} by {}", state.queue, paused.by.subject), &paused.reason)
                 }
                 None => match dispatcher.awaited_limits(run.info.uid, id) {
-                    limits if limits.is_empty() => awaited_worker(flow, dispatcher, &run.info.namespace, step, state),
-                    limits => format!("the limits {}, see `quorus limits list`", limits.join(", ")),
+                    None => awaited_worker(flow, dispatcher, &run.info.namespace, step, state),
+                    Some(limits) => awaited_limits::reason(service, &limits),
                 },
             };
             (format!("{held}{what}"), state.ready_at)

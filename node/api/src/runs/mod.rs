@@ -1,6 +1,7 @@
 //! The services about runs, and the views of a run that they return.
 
 pub(crate) mod approvals;
+mod awaited_limits;
 pub(crate) mod captions;
 pub(crate) mod change;
 mod commands;

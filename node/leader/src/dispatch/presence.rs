@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use quorus_engine::{RunUid, StepId};
+use quorus_node_state::limits::LimitRefs;
 use tokio::time::Instant;
 
 use super::{Dispatcher, SubQueue};
@@ -41,12 +42,9 @@ impl Dispatcher {
         QueueWorkers { of_queue: serve().count(), fitting, too_few_slots }
     }
 
-    /// Names of the limits for whose permits a step's task waits. Empty if it waits for none.
-    pub fn awaited_limits(&self, uid: RunUid, step: &StepId) -> Vec<String> {
-        let tables = self.inner.tables.lock();
-        let limits = tables.waiting.awaited_limits(uid, step).map(|limits| limits.iter());
-        let named = limits.into_iter().flatten().filter(|limit| !limit.limit.is_empty());
-        named.map(|limit| if limit.key.is_empty() { limit.limit.clone() } else { format!("{} of {}", limit.limit, limit.key) }).collect()
+    /// The limits for whose permits a step's task waits. `None` if it waits for none.
+    pub fn awaited_limits(&self, uid: RunUid, step: &StepId) -> Option<LimitRefs> {
+        self.inner.tables.lock().waiting.awaited_limits(uid, step).cloned()
     }
 
     /// Tells whether the worker that executes a step is missing. `None` if it is connected and not

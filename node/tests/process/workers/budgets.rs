@@ -137,6 +137,8 @@ spec: {match: \"run.labels.team != 'free'\", key: '${run.labels.team}', budget: 
     eventually("the budget of team a is used up", || async { of_a().await.filter(|used| used.used == 4.0) }).await;
     client.signal_run(v1::SignalRunRequest { run_id: "a".into(), name: "go".into(), ..Default::default() }).await.unwrap();
     eventually("its next task waits", || async { of_a().await.filter(|used| used.waiting == 1) }).await;
+    let why = client.explain_run(v1::ExplainRunRequest { run_id: "a".into(), ..Default::default() }).await.unwrap();
+    assert!(why.waiting[0].reason.starts_with("the budget of the limit teams of a: 4 of 4 usd are used"), "{:?}", why.waiting);
 
     for (team, run_id) in [("b", "b"), ("free", "free-1"), ("free", "free-2")] {
         start_for(team, "short", run_id).await.unwrap();
