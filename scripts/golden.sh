@@ -190,6 +190,7 @@ if ((format >= 4)); then
     echo "golden: uses what format 4 has brought" >&2
     start named named --input "{\"url\": \"$(cat "$work/stub")\"}"
     start patient patient
+    quietly start tried --id tried --dry-run
     until_run patient failed
     child=$(quorus runs list --parent patient -o json | jq -r '.runs[0].run_id')
     quietly runs retry "$child"

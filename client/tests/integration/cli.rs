@@ -224,6 +224,21 @@ fn an_argument_that_is_no_text_is_refused() {
 }
 
 #[test]
+fn a_dry_run_changes_nothing_on_a_node_that_does_not_know_it() {
+    let starts = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let started = starts.clone();
+    let node = FakeNode::start(Script::default().on_start(move |_, _| {
+        started.store(true, std::sync::atomic::Ordering::SeqCst);
+        Ok(v1::StartRunResponse::default())
+    }));
+    let (code, _, stderr) = quorus(&["start", "release", "--dry-run"]).at(&node.endpoint).run();
+    assert!(code == 1 && stderr.contains("older quorusd"), "{code}: {stderr}");
+    let (code, _, stderr) = quorus(&["start", "-f", "release.yaml", "--dry-run"]).at(&node.endpoint).run();
+    assert!(code == 2 && stderr.contains("would apply the workflow"), "{code}: {stderr}");
+    assert!(!starts.load(std::sync::atomic::Ordering::SeqCst));
+}
+
+#[test]
 fn a_workflow_that_is_not_there_is_told_by_the_one_that_was_meant() {
     let known = v1::Workflow { metadata: Some(v1::Metadata { name: "release".to_owned(), ..Default::default() }), ..Default::default() };
     let script = Script::default()

@@ -78,3 +78,18 @@ spec:
     keys: '{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "k1", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'
     rules:
       - {when: '"release" in claims.groups', roles: [approver], namespaces: [default]}
+---
+# It has a dry run, which skips one step and stops at the next.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: tried}
+spec:
+  steps:
+    - {id: look, read_only: true, task: {type: exec}, with: {command: [printf, "${run.depth}"]}}
+    - {id: act, needs: [look], task: {type: exec}, with: {command: [printf, "${steps.look.output.stdout}"]}}
+    - {id: tell, needs: [act], set: "${steps.act.output.stdout}"}
+---
+api_version: quorus/v1
+kind: Notifier
+metadata: {name: grouped}
+spec: {on: [failed], match: "run.workflow == 'tried'", group_by: workflow, to: [{http: {url: "https://alerts.example.org/events"}}]}

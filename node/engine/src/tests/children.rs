@@ -174,3 +174,19 @@ fn who_was_asked_in_a_child_is_not_asked_again_when_it_can_not_be_undone() {
     assert_eq!(world.run.head().status, RunStatus::NeedsAttention);
     world.act(&skip("it:compensate", &[])).unwrap();
 }
+
+#[test]
+fn a_workflow_that_starts_itself_fails_at_depth_1000() {
+    let steps = vec![step("depth", Kind::Set(json!("${run.depth}"))), step("again", child("w", ""))];
+    let plan = planned(&Definition { on_failure: OnFailure::default(), ..of(steps) });
+    let mut info = crate::RunInfo::default();
+    for depth in 0..=1_000 {
+        let mut world = World::new(plan.clone(), info.clone());
+        world.start();
+        let run = &world.run;
+        assert_eq!(run.step(&"depth".into()).unwrap().output, Some(crate::Payload::json(&json!(depth))));
+        let failure = run.head().failure.as_ref().map(|failure| failure.kind.as_str());
+        assert_eq!(failure, (depth == 1_000).then_some("QuorusChildRefused"));
+        info.ancestry = Some(Box::new(crate::Ancestry::of_child(&info, run.head(), &plan, &"again".into())));
+    }
+}

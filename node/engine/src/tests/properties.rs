@@ -8,8 +8,8 @@ use super::laws;
 use super::plans::{definition, frame, shapes};
 use super::world::{World, worker};
 use crate::{
-    AttemptRef, Command, Compensation, Failure, Outcome, Payload, PlannedKind, Principal, Rejection, RunStatus, RunUid, StepId, StepStatus,
-    TimerKind, Token,
+    AttemptRef, Command, Compensation, DRY_RUN_PREFIX, EventKind, Failure, Kind, Outcome, Payload, PlannedKind, Principal, Rejection,
+    RunInfo, RunStatus, RunUid, StepDefinition, StepId, StepStatus, TimerKind, Token,
 };
 
 /// A random command. Its details depend on the state of the run at that time.
@@ -288,6 +288,19 @@ impl World {
     }
 }
 
+/// Makes each task read-only that may be.
+fn mark_read_only(steps: &mut [StepDefinition]) {
+    for step in steps {
+        match &mut step.kind {
+            Some(Kind::Task(_)) => step.read_only = step.compensate.is_none() && !step.point_of_no_return,
+            Some(Kind::Group(group)) => mark_read_only(&mut group.steps),
+            Some(Kind::ForEach(each)) => mark_read_only(&mut each.steps),
+            Some(Kind::Repeat(repeat)) => mark_read_only(&mut repeat.steps),
+            _ => {}
+        }
+    }
+}
+
 fn manager() -> Principal {
     Principal { subject: "ann".to_owned(), roles: vec!["managers".to_owned()], issuer: String::new(), verified: true }
 }
@@ -325,6 +338,37 @@ proptest! {
         }
         if head.compensation == Compensation::Completed && head.status != RunStatus::Terminated {
             assert_eq!(world.run.undone_last_first(), vec![], "nothing is left undone");
+        }
+    }
+
+    #[test]
+    fn a_dry_run_ends_and_executes_only_what_changes_nothing(
+        shapes in shapes(2),
+        frame in frame(),
+        moves in prop::collection::vec(moves(), 0..20),
+    ) {
+        let mut definition = definition(&shapes, &frame);
+        mark_read_only(&mut definition.steps);
+        let real = World::of(&definition, &json!({"n": 1}));
+        let mut world = World::new(real.run.plan().clone(), RunInfo { dry_run: true, ..real.run.info().clone() });
+        world.parks = true;
+        world.start();
+        for step in &moves {
+            world.make(step);
+        }
+        world.drain();
+        laws::history(&world);
+        for event in &world.events {
+            let is_allowed = match &event.kind {
+                EventKind::StepQueued { step, .. } | EventKind::StepLeased { step, .. } => world.run.planned(step).unwrap().read_only,
+                EventKind::ChildRequested { run_id, .. } => run_id.starts_with(DRY_RUN_PREFIX),
+                EventKind::StepAwaiting { .. }
+                | EventKind::SlotRequested { .. }
+                | EventKind::AttentionRequested { .. }
+                | EventKind::RunReopened { .. } => false,
+                _ => event.step().is_none_or(|step| step.undoes().is_none()),
+            };
+            assert!(is_allowed, "{event:?}");
         }
     }
 }

@@ -253,6 +253,24 @@ mod tests {
         assert_eq!(told(&mut run, &book, vec![attention()]), [(NeedsAttention, String::new(), false)]);
     }
 
+    #[test]
+    fn the_repair_of_one_run_does_not_resolve_the_alert_of_its_workflow() {
+        let mut message = book(&ALL, "").notifiers["payments"].resource.message.clone();
+        message.spec.as_mut().unwrap().set_group_by(quorus_proto::v1::NotifierGrouping::Workflow);
+        let kept = Kept { resource: Arc::new(Notifier::new(message)), changed_at: Timestamp(0), changed_by: Principal::default() };
+        let book = Arc::new(ResourceBook { notifiers: [("payments".to_owned(), kept)].into(), ..ResourceBook::default() });
+        let mut run = run(RunInfo::default());
+        assert_eq!(told(&mut run, &book, vec![ended(RunStatus::Failed)]), [(NoticeCause::Failed, String::new(), false)]);
+        let reopened = EventKind::RunReopened { phase: Phase::Forward, deadline: None, notify: None };
+        assert_eq!(told(&mut run, &book, vec![reopened]), NOTHING);
+    }
+
+    #[test]
+    fn a_dry_run_notifies_nobody() {
+        let mut run = run(RunInfo { dry_run: true, ..RunInfo::default() });
+        assert_eq!(told(&mut run, &book(&ALL, ""), vec![ended(RunStatus::Failed)]), NOTHING);
+    }
+
     /// Maintenance of the workflow `shop/w` from second 10 to second 20.
     fn in_maintenance(applied: i64) -> SloBook {
         let text = "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: m}\nspec: {workflows: [w], at: '1970-01-01T00:00:10Z', lasts: 10s}\n";

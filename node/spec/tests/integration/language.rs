@@ -279,6 +279,15 @@ fn a_misspelt_output_of_a_command_and_a_number_that_changes_are_warned_of() {
 }
 
 #[test]
+fn what_dry_runs_have_brought_waits_for_format_4() {
+    let needs = |steps: &str| quorus_spec::needed_format(&plan(&format!("{{steps: [{steps}]}}")).workflow).map(|needed| needed.feature);
+    assert_eq!(needs("{id: a, read_only: true, http: {url: 'http://x'}}").unwrap(), "the field `read_only`");
+    assert_eq!(needs("{id: a, set: '${run.dry_run}'}").unwrap(), "`run.dry_run`");
+    assert_eq!(needs("{id: a, set: '${run.depth}'}").unwrap(), "`run.depth`");
+    assert_eq!(needs("{id: a, set: '${run.id}'}"), None);
+}
+
+#[test]
 fn what_older_nodes_refuse_in_a_request_waits_for_format_4() {
     let needs = |steps: &str| quorus_spec::needed_format(&plan(&format!("{{steps: [{steps}]}}")).workflow).map(|needed| needed.feature);
     assert_eq!(needs("{id: a, http: {url: 'http://x', body: {a: '${ secrets.a }'}}}").unwrap(), "a secret in `body`");

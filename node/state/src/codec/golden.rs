@@ -281,6 +281,7 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
                 ..info()
             })),
         ),
+        ("dry_run_started_v1", EventKind::RunStarted(Box::new(RunInfo { dry_run: true, ..info() }))),
         ("child_started_v1", EventKind::ChildStarted { step: "child".into() }),
         ("child_cancel_requested_v1", EventKind::ChildCancelRequested { step: "child".into(), reason: "the run failed".into() }),
         (

@@ -187,6 +187,40 @@ async fn late_and_missing_runs_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn grouped_failures_share_one_alert_key_and_maintenance_and_dry_runs_send_none() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let cluster = Cluster::start_with(1, &[("QUORUS_SECRET_PAGERDUTY", "R0UT1NG")]).await;
+    let client = cluster.client();
+    let to = format!("{{pagerduty: {{key: '${{secrets.pagerduty}}', url: '{base}/pagerduty'}}}}");
+    apply_notifier(&client, &format!("{{on: [failed], group_by: workflow, to: [{to}]}}")).await;
+    let revision = apply(&client, &HELD.replace("  on_failure: hold\n", "")).await;
+
+    let maintenance =
+        "api_version: quorus/v1\nkind: Maintenance\nmetadata: {name: patches}\nspec: {workflows: [held], cron: '* * * * *', lasts: 1h}\n";
+    let maintenance = quorus_spec::read_resource(maintenance, "maintenance.yaml", "Maintenance").unwrap();
+    client.apply_maintenance(v1::ApplyMaintenanceRequest { maintenance: Some(maintenance), principal: None }).await.unwrap();
+    assert_eq!(start(&client, "held", "muted", revision).await.status(), v1::RunStatus::Failed);
+    assert!(cluster.metrics(1).await.contains("quorus_notifications_muted_total{event=\"failed\"} 1"));
+    client.delete_maintenance(v1::DeleteMaintenanceRequest { name: "patches".to_owned(), ..Default::default() }).await.unwrap();
+    let tried = client.start_dry_run(v1::StartRunRequest { workflow: "held".to_owned(), ..Default::default() }).await.unwrap();
+    assert_eq!(tried.run.unwrap().status(), v1::RunStatus::Failed);
+
+    let runs: Vec<String> = (0..10).map(|number| format!("r{number}")).collect();
+    for run in &runs {
+        start(&client, "held", run, revision).await;
+    }
+    let run_of = |body: &Value| body["payload"]["custom_details"]["run"].as_str().unwrap().to_owned();
+    for run in &runs {
+        receivers.took("pagerduty", run, |body| run_of(body) == *run).await;
+    }
+    for got in receivers.taken.lock().iter() {
+        assert!(runs.contains(&run_of(&got.body)), "{got:?}");
+        assert_eq!(got.body["dedup_key"], "quorus/workflow/default/held/failed");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_spent_budget_is_reported_until_it_has_recovered() {
     let receivers = Receivers::default();
     let base = receivers.start().await;

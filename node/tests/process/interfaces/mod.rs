@@ -4,6 +4,7 @@ mod command_line;
 mod command_output;
 mod costs;
 mod dev;
+mod dry_run;
 mod foreign_client;
 mod refusals;
 mod trial;

@@ -104,3 +104,22 @@ fn ctrl_c_undoes_the_steps_of_the_run() {
     assert!(folder.path().join("undone").exists());
     assert_eq!(temporary_files(folder.path()), 0);
 }
+
+#[test]
+fn a_dry_run_executes_only_read_only_commands() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = r#"
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: tidy}
+spec:
+  steps:
+    - {id: find, read_only: true, task: {type: exec}, with: {command: [printf, x.yaml]}}
+    - {id: remove, needs: [find], task: {type: exec}, with: {command: "rm ${steps.find.output.stdout}"}}
+"#;
+    let output = quorus_try(folder.path(), text).args(["--dry-run", "--timeout", "60s"]).output().unwrap();
+    let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    assert_eq!(output.status.code(), Some(0), "{stderr}");
+    assert!(stdout.contains("remove: would run the task exec on the queue default\n    command: rm x.yaml\n"), "{stdout}");
+    assert!(folder.path().join("x.yaml").exists());
+}
