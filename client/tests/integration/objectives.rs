@@ -1,4 +1,4 @@
-//! Tests the alert rules that `quorus slo rules` writes, with the real `promtool` and in its virtual time.
+//! Tests the alert rules that `quorus slo rules` writes, and those of the example, with the real `promtool` and in its virtual time.
 
 use std::{fs, path::Path, process::Command};
 
@@ -98,6 +98,57 @@ fn people_are_paged_when_many_runs_are_bad_and_not_for_one() {
     fs::write(folder.path().join("slos.rules"), text).unwrap();
     fs::write(folder.path().join("test.yml"), TESTS.replace("PAGE", &page).replace("MISSING", &missing)).unwrap();
     accepts("promtool", &["check", "rules", "slos.rules"], folder.path());
+    accepts("promtool", &["test", "rules", "test.yml"], folder.path());
+}
+
+/// Nine days of runs. In the last day `slow` takes 300 s instead of 60 s, and half of the runs of `broken` are bad. `young` is
+/// as slow and as bad, but has too few earlier runs. `steady` gets a little slower, and a tenth of its runs is always bad.
+const UNUSUAL: &str = r#"
+rule_files: [quorus.rules]
+evaluation_interval: 1h
+tests:
+  - interval: 1h
+    input_series:
+      - {series: 'quorus_run_duration_seconds_sum{workflow="steady"}', values: '0+60x190 11490+90x25'}
+      - {series: 'quorus_run_duration_seconds_count{workflow="steady"}', values: '0+1x216'}
+      - {series: 'quorus_run_duration_seconds_sum{workflow="slow"}', values: '0+60x190 11700+300x25'}
+      - {series: 'quorus_run_duration_seconds_count{workflow="slow"}', values: '0+1x216'}
+      - {series: 'quorus_run_duration_seconds_sum{workflow="young"}', values: '_x190 0+60x2 420+300x23'}
+      - {series: 'quorus_run_duration_seconds_count{workflow="young"}', values: '_x190 0+1x26'}
+      - {series: 'quorus_workflow_results_total{workflow="steady",result="good"}', values: '0+9x216'}
+      - {series: 'quorus_workflow_results_total{workflow="steady",result="bad"}', values: '0+1x216'}
+      - {series: 'quorus_workflow_results_total{workflow="broken",result="good"}', values: '0+10x190 1905+5x25'}
+      - {series: 'quorus_workflow_results_total{workflow="broken",result="bad"}', values: '_x190 0+5x26'}
+      - {series: 'quorus_workflow_results_total{workflow="young",result="good"}', values: '_x190 0+1x26'}
+      - {series: 'quorus_workflow_results_total{workflow="young",result="bad"}', values: '_x192 0+1x24'}
+    alert_rule_test:
+      - {eval_time: 190h, alertname: QuorusRunsSlowerThanUsual, exp_alerts: []}
+      - {eval_time: 190h, alertname: QuorusMoreFailuresThanUsual, exp_alerts: []}
+      - eval_time: 216h
+        alertname: QuorusRunsSlowerThanUsual
+        exp_alerts:
+          - exp_labels: {workflow: slow, severity: ticket, owner: platform}
+            exp_annotations:
+              summary: runs of slow take more than twice as long as usual
+              description: In the last day they took 5m 0s on average. `quorus runs why` names the slow steps of a run.
+              runbook_url: https://runbooks.example.org/quorus/runs#usual-durations
+      - eval_time: 216h
+        alertname: QuorusMoreFailuresThanUsual
+        exp_alerts:
+          - exp_labels: {workflow: broken, severity: ticket, owner: platform}
+            exp_annotations:
+              summary: runs of broken fail more than twice as often as usual
+              description: In the last day 50% of them were bad. `quorus runs why` says what helped before.
+              runbook_url: https://runbooks.example.org/quorus/runs#earlier-failures
+"#;
+
+#[test]
+#[ignore = "needs prometheus"]
+fn workflows_that_are_slower_or_fail_more_than_in_earlier_weeks_get_a_ticket() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/observability/quorus.rules"), folder.path().join("quorus.rules"))
+        .unwrap();
+    fs::write(folder.path().join("test.yml"), UNUSUAL).unwrap();
     accepts("promtool", &["test", "rules", "test.yml"], folder.path());
 }
 
