@@ -4,6 +4,7 @@ pub mod approvals;
 mod builtin;
 mod children;
 mod definitions;
+mod earlier_runs;
 mod index;
 mod items;
 mod lifecycle;
