@@ -1,7 +1,6 @@
 # A nightly backup: every bound that a step can have, and what each is for.
 #
-#   quorus worker exec --queue backup &
-#   quorus start -f examples/backup.yaml --input '{"source": "/etc", "target": "/tmp/backup", "keep": 7}' --wait
+#   quorus try examples/backup.yaml --input '{"source": "docs", "target": "/tmp/backup", "keep": 7}'
 api_version: quorus/v1
 kind: Workflow
 metadata:

@@ -1,7 +1,6 @@
 # Extract, transform, load, where data flows through outputs and not through files.
 #
-#   quorus worker exec &
-#   quorus start -f examples/etl.yaml --input '{"minimum": 100, "target": "/tmp/report.csv"}' --wait
+#   quorus try examples/etl.yaml --input '{"minimum": 100, "target": "/tmp/report.csv"}'
 #
 # Orders below `minimum` are dropped. When none is left, `transform` and `load` are skipped by their conditions, and the report says so.
 api_version: quorus/v1

@@ -1,8 +1,7 @@
 # Real commands on real files: six parts are sorted side by side, a step fails the first time and is retried, a wait sleeps, and a merge
 # proves that nothing was lost on the way.
 #
-#   quorus worker exec &
-#   quorus start -f examples/fan.yaml --input '{"dir": "/tmp/fan"}' --watch
+#   quorus try examples/fan.yaml --input '{"dir": "/tmp/fan"}'
 #
 # Every step can be executed twice without harm, as steps must be: files are written beside their place and then moved there.
 api_version: quorus/v1

@@ -1,6 +1,6 @@
 # Waits are durable: they go on while nodes die, and a node that comes back late ends them at once.
 #
-#   quorus start -f examples/timers.yaml --input '{"delay": "3s", "not_before": "2026-01-01T00:00:00Z"}' --wait
+#   quorus try examples/timers.yaml --input '{"delay": "3s", "not_before": "2026-01-01T00:00:00Z"}'
 api_version: quorus/v1
 kind: Workflow
 metadata:

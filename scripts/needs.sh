@@ -27,6 +27,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
+    sqlite) has sqlite3 || echo "apt-get install sqlite3" ;;
     vault) has vault || echo "scripts/vault.sh" ;;
     wfinstances) [[ -n ${QUORUS_WFINSTANCES:-} ]] || echo "set QUORUS_WFINSTANCES to a folder with the six recorded instances of WfCommons" ;;
     *)
@@ -42,6 +43,7 @@ install() {
     has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
     has chromium chromedriver || packages+=(chromium chromium-driver)
     has git || packages+=(git)
+    has sqlite3 || packages+=(sqlite3)
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
     has node npm || packages+=(nodejs npm)

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-scripts=(scripts/cargo scripts/*.sh .ci/run)
+scripts=(scripts/cargo scripts/*.sh examples/*/*.sh .ci/run)
 for script in "${scripts[@]}"; do
     bash -n "$script"
 done

@@ -1,8 +1,9 @@
-# The same with a service that is far too slow: quorus stub serve -f examples/autoscale-warmup/bad.stub.yaml
+# The same with a service that is far too slow.
 api_version: quorus/v1
 kind: Stub
 routes:
   - {method: PUT, path: "/services/{name}/replicas", responses: [{status: 202}]}
-  - {method: GET, path: "/services/{name}", responses: [{body: {ready: 8}}]}
+  - {method: GET, path: "/services/{name}", responses: [{body: {ready: 4}}, {body: {ready: 6}}, {body: {ready: 8}}]}
+  - {method: POST, path: "/services/{name}/caches/fill"}
 prometheus:
-  - {query: histogram_quantile, values: [1.5, 9.0]}
+  - {query: latency_p99_seconds, values: [1.5, 9.0]}

@@ -2,6 +2,7 @@ api_version: quorus/v1
 kind: Stub
 routes:
   - {method: PUT, path: "/services/{name}/replicas", responses: [{status: 202}]}
-  - {method: GET, path: "/services/{name}", responses: [{body: {ready: 3}}, {body: {ready: 8}}]}
+  - {method: GET, path: "/services/{name}", responses: [{body: {ready: 3}}, {body: {ready: 4}}, {body: {ready: 6}}, {body: {ready: 8}}]}
+  - {method: POST, path: "/services/{name}/caches/fill"}
 prometheus:
-  - {query: histogram_quantile, values: [1.5, 0.2]}
+  - {query: latency_p99_seconds, values: [1.5, 0.2]}

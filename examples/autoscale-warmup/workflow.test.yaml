@@ -3,32 +3,42 @@ kind: WorkflowTest
 tests:
   - name: capacity is there before the event and gone after it
     start: 2026-06-01T08:00:00Z
-    input: &input {service: shop, warm_at: "2026-06-01T09:00:00Z", replicas: 8, normal: 2, lasts: 2h, api: "https://api.example.org", prometheus: "https://prometheus.example.org"}
+    input: &input
+      {service: shop, warm_at: "2026-06-01T09:00:00Z", normal: 2, stages: [4, 6, 8], lasts: 2h, api: "https://api.example.org", prometheus: "https://prometheus.example.org"}
     steps:
-      count: [{succeed: {status: 200, body: {ready: 2}}}, {succeed: {status: 200, body: {ready: 5}}}, {succeed: {status: 200, body: {ready: 8}}}]
-      fast: {samples: [1.2, 0.2, 0.2, 0.2, 0.2, 0.2, 0.2, 0.2]}
+      ready: {samples: [2, 3, 8]}
+      fast: {samples: [1.2, 0.2]}
     expect:
       status: succeeded
-      order: [lead_time, scale_up, ready, fast, event, scale_down]
-      steps: {"ready[2].count": succeeded}
+      order: [lead_time, stages, fast, event, scale_down]
       compensations: []
       takes: {at_least: 3h, at_most: 3h5m}
-  - name: capacity that never gets ready is given back
-    start: 2026-06-01T08:59:00Z
+  - name: stages are 20 seconds apart, even if the replicas are ready at once
+    start: 2026-06-01T09:00:00Z
+    input: {<<: *input, lasts: 1s}
+    steps:
+      ready: {samples: [8]}
+      fast: {samples: [0.2]}
+    expect:
+      status: succeeded
+      takes: {at_least: 56s, at_most: 57s}   # 2 × 20 s between the stages, 15 s for `fast`, 1 s for the event
+  - name: a stage that never gets ready is the last one, and the capacity is given back
+    start: 2026-06-01T09:00:00Z
     input: *input
     steps:
-      count: {succeed: {status: 200, body: {ready: 3}}}
+      ready: {samples: [5]}
     expect:
       status: failed
-      failure: {type: QuorusIterationLimit}
-      compensations: [scale_up]
-  - name: a service that is far too slow is given back at once
-    start: 2026-06-01T08:59:00Z
+      failure: {type: QuorusStepTimeout}
+      attempts: ["stages[0].scale_up", "stages[0].ready", "stages[0].fill_caches", "stages[1].scale_up", "stages[1].ready"]
+      compensations: [stages]
+  - name: a service that is far too slow is scaled down at once
+    start: 2026-06-01T09:00:00Z
     input: *input
     steps:
-      count: {succeed: {status: 200, body: {ready: 8}}}
+      ready: {samples: [8]}
       fast: {samples: [0.3, 9.0]}
     expect:
       status: failed
       failure: {type: QuorusGateFailed}
-      compensations: [scale_up]
+      compensations: [stages]

@@ -1,4 +1,4 @@
-# The same with a canary that goes bad after a while: quorus stub serve -f examples/canary/bad.stub.yaml
+# The same with a canary that goes bad after a while.
 api_version: quorus/v1
 kind: Stub
 routes:

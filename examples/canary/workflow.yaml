@@ -10,32 +10,34 @@ metadata:
 spec:
   timeout: 4h
   concurrency: {key: "${input.service}", limit: 1, on_conflict: queue, max_wait: 1h}
+  defaults:
+    allow_private: true
+    retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
   steps:
     - id: start
-      http: {method: POST, url: "${input.api}/services/${input.service}/canary", body: {version: "${input.version}"}, allow_private: true}
-      retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
+      http: {method: POST, url: "${input.api}/services/${input.service}/canary", body: {version: "${input.version}"}}
       compensate:
-        http: {method: DELETE, url: "${input.api}/services/${input.service}/canary", allow_private: true}
+        http: {method: DELETE, url: "${input.api}/services/${input.service}/canary"}
     - id: rollout
       needs: [start]
       group:
         guard:
           gate:
-            prometheus: {url: "${input.prometheus}", query: 'error_rate{service="${input.service}", track="canary"}', allow_private: true}
+            prometheus: {url: "${input.prometheus}", query: 'error_rate{service="${input.service}", track="canary"}'}
             condition: "value < 0.05"
             interval: 15s
           breach_for: 30s
         steps:
           - id: shift
-            http: {method: PUT, url: "${input.api}/services/${input.service}/traffic", body: {canary: 5}, allow_private: true}
+            http: {method: PUT, url: "${input.api}/services/${input.service}/traffic", body: {canary: 5}}
             compensate:
-              http: {method: PUT, url: "${input.api}/services/${input.service}/traffic", body: {canary: 0}, allow_private: true}
+              http: {method: PUT, url: "${input.api}/services/${input.service}/traffic", body: {canary: 0}}
           - id: compare
             needs: [shift]
             gate:
               queries:
-                baseline: {prometheus: {url: "${input.prometheus}", query: 'error_rate{service="${input.service}", track="stable"}', allow_private: true}}
-                canary: {prometheus: {url: "${input.prometheus}", query: 'error_rate{service="${input.service}", track="canary"}', allow_private: true}}
+                baseline: {prometheus: {url: "${input.prometheus}", query: 'error_rate{service="${input.service}", track="stable"}'}}
+                canary: {prometheus: {url: "${input.prometheus}", query: 'error_rate{service="${input.service}", track="canary"}'}}
               condition: "values.canary <= values.baseline * 1.2 + 0.001"
               fail_if: "values.canary > values.baseline * 5.0 + 0.01"
               interval: 15s
@@ -44,6 +46,5 @@ spec:
             timeout: 30m
     - id: promote
       needs: [rollout]
-      http: {method: POST, url: "${input.api}/services/${input.service}/promote", body: {version: "${input.version}"}, allow_private: true}
-      retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
+      http: {method: POST, url: "${input.api}/services/${input.service}/promote", body: {version: "${input.version}"}}
   output: {service: "${input.service}", version: "${input.version}"}

@@ -1,9 +1,13 @@
-# The same with critical findings: quorus stub serve -f examples/compliance-scan/bad.stub.yaml
+# The same with a fix that is accepted, but changes nothing.
 api_version: quorus/v1
 kind: Stub
 routes:
-  - {method: GET, path: /accounts, responses: [{body: [a1, a2, a3, a4, a5]}]}
-  - {method: POST, path: "/accounts/{id}/scan", responses: [{body: {findings: 1}}]}
-  - {method: POST, path: /findings, responses: [{status: 201}]}
-  - {method: GET, path: /findings/total, responses: [{body: {critical: 4}}]}
+  - {method: GET, path: /accounts, responses: [{body: [billing, sandbox, shop]}]}
+  - method: GET
+    path: /accounts/shop/findings
+    responses:
+      - body: [{id: F-1, rule: public_bucket, critical: true}, {id: F-2, rule: old_key, critical: false}]
+  - {method: GET, path: "/accounts/{name}/findings", responses: [{body: []}]}
+  - {method: POST, path: "/findings/{id}/fix"}
+  - {method: POST, path: /tickets, responses: [{status: 201}]}
   - {method: POST, path: /reports, responses: [{status: 202}]}

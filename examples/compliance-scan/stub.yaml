@@ -1,8 +1,13 @@
 api_version: quorus/v1
 kind: Stub
 routes:
-  - {method: GET, path: /accounts, responses: [{body: [a1, a2, a3, a4, a5]}]}
-  - {method: POST, path: "/accounts/{id}/scan", responses: [{body: {findings: 0}}, {body: {findings: 2}}]}
-  - {method: POST, path: /findings, responses: [{status: 201}]}
-  - {method: GET, path: /findings/total, responses: [{body: {critical: 0}}]}
+  - {method: GET, path: /accounts, responses: [{body: [billing, sandbox, shop]}]}
+  - method: GET
+    path: /accounts/shop/findings
+    responses:
+      - body: [{id: F-1, rule: public_bucket, critical: true}, {id: F-2, rule: old_key, critical: false}]
+      - body: [{id: F-2, rule: old_key, critical: false}]
+  - {method: GET, path: "/accounts/{name}/findings", responses: [{body: []}]}
+  - {method: POST, path: "/findings/{id}/fix"}
+  - {method: POST, path: /tickets, responses: [{status: 201}]}
   - {method: POST, path: /reports, responses: [{status: 202}]}

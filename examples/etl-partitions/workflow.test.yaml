@@ -1,28 +1,30 @@
 api_version: quorus/v1
 kind: WorkflowTest
 tests:
-  - name: all partitions are loaded
-    input: &input {day: "2026_01_31", partitions: [north, south, west]}
+  - name: all partitions are loaded side by side
+    input_file: input.json
     attempt_takes: 1m
-    steps:
-      load: {succeed: {exit_code: 0, stdout: "", json: {rows: 10}}}
+    steps: &commands
+      extract: {succeed: {stdout: "product,quantity,cents\ntea,2,450\n"}}
+      transform: {succeed: {stdout: "2026-01-31,north,tea,900\n"}}
+      publish: {succeed: {json: 4}}
     expect:
       status: succeeded
-      output: {loaded: 3, failed: 0}
+      output: {loaded: 4, failed: 0, rows: 4}
       takes: {at_least: 5m, at_most: 6m}
-  - name: one bad partition of three is tolerated
-    input: *input
+  - name: one bad partition of four is tolerated
+    input_file: input.json
     steps:
-      load: {succeed: {json: {rows: 10}}}
+      <<: *commands
       "partitions[1].transform": fail
     expect:
       status: succeeded
-      output: {loaded: 2, failed: 1}
+      output: {loaded: 3, failed: 1}
       steps: {"partitions[1].transform": failed, publish: succeeded}
-  - name: two bad partitions drop the staging table
-    input: *input
+  - name: after two bad partitions nothing is published
+    input_file: input.json
     steps:
-      load: {succeed: {json: {rows: 10}}}
+      <<: *commands
       "partitions[0].transform": fail
       "partitions[2].transform": fail
     expect:
@@ -30,10 +32,10 @@ tests:
       compensations: [staging]
       steps: {publish: cancelled}
   - name: a lost worker is not a failure
-    input: *input
+    input_file: input.json
     steps:
-      load: {succeed: {json: {rows: 10}}}
-      "partitions[0].extract": [{after: 30s, abandon: the node was replaced}, succeed]
+      <<: *commands
+      "partitions[0].load": [{after: 30s, abandon: the node was replaced}, succeed]
     expect:
       status: succeeded
-      steps: {"partitions[0].extract": {status: succeeded, attempts: 2}}
+      steps: {"partitions[0].load": {status: succeeded, attempts: 2}}

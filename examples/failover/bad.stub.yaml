@@ -1,4 +1,4 @@
-# The same with traffic that can't be moved after the promotion: quorus stub serve -f examples/failover/bad.stub.yaml
+# The same with traffic that can't be moved after the promotion.
 api_version: quorus/v1
 kind: Stub
 routes:

@@ -9,31 +9,32 @@ metadata:
 spec:
   timeout: 14d
   concurrency: {key: "${input.feature}", limit: 1, on_conflict: reject}
+  defaults:
+    allow_private: true
+    retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
   steps:
     - id: stages
       for_each:
         in: "${input.percentages}"
         max_parallel: 1
-        max_failures: 0
         steps:
           - id: stage
             group:
               guard:
                 gate:
-                  prometheus: {url: "${input.prometheus}", query: 'errors{feature="${input.feature}"}', allow_private: true}
+                  prometheus: {url: "${input.prometheus}", query: 'errors{feature="${input.feature}"}'}
                   condition: "value < 0.02"
-                  interval: 30s
-                breach_for: 1m
+                  interval: 5s
+                breach_for: 10s
               steps:
                 - id: turn_on
-                  http: {method: PUT, url: "${input.api}/features/${input.feature}", body: {percent: "${item}"}, allow_private: true}
-                  retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
+                  http: {method: PUT, url: "${input.api}/features/${input.feature}", body: {percent: "${item}"}}
                   compensate:
-                    http: {method: PUT, url: "${input.api}/features/${input.feature}", body: {percent: 0}, allow_private: true}
+                    http: {method: PUT, url: "${input.api}/features/${input.feature}", body: {percent: 0}}
                 - id: watch
                   needs: [turn_on]
                   wait: {for: "${input.soak}"}
     - id: cleanup
       needs: [stages]
-      http: {method: POST, url: "${input.api}/features/${input.feature}/permanent", allow_private: true}
+      http: {method: POST, url: "${input.api}/features/${input.feature}/permanent"}
   output: {feature: "${input.feature}", stages: "${steps.stages.output.succeeded}"}

@@ -1,4 +1,4 @@
-# The same with a service that can't be restarted: quorus stub serve -f examples/incident-remediation/bad.stub.yaml
+# The same with a service that can't be restarted.
 api_version: quorus/v1
 kind: Stub
 routes:

@@ -1,4 +1,4 @@
-# The same with a cloud that takes nothing: quorus stub serve -f examples/multi-cloud/bad.stub.yaml
+# The same with a cloud that takes nothing.
 api_version: quorus/v1
 kind: Stub
 routes:
@@ -7,3 +7,4 @@ routes:
   - {method: DELETE, path: "/{cloud}/deployments/{version}", responses: [{status: 204}]}
   - {method: GET, path: "/{cloud}/health", responses: [{body: {ok: true}}]}
   - {method: PUT, path: /dns}
+  - {method: DELETE, path: "/dns/{version}", responses: [{status: 204}]}

@@ -5,3 +5,4 @@ routes:
   - {method: DELETE, path: "/{cloud}/deployments/{version}", responses: [{status: 204}]}
   - {method: GET, path: "/{cloud}/health", responses: [{status: 503, times: 1}, {body: {ok: true}}]}
   - {method: PUT, path: /dns}
+  - {method: DELETE, path: "/dns/{version}", responses: [{status: 204}]}

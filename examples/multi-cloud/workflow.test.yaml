@@ -8,7 +8,7 @@ tests:
       cloud: {after: 4m, succeed: {url: "https://other"}}
     expect:
       status: succeeded
-      output: {primary: "https://alpha", others: 2}
+      output: {version: "7", clouds: 3}
       attempts: [primary, "others[0].cloud", "others[1].cloud", dns]
       takes: {at_least: 9m, at_most: 10m}
   - name: a cloud that fails takes the others back

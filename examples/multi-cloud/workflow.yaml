@@ -8,6 +8,9 @@ metadata:
   labels: {example: multi-cloud}
 spec:
   timeout: 4h
+  defaults:
+    allow_private: true
+    retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
   steps:
     - id: primary
       workflow: {name: deploy-cloud, compensate_child: true}
@@ -24,8 +27,7 @@ spec:
             with: {api: "${input.api}", cloud: "${item}", version: "${input.version}"}
     - id: dns
       needs: [others]
-      http: {method: PUT, url: "${input.api}/dns", body: {version: "${input.version}"}, allow_private: true}
-      retry: {max_attempts: 3, initial_interval: 5s, jitter: none}
+      http: {method: PUT, url: "${input.api}/dns", body: {version: "${input.version}"}}
       compensate:
-        http: {method: DELETE, url: "${input.api}/dns/${input.version}", allow_private: true}
-  output: {primary: "${steps.primary.output.url}", others: "${steps.others.output.succeeded}"}
+        http: {method: DELETE, url: "${input.api}/dns/${input.version}"}
+  output: {version: "${input.version}", clouds: "${1 + steps.others.output.succeeded}"}

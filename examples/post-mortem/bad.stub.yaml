@@ -1,7 +1,7 @@
-# The same without a place for the document: quorus stub serve -f examples/post-mortem/bad.stub.yaml
+# The same with a tracker that refuses the ticket.
 api_version: quorus/v1
 kind: Stub
 routes:
   - {method: POST, path: "/snapshots/{what}", responses: [{status: 202}]}
-  - {method: POST, path: /documents, responses: [{status: 503}]}
+  - {method: POST, path: /tickets, responses: [{status: 403}]}
   - {method: POST, path: /reminders, responses: [{status: 202}]}

@@ -1,24 +1,28 @@
 api_version: quorus/v1
 kind: WorkflowTest
 tests:
-  - name: evidence that can't be had does not stop the rest
-    input: &input {incident: "2026-17", api: "https://api.example.org"}
+  - name: logs that have expired don't stop the ticket
+    input_file: input.json
     steps:
-      logs: {fail: {type: HttpStatus, message: "410", non_retryable: true}}
+      logs: {fail: {type: QuorusHttpStatus, message: "410", non_retryable: true}}
+      draft: &draft {succeed: {stdout: "# Run incident-17"}}
+      ticket: &ticket {succeed: {status: 201, body: {id: OPS-42}}}
     actions:
       - {during: written, at: 72h, signal: {name: written, payload: {url: "https://docs/17"}}}
     expect:
       status: succeeded
-      steps: {logs: failed, evidence: {status: succeeded, output: {logs: failed, metrics: succeeded, changes: succeeded}}}
-      output: {post_mortem: "https://docs/17"}
-  - name: nobody writes it, somebody is reminded, and the run is held
-    input: *input
+      steps: {logs: failed, metrics: succeeded}
+      output: {ticket: OPS-42, post_mortem: "https://docs/17"}
+  - name: after two weeks somebody is reminded, and the run is held
+    input_file: input.json
+    steps: {draft: *draft, ticket: *ticket}
     expect:
       status: needs_attention
       steps: {written: failed, remind: succeeded}
-      compensations: []
-  - name: it is written late, and the run goes on
-    input: *input
+      takes: {at_least: 14d}
+  - name: it is written late, and the run continues
+    input_file: input.json
+    steps: {draft: *draft, ticket: *ticket}
     actions:
       - {when: needs_attention, at: 24h, skip: {step: written, reason: was told by mail, output: {url: "https://docs/17"}}}
     expect:

@@ -1,4 +1,4 @@
-# The same with a service that never comes up: quorus stub serve -f examples/release/bad.stub.yaml
+# The same with a service that never comes up.
 api_version: quorus/v1
 kind: Stub
 routes:

@@ -1,26 +1,28 @@
 api_version: quorus/v1
 kind: WorkflowTest
 tests:
-  - name: consumers are moved one after the other, then the old one is revoked
-    input: &input {credential: orders-db, vault: "https://vault.example.org", consumers: [orders, reports], grace: 24h}
+  - name: consumers are moved one after the other, then the old version is revoked
+    input: &input {credential: orders-db, consumers: [orders, reports], grace: 24h, vault: "https://vault.example.org", api: "https://api.example.org"}
     steps:
-      unused: {succeed: {status: 200, headers: {}, body: {uses: 0}}}
+      create: &created {succeed: {status: 201, body: {version: 8, previous: 7}}}
+      old: {succeed: {status: 200, body: {recent_uses: 0}}}
     expect:
       status: succeeded
-      output: {credential: orders-db, revoked: true}
+      output: {version: 8, revoked: true}
       attempts:
         - create
         - "consumers[0].switch_over"
         - "consumers[0].verify"
         - "consumers[1].switch_over"
         - "consumers[1].verify"
-        - unused
+        - old
         - revoke
       takes: {at_least: 24h, at_most: 25h}
-  - name: a consumer that fails brings all back to the old one
+  - name: a consumer that fails brings all back to the old version
     input: *input
     steps:
-      "consumers[1].verify": {fail: {type: HttpStatus, message: "401"}}
+      create: *created
+      "consumers[1].verify": {fail: {type: QuorusHttpStatus, message: "503"}}
     expect:
       status: failed
       steps: {"consumers[1].verify": {status: failed, attempts: 4}, revoke: cancelled}
@@ -28,7 +30,8 @@ tests:
   - name: an old version in use is kept
     input: *input
     steps:
-      unused: {succeed: {status: 200, headers: {}, body: {uses: 3}}}
+      create: *created
+      old: {succeed: {status: 200, body: {recent_uses: 3}}}
     expect:
       status: succeeded
       output: {revoked: false}

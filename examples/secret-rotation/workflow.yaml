@@ -1,5 +1,5 @@
-# A new credential beside the old one, every consumer moved over, and only then the old one revoked. The value itself never passes through
-# the workflow: it goes from the vault to the consumers, and the workflow hands around its version.
+# Makes a new version of a credential, moves every consumer to it, and only then revokes the old one. The workflow passes on the number of
+# the version. The consumers read its value from the vault.
 api_version: quorus/v1
 kind: Workflow
 metadata:
@@ -11,45 +11,43 @@ metadata:
 spec:
   timeout: 2d
   concurrency: {key: "${input.credential}", limit: 1, on_conflict: reject}
+  defaults:
+    allow_private: true
+    retry: {max_attempts: 4, initial_interval: 2s, jitter: none}
   steps:
     - id: create
+      description: The vault answers with the new and the previous version.
       http:
         method: POST
         url: "${input.vault}/credentials/${input.credential}/versions"
-        headers: {authorization: "Bearer ${secrets.vault_token}"}
-        allow_private: true
+        headers: &token {authorization: "Bearer ${secrets.vault_token}"}
       compensate:
-        http:
-          method: DELETE
-          url: "${input.vault}/credentials/${input.credential}/versions/new"
-          headers: {authorization: "Bearer ${secrets.vault_token}"}
-          allow_private: true
+        if: "has(self.output.body)"
+        http: {method: DELETE, url: "${input.vault}/credentials/${input.credential}/versions/${self.output.body.version}", headers: *token}
     - id: consumers
       needs: [create]
       for_each:
         in: "${input.consumers}"
         max_parallel: 1
-        stagger: 30s
-        max_failures: 0
+        stagger: 10s
         steps:
           - id: switch_over
-            http: {method: PUT, url: "${input.vault}/consumers/${item}", body: {version: new}, allow_private: true}
+            http: {method: PUT, url: "${input.api}/consumers/${item}", body: {version: "${steps.create.output.body.version}"}}
             compensate:
-              http: {method: PUT, url: "${input.vault}/consumers/${item}", body: {version: old}, allow_private: true}
+              http: {method: PUT, url: "${input.api}/consumers/${item}", body: {version: "${steps.create.output.body.previous}"}}
           - id: verify
             needs: [switch_over]
-            http: {url: "${input.vault}/consumers/${item}/check", allow_private: true}
-            retry: {max_attempts: 4, initial_interval: 15s, jitter: none}
+            http: {url: "${input.api}/consumers/${item}/check"}
     - id: grace
-      description: Whoever still uses the old one shows up in this time.
+      description: Whoever still uses the old version shows up in this time.
       needs: [consumers]
       wait: {for: "${input.grace}"}
-    - id: unused
+    - id: old
       needs: [grace]
-      http: {url: "${input.vault}/credentials/${input.credential}/versions/old/uses", expect: ["200"], allow_private: true}
+      http: {url: &old "${input.vault}/credentials/${input.credential}/versions/${steps.create.output.body.previous}", headers: *token}
     - id: revoke
-      needs: [unused]
-      if: "steps.unused.output.body.uses == 0"
+      needs: [old]
+      if: "steps.old.output.body.recent_uses == 0"
       point_of_no_return: true
-      http: {method: DELETE, url: "${input.vault}/credentials/${input.credential}/versions/old", allow_private: true}
-  output: {credential: "${input.credential}", revoked: "${steps.revoke.status == 'succeeded'}"}
+      http: {method: DELETE, url: *old, headers: *token}
+  output: {version: "${steps.create.output.body.version}", revoked: "${steps.revoke.status == 'succeeded'}"}

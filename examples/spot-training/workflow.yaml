@@ -1,5 +1,5 @@
-# Training on machines that may be taken away at any time. Each epoch is a checkpoint; after more than three preemptions, or two minutes without a
-# machine, the task moves to machines that stay, and goes on from the last epoch.
+# Training on machines that may be taken away at any time. Each epoch is a checkpoint. After more than three preemptions, or two minutes
+# without a machine, the task moves to machines that stay, and continues after the last epoch.
 api_version: quorus/v1
 kind: Workflow
 metadata:
@@ -9,42 +9,36 @@ metadata:
   labels: {example: spot-training}
 spec:
   timeout: 2d
+  defaults:
+    task: {queue: on_demand}
   steps:
     - id: dataset
-      task: {type: exec, queue: on_demand}
-      with: {command: [echo, "prepare ${input.dataset}"]}
-      retry: {max_attempts: 3, initial_interval: 10s, jitter: none}
+      description: 400 points of a grid, with the label 1 for those above a parabola.
+      task: {type: exec}
+      with:
+        command: [awk, "BEGIN { for (n = 0; n < 400; n++) { x = n % 20 / 20; y = int(n * 157 % 400 / 20) / 20; print x, y, (y > x * x) } }"]
     - id: train
       needs: [dataset]
       task:
         type: exec
-        priority: 4
-        selectors: {gpu: "a100"}
+        selectors: {gpu: a100}
         pools:
           - {queue: spot, max_preemptions: 3, max_wait: 2m}
           - {queue: on_demand}
       with:
-        stop_on_error: true
-        command: |
-          epoch=$(tail -n 1 "$QUORUS_CHECKPOINT_FILE")    # of the attempt before, if there was one
-          while [ "$((epoch + 0))" -lt 5 ]; do
-            sleep 1    # here it would learn
-            epoch=$((epoch + 1))
-            echo "epoch $epoch is done" >&2
-            echo "$epoch" >>"$QUORUS_CHECKPOINT_FILE"
-          done
-          echo '{"accuracy": 0.93}'
+        command: [awk, -v, "epochs=${input.epochs}", -f, examples/spot-training/train.awk]
+        stdin: "${steps.dataset.output.stdout}"
       timeout: 24h
       attempt_timeout: 12h
       heartbeat_timeout: 5m
-      retry: {max_attempts: 3, initial_interval: 30s, jitter: none}
-    - id: good_enough
+    - id: not_good_enough
       needs: [train]
       if: "steps.train.output.json.accuracy < input.accuracy"
-      fail: {type: NotGoodEnough, message: "accuracy is ${steps.train.output.json.accuracy}"}
+      fail: {type: NotGoodEnough, message: "the accuracy is ${steps.train.output.json.accuracy}"}
     - id: publish
-      needs: [good_enough]
-      task: {type: exec, queue: on_demand}
-      with: {command: [echo, "publish ${input.dataset}"]}
-      retry: {max_attempts: 3, initial_interval: 10s, jitter: none}
+      needs: [not_good_enough]
+      task: {type: exec}
+      with:
+        command: 'cat >"${input.model}.new" && mv "${input.model}.new" "${input.model}"'
+        stdin: "${steps.train.output.stdout}"
   output: {accuracy: "${steps.train.output.json.accuracy}"}

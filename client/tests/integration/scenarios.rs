@@ -18,12 +18,21 @@ fn quorus(arguments: &[&str]) -> (i32, String, String) {
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-/// The folders in `examples/` with one scenario each. `observability` has dashboards and alerts instead.
+/// The folders of the scenarios, as the first table of `examples/README.md` lists them.
 fn scenarios() -> Vec<PathBuf> {
-    let entries = fs::read_dir(examples()).unwrap().map(|entry| entry.unwrap().path());
-    let mut folders: Vec<_> = entries.filter(|path| path.is_dir() && !path.ends_with("observability")).collect();
-    folders.sort();
-    folders
+    let index = fs::read_to_string(examples().join("README.md")).unwrap();
+    let rows = index.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
+    rows.filter_map(|row| Some(examples().join(row.split_once("](")?.1.split_once("/)")?.0))).collect()
+}
+
+#[test]
+fn the_index_links_to_every_example() {
+    let index = fs::read_to_string(examples().join("README.md")).unwrap();
+    for entry in fs::read_dir(examples()).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let is_linked = index.contains(&format!("]({name})")) || index.contains(&format!("]({name}/"));
+        assert!(is_linked || name == "README.md" || name.starts_with('.'), "examples/README.md has no link to {name}");
+    }
 }
 
 #[test]

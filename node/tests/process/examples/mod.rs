@@ -1,8 +1,11 @@
 //! Tests that execute the examples, and imported workflows.
 
+mod commands;
 mod drift;
 mod git_sync;
 mod imported;
+mod incidents;
 mod observability;
 pub mod scenarios;
+mod services;
 mod small;

@@ -1,15 +1,19 @@
-//! Tests the examples that consist of one file, on a cluster of real nodes and with `quorus worker
+//! Tests the examples that consist of one file, on a real node and with `quorus worker
 //! exec`, as the first lines of each file say. Each example has a run that succeeds and one that
 //! fails.
 
-use std::{fs, path::Path, process::Stdio};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use quorus_client::Client;
 use quorus_proto::v1::{self, RunStatus};
 use serde_json::{Value, json};
 
 use crate::{
-    examples::scenarios::{Running, examples, shorter},
+    examples::scenarios::{Running, examples, shorter, stdout},
     harness::*,
 };
 
@@ -63,7 +67,7 @@ async fn at_rest(client: &Client, id: &str) -> v1::Run {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_small_example_runs_to_its_expected_end_and_so_does_its_failure() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let dir = tempfile::tempdir().unwrap();
     let _worker = Running(quorus(&cluster).args(["worker", "exec", "--queue", "default,backup", "--concurrency", "8"]).spawn().unwrap());
@@ -106,4 +110,7 @@ async fn every_small_example_runs_to_its_expected_end_and_so_does_its_failure() 
     assert!(!dir.path().join("nothing.csv").exists());
     let archives: Vec<_> = fs::read_dir(dir.path().join("backups")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(archives, ["backup-backup-9.tar.gz"], "the old one is gone");
+    let archive = dir.path().join("backups/backup-backup-9.tar.gz");
+    assert_eq!(stdout(Command::new("tar").arg("-xOzf").arg(archive).arg("./precious.txt")), "keep me");
+    assert!(read("fan/merged.txt").lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=60_000));
 }

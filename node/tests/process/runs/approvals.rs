@@ -187,14 +187,17 @@ fn says(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs sqlite"]
 async fn the_release_example_is_approved_into_production_on_a_cluster_that_was_made_without_settings() {
     const REMEDY: &str = "quorus cluster set unverified-approvals allow --reason";
     let cluster = Cluster::start_with(3, &[("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
     let client = cluster.client();
     let folder = scenarios::examples().join("release");
     let (_stub, api) = scenarios::stub(&cluster, &folder.join("stub.yaml"));
-    let _worker = Running(quorus(&cluster).args(["worker", "exec", "--queue", "deploy"]).spawn().unwrap());
+    let _worker = Running(scenarios::worker(&cluster, "deploy").spawn().unwrap());
     let dir = tempfile::tempdir().unwrap();
+    let database = dir.path().join("shop.db");
+    scenarios::sql(&database, ".read release/database.sql");
     let workflow = dir.path().join("workflow.yaml");
     std::fs::write(&workflow, scenarios::shorter(&std::fs::read_to_string(folder.join("workflow.yaml")).unwrap())).unwrap();
     let workflow = workflow.to_str().unwrap();
@@ -202,7 +205,7 @@ async fn the_release_example_is_approved_into_production_on_a_cluster_that_was_m
     let (code, told) = says(&cluster, &["apply", "-f", workflow]);
     assert_eq!(code, Some(0), "{told}");
     assert!(told.contains("warning: step sign_off") && told.contains(REMEDY), "{told}");
-    let input = serde_json::json!({"version": "1.4.0", "environment": "production", "api": api, "services": ["accounts", "orders"]});
+    let input = serde_json::json!({"version": "1.4.0", "environment": "production", "database": database, "api": api, "services": ["accounts", "orders"]});
     let (code, told) = says(&cluster, &["start", "release", "--id", "r", "--as", "ada", "--input", &input.to_string()]);
     assert_eq!(code, Some(0), "{told}");
     until_step(&client, "r", "sign_off", StepStatus::Awaiting).await;
