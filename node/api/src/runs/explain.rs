@@ -39,20 +39,6 @@ pub(crate) async fn explain(
     message: &v1::ExplainRunRequest,
     size_limit: SizeLimit,
 ) -> Result<v1::ExplainRunResponse, Status> {
-    if message.without_data {
-        // The permission to read was checked before. This caller has no roles, so it sees no values of approvals either.
-        let without_data = Arc::new(Serving { hides_data: true, ..Serving::default() });
-        return without_data.call(|| explanation(context, shard, message, size_limit));
-    }
-    explanation(context, shard, message, size_limit)
-}
-
-fn explanation(
-    context: &ServiceContext,
-    shard: GroupId,
-    message: &v1::ExplainRunRequest,
-    size_limit: SizeLimit,
-) -> Result<v1::ExplainRunResponse, Status> {
     let store = context.store(shard);
     let unknown = || errors::run_not_found(&message.namespace, &message.run_id);
     let uid = store.current_uid(&message.namespace, &message.run_id).map_err(|error| errors::internal(&error))?.ok_or_else(unknown)?;
@@ -60,26 +46,40 @@ fn explanation(
     let plan = context.plans.get(&store, run.digest()).map_err(|error| errors::internal(&error))?;
     // Boxed, because the compiler limits how deep futures are nested.
     let compared = if message.compare { compare_run(context, shard, &plan, &run).boxed().await } else { v1::ExplainRunResponse::default() };
+    let explain = || explanation(context, shard, &plan, &run, compared, size_limit);
+    // The permission to read was checked before. This caller has no roles, so it sees no values of approvals either.
+    if message.without_data { Arc::new(Serving { hides_data: true, ..Serving::default() }).call(explain) } else { explain() }
+}
+
+/// Adds the explanation of a run to its comparison with earlier runs.
+fn explanation(
+    context: &ServiceContext,
+    shard: GroupId,
+    plan: &Plan,
+    run: &LoadedRun,
+    compared: v1::ExplainRunResponse,
+    size_limit: SizeLimit,
+) -> Result<v1::ExplainRunResponse, Status> {
     let size_limit = size_limit.beside(&compared);
     let mut summary = v1::Run { unread: to_proto::unread(&run.signals), ..to_proto::run_summary(shard, &run.info, &run.head) };
     let is_active = !run.head.status.is_final();
     let (mut waiting, beyond) = match is_active {
-        true => of_steps(&ReasonContext { flow: &context.system.flow(), service: context, plan: &plan, run: &run }),
+        true => of_steps(&ReasonContext { flow: &context.system.flow(), service: context, plan, run }),
         false => (Vec::new(), 0),
     };
-    let mut last_lines = super::commands::last_lines(&plan, &run);
-    let run_reasons = captions::of_loaded(&plan, &run, |captions| {
+    let mut last_lines = super::commands::last_lines(plan, run);
+    let run_reasons = captions::of_loaded(plan, run, |captions| {
         for reason in waiting.iter_mut().filter(|reason| reason.status() != v1::StepStatus::Pending) {
             (reason.item_name, reason.description) = (captions.item_name(&reason.step), captions.description(&reason.step));
         }
         last_lines.iter_mut().for_each(|lines| lines.item_name = captions.item_name(&lines.step));
         let name = |id: &StepId| named(id.as_str(), &captions.item_name(id.as_str()));
-        let mut reasons = [causes(&plan, &run, &name), super::rollback::lines(&plan, &run, &name)].concat();
+        let mut reasons = [causes(plan, run, &name), super::rollback::lines(plan, run, &name)].concat();
         if run.info.dry_run {
             reasons = vec!["this is a dry run: it executes only steps that change nothing".to_owned()];
             match &run.head.failure {
                 Some(stop) if run.head.status == RunStatus::Succeeded => reasons.push(format!("it stopped at {}", stop.message)),
-                _ => reasons.extend(causes(&plan, &run, &name)),
+                _ => reasons.extend(causes(plan, run, &name)),
             }
         }
         if is_active {
@@ -87,7 +87,7 @@ fn explanation(
                 let what = format!("the cluster is held since {}: `quorus restore release` ends that", held.since);
                 reasons.push(with_reason(what, &held.reason));
             }
-            reasons.extend(of_run(context, &run, &name)?);
+            reasons.extend(of_run(context, run, &name)?);
         }
         if matches!(run.head.status, RunStatus::Failed | RunStatus::NeedsAttention) && !run.info.dry_run {
             let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
