@@ -99,10 +99,19 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         }
         changes.push((resource.name(), change, latest.map_or(0, |latest| latest.version)));
     }
+    let (denials, failures): (Vec<_>, Vec<_>) = failures.into_iter().partition(Failure::is_policy_denial);
     report_all(failures)?;
     let stale =
         if args.prune { set::stale(&client, &resources, args.set.as_deref().unwrap_or_default(), globals).await? } else { Vec::new() };
     changes.extend(stale.iter().map(|name| (name.clone(), Change::Delete, 0)));
+    // The old policies have judged. They must not stop the change of a policy that would allow the workflows.
+    if changes.iter().any(|(name, change, _)| name.kind == "policy" && matches!(change, Change::Update | Change::Delete)) {
+        for denial in denials {
+            term::remark(globals, &format!("warning: unless the changes of policies allow it, {}", denial.text()));
+        }
+    } else {
+        report_all(denials)?;
+    }
     if args.dry_run.is_some() {
         let rows =
             changes.into_iter().map(|(name, change, version)| (name, format!("would be {}", change.done()), version_text(change, version)));
@@ -112,20 +121,25 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     set::check_deletions(&stale, args.max_deletions)?;
     confirm(&args, globals, &changes)?;
     let mut answers = Vec::new();
-    for resource in &resources {
-        let applied = resource.apply(&client, false).await?;
-        let Name { kind, name, .. } = resource.name();
-        let what = if applied.changed { "applied" } else { "unchanged" };
-        let version = if applied.version == 0 { String::new() } else { format!(", version {}", applied.version) };
-        print_line(globals, &format!("{kind} {name} {what}{version}"))?;
-        warn(globals, &applied.warnings);
-        answers.push(applied.value);
-    }
     let mut failures = Vec::new();
-    for name in &stale {
-        match name.delete(&client).await {
-            Ok(()) => print_line(globals, &format!("{} {} deleted", name.kind, name.name))?,
-            Err(error) => failures.push(Failure::from(error).within(&format!("{} {}", name.kind, name.name))),
+    // Workflows are judged by the policies as this command leaves them.
+    let (shared, others) = resources.split_at(resources.partition_point(|resource| resource.name().is_shared()));
+    let (stale_policies, stale_others): (Vec<_>, Vec<_>) = stale.iter().partition(|name| name.kind == "policy");
+    for (resources, deleted) in [(shared, stale_policies), (others, stale_others)] {
+        for resource in resources {
+            let applied = resource.apply(&client, false).await?;
+            let Name { kind, name, .. } = resource.name();
+            let what = if applied.changed { "applied" } else { "unchanged" };
+            let version = if applied.version == 0 { String::new() } else { format!(", version {}", applied.version) };
+            print_line(globals, &format!("{kind} {name} {what}{version}"))?;
+            warn(globals, &applied.warnings);
+            answers.push(applied.value);
+        }
+        for name in deleted {
+            match name.delete(&client).await {
+                Ok(()) => print_line(globals, &format!("{} {} deleted", name.kind, name.name))?,
+                Err(error) => failures.push(Failure::from(error).within(&format!("{} {}", name.kind, name.name))),
+            }
         }
     }
     if globals.output != Format::Table {

@@ -225,7 +225,7 @@ impl Resource {
 pub(crate) fn cluster_warnings(warnings: &[v1::Problem]) -> Vec<String> {
     let of_cluster = warnings
         .iter()
-        .filter(|warning| matches!(warning.code.as_str(), "nobody-can-approve" | "starts-itself-indirectly" | "reserved-label"));
+        .filter(|warning| matches!(warning.code.as_str(), "nobody-can-approve" | "starts-itself-indirectly" | "reserved-label" | "policy"));
     of_cluster.map(|warning| format!("{}; {}", warning.message, warning.hint)).collect()
 }
 

@@ -18,6 +18,8 @@ pub(crate) struct Failure {
     code: u8,
     message: String,
     hint: String,
+    /// True if policies have denied the request.
+    is_policy_denial: bool,
     /// A command that repeats the request with the same id. It shows whether the request was
     /// carried out.
     repeat_command: String,
@@ -25,7 +27,7 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: String::new(), repeat_command: String::new() }
+        Self { code, message: message.into(), hint: String::new(), is_policy_denial: false, repeat_command: String::new() }
     }
 
     pub(crate) fn error(message: impl Into<String>) -> Self {
@@ -39,6 +41,10 @@ impl Failure {
     /// A failure whose message was already printed.
     pub(crate) fn silent(code: u8) -> Self {
         Self::new(code, "")
+    }
+
+    pub(crate) fn is_policy_denial(&self) -> bool {
+        self.is_policy_denial
     }
 
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -134,7 +140,8 @@ impl From<Error> for Failure {
         // If the node's message already names a command, a hint would only repeat it.
         let is_told = error.api().is_some_and(|api| !api.from_transport && api.message.contains("`quorus"));
         let hint = if is_told { "" } else { hint(&error) };
-        Self::new(error.exit_code(), message).hint(unusable_credential(error.reason()).unwrap_or_else(|| hint.to_owned()))
+        let failure = Self { is_policy_denial: error.reason() == "POLICY_DENIED", ..Self::new(error.exit_code(), message) };
+        failure.hint(unusable_credential(error.reason()).unwrap_or_else(|| hint.to_owned()))
     }
 }
 
@@ -165,6 +172,7 @@ fn hint(error: &Error) -> &'static str {
         (_, "TRIGGER_NOT_FOUND") => "see `quorus triggers list`; triggers belong to a namespace (-n)",
         (_, "CALENDAR_NOT_FOUND") => "see `quorus calendars list`",
         (_, "NOTIFIER_NOT_FOUND") => "see `quorus notifiers list`",
+        (_, "POLICY_NOT_FOUND") => "see `quorus policies list`",
         (_, "SECRET_NOT_FOUND") => "see `quorus secrets list`",
         (_, "RUN_EXISTS") => "choose another --id, or say what to do with --on-conflict or --on-reuse",
         (_, "WORKFLOW_IN_USE") => "wait for the runs or cancel them, see `quorus runs list`; schedules have to be deleted first",

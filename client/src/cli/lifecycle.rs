@@ -278,6 +278,7 @@ async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), 
     let start = v1::StartRunRequest { workflow, run_id: args.id, input, request_id, labels: labels(args.label), ..Default::default() };
     let request = v1::SignalWithStartRunRequest { start: Some(start), name: args.name, signal_id: signal_id.clone(), payload };
     let answer = client.signal_with_start_run(request).await.map_err(unclear)?;
+    super::watch::warn_of_policies(globals, "the start", &answer.warnings);
     changed(globals, &answer.run.unwrap_or_default())
 }
 

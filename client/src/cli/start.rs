@@ -127,6 +127,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         Err(error) if error.reason() == "WORKFLOW_NOT_FOUND" => return Err(names::of_workflow(&client, &workflow, error).await),
         Err(error) => return Err(repeat::unclear(error, "--request-id", &request_id)),
     };
+    watch::warn_of_policies(globals, "the start", &answer.warnings);
     let run = answer.run.unwrap_or_default();
     names::check_input(&client, globals, &run, input.as_ref()).await;
     let what = if answer.existing { "was there already" } else { "started" };

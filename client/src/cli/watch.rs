@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorus_client::{
     Client, Error, RunWatch, exit_code,
-    v1::{ExplainRunRequest, ExplainRunResponse, Run, RunStatus, StepStatus, WatchRunRequest, WatchRunResponse},
+    v1::{ExplainRunRequest, ExplainRunResponse, PolicyViolation, Run, RunStatus, StepStatus, WatchRunRequest, WatchRunResponse},
 };
 use tokio::time::sleep;
 
@@ -131,11 +131,22 @@ async fn show_events<F: Future<Output = Vec<String>>>(
         match &mut progress {
             Some(progress) => progress.apply(&item),
             None if show == Show::Events => print_events(globals, &item)?,
-            None => {}
+            None => {
+                for event in item.events.iter().filter(|event| !event.step.is_empty() && event.violation.is_some()) {
+                    warn_of_policies(globals, &format!("step {}", event.step), event.violation.as_slice());
+                }
+            }
         }
         last = item.run.or(last);
     }
     last.ok_or_else(|| Failure::error("the watch ended without the run"))
+}
+
+/// Prints the violations of policies with `mode: warn`. `subject` is what has violated them.
+pub(crate) fn warn_of_policies(globals: &Globals, subject: &str, violations: &[PolicyViolation]) {
+    for violation in violations.iter().filter(|violation| violation.mode == "warn" && violation.verdict == "violated") {
+        term::remark(globals, &format!("warning: {subject} {}", quorus_spec::text::violation(violation)));
+    }
 }
 
 async fn after_silence<T>(explanation: impl Future<Output = T>) -> T {

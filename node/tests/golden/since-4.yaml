@@ -93,3 +93,14 @@ api_version: quorus/v1
 kind: Notifier
 metadata: {name: grouped}
 spec: {on: [failed], match: "run.workflow == 'tried'", group_by: workflow, to: [{http: {url: "https://alerts.example.org/events"}}]}
+---
+# The dry run of `tried` records a violation of it.
+api_version: quorus/v1
+kind: Policy
+metadata: {name: read-only, owner: security}
+spec:
+  at: step
+  match: "run.workflow == 'tried'"
+  require: "step.id == 'look'"
+  mode: warn
+  except: [{when: "run.depth > 0", until: 2027-03-31, reason: SEC-12}]

@@ -106,6 +106,7 @@ fn check_resource(resource: &ReadResource) -> Option<bool> {
             assert!(!is_valid || !Notifier::new(message).receivers().is_empty());
             is_valid
         }
+        "Policy" => quorus_spec::compile_policy(&resource.decode().ok()?).is_ok(),
         "Limit" => quorus_spec::limit_problems(&resource.decode().ok()?).is_empty(),
         "Slo" => quorus_spec::slo_problems(&resource.decode().ok()?).is_empty(),
         "Access" => quorus_spec::access_problems(&resource.decode().ok()?).is_empty(),

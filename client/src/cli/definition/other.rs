@@ -24,6 +24,7 @@ pub(super) fn kind(kind: &str) -> Option<&'static str> {
         "Maintenance" => Some("maintenance"),
         "Notifier" => Some("notifier"),
         "Calendar" => Some("calendar"),
+        "Policy" => Some("policy"),
         "Schedule" => Some("schedule"),
         "Trigger" => Some("trigger"),
         _ => None,
@@ -32,7 +33,7 @@ pub(super) fn kind(kind: &str) -> Option<&'static str> {
 
 /// True if the kind belongs to the whole cluster instead of a namespace.
 pub(super) fn is_shared(kind: &str) -> bool {
-    matches!(kind, "limit" | "secret" | "access" | "notifier" | "calendar")
+    matches!(kind, "limit" | "secret" | "access" | "notifier" | "calendar" | "policy")
 }
 
 /// Mistakes that a node would report although each field is valid by itself.
@@ -44,6 +45,7 @@ pub(super) fn problems(kind: &str, read: &ReadResource) -> Vec<Problem> {
         "slo" => read.decode().map(|slo| slo_problems(&slo)),
         "notifier" => read.decode().map(|notifier| notifier_problems(&notifier)),
         "calendar" => read.decode().map(|calendar| calendar_problems(&calendar)),
+        "policy" => return read.decode().ok().and_then(|policy| quorus_spec::compile_policy(&policy).err()).unwrap_or_default(),
         _ => return Vec::new(),
     };
     found.unwrap_or_default().into_iter().map(|(field, what)| Problem::error(&field, "invalid", format!("{field}: {what}"))).collect()
@@ -59,6 +61,7 @@ pub(super) fn yaml(name: &Name, read: &ReadResource, set: Option<&str>) -> Strin
         "maintenance" => maintenance(name, read, set).map(|maintenance| render::value(&maintenance)),
         "notifier" => notifier(read, set).map(|notifier| render::value(&notifier)),
         "calendar" => calendar(read, set).map(|calendar| render::value(&calendar)),
+        "policy" => policy(read, set).map(|policy| render::value(&policy)),
         "schedule" => schedule(name, read, set).map(|schedule| render::value(&schedule)),
         "trigger" => trigger(name, read, set).map(|trigger| render::value(&trigger)),
         _ => return read.text.clone(),
@@ -104,6 +107,11 @@ pub(super) async fn latest(client: &Client, name: &Name) -> Result<Option<Latest
             let found = if_found(asked)?.and_then(|answer| answer.calendars.into_iter().next()?.calendar);
             found.map(|calendar| render::value(&calendar))
         }
+        "policy" => {
+            let asked = client.list_policies(v1::ListPoliciesRequest { name: name.name.clone() }).await;
+            let found = if_found(asked)?.and_then(|answer| answer.policies.into_iter().next()?.policy);
+            found.map(|policy| render::value(&policy))
+        }
         "schedule" => {
             let request = v1::GetScheduleRequest { namespace: name.namespace.clone(), name: name.name.clone(), ..Default::default() };
             if_found(client.get_schedule(request).await)?.and_then(|state| state.schedule).map(|schedule| render::value(&schedule))
@@ -122,7 +130,7 @@ pub(super) async fn latest(client: &Client, name: &Name) -> Result<Option<Latest
     found.map(latest).transpose()
 }
 
-/// Applies a definition. For limits, secrets, access rules, objectives, maintenance, notifiers and calendars the API
+/// Applies a definition. For limits, secrets, access rules, objectives, maintenance, notifiers, calendars and policies the API
 /// has no dry run, so with `dry_run` only this program checks the definition.
 pub(super) async fn apply(client: &Client, name: &Name, read: &ReadResource, set: Option<&str>, dry_run: bool) -> Result<Applied, Failure> {
     match name.kind {
@@ -182,6 +190,15 @@ pub(super) async fn apply(client: &Client, name: &Name, read: &ReadResource, set
             let answer = client.apply_calendar(v1::ApplyCalendarRequest { calendar, principal: None }).await?;
             Ok(Applied { changed: answer.changed, version: 0, value: render::value(&answer), warnings: Vec::new() })
         }
+        "policy" => {
+            let policy = Some(policy(read, set)?);
+            if dry_run {
+                return Ok(Applied { changed: true, version: 0, value: Value::Null, warnings: Vec::new() });
+            }
+            let answer = client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None }).await?;
+            let warnings = answer.warnings.iter().map(|warning| format!("{}; {}", warning.message, warning.hint)).collect();
+            Ok(Applied { changed: answer.changed, version: 0, value: render::value(&answer), warnings })
+        }
         "schedule" => {
             let schedule = Some(schedule(name, read, set)?);
             let answer = client.apply_schedule(v1::ApplyScheduleRequest { schedule, dry_run, ..Default::default() }).await?;
@@ -237,7 +254,9 @@ pub(super) async fn shared_of_set(client: &Client, set: &str) -> Result<Vec<Name
     let notifiers = notifiers.into_iter().filter_map(|status| member(status.notifier?.metadata, "notifier", set));
     let calendars = if_supported(client.list_calendars(v1::ListCalendarsRequest::default()).await)?.unwrap_or_default().calendars;
     let calendars = calendars.into_iter().filter_map(|status| member(status.calendar?.metadata, "calendar", set));
-    Ok(limits.chain(secrets).chain(access).chain(notifiers).chain(calendars).collect())
+    let policies = if_supported(client.list_policies(v1::ListPoliciesRequest::default()).await)?.unwrap_or_default().policies;
+    let policies = policies.into_iter().filter_map(|status| member(status.policy?.metadata, "policy", set));
+    Ok(limits.chain(secrets).chain(access).chain(notifiers).chain(calendars).chain(policies).collect())
 }
 
 fn member(metadata: Option<v1::Metadata>, kind: &'static str, set: &str) -> Option<Name> {
@@ -256,6 +275,7 @@ pub(super) async fn delete(client: &Client, name: &Name) -> Result<(), Error> {
         "maintenance" => client.delete_maintenance(v1::DeleteMaintenanceRequest { namespace, name, ..Default::default() }).await.map(drop),
         "notifier" => client.delete_notifier(v1::DeleteNotifierRequest { name, principal: None }).await.map(drop),
         "calendar" => client.delete_calendar(v1::DeleteCalendarRequest { name, principal: None }).await.map(drop),
+        "policy" => client.delete_policy(v1::DeletePolicyRequest { name, principal: None }).await.map(drop),
         "schedule" => client.delete_schedule(v1::DeleteScheduleRequest { namespace, name, ..Default::default() }).await.map(drop),
         _ => client.delete_trigger(v1::DeleteTriggerRequest { namespace, name, ..Default::default() }).await.map(drop),
     }
@@ -301,6 +321,12 @@ fn calendar(read: &ReadResource, set: Option<&str>) -> Result<v1::Calendar, Fail
     let mut calendar = decoded::<v1::Calendar>(read)?;
     join(calendar.metadata.get_or_insert_default(), set);
     Ok(calendar)
+}
+
+fn policy(read: &ReadResource, set: Option<&str>) -> Result<v1::Policy, Failure> {
+    let mut policy = decoded::<v1::Policy>(read)?;
+    join(policy.metadata.get_or_insert_default(), set);
+    Ok(policy)
 }
 
 fn schedule(name: &Name, read: &ReadResource, set: Option<&str>) -> Result<v1::Schedule, Failure> {

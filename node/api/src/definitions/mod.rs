@@ -2,6 +2,7 @@
 
 pub(crate) mod calendars;
 pub(crate) mod notifier_service;
+pub(crate) mod policy_service;
 pub(crate) mod schedule_service;
 pub(crate) mod secret_service;
 pub(crate) mod slo_service;

@@ -14,7 +14,7 @@ use quorus_node_service::{
     LeaderCall, ServiceContext,
     change::schemas,
     system::{
-        change, in_use, recursion, vouching,
+        change, in_use, policies, recursion, vouching,
         workflow_pause::{PausedWorkflow, pause_workflow, resume_workflow},
     },
 };
@@ -70,7 +70,7 @@ impl WorkflowService for Api {
             Response::new(answer)
         };
         if message.dry_run {
-            return self.would_apply(&group, checked).await.map(answer);
+            return self.would_apply(&group, checked, from_proto::principal(message.principal)).await.map(answer);
         }
         let here = || self.apply_workflow_here(&group, &checked, &message);
         LeaderCall::new(&self.context, &request_context, &message)
@@ -224,6 +224,15 @@ impl Api {
         let (bytes, digest) = quorus_spec::canonical(&checked.workflow);
         let (namespace, name) = names(Some(&checked.workflow));
         let principal = from_proto::principal(message.principal.clone());
+        // Only the leader judges, so that each verdict is counted once. A new leader may not have applied all policies yet.
+        if !group.leadership().borrow().here {
+            return None;
+        }
+        group.read_barrier().await.ok()?;
+        let of_policies = match policies::judge_workflow(&self.context, (&checked.workflow, &checked.plan), &principal, false) {
+            Ok(warnings) => warnings,
+            Err(denial) => return Some(Err(denial)),
+        };
         let command = SystemCommand::ApplyWorkflow { namespace, name, workflow: bytes.clone(), digest, principal };
         let answer = match change::propose(&self.context, group, &command).await? {
             Ok(SystemAnswer::WorkflowApplied(applied)) => applied,
@@ -238,12 +247,18 @@ impl Api {
             applied_by: Some(to_proto::principal(&answer.applied_by)),
             ..v1::WorkflowVersion::default()
         };
-        let warnings = checked.warnings.clone();
+        let warnings = [checked.warnings.clone(), of_policies].concat();
         Some(Ok(v1::ApplyWorkflowResponse { workflow: Some(workflow), changed: answer.changed, revision: answer.revision, warnings }))
     }
 
-    async fn would_apply(&self, group: &Group, checked: Checked) -> Result<v1::ApplyWorkflowResponse, Status> {
+    async fn would_apply(
+        &self,
+        group: &Group,
+        mut checked: Checked,
+        caller: quorus_engine::Principal,
+    ) -> Result<v1::ApplyWorkflowResponse, Status> {
         group.read_barrier().await.map_err(|_| errors::no_leader(0))?;
+        checked.warnings.extend(policies::judge_workflow(&self.context, (&checked.workflow, &checked.plan), &caller, true)?);
         let (_, digest) = quorus_spec::canonical(&checked.workflow);
         let (namespace, name) = names(Some(&checked.workflow));
         let latest = self.context.system.workflow(&namespace, &name, 0).map_err(|error| errors::internal(&error))?;

@@ -93,6 +93,7 @@ fn explanation(
             let latest = context.system.workflow(&run.info.namespace, &run.info.workflow, 0).map_err(|error| errors::internal(&error))?;
             reasons.extend(latest.and_then(|latest| newer_version(&summary, latest.version)));
         }
+        reasons.extend(super::violations::lines(context, &context.store(shard), run)?);
         Ok::<_, Status>(reasons)
     })?;
     let asks = |reason: &&mut v1::WaitingReason| reason.kind == "approval" && reason.status() == v1::StepStatus::Awaiting;

@@ -41,12 +41,12 @@ impl LifecycleService for Api {
         let signal = Signal { name, id: signal_id, payload: payload.map(from_proto::payload) };
         let mut request = SignalWithStart { start: start.unwrap_or_default().into(), signal };
         labels::check_start(&request.start.labels, &request_context)?;
-        let SignalledRun { shard, existing } = match signal_with_start(&self.context, &request_context, &mut request).await? {
+        let SignalledRun { shard, existing, warnings } = match signal_with_start(&self.context, &request_context, &mut request).await? {
             Answered::Here(signalled) => signalled,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
         let run = run_view::read_run(&self.context, shard, &request.start.namespace, &request.start.run_id, size_limit)?;
-        Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing, warnings: Vec::new() }))
+        Ok(request_context.answer(v1::SignalWithStartRunResponse { run, existing, warnings }))
     }
 
     async fn approve_step(&self, request: Request<v1::ApproveStepRequest>) -> Result<Response<v1::ApproveStepResponse>, Status> {

@@ -20,5 +20,6 @@ mod rollback;
 pub(crate) mod run_service;
 pub(crate) mod run_view;
 pub(crate) mod steps;
+mod violations;
 pub(crate) mod watch;
 pub(crate) mod write_only;

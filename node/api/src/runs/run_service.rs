@@ -26,11 +26,10 @@ impl Api {
         let size_limit = request_context.size_limit()?;
         let mut start = StartRun { dry_run, ..StartRun::from(request.into_inner()) };
         labels::check_start(&start.labels, &request_context)?;
-        let StartedRun { shard, uid, existing, run } = match start_run(&self.context, &request_context, &mut start).await? {
+        let StartedRun { shard, uid, existing, run, warnings } = match start_run(&self.context, &request_context, &mut start).await? {
             Answered::Here(started) => started,
             Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
         };
-        let warnings = Vec::new();
         if let Some(run) = run {
             let mut run = run_view::show_run(&self.context, &self.context.store(shard), shard, &run)?;
             size_limit.run(&mut run);

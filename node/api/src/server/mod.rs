@@ -49,7 +49,7 @@ const METADATA_BYTES_MAX: u32 = 2 * TOKEN_BYTES_MAX as u32;
 /// How long open calls may take after the server was told to stop.
 const STOP_WITHIN: Duration = Duration::from_millis(500);
 /// The services whose health is reported. The empty name stands for the whole node.
-const SERVICES: [&str; 23] = [
+const SERVICES: [&str; 24] = [
     "",
     "quorus.v1.AccessService",
     "quorus.v1.AuditLogService",
@@ -62,6 +62,7 @@ const SERVICES: [&str; 23] = [
     "quorus.v1.LimitService",
     "quorus.v1.LogService",
     "quorus.v1.NotifierService",
+    "quorus.v1.PolicyService",
     "quorus.v1.QueueService",
     "quorus.v1.RestoreService",
     "quorus.v1.RunService",

@@ -11,11 +11,11 @@ use quorus_proto::{
         audit_service_server::AuditServiceServer, backup_service_server::BackupServiceServer, cluster_service_server::ClusterServiceServer,
         concurrency_service_server::ConcurrencyServiceServer, index_service_server::IndexServiceServer,
         lifecycle_service_server::LifecycleServiceServer, limit_service_server::LimitServiceServer, log_service_server::LogServiceServer,
-        notifier_service_server::NotifierServiceServer, queue_service_server::QueueServiceServer,
-        restore_service_server::RestoreServiceServer, run_service_server::RunServiceServer, schedule_service_server::ScheduleServiceServer,
-        secret_service_server::SecretServiceServer, slo_service_server::SloServiceServer, trigger_service_server::TriggerServiceServer,
-        trust_service_server::TrustServiceServer, worker_admin_service_server::WorkerAdminServiceServer,
-        workflow_service_server::WorkflowServiceServer,
+        notifier_service_server::NotifierServiceServer, policy_service_server::PolicyServiceServer,
+        queue_service_server::QueueServiceServer, restore_service_server::RestoreServiceServer, run_service_server::RunServiceServer,
+        schedule_service_server::ScheduleServiceServer, secret_service_server::SecretServiceServer, slo_service_server::SloServiceServer,
+        trigger_service_server::TriggerServiceServer, trust_service_server::TrustServiceServer,
+        worker_admin_service_server::WorkerAdminServiceServer, workflow_service_server::WorkflowServiceServer,
     },
 };
 use tonic::service::Routes;
@@ -37,6 +37,7 @@ pub(super) fn of_api(context: &Arc<ServiceContext>) -> Routes {
         .add_service(sized!(ScheduleServiceServer))
         .add_service(sized!(TriggerServiceServer))
         .add_service(sized!(NotifierServiceServer))
+        .add_service(sized!(PolicyServiceServer))
         .add_service(sized!(CourierServiceServer))
         .add_service(sized!(LogServiceServer))
         .add_service(sized!(AuditLogServiceServer))

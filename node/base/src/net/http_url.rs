@@ -29,9 +29,7 @@ pub fn parse(text: &str) -> Result<Url, NoHttpUrl> {
 /// The host of a URL in the form that rules use: lower case, without port, without a dot at the
 /// end, and without the brackets of an IPv6 address.
 pub fn host(url: &Url) -> String {
-    let host = url.host_str().unwrap_or_default();
-    let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
-    host.strip_suffix('.').unwrap_or(host).to_owned()
+    quorus_engine::host_of(url)
 }
 
 /// The IP address in a URL; `None` if the URL has a host name.

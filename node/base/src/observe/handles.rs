@@ -5,7 +5,8 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use metrics::{Counter, Histogram};
+pub use metrics::Counter;
+use metrics::Histogram;
 use parking_lot::RwLock;
 
 use super::names;
@@ -17,6 +18,13 @@ pub static ATTEMPTS: Labelled<Counter, 1> = Labelled::new(|[outcome]| metrics::c
 pub static STEPS_ENDED: Labelled<Counter, 2> =
     Labelled::new(|[status, kind]| metrics::counter!(names::STEPS_ENDED, "status" => status, "kind" => kind));
 pub static STEP_DURATION: Labelled<Histogram, 1> = Labelled::new(|[kind]| metrics::histogram!(names::STEP_DURATION, "kind" => kind));
+
+/// The counter of one verdict of a policy. It is shown as 0 from now on, so that a rate includes the first denial.
+pub fn policy_decisions(policy: &str, verdict: &'static str) -> Counter {
+    let counter = metrics::counter!(names::POLICY_DECISIONS, "policy" => policy.to_owned(), "verdict" => verdict);
+    counter.increment(0);
+    counter
+}
 
 /// The handles of a metric with labels, by the values of the labels.
 pub struct Labelled<M, const LABELS: usize> {

@@ -40,6 +40,8 @@ pub const DRIFT_CHECKS: &str = "quorus_drift_checks_total";
 pub const CHANGES: &str = "quorus_changes_total";
 /// Changes that counted as good, and caused an incident within a day after their end.
 pub const CHANGE_INCIDENTS: &str = "quorus_change_incidents_total";
+/// Verdicts of policies; labels `policy`, `verdict`.
+pub const POLICY_DECISIONS: &str = "quorus_policy_decisions_total";
 /// Messages that page people; label `workflow`.
 pub const PAGES: &str = "quorus_pages_total";
 /// Runs that count for an objective; labels `slo`, `workflow`, `result`.
@@ -168,6 +170,7 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(CHANGES, Kind::Counter, "Runs with the label change by their first end, by result: good or bad"),
     row(CHANGE_INCIDENTS, Kind::Counter, "Changes that counted as good, and caused an incident within a day after their end"),
     row(PAGES, Kind::Counter, "Messages that page people, to PagerDuty and to attention_url, by workflow"),
+    row(POLICY_DECISIONS, Kind::Counter, "Verdicts by policy and verdict: allowed, violated, denied, excepted or overridden"),
     row(SLO_RUNS, Kind::Counter, "Runs that count for an objective, by objective, workflow and result: good or bad"),
     row(SLO_OBJECTIVE, Kind::Gauge, "The share of runs that must be good, by objective"),
     row(SLO_BUDGET_LEFT, Kind::Gauge, "The remaining share of the error budget, by objective, as this node knows it"),

@@ -320,6 +320,11 @@ proptest! {
         let mut world = World::of(&definition(&shapes, &frame), &json!({"n": input}));
         world.seed = seed;
         world.parks = parks;
+        if seed.is_multiple_of(4) {
+            let (require, mode) = ("!step.id.matches('[37]')".to_owned(), crate::PolicyMode::Enforce);
+            let policy = crate::Policy::new(crate::PolicyDefinition { require, mode, ..Default::default() });
+            world.policies = crate::Policies::new([policy.into()]);
+        }
         world.start();
         for step in &moves {
             world.make(step);

@@ -26,6 +26,7 @@ pub(super) struct Script {
     credits: Vec<(String, String)>,
     /// Recorded ends of the steps before a repeated item.
     ended: Vec<EventKind>,
+    policies: Vec<crate::PolicyInForce>,
 }
 
 impl Script {
@@ -43,6 +44,7 @@ impl Script {
             "step" => add(&mut self.definition.steps, &args),
             "finally" => add(&mut self.definition.finally, &args),
             "attention" => add(&mut self.definition.on_attention, &args),
+            "policy" | "no_policies" => self.policy(&args),
             "plan" => return self.plan(),
             "worker" => self.worker(&args),
             "start" => {
@@ -240,6 +242,25 @@ impl Script {
         }
     }
 
+    /// `policy <at> <mode> <require>` adds a policy. Without arguments, all are removed.
+    fn policy(&mut self, args: &Args) {
+        use crate::{Policies, Policy, PolicyDefinition, PolicyMode, PolicyPoint};
+        if args.positional.is_empty() {
+            self.policies.clear();
+        } else {
+            let at = if args.at(0) == "start" { PolicyPoint::Start } else { PolicyPoint::Step };
+            let mode =
+                [PolicyMode::DryRun, PolicyMode::Warn, PolicyMode::Enforce].into_iter().find(|mode| mode.name() == args.at(1)).unwrap();
+            let (name, require) = (format!("p{}", self.policies.len() + 1), plain(args.at(2)));
+            let policy = Policy::new(PolicyDefinition { name, at, mode, require, ..PolicyDefinition::default() });
+            assert_eq!(policy.problems(), []);
+            self.policies.push(policy.into());
+        }
+        if let Some(world) = &mut self.world {
+            world.policies = Policies::new(self.policies.clone());
+        }
+    }
+
     fn begin(&mut self, args: &Args) {
         if self.world.is_some() {
             return;
@@ -266,6 +287,7 @@ impl Script {
         for (queue, name) in self.credits.drain(..) {
             world.pool.by_queue.entry(queue).or_default().push(worker(&name));
         }
+        world.policies = crate::Policies::new(self.policies.clone());
         self.world = Some(world);
     }
 

@@ -22,6 +22,7 @@ mod outbox;
 mod pauses;
 mod people;
 mod plans;
+mod policies;
 mod proposer;
 mod results;
 mod retention;

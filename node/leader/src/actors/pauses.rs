@@ -31,6 +31,8 @@ use tokio::task::AbortHandle;
 
 /// Pause before a failed read of group 0 is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// How often a new leader that waits for that read looks whether it is done.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// What one leadership knows about paused workflows. Cheap to clone.
 #[derive(Clone)]
@@ -61,6 +63,14 @@ impl Pauses {
             known.store(true, Ordering::Release);
         });
         (Self { system, sure }, PauseTask(task.abort_handle()))
+    }
+
+    /// Waits until this leader knows all that group 0 had decided before its election, but at most for `within`.
+    pub(crate) async fn catch_up(&self, within: Duration) {
+        let until = tokio::time::Instant::now() + within;
+        while !self.sure.load(Ordering::Acquire) && tokio::time::Instant::now() < until {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
     }
 
     /// True if the workflow may be paused, or if an objective or a calendar may hold the run back. False only if this

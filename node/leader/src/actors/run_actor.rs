@@ -43,6 +43,7 @@ use super::{
     notices::Told,
     pauses::Pauses,
     people,
+    policies::LeaderJudge,
     proposer::Proposer,
     results::{FirstEnd, fails_change, first_result},
     shard::LeaderContext,
@@ -270,6 +271,8 @@ impl RunState {
         people::check_distinct(command, run, &behind, &context.system, now)?;
         let known = people::as_known(command, run, &context.system);
         let command = known.as_ref().unwrap_or(command);
+        let resources = context.system.resources();
+        let of_start = turn.of_start.take();
         let mut context = Context {
             now,
             seed: context.next_seed(),
@@ -282,7 +285,7 @@ impl RunState {
             era: context.system.era(),
             format: context.system.format().number(),
             last_lines: &|step, attempt| context.dispatcher.last_lines(run.info().uid, step, attempt),
-            policies: &quorus_engine::NoPolicies,
+            policies: &LeaderJudge { book: &resources.policies, of_start: of_start.as_ref() },
             credits: draw,
         };
         let (decision, next) = decide_safely(run, command, &mut context)?;
@@ -299,7 +302,7 @@ impl RunState {
         if turn.batches.last().is_none_or(|batch| batch.uid != uid) {
             turn.batches.push(Batch::new(uid, run.head().seq, None));
         }
-        let told = Told::before(self.with.context.system.resources(), run, &decision.events);
+        let told = Told::before(resources, run, &decision.events);
         let (mut usage, mut traced, mut first_end, mut failed_change) = (Vec::new(), Vec::new(), None, false);
         if self.with.traces.has(run.info()) || decision.events.iter().any(is_measured) {
             for event in &decision.events {

@@ -58,6 +58,8 @@ const CROWD: usize = 250;
 const SWEEP: Duration = Duration::from_secs(1);
 /// Maximum number of run actors that are stopped at a time.
 const SWEPT_AT_ONCE: usize = 5_000;
+/// How long a new leader waits for the latest policies. After that, it judges with those that it knows.
+const POLICIES_WITHIN: Duration = Duration::from_secs(1);
 /// About how many queued and leased steps a new leader reads at a time.
 const READ_AT_ONCE: usize = 256;
 
@@ -232,6 +234,10 @@ impl ShardState {
         // The node must know the shard's highest backup mark before this leader answers any request.
         self.context.system.marks().learn(store.mark()?);
         let (waiting, leases) = outstanding(shard, &self.context, &store).await?;
+        // This node may have missed a change of the policies. But shards must work while group 0 has no leader.
+        if !self.context.system.policies().is_empty() {
+            pauses.catch_up(POLICIES_WITHIN).await;
+        }
         let (queued, leased) = (waiting.len(), leases.len());
         let led = LedShard::new(shard, term, self.group.clone(), self.context.system.clone(), myself.clone());
         let dispatcher = self.context.dispatcher.clone();

@@ -78,6 +78,8 @@ pub(super) enum Subject<'a> {
     Attempt(&'a StepId, u32),
     /// A generation of a step that waited and had no attempt.
     Wait(&'a StepId, u32),
+    /// The violation of a policy. The number is that of the events before it.
+    Violation(u32),
 }
 
 /// The trace of a run.
@@ -114,6 +116,7 @@ impl RunTrace {
             Subject::Run(generation) => (1, generation, ""),
             Subject::Attempt(step, attempt) => (2, attempt, step.as_str()),
             Subject::Wait(step, generation) => (3, generation, step.as_str()),
+            Subject::Violation(events) => (4, events, ""),
         };
         let mut hash = Sha256::new();
         hash.update(self.uid.to_bytes());

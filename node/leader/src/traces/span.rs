@@ -69,6 +69,18 @@ pub(super) fn of_event(trace: &RunTrace, info: &RunInfo, head: &RunHead, state: 
             span.attributes.push(text("quorus.child.run_id", run_id));
             Some(span)
         }
+        // A denied step has no attempt, so this is its only span.
+        EventKind::PolicyViolated { step, violation } => {
+            let is_denied = violation.verdict == quorus_engine::PolicyVerdict::Denied;
+            let problem = is_denied.then(|| Problem { kind: failure_type::POLICY_DENIED, message: &violation.message });
+            let of = Subject::Violation(u32::try_from(head.seq).unwrap_or(u32::MAX));
+            let mut span = span(trace, info, of, event.time, event.time, problem);
+            span.name = format!("policy {}", violation.policy);
+            span.attributes.push(text("quorus.policy", &violation.policy));
+            span.attributes.push(text("quorus.verdict", violation.verdict.name()));
+            span.attributes.extend(step.as_ref().map(|step| text("quorus.step", step.as_str())));
+            Some(span)
+        }
         // A step that ends without an attempt has only waited: for a time, a signal, people or a worker.
         EventKind::StepEnded { step, status, failure, .. } => {
             let state = state.filter(|state| matches!(state.status, StepStatus::Waiting | StepStatus::Awaiting | StepStatus::Queued))?;

@@ -35,8 +35,8 @@ const NUMBERS: [&str; 8] = ["node_id", "shard", "version", "workflow_version", "
 /// Names of enum fields that say what a request is about.
 const CHOICES: [&str; 1] = ["change"];
 /// Names of fields with a definition. Only the `metadata` of the definition is read.
-const DEFINITIONS: [&str; 10] =
-    ["workflow", "schedule", "trigger", "limit", "secret", "access", "slo", "maintenance", "notifier", "calendar"];
+const DEFINITIONS: [&str; 11] =
+    ["workflow", "schedule", "trigger", "limit", "secret", "access", "slo", "maintenance", "notifier", "calendar", "policy"];
 /// The longest text that is recorded, in bytes. Longer ones are left out.
 const TEXT_MAX: usize = 1_024;
 /// Length of the gRPC header before a message. It says whether the message is compressed, and how long it is.

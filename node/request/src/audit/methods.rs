@@ -83,7 +83,10 @@ fn care(service: &str, method: &str) -> Care {
         // The history of a run has the leases and outcomes that workers send on their streams.
         ("WorkerService", _) => Care::Refusals,
         _ if is_read => Care::Refusals,
-        ("ClusterService" | "BackupService" | "RestoreService" | "SecretService" | "AccessService" | "TrustService", _) => Care::Synced,
+        (
+            "ClusterService" | "BackupService" | "RestoreService" | "SecretService" | "AccessService" | "TrustService" | "PolicyService",
+            _,
+        ) => Care::Synced,
         _ => Care::Calls,
     }
 }

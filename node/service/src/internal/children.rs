@@ -157,6 +157,7 @@ async fn start_child_here(
         Ok(_) | Err(Refusal::Rejected(Rejection::RunExists)) => {
             Some(refusal(failure_type::CHILD_REFUSED, format!("a run {:?} exists already", child.run_id)))
         }
+        Err(Refusal::Rejected(Rejection::PolicyDenied(denial))) => Some(denial.failure()),
         Err(Refusal::Rejected(rejection)) => Some(refusal(failure_type::CHILD_REFUSED, rejection.to_string())),
         Err(other) => return Err(run_error(&child.namespace, &child.run_id, &other)),
     };

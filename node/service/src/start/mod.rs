@@ -52,6 +52,8 @@ pub struct StartedRun {
     pub existing: bool,
     /// The run right after its start. `None` if it has to be read from the disk.
     pub run: Option<Box<LoadedRun>>,
+    /// The violations of policies of which the caller is warned. Empty if the run was there before.
+    pub warnings: Vec<v1::PolicyViolation>,
 }
 
 /// Starts a run on the leader of its shard. Fills in what the request leaves out.
@@ -153,7 +155,8 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         metrics::counter!(names::RUNS_STARTED).increment(u64::from(!start.dry_run));
         slot.lock().take()
     };
-    Ok(StartedRun { shard: led.shard, uid: answer.uid, existing: answer.existing, run })
+    let warnings = if answer.existing { Vec::new() } else { crate::system::policies::start_warnings(context, led.shard, answer.uid) };
+    Ok(StartedRun { shard: led.shard, uid: answer.uid, existing: answer.existing, run, warnings })
 }
 
 /// False if the run was started by a request with the same id but other content. Only the workflow,

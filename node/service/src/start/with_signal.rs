@@ -35,6 +35,8 @@ pub struct SignalledRun {
     pub shard: GroupId,
     /// True if the run was there before the request.
     pub existing: bool,
+    /// The violations of policies of which the caller is warned.
+    pub warnings: Vec<v1::PolicyViolation>,
 }
 
 /// Sends a signal to a run on the leader of its shard, and starts the run first if it is not
@@ -97,7 +99,7 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
     let send = async |permit| ask_run(led, &key, None, Ask::Command(signal.command(&start.principal)), Some(permit)).await;
     let refused = |refusal: Refusal| run_error(&start.namespace, &start.run_id, &refusal);
     match send(context.admission.change()?).await {
-        Ok(_) => return Ok(SignalledRun { shard: led.shard, existing: true }),
+        Ok(_) => return Ok(SignalledRun { shard: led.shard, existing: true, warnings: Vec::new() }),
         Err(Refusal::Rejected(Rejection::UnknownRun | Rejection::RunEnded(_))) => {}
         Err(refusal) => return Err(refused(refusal)),
     }
@@ -108,7 +110,7 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
     // would say that nothing was done.
     let permit = context.admission.change().map_err(|_| errors::outcome_unknown())?;
     send(permit).await.map_err(refused)?;
-    Ok(SignalledRun { shard: led.shard, existing: started.existing })
+    Ok(SignalledRun { shard: led.shard, existing: started.existing, warnings: started.warnings })
 }
 
 /// Checks the signal's payload before a run is started. The schema is that of the active run, or of

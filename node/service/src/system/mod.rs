@@ -4,11 +4,13 @@
 //! - [`workflow_pause`]: pauses and resumes workflows.
 //! - [`in_use`]: refuses to delete a workflow that something uses.
 //! - [`overrides`]: checks overrides, which let changes begin although something holds them back.
+//! - [`policies`]: changes policies, and judges workflows that are applied.
 //! - [`recursion`]: warns of workflows that start each other.
 
 pub mod change;
 pub mod in_use;
 pub mod overrides;
+pub mod policies;
 pub mod recursion;
 pub mod vouching;
 pub mod workflow_pause;

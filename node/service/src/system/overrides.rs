@@ -20,7 +20,7 @@ pub fn wanted(context: &ServiceContext, lasts: Option<prost_types::Duration>, re
         violations.push(("lasts".to_owned(), "must be above 0 and at most 7 days".to_owned()));
     }
     if reason.is_empty() {
-        violations.push(("reason".to_owned(), "is required, so that others know why changes may begin".to_owned()));
+        violations.push(("reason".to_owned(), "is required, so that others know why there is an override".to_owned()));
     }
     if !violations.is_empty() {
         return Err(errors::invalid(violations));

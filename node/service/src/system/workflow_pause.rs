@@ -97,7 +97,11 @@ pub async fn learn_revision(
 
 /// Returns the shards whose leaders did not confirm in time that they know the changes of group 0
 /// up to `revision`.
-async fn find_unconfirmed(context: &ServiceContext, request_context: &RequestContext, revision: u64) -> Result<Vec<GroupId>, Status> {
+pub(super) async fn find_unconfirmed(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    revision: u64,
+) -> Result<Vec<GroupId>, Status> {
     if context.system.held().is_some() {
         // While the cluster is held, no leader starts runs. The leaders that start after the release know the pause
         // from group 0.
@@ -120,7 +124,7 @@ async fn learns(context: &ServiceContext, request_context: &RequestContext, mess
             Ok(Ok(_)) => return true,
             Ok(Err(_)) if Instant::now() + ASK_AGAIN < until => tokio::time::sleep(ASK_AGAIN).await,
             Ok(Err(error)) => {
-                tracing::debug!(shard = message.shard, %error, "the leader of a shard did not confirm that it knows of a pause");
+                tracing::debug!(shard = message.shard, %error, "the leader of a shard did not confirm that it knows a change of group 0");
                 return false;
             }
             Err(_) => return false,

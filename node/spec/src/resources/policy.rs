@@ -119,3 +119,83 @@ fn field_problems(policy: &v1::Policy) -> Vec<Problem> {
     }
     problems
 }
+
+#[cfg(test)]
+mod tests {
+    use quorus_engine::{Policies, PolicySubject, Principal};
+
+    use super::*;
+
+    fn text(spec: &str) -> String {
+        format!("api_version: quorus/v1\nkind: Policy\nmetadata: {{name: p}}\nspec:\n  {}\n", spec.replace("; ", "\n  "))
+    }
+
+    fn compile(text: &str) -> Result<Policy, Vec<Problem>> {
+        compile_policy(&crate::read_resource(text, "p.yaml", "Policy").unwrap())
+    }
+
+    /// The path and the line of each mistake.
+    fn mistakes(spec: &str) -> Vec<String> {
+        let text = text(spec);
+        let problems = compile(&text).err().unwrap_or_default();
+        let placed = crate::place(&text, "p.yaml", "Policy", &problems);
+        problems.iter().zip(placed).map(|(problem, placed)| format!("{} {}", problem.path, placed.line)).collect()
+    }
+
+    #[test]
+    fn each_mistake_of_a_policy_has_its_line() {
+        assert_eq!(mistakes("at: step; match: step.tpye == 'a'; require: run.depth"), ["spec.match 6", "spec.require 7"]);
+        assert_eq!(mistakes("require: steps == []").len(), 1, "without `at`, the variables are not known");
+        assert_eq!(mistakes("at: step; mode: warn").len(), 1);
+        assert_eq!(
+            mistakes("at: start; require: 'true'; except:; - {when: 'true'}; - {when: step.id == 'a', until: 2027-02-30, reason: x}"),
+            ["spec.except[0].until 8", "spec.except[0].reason 8", "spec.except[1].until 9", "spec.except[1].when 9"]
+        );
+        assert_eq!(mistakes(&format!("at: step; require: 'true'; message: {}", "x".repeat(501))), ["spec.message 7"]);
+    }
+
+    #[test]
+    fn an_exception_of_a_policy_ends_after_its_day_or_at_its_time() {
+        assert_eq!(end_of("1970-01-01"), Some(Timestamp(DAY_MS)));
+        assert_eq!(end_of("1970-01-01T02:00:00.5+01:00"), Some(Timestamp(3_600_500)));
+        for wrong in ["", "soon", "1970-01-01T02:00:00", "31.03.2027"] {
+            assert_eq!(end_of(wrong), None, "{wrong}");
+        }
+    }
+
+    const RELEASE: &str = "api_version: quorus/v1
+kind: Workflow
+metadata: {name: release, owner: shop}
+spec:
+  timeout: 1h
+  defaults: {task: {queue: prod}}
+  steps:
+    - {id: late, needs: [inner], task: {type: deploy}}
+    - {id: early, task: {type: build}, with: {image: '${input.image}'}, compensate: {http: {url: 'https://Undo.example.org/x'}}}
+    - {id: ok, approval: {approvers: [managers]}}
+    - {id: inner, needs: [ok], group: {steps: [{id: deploy, task: {type: deploy}}]}}
+    - {id: anyway, needs: [ok], run_on: always, task: {type: deploy}}
+    - {id: maybe, if: 'input.ask', approval: {approvers: [managers]}}
+    - {id: unsure, needs: [maybe], task: {type: deploy}}
+    - {id: lax, approval: {approvers: [managers]}, continue_on_error: true}
+    - {id: regardless, needs: [lax], task: {type: deploy}}
+";
+
+    #[test]
+    fn a_policy_at_apply_reads_all_steps_with_their_defaults() {
+        let loaded = crate::load(RELEASE, "release.yaml").unwrap();
+        let applied = applied_workflow(&loaded.workflow, &loaded.plan);
+        for require in [
+            "workflow.owner == 'shop' && workflow.runbook == '' && workflow.namespace == 'default' && workflow.timeout == '1h'",
+            "steps.filter(s, s.after_approval).map(s, s.id) == ['late', 'inner', 'deploy']",
+            "steps.filter(s, s.kind == 'task').all(s, s.queue == 'prod' && s.spec.task.queue == 'prod')",
+            "steps.filter(s, s.role == 'compensation').map(s, s.hosts) == [['undo.example.org']]",
+            "steps.exists(s, s.id == 'early' && s.with.image.contains('input.image') && !has(s.timeout))",
+            "steps.exists(s, s.id == 'deploy' && s.parent == 'inner') && steps[0].needs == ['inner']",
+        ] {
+            let policies = Policies::new([compile(&text(&format!("at: apply; require: \"{require}\""))).unwrap().into()]);
+            let verdicts = policies.judge(&PolicySubject::Apply { workflow: &applied, caller: &Principal::default() }, Timestamp(0));
+            assert_eq!((verdicts.allowed, verdicts.violations), (vec![0], vec![]), "{require}");
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use quorus_engine::{Formula, Payload, PlannedStep, PlannedTask, Role, RunInfo};
+use quorus_engine::{Formula, Payload, PlannedStep, PlannedTask, Role, RunInfo, called_hosts, foreseen_hosts};
 use quorus_node_base::net::http_url;
 use quorus_spec::KeyTemplate;
 use serde_json::Value;
@@ -154,8 +154,7 @@ fn visit(value: &Value, found: &mut BTreeMap<String, BTreeSet<String>>) {
         for (id, calls) in
             [(id.to_owned(), Some(value)), (format!("{id}:compensate"), members.get("compensate")), (format!("{id}:guard"), guard)]
         {
-            let mut hosts = BTreeSet::new();
-            ["http", "gate", "emit"].iter().filter_map(|kind| calls?.get(kind)).for_each(|call| collect(call, foreseen_host, &mut hosts));
+            let hosts = ["http", "gate", "emit"].iter().filter_map(|kind| calls?.get(kind)).flat_map(foreseen_hosts).collect();
             found.insert(id, hosts);
         }
     }
@@ -165,53 +164,8 @@ fn visit(value: &Value, found: &mut BTreeMap<String, BTreeSet<String>>) {
 /// The hosts that a built-in step calls: the host of every `url` in its request. Leaves out URLs
 /// that can't be parsed, because the step can't call them, either.
 pub fn hosts(input: Option<&Payload>) -> BTreeSet<String> {
-    let mut hosts = BTreeSet::new();
-    if let Some(value) = input.and_then(|input| serde_json::from_slice::<Value>(&input.data).ok()) {
-        collect(&value, called_host, &mut hosts);
-    }
-    hosts
-}
-
-fn collect(value: &Value, host: fn(&str) -> Option<String>, hosts: &mut BTreeSet<String>) {
-    match value {
-        Value::Object(members) => {
-            for (name, member) in members {
-                match (name.as_str(), member) {
-                    ("url" | "http", Value::String(url)) => hosts.extend(host(url)),
-                    // The `Host` header chooses one of several sites that share an address. So its
-                    // host counts, too.
-                    ("headers", Value::Object(headers)) => {
-                        let named = headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("host"));
-                        hosts.extend(named.filter_map(|(_, site)| host(&format!("http://{}/", site.as_str()?))));
-                    }
-                    // The keys of `queries` are names that the author chose, which may look like
-                    // the fields of a request.
-                    ("queries", Value::Object(queries)) => queries.values().for_each(|query| collect(query, host, hosts)),
-                    // Skip the fields with data of the workflow's author, which may look like a
-                    // request.
-                    ("body" | "data" | "form" | "query" | "signal", _) => {}
-                    _ => collect(member, host, hosts),
-                }
-            }
-        }
-        Value::Array(items) => items.iter().for_each(|item| collect(item, host, hosts)),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
-fn called_host(url: &str) -> Option<String> {
-    http_url::parse(url).ok().map(|url| http_url::host(&url))
-}
-
-/// The host of a URL in a definition. `None` if it depends on an expression.
-fn foreseen_host(url: &str) -> Option<String> {
-    let with = |value: &str| {
-        let mut parts = url.split("${");
-        let first = parts.next().unwrap_or_default().to_owned();
-        let filled = parts.fold(first, |text, part| text + value + part.split_once('}').map_or("", |(_, rest)| rest));
-        called_host(&filled)
-    };
-    with("1").filter(|host| with("2").as_ref() == Some(host))
+    let request = input.and_then(|input| serde_json::from_slice::<Value>(&input.data).ok());
+    request.as_ref().map(called_hosts).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -302,7 +256,7 @@ spec:
     fn a_limit_finds_its_host_however_either_is_written() {
         let limit = LimitSpec { name: "l".to_owned(), target: LimitTarget::Host("Registry.Test".to_owned()), ..LimitSpec::default() };
         let rules = LimitRules::new([&limit].into_iter());
-        let host = called_host("https://REGISTRY.test./v2").unwrap();
+        let host = http_url::host(&http_url::parse("https://REGISTRY.test./v2").unwrap());
         assert_eq!(rules.by_host[&host], ["l"]);
     }
 

@@ -41,6 +41,7 @@ mod command;
 mod flow;
 mod objectives;
 mod owner;
+mod policy;
 mod port;
 mod replica;
 mod resource;
@@ -79,6 +80,7 @@ pub use flow::{
 };
 pub use objectives::{Override, SloBook, StoredMaintenance, StoredSlo, maintenance_entry, override_entry, slo_entry};
 pub use owner::owner_of;
+pub use policy::{PolicyBook, StoredPolicy, policy_entry, policy_override_entry};
 pub use port::{SystemPort, propose_here};
 pub use replica::SystemReplica;
 pub use resource::{Kept, ResourceBook, calendar_entry, calendar_override_entry, notice_entry, notifier_entry, spent_entry};

@@ -12,7 +12,12 @@ use quorus_proto::{
     v1::Slo,
 };
 
-use super::{Override, SYSTEM_GROUP, overlay::Overlay, replica::AppliedAt};
+use super::{
+    Override, SYSTEM_GROUP,
+    overlay::Overlay,
+    policy::{self, POLICY, POLICY_OVERRIDE, PolicyBook, policy_override_entry},
+    replica::AppliedAt,
+};
 use crate::{
     codec,
     formats::Format,
@@ -49,6 +54,8 @@ pub struct ResourceBook {
     pub spent: BTreeMap<SloKey, Slo>,
     /// Notices that are not about a run, by the names of their entries.
     pub notices: BTreeMap<String, Notice>,
+    /// The policies, with their overrides.
+    pub policies: Arc<PolicyBook>,
 }
 
 impl ResourceBook {
@@ -115,15 +122,18 @@ pub fn notice_entry(notice: &Notice) -> String {
     format!("{NOTICE}{notifier}/{receiver}/{time_ms}/{cause}/{over}/{about}")
 }
 
-fn key(name: &str) -> Bytes {
+pub(super) fn key(name: &str) -> Bytes {
     KeyWriter::new(SYSTEM_GROUP, Family::Resource, name.len()).last(name.as_bytes()).finish()
 }
 
-/// Sets or deletes a resource, such as a notifier. If a calendar is deleted, its override is deleted, too.
+/// Sets or deletes a resource, such as a notifier. If a calendar or a policy is deleted, its overrides are deleted, too.
 pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeResource) -> Result<ResourceChanged, StoreError> {
     // Older formats can't store resources.
     if at.format < Format::V3 {
         return Ok(ResourceChanged { changed: false, revision: at.index });
+    }
+    if let Some(name) = command.name.strip_prefix(POLICY_OVERRIDE) {
+        return Ok(ResourceChanged { changed: policy::change_override(overlay, at, name, &command)?, revision: at.index });
     }
     let key = key(&command.name);
     let known = overlay.get(&key)?.map(|bytes| codec::decode::<StoredResource>("resource", bytes)).transpose()?;
@@ -132,9 +142,12 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeRe
         overlay.delete(key);
         if let Some(calendar) = command.name.strip_prefix(CALENDAR) {
             overlay.delete(self::key(&calendar_override_entry(calendar)));
+        } else if let Some(name) = command.name.strip_prefix(POLICY) {
+            overlay.delete(self::key(&policy_override_entry(name)));
         }
     } else if changed {
-        let stored = StoredResource { resource: command.resource, changed_at_ms: at.time.0, changed_by: command.principal, revision: 0 };
+        let revision = if command.name.starts_with(POLICY) { at.index } else { 0 };
+        let stored = StoredResource { resource: command.resource, changed_at_ms: at.time.0, changed_by: command.principal, revision };
         overlay.put(key, stored.encode_to_vec().into());
     }
     Ok(ResourceChanged { changed, revision: at.index })
@@ -153,6 +166,12 @@ pub(super) fn audited_call(command: &ChangeResource) -> Option<(&'static str, &s
             let made = codec::decode::<log::Override>("override", command.resource.clone());
             return Some(("OverrideCalendar", name, made.map(|made| made.reason).unwrap_or_default()));
         }
+        (POLICY, false) => "ApplyPolicy",
+        (POLICY, true) => "DeletePolicy",
+        (POLICY_OVERRIDE, _) => {
+            let made = codec::decode::<log::PolicyOverride>("override", command.resource.clone());
+            return Some(("OverridePolicy", name, made.map(|made| made.reason).unwrap_or_default()));
+        }
         (NOTICE | SPENT, _) => return None,
         (_, false) => "ApplyResource",
         (_, true) => "DeleteResource",
@@ -160,9 +179,10 @@ pub(super) fn audited_call(command: &ChangeResource) -> Option<(&'static str, &s
     Some((what, name, String::new()))
 }
 
-/// Reads all resources.
-pub(super) fn read(reader: &(impl Reader + ?Sized)) -> Result<ResourceBook, StoreError> {
+/// Reads all resources. `before` has the policies that are compiled already.
+pub(super) fn read(reader: &(impl Reader + ?Sized), before: &Arc<PolicyBook>) -> Result<ResourceBook, StoreError> {
     let mut book = ResourceBook::default();
+    let mut of_policies = Vec::new();
     reader.visit(&KeyWriter::new(SYSTEM_GROUP, Family::Resource, 0).range(), |key, value| {
         let entry = KeyReader::new(key)?.last_text()?.to_owned();
         let stored: StoredResource = codec::decode("resource", Bytes::copy_from_slice(value))?;
@@ -182,11 +202,14 @@ pub(super) fn read(reader: &(impl Reader + ?Sized)) -> Result<ResourceBook, Stor
             book.spent.insert(key, codec::decode("objective", stored.resource)?);
         } else if entry.starts_with(NOTICE) {
             book.notices.insert(entry, codec::decode("notice", stored.resource)?);
+        } else if entry.starts_with(POLICY) || entry.starts_with(POLICY_OVERRIDE) {
+            of_policies.push((entry, stored));
         }
         // Only a newer version writes other kinds of resources. It is safe to ignore them: if it were not, the format
         // would be newer, too, and this version would not start.
         Ok(ControlFlow::Continue(()))
     })?;
+    book.policies = PolicyBook::of(of_policies, before)?;
     Ok(book)
 }
 

@@ -71,7 +71,7 @@ impl SystemStore {
         let secrets = Arc::new(watch::Sender::new(Arc::new(secret::read(&*disk)?)));
         let access = Arc::new(watch::Sender::new(Arc::new(access::read(&*disk)?)));
         let objectives = Arc::new(watch::Sender::new(Arc::new(objectives::read(&*disk)?)));
-        let resources = Arc::new(watch::Sender::new(Arc::new(resource::read(&*disk)?)));
+        let resources = Arc::new(watch::Sender::new(Arc::new(resource::read(&*disk, &Arc::default())?)));
         let cluster = Arc::new(watch::Sender::new(view.cluster.clone()));
         let published = Arc::new(watch::Sender::new(view));
         let backup = backup::get(&*disk)?;
@@ -317,6 +317,11 @@ impl SystemStore {
         self.resources.borrow().clone()
     }
 
+    /// The policies of the cluster.
+    pub fn policies(&self) -> Arc<super::PolicyBook> {
+        self.resources.borrow().policies.clone()
+    }
+
     /// Decodes the stored definition of a schedule, and removes the days of its calendars from its times.
     pub fn schedule_definition(&self, definition: Bytes) -> Result<(Schedule, Definition), String> {
         let (schedule, mut definition) = definitions::schedule::decode(definition)?;
@@ -337,11 +342,11 @@ impl SystemStore {
 
     /// Reads the resources again after a change.
     pub(super) fn publish_resources(&self) {
-        match resource::read(&*self.disk) {
+        match resource::read(&*self.disk, &self.policies()) {
             Ok(book) => drop(self.resources.send_replace(Arc::new(book))),
             // Only log the error: when a disk fails, the Raft host stops the node. Until then, the
             // old resources stay in force.
-            Err(error) => tracing::error!(%error, "notifiers can't be read"),
+            Err(error) => tracing::error!(%error, "notifiers, calendars and policies can't be read"),
         }
     }
 
@@ -529,7 +534,7 @@ impl SystemStore {
         self.secrets.send_replace(Arc::new(secret::read(&*self.disk)?));
         self.access.send_replace(Arc::new(access::read(&*self.disk)?));
         self.objectives.send_replace(Arc::new(objectives::read(&*self.disk)?));
-        self.resources.send_replace(Arc::new(resource::read(&*self.disk)?));
+        self.resources.send_replace(Arc::new(resource::read(&*self.disk, &self.policies())?));
         let backup = backup::get(&*self.disk)?;
         self.marks.restored(mark::get(&*self.disk, SYSTEM_GROUP)?, backup.is_some());
         self.backup.send_replace(backup);

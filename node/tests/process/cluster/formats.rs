@@ -91,6 +91,9 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     assert!(error.to_string().contains("`quorus cluster finalize`"), "{error}");
     let error = client.start_dry_run(v1::StartRunRequest { workflow: "w".into(), ..Default::default() }).await.unwrap_err();
     assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("dry runs"), "{error}");
+    let policy = Some(crate::security::policies::policy("never", "{at: step, require: 'false'}"));
+    let error = client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None }).await.unwrap_err();
+    assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("policies"), "{error}");
     let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let base = format!("https://{}", unused.local_addr().unwrap());
     for error in apply_with_new_function(&client, &base).await.map(Option::unwrap) {

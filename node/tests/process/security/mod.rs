@@ -10,4 +10,5 @@ mod matrix;
 mod modes;
 mod own_certificates;
 mod owners;
+pub mod policies;
 mod secure;

@@ -1,7 +1,7 @@
 //! The list of all functions. A test generates the tables of `docs/functions.md` from it, with the values of the examples.
 
 /// The names that stand before the dot of functions such as `json.encode`.
-pub(super) const NAMESPACES: [&str; 7] = ["base64", "json", "lists", "math", "optional", "strings", "url"];
+pub(in crate::expr) const NAMESPACES: [&str; 7] = ["base64", "json", "lists", "math", "optional", "strings", "url"];
 
 /// One way to call a function.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use crate::expr::check::Flaw;
 use crate::expr::cost::PATTERN_ROUNDS;
 use crate::expr::env::{ENV, TYPES};
 use crate::expr::expression::offset;
+use crate::expr::functions::table::NAMESPACES;
 use crate::plan::did_you_mean;
 
 /// Maximum estimated cost of a condition, in rounds of its loops.
@@ -179,8 +180,8 @@ impl TypeChecker<'_> {
     }
 
     fn call(&mut self, id: u64, call: &CallExpr) -> Type {
-        // A name that no variable has is a namespace, as in `json.decode`. If it is not, the compiler reports it.
-        let is_namespace = |name: &str| self.variable(name).is_none() && !matches!(name, "input" | "run");
+        // In `json.decode(text)`, `json` is no value.
+        let is_namespace = |name: &str| NAMESPACES.contains(&name) && self.variable(name).is_none();
         let target = call.target.as_deref().filter(|target| !matches!(&target.expr, Expr::Ident(name) if is_namespace(name)));
         let nodes: Vec<&IdedExpr> = target.into_iter().chain(&call.args).collect();
         let types: Vec<Type> = nodes.iter().map(|node| self.visit(node)).collect();

@@ -1,7 +1,9 @@
 //! Starts a run: settles conflicts with earlier runs of the same id, then decides the start.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use bytes::Bytes;
-use quorus_engine::{Command, Rejection, Run, RunInfo, RunStatus, RunUid};
+use quorus_engine::{Command, Judge as _, PolicySubject, Rejection, Run, RunInfo, RunStatus, RunUid, Verdicts};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::log;
 use ractor::ActorProcessingErr;
@@ -11,6 +13,7 @@ use super::{
     turn::{Batch, Turn},
 };
 use crate::{
+    actors::policies::LeaderJudge,
     dispatch::CreditDraw,
     mailboxes::{Answer, OnConflict, OnReuse, Refusal, StartAsk},
 };
@@ -20,7 +23,7 @@ const COPIED_STEPS_MAX: usize = 64;
 
 /// Whether a new run can have the requested run id.
 enum RunIdState {
-    /// The id is free. `replaces` is the ended run that had it.
+    /// The new run can have the id. `replaces` is the run that has it now, and that has ended or has to be ended.
     Free { replaces: Option<RunUid> },
     /// The id belongs to this active run, and the request accepts an existing run.
     TakenBy(RunUid),
@@ -45,18 +48,25 @@ impl RunState {
             Ok(plan) => plan,
             Err(error) => return Ok(Err(Refusal::Broken(error.to_string()))),
         };
-        let replaces = match self.free_run_id(start, turn, draw) {
+        let replaces = match self.run_id_state(start) {
             Ok(RunIdState::Free { replaces }) => replaces,
             Ok(RunIdState::TakenBy(uid)) => return existing(uid),
             Err(refusal) => return Ok(Err(refusal)),
         };
+        let (run, command) = (Run::new(RunInfo::clone(info), plan), command(start));
+        // A start that is denied must not end an existing run, either. A run that is buried does nothing, so it is not judged.
+        let verdicts = if matches!(command, Command::Bury(_)) { Ok(Verdicts::default()) } else { self.judge_start(&run) };
+        match verdicts.and_then(|verdicts| self.end_active_run(start, turn, draw).map(|()| verdicts)) {
+            Ok(verdicts) => turn.of_start = Some(verdicts),
+            Err(refusal) => return Ok(Err(refusal)),
+        }
         if self.with.store.definition(&info.digest)?.is_none() {
             let digest = Bytes::copy_from_slice(&info.digest);
             turn.definition = Some(log::StoredDefinition { digest, workflow: start.definition.clone() });
         }
-        self.run = Some(Run::new(RunInfo::clone(info), plan));
+        self.run = Some(run);
         turn.batches.push(Batch::new(info.uid, 0, replaces));
-        let started = self.command(&command(start), turn, draw);
+        let started = self.command(&command, turn, draw);
         if let (Some(slot), Some(run)) = (&start.started, &self.run) {
             *slot.lock() = (run.steps().len() <= COPIED_STEPS_MAX).then(|| Box::new(copy(run)));
         }
@@ -72,16 +82,27 @@ impl RunState {
         Ok(known.map(|request| request.uid))
     }
 
-    /// Makes the run id free for a new run. Ends the active run that has the id, if the request
-    /// allows it.
-    fn free_run_id(&mut self, start: &StartAsk, turn: &mut Turn, draw: &mut CreditDraw<'_>) -> Result<RunIdState, Refusal> {
+    /// Returns the verdicts of the policies about a run that is not started yet, or their denial.
+    fn judge_start(&self, run: &Run) -> Result<Verdicts, Refusal> {
+        let (book, subject) = (self.with.context.system.policies(), PolicySubject::Start { run });
+        let judge = || LeaderJudge { book: &book, of_start: None }.judge(&subject, self.with.context.clock.now());
+        // As in a decision, a bug that one run triggers must not end the other runs of the shard.
+        let verdicts =
+            catch_unwind(AssertUnwindSafe(judge)).map_err(|_| Refusal::Broken("a policy panicked; see the node's log".to_owned()))?;
+        match verdicts.denial(&subject) {
+            Some(denial) => Err(Rejection::PolicyDenied(Box::new(denial)).into()),
+            None => Ok(verdicts),
+        }
+    }
+
+    /// Whether the request lets a new run have the run id. Changes nothing.
+    fn run_id_state(&self, start: &StartAsk) -> Result<RunIdState, Refusal> {
         let Some(run) = &self.run else { return Ok(RunIdState::Free { replaces: None }) };
         // No policy lets a dry run end a real run or stand for one, or the other way round.
         if run.info().dry_run != start.info.dry_run {
             return Err(Rejection::RunExists.into());
         }
         let (uid, status) = (run.info().uid, run.head().status);
-        let principal = start.info.principal.clone();
         if status.is_final() {
             let allowed = match start.on_reuse {
                 OnReuse::Allow => true,
@@ -94,8 +115,20 @@ impl RunState {
             return Ok(RunIdState::Free { replaces: Some(uid) });
         }
         match start.on_conflict {
-            OnConflict::Reject => return Err(Rejection::RunExists.into()),
-            OnConflict::UseExisting => return Ok(RunIdState::TakenBy(uid)),
+            OnConflict::Reject => Err(Rejection::RunExists.into()),
+            OnConflict::UseExisting => Ok(RunIdState::TakenBy(uid)),
+            OnConflict::TerminateExisting | OnConflict::CancelExisting => Ok(RunIdState::Free { replaces: Some(uid) }),
+        }
+    }
+
+    /// Ends the active run that has the run id, if there is one, in the way that the request asks for.
+    fn end_active_run(&mut self, start: &StartAsk, turn: &mut Turn, draw: &mut CreditDraw<'_>) -> Result<(), Refusal> {
+        if self.run.as_ref().is_none_or(|run| run.head().status.is_final()) {
+            return Ok(());
+        }
+        let principal = start.info.principal.clone();
+        match start.on_conflict {
+            OnConflict::Reject | OnConflict::UseExisting => return Err(Rejection::RunExists.into()),
             OnConflict::TerminateExisting => {
                 let reason = "replaced by a new run with the same id".to_owned();
                 self.command(&Command::Terminate { principal, reason }, turn, draw)?;
@@ -108,7 +141,7 @@ impl RunState {
                 }
             }
         }
-        Ok(RunIdState::Free { replaces: Some(uid) })
+        Ok(())
     }
 }
 

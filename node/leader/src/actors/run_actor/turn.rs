@@ -19,6 +19,8 @@ pub(super) struct Turn {
     pub(super) definition: Option<log::StoredDefinition>,
     pub(super) redeliveries: Vec<(StepId, Token, SessionKey)>,
     pub(super) bytes: usize,
+    /// The verdicts of the policies about the start that is decided next.
+    pub(super) of_start: Option<quorus_engine::Verdicts>,
 }
 
 impl Turn {

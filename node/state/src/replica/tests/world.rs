@@ -68,6 +68,15 @@ impl Credits for SomeCredits {
     }
 }
 
+/// Finds a violation that denies nothing, if it is true.
+struct SomeViolations(bool);
+
+impl quorus_engine::Judge for SomeViolations {
+    fn judge(&self, _subject: &quorus_engine::PolicySubject<'_>, _now: Timestamp) -> quorus_engine::Verdicts {
+        quorus_engine::Verdicts { violations: self.0.then(Default::default).into_iter().collect(), ..Default::default() }
+    }
+}
+
 impl World {
     /// Builds the world that a sequence of choices leads to.
     pub(super) fn of(ops: &[Op]) -> Self {
@@ -221,7 +230,7 @@ impl World {
             era: 0,
             format: self.format.number(),
             last_lines: &|_, _| None,
-            policies: &quorus_engine::NoPolicies,
+            policies: &SomeViolations(op.variant.is_multiple_of(5) && self.format >= Format::V4),
             credits: &mut SomeCredits(op.variant),
         };
         let Ok(decision) = decide(run, &command, &mut context) else { return };

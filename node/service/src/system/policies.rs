@@ -1,0 +1,210 @@
+//! Changes policies and their overrides, and judges workflows that are applied. Starts and steps are judged by the
+//! leaders of their shards.
+//!
+//! Invariant: a change is acknowledged after the leader of each shard has confirmed that it knows the change, or the
+//! answer names the shard.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorus_engine::{Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, Problem, RunUid, Timestamp};
+use quorus_node_request::{
+    definitions::resource,
+    wire::{RequestContext, errors, errors::reason, limits, to_proto},
+};
+use quorus_node_state::{
+    formats::Format,
+    system::{policy_entry, policy_override_entry},
+};
+use quorus_proto::{log, v1};
+use quorus_raft::GroupId;
+use quorus_spec::POLICY_TEXT_BYTES_MAX;
+use tonic::{Code, Status};
+
+use super::{
+    change::{change_resource, refused, require_format},
+    overrides,
+    workflow_pause::find_unconfirmed,
+};
+use crate::ServiceContext;
+
+/// Maximum number of policies of a cluster.
+const POLICIES_MAX: usize = 200;
+/// Maximum number of overrides of one policy that are in force.
+const OVERRIDES_MAX: usize = 100;
+
+/// Creates or changes a policy.
+pub async fn apply(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    request: v1::ApplyPolicyRequest,
+) -> Result<v1::ApplyPolicyResponse, Status> {
+    let message = request.policy.ok_or_else(|| errors::invalid(vec![("policy".into(), "is required".into())]))?;
+    let policy = quorus_spec::compile_policy(&message).map_err(|problems| refused(&problems))?;
+    let definition = policy.definition();
+    require_format(context, Format::V4, "policies can be applied").await?;
+    context.port.read_barrier().await?;
+    let book = context.system.policies();
+    if book.get(&definition.name).is_none() && book.all().count() >= POLICIES_MAX {
+        let what = format!("would be one more than the {POLICIES_MAX} policies that a cluster can have; delete or merge some");
+        return Err(errors::invalid(vec![("metadata.name".into(), what)]));
+    }
+    let (entry, encoded) = (policy_entry(&definition.name), Bytes::from(message.encode_to_vec()));
+    let (changed, revision) = change_resource(context, request_context, entry, encoded, request.principal).await?;
+    let mut warnings = Vec::new();
+    let now = context.clock.now();
+    for (index, exception) in definition.except.iter().enumerate().filter(|(_, exception)| exception.until <= now) {
+        let message = format!("an exception of policy {} has ended at {}: {}", definition.name, exception.until, exception.reason);
+        warnings.push(Problem::error(format!("spec.except[{index}].until"), "exception-ended", message).with_hint("remove it"));
+    }
+    let unconfirmed = find_unconfirmed(context, request_context, revision).await?;
+    if !unconfirmed.is_empty() {
+        let shards: Vec<String> = unconfirmed.iter().map(ToString::to_string).collect();
+        let message = format!("the policy is stored, but the leaders of these shards have not confirmed it: {}", shards.join(", "));
+        warnings.push(Problem::error("spec", "unconfirmed-shards", message).with_hint("see `quorus cluster status`, and apply it again"));
+    }
+    let warnings = warnings.into_iter().map(|warning| resource::wire(warning.as_warning())).collect();
+    Ok(v1::ApplyPolicyResponse { changed, revision, warnings })
+}
+
+/// Deletes a policy with its overrides.
+pub async fn delete(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    request: v1::DeletePolicyRequest,
+) -> Result<v1::DeletePolicyResponse, Status> {
+    // Before format 4 there is no policy, and older nodes would audit the command in another way.
+    context.port.read_barrier().await?;
+    if context.system.policies().get(&request.name).is_none() {
+        return Err(not_found(&request.name));
+    }
+    let (_, revision) = change_resource(context, request_context, policy_entry(&request.name), Bytes::new(), request.principal).await?;
+    Ok(v1::DeletePolicyResponse { revision, unconfirmed_shards: find_unconfirmed(context, request_context, revision).await? })
+}
+
+/// Makes or ends an override.
+pub async fn change_override(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    request: v1::OverridePolicyRequest,
+) -> Result<v1::OverridePolicyResponse, Status> {
+    let v1::OverridePolicyRequest { name, mut namespace, workflow, run_id, lasts, reason, principal } = request;
+    let invalid = |field: &str, what: String| errors::invalid(vec![(field.to_owned(), what)]);
+    if !(namespace.is_empty() && workflow.is_empty() && run_id.is_empty()) {
+        limits::check_namespace(&mut namespace)?;
+    }
+    for (field, text) in [("workflow", &workflow), ("run_id", &run_id), ("reason", &reason)] {
+        if text.len() > POLICY_TEXT_BYTES_MAX {
+            return Err(invalid(field, format!("has more than {POLICY_TEXT_BYTES_MAX} bytes")));
+        }
+    }
+    let log::Override { until_ms, reason } =
+        overrides::wanted(context, lasts, reason.clone())?.unwrap_or(log::Override { until_ms: 0, reason });
+    context.port.read_barrier().await?;
+    let book = context.system.policies();
+    let (known, _) = book.get(&name).ok_or_else(|| not_found(&name))?;
+    if known.policy.definition().at == PolicyPoint::Apply && !run_id.is_empty() {
+        return Err(invalid("run_id", format!("selects nothing: policy {name} judges workflows, not runs; name a workflow")));
+    }
+    let now = context.clock.now();
+    let others = known
+        .overrides
+        .iter()
+        .filter(|made| made.until > now && (&made.namespace, &made.workflow, &made.run_id) != (&namespace, &workflow, &run_id))
+        .count();
+    if until_ms != 0 && others >= OVERRIDES_MAX {
+        return Err(invalid("name", format!("the policy has {OVERRIDES_MAX} overrides; end some, or override a whole workflow")));
+    }
+    let wanted = log::PolicyOverride { namespace, workflow, run_id, until_ms, reason, ..log::PolicyOverride::default() };
+    let (changed, revision) =
+        change_resource(context, request_context, policy_override_entry(&name), wanted.encode_to_vec().into(), principal).await?;
+    Ok(v1::OverridePolicyResponse { changed, unconfirmed_shards: find_unconfirmed(context, request_context, revision).await? })
+}
+
+/// The error for a policy that does not exist.
+pub fn not_found(name: &str) -> Status {
+    errors::status(Code::NotFound, reason::POLICY_NOT_FOUND, format!("there is no policy with the name {name:?}"))
+}
+
+/// Judges a workflow that is applied, and returns the warnings for the caller. This node must know the latest policies.
+/// A definition that the cluster has already is not denied, because applying it changes nothing.
+///
+/// # Errors
+/// POLICY_DENIED, with all policies that deny the workflow.
+pub fn judge_workflow(
+    context: &ServiceContext,
+    (workflow, plan): (&v1::Workflow, &Plan),
+    caller: &Principal,
+    dry_run: bool,
+) -> Result<Vec<v1::Problem>, Status> {
+    let book = context.system.policies();
+    if !book.policies().has(PolicyPoint::Apply) {
+        return Ok(Vec::new());
+    }
+    let applied = quorus_spec::applied_workflow(workflow, plan);
+    let subject = PolicySubject::Apply { workflow: &applied, caller };
+    let mut verdicts = book.policies().judge(&subject, context.clock.now());
+    let latest = context.system.workflow(&plan.namespace, &plan.name, 0).map_err(|error| errors::internal(&error))?;
+    let is_change = latest.is_none_or(|latest| latest.digest != quorus_spec::canonical(workflow).1);
+    let denial = verdicts.denial(&subject).filter(|_| is_change);
+    // `quorus apply` makes a dry run first, and stops if that is denied.
+    if is_change && (!dry_run || denial.is_some()) {
+        book.count(&verdicts);
+        for violation in &verdicts.violations {
+            tracing::info!(namespace = plan.namespace, workflow = plan.name, caller = caller.subject, "a workflow is applied: {violation}");
+        }
+    }
+    if let Some(denial) = denial {
+        return Err(errors::status(Code::FailedPrecondition, reason::POLICY_DENIED, format!("the workflow is {denial}")));
+    }
+    let mut warnings = Vec::new();
+    for violation in &mut verdicts.violations {
+        let is_enforced = violation.verdict == PolicyVerdict::Denied;
+        if is_enforced {
+            violation.verdict = PolicyVerdict::Violated;
+        }
+        if violation.warns() {
+            let hint = if is_enforced { "a new version like this one will be denied" } else { "the policy is not enforced yet" };
+            let problem = Problem::error("spec", "policy", format!("workflow {} {violation}", plan.name));
+            warnings.push(resource::wire(problem.with_hint(hint).as_warning()));
+        }
+    }
+    Ok(warnings)
+}
+
+/// The violations at the start of a run of which its caller is warned. This node leads the run's shard.
+pub(crate) fn start_warnings(context: &ServiceContext, shard: GroupId, uid: RunUid) -> Vec<v1::PolicyViolation> {
+    let book = context.system.policies();
+    if !book.warns_at_start() {
+        return Vec::new();
+    }
+    // These events follow the first one. The run has started, so a fault of the disk must not make the answer an error.
+    let events = context.store(shard).history(uid, 2, book.all().count()).unwrap_or_default();
+    let violations = events.iter().map_while(|(_, event)| match &event.kind {
+        quorus_engine::EventKind::PolicyViolated { step: None, violation } => Some(violation),
+        _ => None,
+    });
+    violations.filter(|violation| violation.warns()).map(|violation| to_proto::violation(violation)).collect()
+}
+
+/// The policies with this name, or all for an empty name, with the overrides that are in force at this time.
+pub fn list(context: &ServiceContext, name: &str, now: Timestamp) -> Vec<v1::PolicyStatus> {
+    let of_override = |made: &quorus_engine::PolicyOverride| v1::PolicyOverride {
+        namespace: made.namespace.clone(),
+        workflow: made.workflow.clone(),
+        run_id: made.run_id.clone(),
+        until: Some(to_proto::time(made.until)),
+        reason: made.reason.clone(),
+        since: Some(to_proto::time(made.since)),
+        by: Some(to_proto::principal(&made.by)),
+    };
+    let book = context.system.policies();
+    let listed = book.all().filter(|(known, _)| name.is_empty() || known.policy.definition().name == name);
+    let statuses = listed.map(|(known, stored)| v1::PolicyStatus {
+        policy: Some(stored.message.clone()),
+        changed_at: Some(to_proto::time(stored.changed_at)),
+        changed_by: Some(to_proto::principal(&stored.changed_by)),
+        revision: known.revision,
+        overrides: known.overrides.iter().filter(|made| made.until > now).map(of_override).collect(),
+    });
+    statuses.collect()
+}
