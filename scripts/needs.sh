@@ -22,6 +22,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     browser) has chromium chromedriver || echo "apt-get install chromium chromium-driver" ;;
     celspec) [[ -n ${QUORUS_CEL_SPEC:-} ]] || echo "set QUORUS_CEL_SPEC to a folder with string_ext.textproto and encoders_ext.textproto of cel-spec" ;;
     git) has git || echo "apt-get install git" ;;
+    mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
@@ -47,6 +48,7 @@ install() {
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
     has node npm || packages+=(nodejs npm)
+    python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     if ((${#packages[@]})); then
         echo "needs: installing ${packages[*]}"
         apt-get update -qq || echo "needs: the package lists could not be refreshed; trying with those that are there" >&2
@@ -54,6 +56,7 @@ install() {
     fi
     scripts/oidc.sh
     scripts/axe.sh
+    scripts/mcp.sh
     has weed || scripts/seaweedfs.sh >/dev/null
     has vault || scripts/vault.sh >/dev/null
 }

@@ -48,6 +48,7 @@ mod login;
 mod logs;
 mod maintenance;
 mod many;
+mod mcp;
 mod migrate;
 mod moves;
 mod names;
@@ -56,6 +57,7 @@ mod notifiers;
 mod overrides;
 mod parent;
 mod plan;
+mod post_mortem;
 mod private;
 mod programs;
 mod progress;
@@ -221,6 +223,9 @@ enum Command {
     /// Call the gRPC API
     #[command(subcommand)]
     Api(api::Command),
+    /// Let an assistant read the cluster, by the Model Context Protocol; it can change nothing
+    #[command(after_help = mcp::EXAMPLE)]
+    Mcp(mcp::Args),
     /// Put load on a cluster, or on one that it starts, and measure it
     #[command(after_help = quorus_bench_options::EXAMPLES, after_long_help = quorus_bench_options::FIGURES)]
     Bench(quorus_bench_options::Options),
@@ -358,6 +363,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Restore(command) => restore::run(command, globals).await,
         Command::Audit(command) => audit::run(command, globals).await,
         Command::Api(command) => api::run(command, globals).await,
+        Command::Mcp(args) => mcp::run(&args, globals).await,
         Command::Context(command) => context::run(command, globals),
         Command::Completions(args) => completions::run(&args),
         Command::Version => version::run(globals),

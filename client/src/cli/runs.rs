@@ -9,7 +9,7 @@ use super::{
     bulk::{self, Targets, Verb},
     client, describe, export,
     failure::Failure,
-    items, lifecycle, list, logs, names, render, term,
+    items, lifecycle, list, logs, names, post_mortem, render, term,
     text::{self, namespace_option, run_status},
     view,
     watch::{self, Show},
@@ -59,6 +59,9 @@ pub(crate) enum Command {
     },
     /// List the items of a `for_each`, or the iterations of a `repeat`, with what was collected of each
     Items(items::Args),
+    /// Write the draft of a post-mortem, in Markdown
+    #[command(after_help = post_mortem::EXAMPLE)]
+    Report(post_mortem::Args),
     /// Stop runs in order, and undo what they did
     Cancel {
         #[command(flatten)]
@@ -116,6 +119,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Logs(args) => logs::run(args, globals).await,
         Command::Output { run, step } => output(globals, &run, step.as_deref()).await,
         Command::Items(args) => items::run(args, globals).await,
+        Command::Report(args) => post_mortem::run(args, globals).await,
         Command::Cancel { stop, no_compensate } => cancel(globals, stop, no_compensate).await,
         Command::Terminate(stop) => terminate(globals, stop).await,
         Command::Purge(stop) => purge(globals, stop).await,

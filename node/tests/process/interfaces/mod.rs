@@ -1,11 +1,13 @@
 //! Tests of the API and of the two command lines.
 
+mod assistant;
 mod command_line;
 mod command_output;
 mod costs;
 mod dev;
 mod dry_run;
 mod foreign_client;
+mod post_mortem;
 mod refusals;
 mod trial;
 mod verbs;
