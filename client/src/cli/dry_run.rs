@@ -60,6 +60,9 @@ impl Report {
             match event.r#type() {
                 EventType::StepLeased => drop(reading.attempted.insert(event.step)),
                 EventType::StepEnded => entries.extend(Entry::of_end(step, &event, reading.attempted.contains(&event.step))),
+                EventType::PolicyViolated if !event.step.is_empty() => {
+                    entries.push(Entry::new(step, "violation", quorus_spec::text::event(&event)));
+                }
                 EventType::ChildRequested => {
                     let mut entry = Entry::new(step.clone(), "child", format!("started {}", event.child_run_id));
                     entry.input.extend(event.payload.as_ref().map(|input| ("with".to_owned(), whole(input))));
