@@ -110,6 +110,10 @@ mutants! {
     /// The last compensation is skipped.
     SkippedCompensation: "skipped-compensation", ["I7"];
 
+    // Policies.
+    /// The denial of a step is recorded, but the step is executed.
+    DenialIgnored: "denial-ignored", ["I20"];
+
     // Liveness and load.
     /// A new leader ignores tasks that wait in queues.
     ForgottenQueue: "forgotten-queue", ["I6"];

@@ -32,6 +32,7 @@ mod i16_unique_ids;
 mod i17_overload;
 mod i18_coverage;
 pub(crate) mod i19_backups;
+pub(crate) mod i20_denied_steps;
 mod joined;
 mod path;
 pub mod recheck;

@@ -39,6 +39,9 @@ pub struct StepShape {
     pub retry_after_ms: u64,
     /// Duration of a `wait` step, in milliseconds; 0 for other kinds.
     pub wait_ms: u64,
+    /// True if a policy denies the step whenever it is ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub denied: bool,
 }
 
 /// The predicted outcome of a run that is not cancelled, terminated or repaired.

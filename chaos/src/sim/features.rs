@@ -16,11 +16,13 @@ pub(super) enum Feature {
     Backup,
     /// Connections are encrypted, and callers need keys.
     Secure,
+    /// The seed has random workflows, and a policy denies some of their steps.
+    Policies,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 4] = [
+const ALL: [(Feature, &str, u64, u64); 5] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -29,6 +31,8 @@ const ALL: [(Feature, &str, u64, u64); 4] = [
     (Feature::Backup, "backup", 11, 6),
     // Seeds 18, 31, 44 and so on.
     (Feature::Secure, "secure", 13, 5),
+    // Seeds 16, 21, 26, 31, 36 and so on.
+    (Feature::Policies, "policies", 5, 1),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

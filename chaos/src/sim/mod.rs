@@ -21,7 +21,7 @@
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs. `traffic` counts
 //!   the messages between its nodes.
 //! - `work`: the load of every seed. `random`, with `site`: random workflows with a predicted
-//!   outcome, which most seeds have as well. `reader`: clients that each stay with one node.
+//!   outcome, which most seeds have as well, and some with policies. `reader`: clients that each stay with one node.
 //!   `crowd`: bursts of too many clients.
 //! - `story`: the recorded operations, ledgers and faults, and the log. `harvest`: reads the
 //!   replicas from the disks. `seen`: counts which kinds of steps and which paths the runs went

@@ -48,6 +48,8 @@ pub(super) const HOST: &str = "driver";
 const QUEUE: &str = "default";
 /// Percentage of the seeds that have random workflows.
 const SEEDS_PERCENT: u64 = 70;
+/// Fraction of the tasks that are denied in a seed with policies.
+const DENIED: f64 = 0.2;
 /// Budget of tasks per simulated minute, counted without failures.
 const TASKS_A_MINUTE: u64 = 100;
 /// The largest number of tasks of a run. Larger runs are left out, since one would use up most of
@@ -92,11 +94,12 @@ impl Random {
     /// If a workflow can't be serialised.
     pub(super) fn draw(scene: &Scene, story: &Story) -> anyhow::Result<Option<Self>> {
         let mut dice = Dice::new(scene.seed, "random");
+        let has_policies = scene.features.has(Feature::Policies);
         // In a secure cluster only people can approve, and the simulation has no issuer of logins.
-        if !dice.percent(SEEDS_PERCENT) || scene.features.has(Feature::Secure) {
+        if !(dice.percent(SEEDS_PERCENT) || has_policies) || scene.features.has(Feature::Secure) {
             return Ok(None);
         }
-        let mut mix = draw_mix(&mut dice);
+        let mut mix = Mix { denied: if has_policies { DENIED } else { 0.0 }, ..draw_mix(&mut dice) };
         let catalogue = Catalogue::draw(&mix, scene.seed, QUEUE)?;
         let budget = (TASKS_A_MINUTE * scene.turmoil.as_secs()).div_ceil(60);
         let mut runs = affordable(&catalogue, runs::draw(&catalogue, &mix, scene.seed, CANDIDATES, Load::at_rate(1.0)), budget);

@@ -187,6 +187,11 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     if scene.features.has(Feature::Secure) {
         outcome.seen.extend(admin::seen(&world)?);
     }
+    if scene.features.has(Feature::Policies) {
+        let (result, denials) = check::i20_denied_steps::judge(&evidence);
+        judged.add(result);
+        outcome.seen.insert("policies.denials".to_owned(), denials);
+    }
     if scene.features.has(Feature::Backup) {
         let restores = Restores::run(&mut world, &evidence)?;
         judged.add(check::i19_backups::judge(&evidence, &restores.clusters, &restores.failures));

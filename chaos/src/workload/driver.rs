@@ -20,8 +20,8 @@ use quorus_client::{content_digest, is_final, v1};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 use v1::{
-    RunStatus, StepStatus, lifecycle_service_client::LifecycleServiceClient, run_service_client::RunServiceClient,
-    workflow_service_client::WorkflowServiceClient,
+    RunStatus, StepStatus, lifecycle_service_client::LifecycleServiceClient, policy_service_client::PolicyServiceClient,
+    run_service_client::RunServiceClient, workflow_service_client::WorkflowServiceClient,
 };
 
 use super::{
@@ -150,6 +150,29 @@ async fn apply_one(site: &dyn Site, name: &str, text: &str) -> anyhow::Result<u6
     anyhow::bail!("workflow `{name}` could not be applied: {}", last.unwrap_or_default())
 }
 
+/// Applies a policy until the leaders of all shards have confirmed it. Starts don't wait for its revision, so that the
+/// checks also test this confirmation.
+async fn apply_policy(site: &dyn Site, text: &str) -> anyhow::Result<()> {
+    let policy: v1::Policy =
+        quorus_spec::read_resource(text, "policy.yaml", "Policy").map_err(|found| anyhow::anyhow!("a policy can't be read: {found:?}"))?;
+    let principal = v1::Principal { subject: "chaos".to_owned(), ..v1::Principal::default() };
+    let request = v1::ApplyPolicyRequest { policy: Some(policy), principal: Some(principal) };
+    let mut last = String::new();
+    for number in 0..40 {
+        let mut client = PolicyServiceClient::new(site.channel(number % site.nodes())?);
+        last = match tokio::time::timeout(Duration::from_secs(10), client.apply_policy(request.clone())).await {
+            Ok(Ok(answer)) => match answer.into_inner().warnings.pop() {
+                Some(warning) => warning.message,
+                None => return Ok(()),
+            },
+            Ok(Err(status)) => status.message().to_owned(),
+            Err(_) => "no answer in time".to_owned(),
+        };
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    anyhow::bail!("a policy could not be applied: {last}")
+}
+
 /// Applies the workflows and drives all runs to their end.
 pub async fn drive(
     site: Arc<dyn Site>,
@@ -163,6 +186,9 @@ pub async fn drive(
     let sources: Vec<(String, String)> =
         catalogue.workflows.iter().map(|planned| (planned.definition.name.clone(), planned.yaml.clone())).collect();
     let revision = apply(&*site, &sources).await.context("applying the workload's workflows")?;
+    for policy in &catalogue.policies {
+        apply_policy(&*site, policy).await.context("applying the workload's policies")?;
+    }
     let root = Rng::new(seed).fork("driver", 0);
     let shared = Arc::new(Shared { site, recorder, catalogue, settings, root, progress, seen: Mutex::default() });
     let over = CancellationToken::new();

@@ -75,6 +75,8 @@ pub struct Mix {
     pub terminates: f64,
     /// Fraction of the runs that are paused and resumed.
     pub pauses: f64,
+    /// Fraction of the tasks that a policy denies. With 0, the workload has no policies.
+    pub denied: f64,
 }
 
 impl Mix {
@@ -115,6 +117,7 @@ impl Mix {
             cancels: 0.04,
             terminates: 0.02,
             pauses: 0.04,
+            denied: 0.0,
         }
     }
 

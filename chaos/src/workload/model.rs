@@ -190,6 +190,8 @@ pub struct Work {
     /// True if the item decides how often the task fails, instead of `fail_attempts` and
     /// `fail_for_good`.
     pub by_item: bool,
+    /// True if the input violates an enforced policy. That denies a step, but not a compensation.
+    pub forbidden: bool,
 }
 
 impl Retry {

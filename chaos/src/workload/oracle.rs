@@ -272,6 +272,10 @@ impl Oracle<'_> {
     }
 
     fn task(&self, step: &Step, work: &Work, path: &str, position: &ScopePosition) -> Outcome<End> {
+        // A denied step has no attempt, so there is nothing to compensate.
+        if work.forbidden {
+            return Outcome::new(End::Fatal);
+        }
         let done = attempts(work, step.policy(), position.item);
         let mut outcome = Outcome::new(if done.succeeds { End::Succeeded } else { End::Fatal });
         outcome.facts.failed(path, done.failures);

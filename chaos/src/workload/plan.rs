@@ -36,6 +36,8 @@ pub struct Catalogue {
     pub workflows: Vec<Planned>,
     /// How many of the first workflows are only started as children.
     pub children: usize,
+    /// The policies that judge the steps of these workflows, as YAML.
+    pub policies: Vec<String>,
 }
 
 impl Catalogue {
@@ -48,7 +50,7 @@ impl Catalogue {
         let mut paces = Paces::new();
         for number in 0..mix.children {
             let rng = root.fork("child", u64::from(number));
-            let definition = Drawing { mix, rng, ids: 0, role: Role::Child, children: &[], paces: &paces }
+            let definition = Drawing { mix, denials: rng.fork("denials", 0), rng, ids: 0, role: Role::Child, children: &[], paces: &paces }
                 .definition(format!("chaos-{seed:x}-child-{number}"));
             let planned = Planned::new(definition, queue, &known)?;
             for (variant, prediction) in (0..).zip(&planned.predictions) {
@@ -65,9 +67,13 @@ impl Catalogue {
         catalogue.children = catalogue.workflows.len();
         for number in 0..mix.workflows {
             let rng = root.fork("workflow", u64::from(number));
-            let definition = Drawing { mix, rng, ids: 0, role: Role::Root, children: &usable, paces: &paces }
-                .definition(format!("chaos-{seed:x}-{number}"));
+            let definition =
+                Drawing { mix, denials: rng.fork("denials", 0), rng, ids: 0, role: Role::Root, children: &usable, paces: &paces }
+                    .definition(format!("chaos-{seed:x}-{number}"));
             catalogue.workflows.push(Planned::new(definition, queue, &known)?);
+        }
+        if mix.denied > 0.0 {
+            catalogue.policies = render::policies()?;
         }
         Ok(catalogue)
     }
@@ -134,6 +140,8 @@ const TIMES_MAX: u64 = 400;
 struct Drawing<'a> {
     mix: &'a Mix,
     rng: Rng,
+    /// Decides what policies deny. It is a stream of its own, so that a workload without policies stays the same.
+    denials: Rng,
     ids: u32,
     role: Role,
     children: &'a [(String, u32)],
@@ -232,6 +240,10 @@ impl Drawing<'_> {
                     }
                     Some(_) => work.release = self.rng.chance(0.03),
                     None => {}
+                }
+                if self.denials.chance(self.mix.denied) {
+                    work.forbidden = true;
+                    step.continue_on_error = self.denials.chance(self.mix.handled);
                 }
                 if !step.continue_on_error && self.rng.chance(self.mix.compensated) {
                     step.undo = Some(self.undo());
@@ -390,7 +402,8 @@ impl Drawing<'_> {
     }
 
     fn undo(&mut self) -> Undo {
-        let mut work = self.work();
+        // No policy may deny a compensation, so many of them violate one.
+        let mut work = Work { forbidden: self.mix.denied > 0.0 && self.denials.chance(0.5), ..self.work() };
         let retry = Retry { max_attempts: self.rng.between(3, 6) as u32, ..draw_retry(&mut self.rng) };
         // A compensation that never succeeds stops the run until an operator decides. In a child,
         // that would stop the parent, too.

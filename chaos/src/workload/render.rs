@@ -14,6 +14,22 @@ pub const APPROVER_ROLE: &str = "chaos";
 /// Timeout of signals and approvals, so that a run ends even if the driver is gone.
 const PATIENCE: &str = "2h";
 
+/// The policies for generated workflows, as name, mode and requirement. The first one denies the tasks that are
+/// [`Work::forbidden`]. The second one is often violated, and must change nothing.
+const POLICIES: [(&str, &str, &str); 2] =
+    [("chaos-forbidden", "enforce", "!has(step.with.forbidden)"), ("chaos-checkpoints", "dry_run", "!has(step.with.checkpoint)")];
+
+/// The policies as YAML.
+pub fn policies() -> anyhow::Result<Vec<String>> {
+    let one = |(name, mode, require): (&str, &str, &str)| {
+        let spec =
+            json!({"at": "step", "match": "run.workflow.startsWith('chaos-')", "require": require, "message": "as planned", "mode": mode});
+        let document = json!({"api_version": "quorus/v1", "kind": "Policy", "metadata": {"name": name}, "spec": spec});
+        serde_saphyr::to_string(&document).context("rendering a policy")
+    };
+    POLICIES.into_iter().map(one).collect()
+}
+
 /// The definition as YAML, with its tasks in the given queue.
 pub fn yaml(definition: &Definition, queue: &str) -> anyhow::Result<String> {
     serde_saphyr::to_string(&document(definition, queue)).context("rendering a generated workflow")
@@ -152,7 +168,9 @@ fn with(work: &Work) -> Value {
             put("fail_for_good", json!(true));
         }
     }
-    for (name, wanted) in [("nothing_done", work.nothing_done), ("release", work.release), ("checkpoint", work.checkpoint)] {
+    let flags =
+        [("nothing_done", work.nothing_done), ("release", work.release), ("checkpoint", work.checkpoint), ("forbidden", work.forbidden)];
+    for (name, wanted) in flags {
         if wanted {
             put(name, json!(true));
         }

@@ -27,6 +27,7 @@ fn add(steps: &[Step], prefix: &str, within: &str, shapes: &mut Vec<StepShape>) 
             attempts_max,
             retry_after_ms,
             wait_ms: if let Kind::Wait { ms } = step.kind { ms } else { 0 },
+            denied: matches!(&step.kind, Kind::Task(work) if work.forbidden),
         });
         if let Some(undo) = &step.undo {
             let (attempts_max, retry_after_ms) = bounds(undo.retry);

@@ -3,24 +3,31 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 
 use quorus_client::v1;
 use quorus_engine::{
-    ApprovalsBehind, AttemptRef, Command, Context, Event, EventKind, Failure, Millis, NoCredits, Outcome as Ended, Payload, Plan,
-    Principal, Run, RunInfo, RunStatus, RunUid, StepId, StepStatus, Timestamp, WorkerId, apply, decide,
+    ApprovalsBehind, AttemptRef, Command, Context, Event, EventKind, Failure, Millis, NoCredits, Outcome as Ended, Payload, Plan, Policies,
+    PolicyInForce, Principal, Run, RunInfo, RunStatus, RunUid, StepId, StepStatus, Timestamp, WorkerId, apply, decide,
 };
 
 use super::{
     mix::Mix,
     plan::{self, Catalogue},
     random::Rng,
+    render,
     tasks::{self, Input, Verdict},
 };
 
 const START: Timestamp = Timestamp(1_767_225_600_000);
 const DECISIONS_MAX: u32 = 200_000;
+
+/// The policies of the workloads that have any.
+static POLICIES: LazyLock<Policies> = LazyLock::new(|| {
+    let compile = |text: &String| quorus_spec::compile_policy(&quorus_spec::read_resource(text, "policy", "Policy").unwrap()).unwrap();
+    Policies::new(render::policies().unwrap().iter().map(compile).map(PolicyInForce::from))
+});
 
 /// A run in virtual time, with simulated workers and a driver that sends signals and approvals.
 struct World<'w> {
@@ -110,7 +117,7 @@ impl<'w> World<'w> {
             era: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
-            policies: &quorus_engine::NoPolicies,
+            policies: if self.catalogue.policies.is_empty() { &quorus_engine::NoPolicies } else { &*POLICIES },
             credits: &mut credits,
         };
         let Ok(decision) = decide(&self.run, command, &mut context) else { return };
@@ -288,6 +295,13 @@ fn small_and_heavy_workflows_come_out_as_foreseen_too() {
     let small = compare(&Mix::small(), 100..125);
     let heavy = compare(&Mix { workflows: 4, children: 2, ..Mix::heavy() }, 200..202);
     assert!(small.steps > 800 && heavy.steps > 200, "{small:?} {heavy:?}");
+}
+
+#[test]
+fn denied_steps_come_out_as_foreseen_and_their_runs_are_compensated() {
+    let (plain, denied) = (compare(&Mix::small(), 300..310), compare(&Mix { denied: 0.2, ..Mix::small() }, 300..310));
+    let failed = |seen: &Seen| seen.statuses.get("RUN_STATUS_FAILED").copied().unwrap_or_default();
+    assert!(failed(&denied) > failed(&plain) + 10 && denied.undone > 0, "{plain:?} {denied:?}");
 }
 
 #[test]

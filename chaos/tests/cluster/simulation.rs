@@ -83,6 +83,13 @@ fn a_secure_cluster_is_backed_up_and_restored_under_faults_and_gives_the_same_lo
 }
 
 #[test]
+fn steps_are_denied_under_faults_and_have_no_attempt() {
+    let (told, code) = sim(&["--seed", "21", "--minutes", "0.6", "--no-shrink"]);
+    assert_eq!(code, Some(0), "{told}");
+    assert!(told.contains("policies.denials ") && !told.contains("policies.denials 0"), "{told}");
+}
+
+#[test]
 fn a_disk_that_lies_about_its_syncs_is_caught_when_all_power_fails() {
     let (told, code) = sim(&["--seed", "110", "--minutes", "0.5", "--lying-disks", "--no-shrink"]);
     assert!(told.contains("power-loss-all"), "{told}");
