@@ -160,6 +160,39 @@ fn prometheus_and_alertmanager_accept_the_examples() {
     accepts("amtool", &["check-config", "alertmanager.conf"], &folder);
 }
 
+/// Input of `promtool test rules` for the alert about policies.
+const DENIALS: &str = r#"
+rule_files: [quorus.rules]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'quorus_policy_decisions_total{policy="once",verdict="denied"}', values: '0x20 1x70'}
+      - {series: 'quorus_policy_decisions_total{policy="rarely",verdict="denied"}', values: '0+1x90'}
+      - {series: 'quorus_policy_decisions_total{policy="rarely",verdict="allowed"}', values: '0+99x90'}
+      - {series: 'quorus_policy_decisions_total{policy="on-trial",verdict="violated"}', values: '0+9x90'}
+      - {series: 'quorus_policy_decisions_total{policy="often",verdict="denied",instance="a"}', values: '0+1x40 40x50'}
+      - {series: 'quorus_policy_decisions_total{policy="often",verdict="allowed",instance="b"}', values: '0+3x90'}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: QuorusPolicyDeniesOften
+        exp_alerts:
+          - exp_labels: {policy: often, severity: ticket, owner: platform}
+            exp_annotations:
+              summary: policy often denies 25% of what it judges
+              runbook_url: https://runbooks.example.org/quorus/troubleshooting#a-policy-denies-often
+      - {eval_time: 60m, alertname: QuorusPolicyDeniesOften, exp_alerts: []}
+"#;
+
+#[test]
+#[ignore = "needs prometheus"]
+fn a_policy_that_denies_often_causes_an_alert_and_single_denials_cause_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/observability/quorus.rules");
+    fs::copy(rules, folder.path().join("quorus.rules")).unwrap();
+    fs::write(folder.path().join("test.yml"), DENIALS).unwrap();
+    accepts("promtool", &["test", "rules", "test.yml"], folder.path());
+}
+
 #[test]
 fn other_programs_get_openslo() {
     let text = rules(&["--format", "openslo"]);

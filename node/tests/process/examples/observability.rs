@@ -43,6 +43,17 @@ spec:
   start: {workflow: release, run_id: "${event.alert.fingerprint}", input: "${event.alert.labels}"}
 "#;
 
+/// Denies the starts of runs whose ids begin with `denied`.
+const POLICY: &str = r#"api_version: quorus/v1
+kind: Policy
+metadata: {name: good-ids}
+spec:
+  at: start
+  require: "!run.id.startsWith('denied') && !run.id.startsWith('by-hand')"
+  mode: enforce
+  except: [{when: "run.id.startsWith('by-hand')", until: 2999-01-01, reason: for the panel}]
+"#;
+
 /// The title and the query of each panel.
 fn queries() -> Vec<(String, String)> {
     let mut queries = Vec::new();
@@ -59,7 +70,7 @@ fn queries() -> Vec<(String, String)> {
     queries
 }
 
-/// Executes a run that succeeds and one that fails. Alerts start both. A client starts a third one.
+/// Executes a run that succeeds and one that fails. Alerts start both. A client starts a third one, and a fourth is denied.
 async fn play(cluster: &Cluster, client: &Client, round: usize) {
     for (name, labels) in [("good", json!({"ok": "yes"})), ("bad", json!({}))] {
         let run_id = format!("{name}-{round}");
@@ -70,6 +81,8 @@ async fn play(cluster: &Cluster, client: &Client, round: usize) {
         end(client, &run_id).await;
     }
     start(client, "release", &format!("by-hand-{round}"), 0).await;
+    let denied = v1::StartRunRequest { workflow: "release".to_owned(), run_id: format!("denied-{round}"), ..Default::default() };
+    assert_eq!(client.start_run(denied).await.unwrap_err().reason(), "POLICY_DENIED");
 }
 
 /// True if a query returns at least one number. An error in the query fails the test.
@@ -93,6 +106,8 @@ async fn every_panel_has_data_after_a_few_runs() {
     objectives::apply_slo(&client, &objectives::SLO.replace("hold_changes", "alert")).await;
     let trigger = Some(quorus_spec::read_resource(ALERTS, "alerts.yaml", "Trigger").unwrap());
     client.apply_trigger(v1::ApplyTriggerRequest { trigger, ..Default::default() }).await.unwrap();
+    let policy = Some(quorus_spec::read_resource(POLICY, "policy.yaml", "Policy").unwrap());
+    client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None }).await.unwrap();
     let _worker = work(&cluster, "w", 2, &Record::default(), |context: TaskContext| async move {
         if context.task().attempt == 1 { Err(TaskError::failed("Flaky", "try again")) } else { Ok(Output::from(json!(1))) }
     });
