@@ -26,6 +26,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
+    opa) has opa || echo "scripts/opa.sh" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
     sqlite) has sqlite3 || echo "apt-get install sqlite3" ;;
@@ -57,6 +58,7 @@ install() {
     scripts/oidc.sh
     scripts/axe.sh
     scripts/mcp.sh
+    has opa || scripts/opa.sh >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null
     has vault || scripts/vault.sh >/dev/null
 }

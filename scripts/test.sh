@@ -12,7 +12,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
-export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin:$CARGO_TARGET_DIR/vault/bin
+export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin:$CARGO_TARGET_DIR/vault/bin:$CARGO_TARGET_DIR/opa/bin
 # Tests compare snapshots, but never write them.
 export INSTA_UPDATE=no
 # Property tests try the same cases each time. Set another number to try others.

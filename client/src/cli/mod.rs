@@ -57,6 +57,7 @@ mod notifiers;
 mod overrides;
 mod parent;
 mod plan;
+mod policies;
 mod post_mortem;
 mod private;
 mod programs;
@@ -187,6 +188,9 @@ enum Command {
     /// Choose who gets messages about failures and waiting approvals
     #[command(subcommand, visible_alias = "notifier")]
     Notifiers(notifiers::Command),
+    /// Set rules for workflows, starts and steps, and try them on past runs
+    #[command(subcommand, visible_alias = "policy")]
+    Policies(policies::Command),
     /// Say who may do what, and make keys
     #[command(subcommand)]
     Auth(auth::Command),
@@ -250,6 +254,9 @@ impl Command {
         }
         if let Self::Report(args) = self {
             return args.asks_a_cluster();
+        }
+        if let Self::Policies(command) = self {
+            return command.asks_a_cluster();
         }
         if let Self::Slo(command) = self {
             return command.asks_a_cluster();
@@ -351,6 +358,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Breakers(command) => limits::run_breakers(command, globals).await,
         Command::Secrets(command) => secrets::run(command, globals).await,
         Command::Notifiers(command) => notifiers::run(command, globals).await,
+        Command::Policies(command) => policies::run(command, globals).await,
         Command::Auth(command) => auth::run(command, globals).await,
         Command::Login(args) => login::run(args, globals).await,
         Command::Slo(command) => slo::run(command, globals).await,

@@ -79,8 +79,13 @@ impl<M: Message + Name + Default> Defined<M> {
             return error.into();
         };
         let problems = api.violations.iter().map(|violation| Problem::error(&violation.field, "invalid", &violation.description));
-        show(&place(&self.source.text, &self.source.name, self.kind, &problems.collect::<Vec<_>>()), &self.source);
+        self.show_mistakes(&problems.collect::<Vec<_>>());
         Failure::silent(exit_code::ERROR)
+    }
+
+    /// Shows mistakes at their places in the text.
+    pub(crate) fn show_mistakes(&self, problems: &[Problem]) {
+        show(&place(&self.source.text, &self.source.name, self.kind, problems), &self.source);
     }
 
     /// Shows warnings at their places in the text.

@@ -14,6 +14,7 @@ mod login;
 mod near;
 mod nodes;
 mod objectives;
+mod policies;
 mod process;
 mod scenarios;
 mod tools;

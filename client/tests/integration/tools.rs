@@ -72,7 +72,7 @@ tests:
       order: [side, migrate]
 "#;
 
-fn quorus(arguments: &[&str], folder: &Path) -> (i32, String, String) {
+pub fn quorus(arguments: &[&str], folder: &Path) -> (i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorus"));
     for name in ["NO_COLOR", "CLICOLOR_FORCE", "QUORUS_CONTEXT"] {
         command.env_remove(name);
@@ -82,7 +82,7 @@ fn quorus(arguments: &[&str], folder: &Path) -> (i32, String, String) {
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+pub fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     for (name, text) in files {
         std::fs::write(folder.path().join(name), text).unwrap();

@@ -9,7 +9,10 @@ use serde::{
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
-use super::file::{Delay, present};
+use super::{
+    file::{Delay, present},
+    policies::Names,
+};
 
 /// The expected state of the run when nothing more can happen. Only the given fields are compared.
 #[derive(Debug, Default, Deserialize)]
@@ -41,6 +44,21 @@ pub(crate) struct Expect {
     /// Virtual time from the start to the end of the run.
     #[serde(default)]
     pub(crate) takes: Option<Spanned<Takes>>,
+    /// Exactly the policies that denied the workflow, the start or a step.
+    #[serde(default)]
+    pub(crate) denied: Option<Spanned<Names>>,
+    /// Exactly the policies that were violated without a denial, and without an exception.
+    #[serde(default)]
+    pub(crate) violated: Option<Spanned<Names>>,
+}
+
+impl Expect {
+    /// True if something is expected that only a run can show.
+    pub(crate) fn needs_a_run(&self) -> bool {
+        let Self { status, failure, output, steps, attempts, order, compensations, waits_for, takes, denied: _, violated: _ } = self;
+        let has_list = [attempts, order, compensations, waits_for].iter().any(|list| list.is_some());
+        status.is_some() || failure.is_some() || output.is_some() || !steps.is_empty() || takes.is_some() || has_list
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

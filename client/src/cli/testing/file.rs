@@ -35,6 +35,9 @@ pub(crate) struct TestFile {
     /// Path of the workflow, relative to the folder of the test file.
     #[serde(default)]
     pub(crate) workflow: Option<Spanned<String>>,
+    /// Path of a file or folder with the policies that judge all tests, relative to the folder of the test file.
+    #[serde(default)]
+    pub(crate) policies: Option<Spanned<String>>,
     pub(crate) tests: Vec<Case>,
 }
 
@@ -43,6 +46,9 @@ pub(crate) struct TestFile {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Case {
     pub(crate) name: Spanned<String>,
+    /// Path of another workflow than that of the file.
+    #[serde(default)]
+    pub(crate) workflow: Option<Spanned<String>>,
     #[serde(default, deserialize_with = "present")]
     pub(crate) input: Option<Value>,
     /// Path of a JSON file with the input, relative to the folder of the test file.
@@ -54,6 +60,9 @@ pub(crate) struct Case {
     /// The person who starts the run.
     #[serde(default)]
     pub(crate) starter: Option<String>,
+    /// The roles of that person.
+    #[serde(default)]
+    pub(crate) starter_roles: Vec<String>,
     #[serde(default)]
     pub(crate) labels: BTreeMap<String, String>,
     /// Duration of attempts for which the script gives none.

@@ -6,6 +6,7 @@
 //!   simulates the executor of gates.
 //! - `trace.rs` records what the run did, `check.rs` compares this with the expectations, and
 //!   `report.rs` prints the results.
+//! - `policies.rs` has the policies that judge the run, and the expectations for them.
 
 mod act;
 mod action;
@@ -14,6 +15,7 @@ mod expect;
 mod file;
 mod gate;
 mod outcome;
+mod policies;
 mod report;
 mod suite;
 mod trace;

@@ -1,6 +1,7 @@
 //! Runs one test file: reads it, loads its workflow, and runs its tests.
 
 use std::{
+    collections::{BTreeMap, btree_map::Entry},
     fs,
     path::{Path, PathBuf},
     sync::Arc,
@@ -8,15 +9,16 @@ use std::{
 };
 
 use quorus_client::v1::Problem;
-use quorus_engine::{Plan, Timestamp};
-use quorus_spec::{Diagnostic, render_all};
+use quorus_engine::{Plan, Policies, Timestamp};
+use quorus_spec::{Diagnostic, Loaded, render_all};
 use serde_json::Value;
-use serde_saphyr::Location;
+use serde_saphyr::{Location, Spanned};
 
 use super::{
-    super::{failure::Failure, read},
+    super::{failure::Failure, policies::files::Mistakes, read},
     check::{self, Mismatch},
     file::{Case, TestFile},
+    policies::{self, TestPolicies},
     trace::since,
     world::World,
 };
@@ -130,8 +132,18 @@ impl Suite {
         if cases.is_empty() {
             return Ok(Vec::new());
         }
-        let plan = load_workflow(&text, &file, path, folder)?;
-        cases.into_iter().map(|case| play(&text, case, &plan, folder)).collect()
+        let policies = load_policies(&text, &file, folder)?;
+        let mut workflows = BTreeMap::new();
+        let mut results = Vec::new();
+        for case in cases {
+            let named = case.workflow.as_ref().or(file.workflow.as_ref());
+            let workflow = match workflows.entry(named.map(|named| named.value.as_str())) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(load_workflow(&text, named, path, folder)?),
+            };
+            results.push(play(&text, case, workflow, policies.of(case), folder)?);
+        }
+        Ok(results)
     }
 }
 
@@ -164,28 +176,34 @@ fn parse(text: &Text<'_>) -> Result<TestFile, String> {
     if wrong.is_empty() { Ok(file) } else { Err(text.render(&wrong)) }
 }
 
-/// Loads the workflow that the test file names. Otherwise loads `x.yaml` for a test file
+fn load_policies(text: &Text<'_>, file: &TestFile, folder: &Path) -> Result<TestPolicies, String> {
+    let Some(named) = &file.policies else { return Ok(TestPolicies::default()) };
+    TestPolicies::read(&folder.join(&named.value)).map_err(|mistakes| match mistakes {
+        Mistakes::Path(message) => text.render(&[text.diagnostic("no-policies", Some(named.referenced), message, "")]),
+        Mistakes::Rendered(rendered) => rendered,
+    })
+}
+
+/// Loads the workflow that the test or its file names. Otherwise loads `x.yaml` for a test file
 /// `x.test.yaml`, or else `workflow.yaml`.
-fn load_workflow(text: &Text<'_>, file: &TestFile, path: &Path, folder: &Path) -> Result<Arc<Plan>, String> {
+fn load_workflow(text: &Text<'_>, named: Option<&Spanned<String>>, path: &Path, folder: &Path) -> Result<Loaded, String> {
     let stem = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let namesake = stem.split(".test.").next().map(|stem| folder.join(format!("{stem}.yaml")));
-    let workflow = match &file.workflow {
+    let workflow = match named {
         Some(named) => folder.join(&named.value),
         None => namesake.filter(|path| path.exists()).unwrap_or_else(|| folder.join("workflow.yaml")),
     };
     let shown = workflow.display().to_string();
     let definition = read::file(&workflow).map_err(|failure| {
-        let at = file.workflow.as_ref().map(|named| named.referenced);
+        let at = named.map(|named| named.referenced);
         text.render(&[text.diagnostic("no-workflow", at, failure.text(), "")])
     })?;
-    match quorus_spec::load(&definition, &shown) {
-        Ok(loaded) => Ok(loaded.plan),
-        Err(diagnostics) => Err(render_all(&diagnostics, &definition, true) + "\n"),
-    }
+    quorus_spec::load(&definition, &shown).map_err(|diagnostics| render_all(&diagnostics, &definition, true) + "\n")
 }
 
-fn play(text: &Text<'_>, case: &Case, plan: &Arc<Plan>, folder: &Path) -> Result<TestResult, String> {
+fn play(text: &Text<'_>, case: &Case, workflow: &Loaded, policies: &Policies, folder: &Path) -> Result<TestResult, String> {
     let began = Instant::now();
+    let plan = &workflow.plan;
     let input = input(text, case, folder)?;
     let input = plan.input_schema.as_ref().and_then(|schema| quorus_spec::with_defaults(schema, &input)).unwrap_or(input);
     let start = case.start.as_ref().map(|start| parse_start(text, start)).transpose()?;
@@ -196,9 +214,10 @@ fn play(text: &Text<'_>, case: &Case, plan: &Arc<Plan>, folder: &Path) -> Result
             .map(|(id, script)| text.diagnostic("unknown-step", Some(script.referenced), format!("the workflow has no step `{id}`"), ""));
         return Err(text.render(&diagnostics.collect::<Vec<_>>()));
     }
-    let mut world = World::new(Arc::clone(plan), case, &input, start);
-    let mismatches = match world.play() {
-        Ok(()) => check::check(&world),
+    let mut world = World::new(Arc::clone(plan), case, policies, &input, start);
+    let mismatches = match world.play(&workflow.workflow) {
+        Ok(()) if world.denial.is_some() => policies::check(&world),
+        Ok(()) => policies::check(&world).into_iter().chain(check::check(&world)).collect(),
         Err(message) => vec![Mismatch { at: case.name.referenced, message, label: String::new() }],
     };
     let name = case.name.value.clone();
@@ -208,7 +227,9 @@ fn play(text: &Text<'_>, case: &Case, plan: &Arc<Plan>, folder: &Path) -> Result
         .collect();
     let head = world.run.head();
     let mut trace = world.trace.lines(&world.run, LINES_MAX);
-    if !head.status.is_final() {
+    if let Some(denial) = &world.denial {
+        trace.extend(denial.violations.iter().map(|violation| format!("  {violation}\n")));
+    } else if !head.status.is_final() {
         let waiting: Vec<_> = world.waiting().into_iter().map(|(step, status)| format!("{step} ({})", status.name())).collect();
         trace.push_str(&format!("  and now nothing more happens; the run waits for: {}\n", waiting.join(", ")));
     }
@@ -216,7 +237,7 @@ fn play(text: &Text<'_>, case: &Case, plan: &Arc<Plan>, folder: &Path) -> Result
         messages: mismatches.into_iter().map(|mismatch| mismatch.message).collect(),
         rendered: text.render(&diagnostics),
         trace,
-        virtual_time: since(head.started_at, head.ended_at.unwrap_or(world.now)),
+        virtual_time: since(if world.denial.is_some() { world.now } else { head.started_at }, head.ended_at.unwrap_or(world.now)),
         took: began.elapsed(),
         name,
     })
@@ -239,7 +260,7 @@ fn input(text: &Text<'_>, case: &Case, folder: &Path) -> Result<Value, String> {
     }
 }
 
-fn parse_start(text: &Text<'_>, start: &serde_saphyr::Spanned<String>) -> Result<Timestamp, String> {
+fn parse_start(text: &Text<'_>, start: &Spanned<String>) -> Result<Timestamp, String> {
     let parsed: Result<prost_types::Timestamp, _> = start.value.parse();
     let parsed = parsed.map_err(|_| {
         text.render(&[text.diagnostic("bad-time", Some(start.referenced), "expected a time such as 2026-01-31T12:00:00Z", "")])

@@ -15,6 +15,8 @@ pub(crate) struct Trace {
     pub(crate) compensations: Vec<String>,
     /// Steps that ended, in order.
     pub(crate) ends: Vec<String>,
+    /// The violations of policies, by the workflow, the start and the steps.
+    pub(crate) violations: Vec<quorus_engine::PolicyViolation>,
     /// Steps that were compensated, and whose compensation was not restarted since.
     compensating: Vec<String>,
     /// A line for each event, for people.
@@ -112,6 +114,7 @@ impl Trace {
             EventKind::RunResumed { .. } => self.line(event, "run", "was resumed"),
             EventKind::RunLate => self.line(event, "run", "is late"),
             EventKind::PolicyViolated { step, violation } => {
+                self.violations.push(violation.as_ref().clone());
                 self.line(event, step.as_ref().map_or("run", |step| step.as_str()), &violation.to_string());
             }
             EventKind::ChildEnded { status, failure, .. } => {

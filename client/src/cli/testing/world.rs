@@ -8,9 +8,11 @@ use std::{
     sync::Arc,
 };
 
+use quorus_client::v1::Workflow;
 use quorus_engine::{
-    ApprovalsBehind, AttemptRef, Command, Context, Decision, Event, EventKind, Failure, Millis, NoCredits, Outcome as Ended, Payload, Plan,
-    PlannedKind, Principal, Rejection, Run, RunInfo, RunStatus, RunUid, StepId, StepStatus, Timestamp, WorkerId, apply, decide,
+    ApprovalsBehind, AttemptRef, Command, Context, Decision, Denial, Event, EventKind, Failure, Millis, NoCredits, Outcome as Ended,
+    Payload, Plan, PlannedKind, Policies, PolicySubject, Principal, Rejection, Run, RunInfo, RunStatus, RunUid, StepId, StepStatus,
+    Timestamp, WorkerId, apply, decide,
 };
 
 use super::{
@@ -38,6 +40,9 @@ pub(crate) struct World<'t> {
     pub(crate) trace: Trace,
     /// The last input of each task. It is kept here because the engine removes it when the step ends.
     pub(crate) inputs: BTreeMap<StepId, Payload>,
+    pub(super) policies: &'t Policies,
+    /// Why policies have denied the workflow or the start. Then the run has not begun.
+    pub(super) denial: Option<Denial>,
     case: &'t Case,
     /// Commands that are scheduled, by their time and then by the order in which they were
     /// scheduled.
@@ -59,7 +64,13 @@ pub(crate) struct World<'t> {
 
 impl<'t> World<'t> {
     /// Creates a run that is not started yet.
-    pub(crate) fn new(plan: Arc<Plan>, case: &'t Case, input: &serde_json::Value, start: Option<Timestamp>) -> Self {
+    pub(crate) fn new(
+        plan: Arc<Plan>,
+        case: &'t Case,
+        policies: &'t Policies,
+        input: &serde_json::Value,
+        start: Option<Timestamp>,
+    ) -> Self {
         let info = RunInfo {
             namespace: plan.namespace.clone(),
             run_id: "test".to_owned(),
@@ -68,7 +79,7 @@ impl<'t> World<'t> {
             version: 1,
             input: Payload::json(input),
             labels: plan.labels.clone().into_iter().chain(case.labels.clone()).collect(),
-            principal: principal(case.starter.as_deref().unwrap_or("test"), &[]),
+            principal: principal(case.starter.as_deref().unwrap_or("test"), &case.starter_roles),
             ..RunInfo::default()
         };
         Self {
@@ -76,6 +87,8 @@ impl<'t> World<'t> {
             now: start.unwrap_or(START),
             trace: Trace::default(),
             inputs: BTreeMap::new(),
+            policies,
+            denial: None,
             case,
             due: BTreeMap::new(),
             tickets: 0,
@@ -88,11 +101,23 @@ impl<'t> World<'t> {
         }
     }
 
-    /// Starts the run and simulates it, until it has ended or waits for something that the test
+    /// Applies the workflow, starts the run and simulates it, until it has ended or waits for something that the test
     /// does not provide.
-    pub(crate) fn play(&mut self) -> Result<(), String> {
+    pub(crate) fn play(&mut self, workflow: &Workflow) -> Result<(), String> {
+        self.judge_workflow(workflow);
+        if self.denial.is_some() {
+            return Ok(());
+        }
         let info = self.run.info().clone();
-        self.tell(&Command::Start(Box::new(info))).map_err(|rejection| format!("the run can't be started: {rejection}"))?;
+        match self.tell(&Command::Start(Box::new(info))) {
+            Ok(_) => {}
+            Err(Rejection::PolicyDenied(denial)) => {
+                self.trace.violations.extend(denial.violations.iter().cloned());
+                self.denial = Some(*denial);
+                return Ok(());
+            }
+            Err(rejection) => return Err(format!("the run can't be started: {rejection}")),
+        }
         loop {
             if act::ready(self)? {
                 continue;
@@ -105,6 +130,18 @@ impl<'t> World<'t> {
                 return Ok(());
             }
         }
+    }
+
+    /// Lets the policies at `apply` judge the workflow, as if the starter applied it.
+    fn judge_workflow(&mut self, workflow: &Workflow) {
+        if !self.policies.has(quorus_engine::PolicyPoint::Apply) {
+            return;
+        }
+        let workflow = quorus_spec::applied_workflow(workflow, self.run.plan());
+        let subject = PolicySubject::Apply { workflow: &workflow, caller: &self.run.info().principal };
+        let verdicts = self.policies.judge(&subject, self.now);
+        self.denial = verdicts.denial(&subject);
+        self.trace.violations.extend(verdicts.violations);
     }
 
     /// Moves the clock to the next due event and carries it out. Returns false if there is none.
@@ -157,7 +194,7 @@ impl<'t> World<'t> {
             era: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
-            policies: &quorus_engine::NoPolicies,
+            policies: self.policies,
             credits: &mut credits,
         };
         let decision = decide(&self.run, command, &mut context)?;

@@ -6,6 +6,7 @@ mod git_sync;
 mod imported;
 mod incidents;
 mod observability;
+mod opa;
 pub mod scenarios;
 mod services;
 mod small;
