@@ -1,7 +1,7 @@
 //! Tests of upgrades: nodes write a new data format only after every node can read it, and a
 //! program leaves data alone that it can't read.
 
-use std::fs;
+use std::{fs, pin::Pin};
 
 use quorus_client::{Client, Error, Options, Output};
 use quorus_node_state::formats::Format;
@@ -69,6 +69,18 @@ async fn apply_with_reason(cluster: &Cluster) -> Vec<Option<Error>> {
     errors
 }
 
+/// The reasons of the versions that [`apply_with_reason`] has made.
+async fn reasons(client: &Client) -> Vec<String> {
+    let request = v1::ListWorkflowVersionsRequest { name: "explained".into(), ..Default::default() };
+    let listed = || async { client.list_workflow_versions(request.clone()).await.ok().filter(|page| page.versions.len() == 3) };
+    eventually("all versions are listed", listed).await.versions.into_iter().map(|version| version.reason).collect()
+}
+
+/// Makes a future outside of the caller's frame. In a debug build, each future that a function makes takes room on its stack.
+fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(make())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -89,28 +101,28 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
     let error = client.set_unverified_approvals(allow()).await.unwrap_err();
     assert_eq!(error.reason(), "FORMAT_NOT_ACTIVE");
     assert!(error.to_string().contains("`quorus cluster finalize`"), "{error}");
-    let error = client.start_dry_run(v1::StartRunRequest { workflow: "w".into(), ..Default::default() }).await.unwrap_err();
+    let error = boxed(|| client.start_dry_run(v1::StartRunRequest { workflow: "w".into(), ..Default::default() })).await.unwrap_err();
     assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("dry runs"), "{error}");
     let policy = Some(crate::security::policies::policy("never", "{at: step, require: 'false'}"));
-    let error = client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None }).await.unwrap_err();
+    let error = boxed(|| client.apply_policy(v1::ApplyPolicyRequest { policy, principal: None })).await.unwrap_err();
     assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("policies"), "{error}");
     let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let base = format!("https://{}", unused.local_addr().unwrap());
-    for error in apply_with_new_function(&client, &base).await.map(Option::unwrap) {
+    for error in boxed(|| apply_with_new_function(&client, &base)).await.map(Option::unwrap) {
         assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the function `trim`"), "{error}");
     }
-    for error in apply_with_reason(&cluster).await {
+    for error in boxed(|| apply_with_reason(&cluster)).await {
         assert_eq!(error.unwrap().reason(), "FORMAT_NOT_ACTIVE");
     }
     let issuer = Some(v1::TokenIssuer { url: base.clone(), audience: "quorus".into(), trust_email: true, ..Default::default() });
     let metadata = Some(v1::Metadata { name: "corp".into(), ..Default::default() });
     let access = Some(v1::Access { metadata, spec: Some(v1::AccessSpec { issuer, grants: Vec::new() }), ..Default::default() });
-    let error = client.apply_access(v1::ApplyAccessRequest { access, principal: None }).await.unwrap_err();
+    let error = boxed(|| client.apply_access(v1::ApplyAccessRequest { access, principal: None })).await.unwrap_err();
     assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `trust_email`"), "{error}");
     let spec = v1::LimitSpec { target: Some(v1::limit_spec::Target::Match("true".into())), concurrency: 1, ..Default::default() };
     let metadata = Some(v1::Metadata { name: "teams".into(), ..Default::default() });
     let limit = Some(v1::Limit { metadata, spec: Some(spec), ..Default::default() });
-    let error = client.apply_limit(v1::ApplyLimitRequest { limit, principal: None }).await.unwrap_err();
+    let error = boxed(|| client.apply_limit(v1::ApplyLimitRequest { limit, principal: None })).await.unwrap_err();
     assert!(error.reason() == "FORMAT_NOT_ACTIVE" && error.to_string().contains("the field `match`"), "{error}");
 
     // Node 3 restarts with the new program but does not answer. Finalizing the format must not
@@ -138,14 +150,11 @@ async fn a_new_format_waits_for_the_last_node_that_does_not_read_it() {
         assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded);
     }
     assert!(client.set_unverified_approvals(allow()).await.unwrap().changed);
-    let errors = apply_with_new_function(&client, &base).await;
+    let errors = boxed(|| apply_with_new_function(&client, &base)).await;
     assert!(errors.iter().all(Option::is_none), "{errors:?}");
-    let errors = apply_with_reason(&cluster).await;
+    let errors = boxed(|| apply_with_reason(&cluster)).await;
     assert!(errors.iter().all(Option::is_none), "{errors:?}");
-    let request = v1::ListWorkflowVersionsRequest { name: "explained".into(), ..Default::default() };
-    let listed = || async { client.list_workflow_versions(request.clone()).await.ok().filter(|page| page.versions.len() == 3) };
-    let reasons: Vec<_> = eventually("all versions are listed", listed).await.versions.into_iter().map(|version| version.reason).collect();
-    assert_eq!(reasons, ["commit 3", "commit 2", "commit 1"]);
+    assert_eq!(boxed(|| reasons(&client)).await, ["commit 3", "commit 2", "commit 1"]);
     // Every node reads the data from before and after the change of format, also from its log.
     for node in 1..=3 {
         cluster.kill(node);

@@ -104,7 +104,11 @@ async fn drift_is_fixed_once_and_a_useless_fix_three_times_also_across_an_electi
     assert!(message.contains("drift-fixes"), "{message}");
 
     let request = v1::TriggerScheduleRequest { name: "shop-dns".into(), request_id: "fifth".into(), ..Default::default() };
-    assert_eq!(client.trigger_schedule(request).await.unwrap().reason, "overlap");
+    client.trigger_schedule(request).await.unwrap();
+    let request = v1::ListFiringsRequest { name: "shop-dns".into(), ..Default::default() };
+    let skipped =
+        || async { client.list_firings(request.clone()).await.ok()?.firings.into_iter().find(|firing| firing.reason == "overlap") };
+    eventually("the schedule skips", skipped).await;
     assert_eq!(dns.lock().writes, 3);
 }
 
