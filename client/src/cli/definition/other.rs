@@ -376,6 +376,9 @@ fn with_defaults(mut limit: v1::Limit) -> v1::Limit {
         breaker.open_for = breaker.open_for.or(seconds(30));
         breaker.probes = breaker.probes.max(1);
     }
+    if let Some(budget) = spec.budget.as_mut().filter(|budget| budget.on_exceeded() == v1::budget::OnExceeded::Unspecified) {
+        budget.set_on_exceeded(v1::budget::OnExceeded::Pause);
+    }
     limit
 }
 

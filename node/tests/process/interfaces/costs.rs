@@ -29,6 +29,14 @@ spec:
       retry: {max_attempts: 1}
 "#;
 
+/// The cluster stores it with defaults, which are no difference to the file.
+const TEAMS: &str = "
+api_version: quorus/v1
+kind: Limit
+metadata: {name: teams}
+spec: {match: has(run.labels.team), key: '${run.labels.team}', budget: {unit: usd, limit: 500, per: month}}
+";
+
 fn report(cluster: &Cluster, more: &[&str]) -> Value {
     serde_json::from_str(&type_in(cluster, OK, &[&["report", "--by", "label.team", "-o", "json"], more].concat())).unwrap()
 }
@@ -64,6 +72,12 @@ async fn a_report_adds_up_the_price_of_runs_from_the_cluster_and_from_its_export
     let counted = ["runs", "succeeded", "items", "repairs", "preemptions", "minutes_saved"].map(|name| figures[name].as_f64().unwrap());
     assert_eq!(counted, [2.0, 2.0, 4.0, 1.0, 0.0, 60.0], "{figures}");
     assert_eq!((&of_cluster["total"]["current"]["runs"], &of_cluster["notes"]), (&json!(3), &json!([])));
+
+    let limit = dir.path().join("teams.yaml");
+    std::fs::write(&limit, TEAMS).unwrap();
+    for command in ["apply", "diff"] {
+        type_in(&cluster, OK, &[command, "-f", limit.to_str().unwrap()]);
+    }
 
     let export = export.to_str().unwrap();
     type_in(&cluster, OK, &["runs", "export", "--to", export]);
