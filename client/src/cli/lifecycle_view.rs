@@ -34,6 +34,9 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     for reason in &answer.run_reasons {
         text.push_str(&format!("  {}\n", escape::continued(reason, "    | ")));
     }
+    if let Some(since) = &run.late_since {
+        text.push_str(&format!("  late since {}\n", time(Some(since))));
+    }
     if !run.unread.is_empty() {
         text.push_str(&format!("  signals that no step has taken: {}\n", unread(&run)));
     }

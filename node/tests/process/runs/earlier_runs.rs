@@ -67,7 +67,7 @@ async fn after_ten_good_runs_a_hanging_one_is_late_and_unusually_long() {
     command(&cluster, &["runs", "retry", "repaired"]).await;
     until_status(&client, "repaired", RunStatus::Succeeded).await;
     command(&cluster, &["start", "job", "--id", "dry", "--dry-run"]).await;
-    assert_eq!(end(&client, "dry").await.status(), RunStatus::Succeeded);
+    assert_eq!(end(&client, &format!("{}dry", quorus_engine::DRY_RUN_PREFIX)).await.status(), RunStatus::Succeeded);
     for number in 0..10 {
         let run_id = format!("good-{number}");
         assert_eq!(start(&client, "job", &run_id, revision).await.expected_by, None, "{number} runs make no baseline");
@@ -104,6 +104,7 @@ async fn after_ten_good_runs_a_hanging_one_is_late_and_unusually_long() {
     assert_eq!(steps, [("prepare", 10, false), ("push", 10, true)]);
     let why = command(&cluster, &["runs", "why", &run_id]).await;
     assert!(why.contains("step push has taken ") && why.contains("(10 runs): unusually long"), "{why}");
+    assert!(why.contains("\n  late since "), "{why}");
     assert_eq!(get(&client, &run_id).await.status(), RunStatus::Running, "what is learned only reports");
 }
 
