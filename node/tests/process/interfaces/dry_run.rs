@@ -71,7 +71,7 @@ spec:
 async fn a_dry_run_sends_a_stub_only_its_read_only_requests() {
     let requests = Requests::default();
     let base = stub(&requests).await;
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_with(1, &[("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8")]).await;
     let client = cluster.client();
     apply(&client, &RESTART.replace("BASE", &base)).await;
     apply(&client, &RUNBOOK.replace("BASE", &base)).await;
