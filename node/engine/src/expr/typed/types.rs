@@ -13,7 +13,7 @@ use crate::expr::functions::table::NAMESPACES;
 use crate::plan::did_you_mean;
 
 /// Maximum estimated cost of a condition, in rounds of its loops.
-const CONDITION_ROUNDS_MAX: u32 = 100_000;
+const CONDITION_ROUNDS_MAX: u32 = 500_000;
 /// The number of elements that the estimate assumes for a list or map whose size is not known.
 const ELEMENTS_ASSUMED: f64 = 10.0;
 
