@@ -61,6 +61,9 @@ impl StartRun {
         }
         if self.run_id.is_empty() {
             self.run_id = derived_run_id(&self.namespace, &self.request_id);
+            if self.dry_run {
+                self.run_id = self.run_id.replacen("run-", DRY_RUN_PREFIX, 1);
+            }
         }
         if self.dry_run && !self.run_id.starts_with(DRY_RUN_PREFIX) {
             self.run_id.insert_str(0, DRY_RUN_PREFIX);
