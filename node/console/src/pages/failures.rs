@@ -46,9 +46,9 @@ struct Groups {
 }
 
 impl Groups {
-    /// Adds a run. Runs must be added from the newest to the oldest.
+    /// Adds a run, unless it is a dry run. Runs must be added from the newest to the oldest.
     fn add(&mut self, run: v1::Run) {
-        let Some(failure) = &run.failure else { return };
+        let Some(failure) = run.failure.as_ref().filter(|_| !run.dry_run) else { return };
         let FailureKey { step, kind } = FailureKey::new(&failure.r#type, &failure.message);
         let key = Key { workflow: run.workflow.clone(), step, kind };
         self.runs += 1;
@@ -154,6 +154,7 @@ mod tests {
     #[test]
     fn failures_are_grouped_by_step_without_its_item() {
         let mut groups = Groups::default();
+        groups.add(v1::Run { dry_run: true, ..failed("dry-run-5", "ExitCode", "step deploy failed: exit code 1") });
         groups.add(failed("r-4", "QuorusRunTimeout", "it took longer than 1h"));
         groups.add(failed("r-3", "ExitCode", "step hosts failed: step hosts[7] failed: step hosts[7].deploy failed: exit code <1>"));
         groups.add(failed("r-2", "ExitCode", "step hosts failed: step hosts[2] failed: step hosts[2].deploy failed: exit code 2"));
