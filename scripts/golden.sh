@@ -191,6 +191,8 @@ if ((format >= 4)); then
     start named named --input "{\"url\": \"$(cat "$work/stub")\"}"
     start patient patient
     quietly start tried --id tried --dry-run
+    start hello removed --input '{"word": "bye"}' --wait
+    quietly runs purge removed --yes
     until_run patient failed
     child=$(quorus runs list --parent patient -o json | jq -r '.runs[0].run_id')
     quietly runs retry "$child"
@@ -199,6 +201,8 @@ if ((format >= 4)); then
     until_true "run patient waits for its child again" has_event patient child_started 2
     until_step named 'hosts[0].rest' waiting
     until_step named 'hosts[1].rest' waiting
+    until_true "run named is late" has_event named run_late
+    quietly policies override read-only --run other --for 7d --reason "the fix"
     until_true "the missing run is muted" is_muted muted
     key=$(quorus --quiet auth keys create deployer --role starter --for 1h)
     quietly auth keys revoke "$key" --reason "left in a log"
@@ -211,6 +215,7 @@ if ((format >= 4)); then
     ask runs items named hosts
     ask workflows versions named
     ask schedules firings muted
+    ask policies list
     ask auth list
     ask audit list --changes --since 36500d --object deployer
 fi

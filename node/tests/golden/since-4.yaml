@@ -5,6 +5,7 @@ metadata: {name: named}
 spec:
   input_schema: {properties: {url: {type: string}, hosts: {default: "a,b"}, errors: {default: 1}}}
   constants: {domain: example.org}
+  expect: {within: 1s, times_usual: 2}
   defaults: {allow_private: true, retry: {max_attempts: 2}, exec: {stop_on_error: true}}
   steps:
     - id: ask
