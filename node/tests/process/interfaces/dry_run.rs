@@ -98,7 +98,9 @@ async fn a_dry_run_sends_a_stub_only_its_read_only_requests() {
     assert!(!listed("dry_run=false").contains("dry-run-"));
     shows(&cluster, &["runs", "describe", "dry-run-r"], &["Dry run", "would send POST"]);
     shows(&cluster, &["runs", "why", "dry-run-r"], &["this is a dry run", "it stopped at step close"]);
-    assert!(!cluster.metrics(1).await.contains("quorus_workflow_results_total{"), "it counts for no objective");
+    let metrics = cluster.metrics(1).await;
+    let results: Vec<_> = metrics.lines().filter(|line| line.starts_with("quorus_workflow_results_total{")).collect();
+    assert!(!results.is_empty() && results.iter().all(|line| line.ends_with(" 0")), "it counts for no objective: {results:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
