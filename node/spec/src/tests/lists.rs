@@ -44,7 +44,10 @@ fn the_reserved_failure_types_are_those_that_are_raised() {
     let manual = listed(&section("workflow-language.md", "## Reserved failure types"));
     assert_same(&manual, &PRODUCT.literals(is_failure_type));
     assert_produced(&manual);
-    assert_eq!(missing(&mentioned(is_failure_type), &manual), NONE, "a page names failure types that don't exist");
+    let rules = page("../examples/observability/quorus.rules");
+    let alerts = rules.lines().filter_map(|line| line.split_once("- alert: ")).map(|(_, name)| name.to_owned());
+    let known = manual.into_iter().chain(alerts).collect();
+    assert_eq!(missing(&mentioned(is_failure_type), &known), NONE, "a page names failure types or alerts that don't exist");
 }
 
 #[test]
