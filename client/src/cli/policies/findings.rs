@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorus_engine::{Policies, Policy, PolicyDefinition, PolicyInForce, PolicyMode, PolicyPoint, PolicySubject, PolicyVerdict, Timestamp};
+use quorus_engine::{
+    Policies, Policy, PolicyDefinition, PolicyInForce, PolicyMode, PolicyPoint, PolicySubject, PolicyVerdict, PolicyViolation, Timestamp,
+};
 use serde_json::{Value, json};
 
 use super::{files, sections};
@@ -13,6 +15,8 @@ use crate::cli::{
 
 /// The message of a violation has these words if a condition could not be evaluated.
 const NO_VALUE: &str = "` has no value: ";
+/// A condition can read hidden values only if it has one of these words: `input`, `step.with` or `step.hosts`.
+const HIDEABLE: [&str; 3] = ["input", "with", "hosts"];
 
 /// What is judged, in the words of the report.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +61,8 @@ impl Cases {
 #[derive(Debug)]
 pub(super) struct Findings {
     policies: Policies,
+    /// The exceptions that may read hidden values, see [`exceptions_of`].
+    exceptions: Policies,
     tallies: BTreeMap<String, Tally>,
     /// By policy, workflow, step and message.
     denials: BTreeMap<[String; 4], Cases>,
@@ -74,6 +80,7 @@ impl Findings {
         };
         Self {
             policies: Policies::new(policies.iter().map(enforced).map(PolicyInForce::from)),
+            exceptions: Policies::new(policies.iter().flat_map(exceptions_of).map(PolicyInForce::from)),
             tallies: policies.iter().map(Policy::definition).map(tally).collect(),
             denials: BTreeMap::new(),
             not_judged: BTreeMap::new(),
@@ -106,11 +113,15 @@ impl Findings {
                 tally.allowed += 1;
             }
         }
+        let has_no_value = |violation: &PolicyViolation| violation.message.contains(NO_VALUE);
+        let is_in_doubt = place.has_hidden_values && !verdicts.violations.is_empty();
+        let of_exceptions = if is_in_doubt { self.exceptions.judge(subject, time).violations } else { Vec::new() };
         for violation in verdicts.violations {
+            let may_be_excepted = of_exceptions.iter().any(|one| one.policy == violation.policy && has_no_value(one));
             let Some(tally) = self.tallies.get_mut(&violation.policy) else { continue };
             if violation.verdict == PolicyVerdict::Excepted {
                 tally.excepted += 1;
-            } else if place.has_hidden_values && violation.message.contains(NO_VALUE) {
+            } else if may_be_excepted || (place.has_hidden_values && has_no_value(&violation)) {
                 let reason =
                     format!("policy {} may read values that are write-only, or that your roles don't let you see", violation.policy);
                 self.skip(&reason, place.example);
@@ -174,6 +185,14 @@ impl Findings {
             "not_judged": self.not_judged.iter().map(skipped).collect::<Vec<_>>(),
         })
     }
+}
+
+/// For each exception that may read hidden values: a policy of the same name that requires its `when`. The verdict of the
+/// real policy does not say whether a `when` is false or has no value. The verdicts of these do.
+fn exceptions_of(policy: &Policy) -> Vec<Policy> {
+    let PolicyDefinition { name, at, except, .. } = files::as_of_today(policy);
+    let conditions = except.into_iter().map(|exception| exception.when).filter(|when| HIDEABLE.iter().any(|word| when.contains(word)));
+    conditions.map(|require| Policy::new(PolicyDefinition { name: name.clone(), at, require, ..PolicyDefinition::default() })).collect()
 }
 
 fn point(at: PolicyPoint) -> &'static str {

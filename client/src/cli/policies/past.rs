@@ -263,7 +263,7 @@ fn without_hidden_values(payload: Payload) -> (Payload, bool) {
 
 #[cfg(test)]
 mod tests {
-    use quorus_engine::{Policy, PolicyDefinition};
+    use quorus_engine::{Policy, PolicyDefinition, PolicyException};
     use serde_json::json;
 
     use super::*;
@@ -292,10 +292,16 @@ mod tests {
 
     /// How often a policy at `start` allows, denies, and can't judge a run whose input the API shows like this.
     fn verdicts(require: &str, shown: &Value) -> [usize; 3] {
+        verdicts_with_exceptions(require, &[], shown)
+    }
+
+    fn verdicts_with_exceptions(require: &str, exceptions: &[&str], shown: &Value) -> [usize; 3] {
+        let exception = |when: &&str| PolicyException { when: (*when).to_owned(), until: Timestamp(i64::MAX), reason: String::new() };
+        let except = exceptions.iter().map(exception).collect();
         let text = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: w}\nspec: {steps: [{id: a, set: 1}]}\n";
         let (input, has_hidden_values) = without_hidden_values(Payload::json(shown));
         let run = Run::new(RunInfo { input, ..RunInfo::default() }, quorus_spec::load(text, "w.yaml").unwrap().plan);
-        let definition = PolicyDefinition { at: PolicyPoint::Start, require: require.to_owned(), ..PolicyDefinition::default() };
+        let definition = PolicyDefinition { at: PolicyPoint::Start, require: require.to_owned(), except, ..PolicyDefinition::default() };
         let mut findings = Findings::new(&[Policy::new(definition)]);
         findings.judge(
             &PolicySubject::Start { run: &run },
@@ -317,5 +323,17 @@ mod tests {
         assert_eq!(verdicts("!has(input.password)", &json!("[redacted]")), not_judged);
         assert_eq!(verdicts("run.depth == 0", &json!("[redacted]")), allowed);
         assert_eq!(verdicts("input.password != 'secret'", &json!({})), denied, "a value that is missing is not hidden");
+    }
+
+    #[test]
+    fn a_violation_is_not_judged_if_its_exception_reads_a_hidden_value() {
+        let (excepted, denied, not_judged) = ([0, 0, 0], [0, 1, 0], [0, 0, 1]);
+        let partly = json!({"user": "root", "ticket": "[redacted]"});
+        let of = |exceptions: &[&str]| verdicts_with_exceptions("input.user != 'root'", exceptions, &partly);
+        assert_eq!(of(&["input.ticket == 'SEC-1'"]), not_judged);
+        assert_eq!(of(&["input.ticket == 'SEC-1'", "input.user == 'root'"]), excepted);
+        assert_eq!(of(&["input.user == 'ada'"]), denied);
+        assert_eq!(of(&["run.labels.ticket == 'SEC-1'"]), denied, "a label that is missing is not hidden");
+        assert_eq!(verdicts_with_exceptions("false", &["input.ticket == 'SEC-1'"], &json!({})), denied);
     }
 }
