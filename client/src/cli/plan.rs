@@ -20,7 +20,7 @@ pub(crate) struct Args {
     /// File with one workflow, or - for stdin
     #[arg(long, short, value_name = "FILE")]
     file: String,
-    /// Let the cluster plan it: as its version does, and with its limits for task types and hosts
+    /// Let the cluster plan it: as its version does, and with its limits
     #[arg(long)]
     server: bool,
     /// Draw it: mermaid, dot (for Graphviz) or ascii
@@ -75,7 +75,8 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
     let definition = Some(Definition::Source(v1::Source { text: source.text.clone(), name: source.name.clone() }));
     let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?;
     let input = input.map(|text| v1::Payload { data: text.into(), encoding: "json".to_owned() });
-    let plan = client::connect(globals)?.plan_workflow(v1::PlanWorkflowRequest { definition, input }).await?;
+    let client = client::connect(globals)?;
+    let mut plan = client.plan_workflow(v1::PlanWorkflowRequest { definition, input }).await?;
     if globals.output == Format::Table || plan.steps.is_empty() {
         let found: Vec<_> = plan.problems.iter().map(|problem| Diagnostic::from_problem(problem, &source.text, &source.name)).collect();
         term::note(&render_all(&found, &source.text, true));
@@ -83,7 +84,23 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
     if plan.problems.iter().any(|problem| !problem.warning) {
         return Err(Failure::silent(quorus_client::exit_code::ERROR));
     }
+    // The `match` of a limit can read the namespace. The text had to be sent, too, because only its problems have lines.
+    if let Some(workflow) = in_other_namespace(&source, globals) {
+        let request = v1::PlanWorkflowRequest { definition: Some(Definition::Workflow(workflow)), input: None };
+        let there = client.plan_workflow(request).await?;
+        for (step, there) in plan.steps.iter_mut().zip(there.steps) {
+            step.limits = there.limits;
+        }
+    }
     Ok((source.name, plan))
+}
+
+/// The workflow in the namespace of `-n`. `None` if its text has the same namespace, or names one itself.
+fn in_other_namespace(source: &source::Source, globals: &Globals) -> Option<v1::Workflow> {
+    let namespace = globals.namespace.as_ref().filter(|namespace| *namespace != quorus_spec::DEFAULT_NAMESPACE)?;
+    let mut workflow = quorus_spec::load(&source.text, &source.name).ok()?.workflow;
+    workflow.metadata.as_mut().filter(|metadata| metadata.namespace.is_empty())?.namespace.clone_from(namespace);
+    Some(workflow)
 }
 
 fn of_this_program(loaded: &Loaded) -> (String, PlanWorkflowResponse) {

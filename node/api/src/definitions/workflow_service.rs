@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorus_engine::{PlannedStep, RunInfo};
 use quorus_node_request::{
     definitions::resource,
     labels, origin,
@@ -19,7 +20,7 @@ use quorus_node_service::{
     },
 };
 use quorus_node_state::{
-    limits::hosts_by_step,
+    limits::{LimitRules, LimitTarget, hosts_by_step},
     system::{SystemAnswer, SystemCommand, WorkflowVersion},
 };
 use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
@@ -200,7 +201,12 @@ impl WorkflowService for Api {
             schemas::check_input(&plan, Some(&from_proto::payload(input)))?;
         }
         let (rules, hosts) = (self.context.dispatcher.rules(), hosts_by_step(&quorus_spec::to_json_value(&workflow)));
-        let step = |step| v1::PlannedStep { limits: rules.foreseen(step, &hosts), ..quorus_spec::planned_step(&plan, step) };
+        let (namespace, name) = names(Some(&workflow));
+        let run = RunInfo { namespace, workflow: name, labels: plan.labels.clone(), ..RunInfo::default() };
+        let step = |step| v1::PlannedStep {
+            limits: with_matching(rules.foreseen(step, &hosts), &rules, step, &run),
+            ..quorus_spec::planned_step(&plan, step)
+        };
         let mut answer = v1::PlanWorkflowResponse {
             problems: warnings,
             critical_path: plan.critical_path().iter().map(ToString::to_string).collect(),
@@ -346,6 +352,16 @@ fn names(workflow: Option<&Workflow>) -> (String, String) {
     let metadata = workflow.and_then(|workflow| workflow.metadata.clone()).unwrap_or_default();
     let namespace = if metadata.namespace.is_empty() { quorus_spec::DEFAULT_NAMESPACE.to_owned() } else { metadata.namespace };
     (namespace, metadata.name)
+}
+
+/// Adds to the names of a step's limits those whose `match` selects the step in this run.
+fn with_matching(mut names: Vec<String>, rules: &LimitRules, step: &PlannedStep, run: &RunInfo) -> Vec<String> {
+    let Some(task) = step.kind.task() else { return names };
+    let has_match = |name: &String| rules.get(name).is_some_and(|limit| matches!(limit.target, LimitTarget::Match(_)));
+    names.extend(rules.refs(step, task, run, None).iter().map(|counted| counted.limit.clone()).filter(has_match));
+    names.sort();
+    names.dedup();
+    names
 }
 
 /// Adds to a workflow version who paused the workflow, if it is paused.

@@ -303,6 +303,13 @@ async fn operators_see_and_steer_what_the_cluster_does() {
     let with = |input| plan.iter().copied().chain([input]).collect::<Vec<_>>();
     shows(&cluster, &with("{\"path\": \"x\"}"), &["api", "site"]);
     says(&cluster, ERROR, &with("{}"), &["path"]);
+    let selects = "run.namespace == 'ml' && run.workflow == 'planned' && run.labels.team == 'a'";
+    let teams = format!("api_version: quorus/v1\nkind: Limit\nmetadata: {{name: teams}}\nspec: {{match: \"{selects}\", concurrency: 5}}\n");
+    type_in(&cluster, OK, &["limits", "apply", "-f", &file("teams.yaml", &teams)]);
+    let of_team = file("of-team.yaml", &planned.replace("{name: planned}", "{name: planned, labels: {team: a}}"));
+    let plan_in = |namespace: &str| type_in(&cluster, OK, &["plan", "--server", "-f", &of_team, "-n", namespace]);
+    eventually("the plan has the limit with `match`", || async { plan_in("ml").contains("api, teams").then_some(()) }).await;
+    assert_eq!([plan_in("ml"), plan_in("default")].map(|plan| plan.matches("teams").count()), [1, 0], "only the task, and only in ml");
     type_in(&cluster, OK, &["breakers", "list"]);
     shows(&cluster, &["breakers", "reset", "api"], &["breaker api was closed before"]);
     shows(&cluster, &["limits", "delete", "api"], &["limit api deleted"]);
