@@ -29,6 +29,13 @@ spec:
       retry: {max_attempts: 1}
 "#;
 
+const LARGE: &str = r#"
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: large}
+spec: {steps: [{id: draw, task: {type: exec, slots: 2}, with: {command: [sleep, "0.5"]}}]}
+"#;
+
 /// The cluster stores it with defaults, which are no difference to the file.
 const TEAMS: &str = "
 api_version: quorus/v1
@@ -43,7 +50,9 @@ fn report(cluster: &Cluster, more: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_adds_up_the_price_of_runs_from_the_cluster_and_from_its_export() {
-    let cluster = Cluster::start_with(1, &[]).await;
+    let export_dir = tempfile::tempdir().unwrap();
+    let export_dir = export_dir.path().to_str().unwrap();
+    let cluster = Cluster::start_with(1, &[("QUORUS_EXPORT_DIR", export_dir)]).await;
     let client = cluster.client();
     apply(&client, RENDER).await;
     // One slot costs a dollar a second.
@@ -86,4 +95,12 @@ async fn a_report_adds_up_the_price_of_runs_from_the_cluster_and_from_its_export
     assert_eq!(report(&cluster, &["--workflow", "other"])["notes"], json!([]));
     let of_export = report(&cluster, &["-f", export]);
     assert_eq!((&of_export["groups"], &of_export["total"]), (&of_cluster["groups"], &of_cluster["total"]));
+    assert_eq!(report(&cluster, &["-f", export_dir])["groups"], json!([of_cluster["groups"][1]]), "the node has exported team b");
+
+    apply(&client, LARGE).await;
+    type_in(&cluster, OK, &["start", "large", "--id", "large", "--wait"]);
+    let run = end(&client, "large").await;
+    let recorded = quorus_spec::text::between(run.started_at.as_ref(), run.ended_at.as_ref()).unwrap().as_secs_f64();
+    let usd = run.usage["usd"];
+    assert!(1.0 <= usd && usd <= 2.0 * (recorded + 0.01), "{usd} usd for two slots in a run of {recorded} s");
 }

@@ -74,6 +74,17 @@ async fn after_ten_good_runs_a_hanging_one_is_late_and_unusually_long() {
         assert_eq!(end(&client, &run_id).await.status(), RunStatus::Succeeded);
     }
 
+    // Each node must have the runs and the repair in a report, also those of the shards that it has no replica of.
+    for endpoint in cluster.endpoints() {
+        eventually(&format!("{endpoint} reports all runs but the dry one"), || async {
+            let report = command(&cluster, &["report", "-o", "json", "--endpoints", &endpoint]).await;
+            let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+            let figures = ["runs", "succeeded", "repairs"].map(|name| report["total"]["current"][name].as_u64());
+            (figures == [11, 11, 1].map(Some)).then_some(())
+        })
+        .await;
+    }
+
     // A node that has found too few runs waits a moment before it searches again.
     hangs.store(true, Ordering::SeqCst);
     let number = AtomicUsize::new(0);
