@@ -6,8 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorus_client::exit_code;
+use quorus_client::{exit_code, v1};
 use quorus_spec::{Diagnostic, Loaded, Severity, render_all};
+use serde_json::Value;
 
 use super::{
     args::Globals,
@@ -99,6 +100,27 @@ fn is_companion(path: &Path) -> bool {
     is_schema || (last == "test" && stem != "test") || last == "stub" || (matches!(last, "input" | "dashboard") && json)
 }
 
+/// The mistake of a JSON file that has none of the fields of a definition. It is probably the input of a run.
+fn no_definition(source: &Source) -> Option<Diagnostic> {
+    fn is_data(value: &Value) -> bool {
+        match value {
+            Value::Array(elements) => elements.iter().all(is_data),
+            _ => ["api_version", "kind", "spec"].iter().all(|field| value.get(field).is_none()),
+        }
+    }
+    if extension(Path::new(&source.name)) != "json" {
+        return None;
+    }
+    serde_json::from_str::<Value>(&source.text).ok().filter(|value| !value.is_null() && is_data(value))?;
+    let problem = v1::Problem {
+        code: "missing-field".to_owned(),
+        message: "this file is no definition: it has no `api_version`, `kind` or `spec`".to_owned(),
+        hint: "if it is the input of a run, name it `input.json` or `NAME.input.json`: in a folder, such files are skipped".to_owned(),
+        ..v1::Problem::default()
+    };
+    Some(Diagnostic::from_problem(&problem, &source.text, &source.name))
+}
+
 /// Splits a text into its YAML documents at lines with `---`. Empty lines in front of each document
 /// keep the line numbers of the whole text.
 pub(crate) fn documents(source: &Source) -> Vec<Source> {
@@ -156,6 +178,10 @@ pub(crate) fn check(sources: &[Source], across_files: Severity, globals: &Global
     let mut checked = Checked::default();
     let mut first: BTreeMap<Name, &Source> = BTreeMap::new();
     for document in &documents {
+        if let Some(mistake) = no_definition(document) {
+            checked.add(document, vec![mistake]);
+            continue;
+        }
         let mut found = Vec::new();
         for result in Resource::load(document) {
             match result {

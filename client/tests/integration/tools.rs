@@ -176,6 +176,18 @@ fn parts_of_definitions_are_explained() {
 }
 
 #[test]
+fn json_that_is_no_definition_gets_one_error_with_the_name_for_inputs() {
+    let validate = |name: &str, text: &str| quorus(&["validate", "-f", "."], folder(&[("release.yaml", WORKFLOW), (name, text)]).path());
+    let input = r#"{"service": "ledger", "version": "12"}"#;
+    let (code, _, stderr) = validate("ledger.json", input);
+    assert_eq!((code, stderr.matches("error[").count()), (1, 1), "{stderr}");
+    assert!(stderr.contains("ledger.json") && stderr.contains("`NAME.input.json`"), "{stderr}");
+    assert_eq!(validate("ledger.input.json", input).0, 0);
+    let (code, _, stderr) = validate("begun.json", r#"{"kind": "Workflow"}"#);
+    assert!(code == 1 && stderr.contains("`spec` is missing") && !stderr.contains("input.json"), "{stderr}");
+}
+
+#[test]
 fn the_schema_is_printed_or_written_with_instructions() {
     let here = tempfile::tempdir().unwrap();
     let (code, stdout, stderr) = quorus(&["schema"], here.path());
