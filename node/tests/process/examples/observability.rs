@@ -31,7 +31,7 @@ metadata: {name: release, labels: {change: "yes"}}
 spec:
   steps:
     - {id: build, task: {type: work}, retry: {initial_interval: 50ms}}
-    - {id: check, needs: [build], set: "${input.ok}"}
+    - {id: check, needs: [build], labels: {sli: drift}, set: "${input.ok}"}
 "#;
 
 const ALERTS: &str = r#"api_version: quorus/v1
