@@ -31,7 +31,11 @@ pub(crate) fn connect_with_trace(globals: &Globals, traceparent: Option<String>)
 
 /// Like [`connect`], with a reason that is sent with every call.
 pub(crate) fn connect_with_reason(globals: &Globals, reason: Option<String>) -> Result<Client, Failure> {
-    connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT), Options { reason, ..Options::default() })
+    let client = connect(globals)?;
+    Ok(match reason {
+        Some(reason) => client.with_reason(&reason),
+        None => client,
+    })
 }
 
 /// Creates a client for commands that wait for a run. There, `--timeout` limits the wait, and the

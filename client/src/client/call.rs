@@ -201,7 +201,7 @@ impl Client {
         if let Some(value) = self.inner.options.traceparent.as_deref().and_then(|text| text.parse().ok()) {
             request.metadata_mut().insert("traceparent", value);
         }
-        if let Some(reason) = &self.inner.options.reason {
+        if let Some(reason) = &self.reason {
             request.metadata_mut().insert_bin(REASON_METADATA, MetadataValue::from_bytes(reason.as_bytes()));
         }
         request.metadata_mut().insert(MAX_MESSAGE_METADATA, MESSAGE_BYTES_MAX.into());

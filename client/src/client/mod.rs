@@ -65,6 +65,7 @@ pub use watch::{RunWatch, is_final};
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
+    reason: Option<Arc<str>>,
 }
 
 struct Inner {
@@ -102,7 +103,13 @@ impl Client {
         let nodes = Arc::new(Nodes::new(&options.endpoints, options.region.clone(), options.connector.clone(), &credential)?);
         let current = Mutex::new(Arc::clone(nodes.first()));
         let (answered, leaders, on_move) = (AtomicBool::new(false), Leaders::default(), OnceLock::new());
-        Ok(Self { inner: Arc::new(Inner { nodes, options, current, answered, leaders, on_move }) })
+        Ok(Self { inner: Arc::new(Inner { nodes, options, current, answered, leaders, on_move }), reason: None })
+    }
+
+    /// Sends a reason with every call. The audit log records it, and so do new versions of workflows.
+    #[must_use]
+    pub fn with_reason(self, reason: &str) -> Self {
+        Self { reason: Some(reason.into()), ..self }
     }
 
     /// Begins with the node at the address `last`, and calls `on_move` with the address of the

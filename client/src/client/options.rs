@@ -36,8 +36,6 @@ pub struct Options {
     pub credential_source: Option<CredentialSource>,
     /// W3C trace context that is sent with every call.
     pub traceparent: Option<String>,
-    /// Reason that is sent with every call. The audit log records it, and so do new versions of workflows.
-    pub reason: Option<String>,
     /// Encrypts inputs and signals, and decrypts the values of runs. Default: neither.
     pub encryption: Option<Encryption>,
     /// Called before a call is repeated, for example to tell a waiting person the reason.
@@ -70,7 +68,6 @@ impl Default for Options {
             credential: None,
             credential_source: None,
             traceparent: None,
-            reason: None,
             encryption: None,
             on_retry: None,
             connector: None,
@@ -88,7 +85,6 @@ impl fmt::Debug for Options {
             .field("namespace", &self.namespace)
             .field("principal", &self.principal)
             .field("traceparent", &self.traceparent)
-            .field("reason", &self.reason)
             .field("encryption", &self.encryption)
             .finish_non_exhaustive()
     }

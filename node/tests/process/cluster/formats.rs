@@ -57,8 +57,8 @@ async fn apply_with_new_function(client: &Client, base: &str) -> [Option<Error>;
 async fn apply_with_reason(cluster: &Cluster) -> Vec<Option<Error>> {
     let mut errors = Vec::new();
     for node in 1..=3 {
-        let options = Options { endpoints: vec![cluster.endpoint_of(node)], reason: Some(format!("commit {node}")), ..Options::default() };
-        let client = Client::new(options).unwrap();
+        let options = Options { endpoints: vec![cluster.endpoint_of(node)], ..Options::default() };
+        let client = Client::new(options).unwrap().with_reason(&format!("commit {node}"));
         let source = v1::Source { text: chain("explained", node as usize), name: "test.yaml".into() };
         let definition = Some(v1::apply_workflow_request::Definition::Source(source));
         errors.push(client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await.err());
