@@ -1,7 +1,11 @@
 //! The gRPC service for policies: apply, list, delete and override.
 
 use futures::FutureExt as _;
-use quorus_node_request::wire::{RequestContext, SizeLimit};
+use quorus_node_access::{Permission, Where, decide};
+use quorus_node_request::{
+    caller::{self, Caller},
+    wire::{RequestContext, SizeLimit},
+};
 use quorus_node_service::system::policies;
 use quorus_proto::v1::{self, policy_service_server::PolicyService};
 use tonic::{Request, Response, Status};
@@ -31,6 +35,7 @@ impl PolicyService for Api {
         if listed.is_empty() && !name.is_empty() {
             return Err(policies::not_found(&name));
         }
+        caller::serving(|serving| listed.iter_mut().for_each(|policy| policy.overrides.retain(|made| may_see(&serving.caller, made))));
         let left_out = size_limit.cut(&mut listed);
         Ok(Response::new(v1::ListPoliciesResponse { policies: listed, left_out }))
     }
@@ -40,4 +45,11 @@ impl PolicyService for Api {
         let _permit = self.context.admission.change()?;
         policies::change_override(&self.context, &request_context, request.into_inner()).boxed().await.map(Response::new)
     }
+}
+
+/// Everybody who may read anywhere sees the policies. But an override names runs of its namespace, and tells what happens there.
+fn may_see(caller: &Caller, made: &v1::PolicyOverride) -> bool {
+    made.namespace.is_empty()
+        || decide(caller, Permission::Read, Where::Namespace(&made.namespace)).is_ok()
+        || decide(caller, Permission::ClusterOperate, Where::All).is_ok()
 }

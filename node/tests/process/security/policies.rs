@@ -282,3 +282,21 @@ async fn a_policy_gives_each_step_one_verdict_while_leaders_are_killed() {
     }
     assert_eq!(names(&record), ["all[0].push"; RUNS]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overrides_of_a_policy_in_other_namespaces_are_not_listed() {
+    let (cluster, _) = Cluster::start_secure(1).await;
+    let admin = cluster.secure_client();
+    apply_policy(&admin, "pinned", "{at: step, require: 'false'}").await;
+    for namespace in ["", "bank", "shop"] {
+        let lasts = Some(prost_types::Duration { seconds: 3600, nanos: 0 });
+        let (name, namespace, reason) = ("pinned".into(), namespace.into(), "the outage".into());
+        admin.override_policy(v1::OverridePolicyRequest { name, namespace, lasts, reason, ..Default::default() }).await.unwrap();
+    }
+    let describe = |key: &mut v1::AccessKey| (key.roles, key.namespaces) = (vec!["viewer".to_owned()], vec!["shop".to_owned()]);
+    let viewer = cluster.secure_client_with(cluster.secure_endpoints(), Some(key(&admin, "0000000000000001", describe).await));
+    for (client, expected) in [(admin, &["", "bank", "shop"][..]), (viewer, &["", "shop"][..])] {
+        let overrides = client.list_policies(v1::ListPoliciesRequest::default()).await.unwrap().policies.remove(0).overrides;
+        assert_eq!(overrides.iter().map(|made| made.namespace.as_str()).collect::<Vec<_>>(), expected);
+    }
+}
