@@ -1,4 +1,5 @@
 # `http`, `emit` and `gate` steps call only the company's own hosts. This judges the real host, also if it comes from the input.
+# It does not judge where an allowed host redirects a request to.
 api_version: quorus/v1
 kind: Policy
 metadata:

@@ -286,7 +286,8 @@ fn written_steps(AppliedWorkflow { plan, written }: &AppliedWorkflow<'_>, member
             "parent" => json!(step.parent.map_or("", id)),
             "needs" => step.needs.iter().map(|need| json!(id(need.index))).collect(),
             "timeout" => spec["timeout"].clone(),
-            "after_approval" => json!(approved[step.index]),
+            // A dry run passes approvals, and executes the steps that claim to be read-only.
+            "after_approval" => json!(approved[step.index] && !step.read_only),
             "spec" => without_inner_steps(spec, step),
             other => of_step(step, other),
         })

@@ -86,6 +86,7 @@ impl Migration {
         let LoadedRun { info, head, steps, signals } = self.run;
         let run = Run::load(info, head, steps, signals, self.from);
         let behind = context.plans.approvals_behind(&context.system, &run).map_err(|error| errors::internal(&error))?;
+        let book = context.system.policies();
         let mut inputs = Context {
             now: context.clock.now(),
             seed: 0,
@@ -98,7 +99,7 @@ impl Migration {
             era: 0,
             format: context.system.format().number(),
             last_lines: &|_, _| None,
-            policies: &quorus_engine::NoPolicies,
+            policies: book.policies(),
             credits: &mut NoCredits,
         };
         let decided = decide(&run, command, &mut inputs).map(drop);

@@ -174,6 +174,7 @@ spec:
     - {id: early, task: {type: build}, with: {image: '${input.image}'}, compensate: {http: {url: 'https://Undo.example.org/x'}}}
     - {id: ok, approval: {approvers: [managers]}}
     - {id: inner, needs: [ok], group: {steps: [{id: deploy, task: {type: deploy}}]}}
+    - {id: in_dry_runs, needs: [ok], read_only: true, task: {type: deploy}}
     - {id: anyway, needs: [ok], run_on: always, task: {type: deploy}}
     - {id: maybe, if: 'input.ask', approval: {approvers: [managers]}}
     - {id: unsure, needs: [maybe], task: {type: deploy}}

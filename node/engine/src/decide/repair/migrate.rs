@@ -8,7 +8,10 @@ use super::super::Decider;
 use super::Justification;
 use crate::expr::Template;
 use crate::run::{Instance, States, ancestors, steps_total};
-use crate::{Accept, EventKind, Plan, PlannedKind, PlannedStep, Rejection, Repair, Role, SkipCause, StepId, StepStatus};
+use crate::{
+    Accept, EventKind, Plan, PlannedKind, PlannedStep, PolicySubject, PolicyViolation, Rejection, Repair, Role, Run, SkipCause, StepId,
+    StepStatus,
+};
 
 /// Maximum number of differences that a rejection lists.
 const NAMED_MAX: usize = 10;
@@ -29,7 +32,11 @@ pub(in super::super) fn migrate(
         return Err(Rejection::CantMigrate(differences));
     }
     let overrides = decider.overrides_approval(plan, why)?;
+    let violations = decider.judge_moved_tasks(plan)?;
     decider.repaired(Repair::Migrate, None, why, overrides);
+    for (step, violations) in violations {
+        decider.record_violations(Some(&step), violations);
+    }
     decider.push(EventKind::RunMigrated { version, digest, steps_total: steps_total(plan) });
     Ok(())
 }
@@ -61,6 +68,32 @@ impl Decider<'_, '_, '_> {
             }
         }
         found
+    }
+
+    /// Judges the open tasks that look different to policies in the new version. Their further attempts follow that version,
+    /// and are not judged. Returns the violations that deny nothing.
+    fn judge_moved_tasks(&self, to: &Arc<Plan>) -> Result<Vec<(StepId, Vec<PolicyViolation>)>, Rejection> {
+        let from = self.draft.run.plan();
+        let moved = Run::new(self.draft.run.info().clone(), to.clone());
+        let mut found = Vec::new();
+        for id in self.draft.run.steps().keys() {
+            let Some(instance) = Instance::of(from, id) else { continue };
+            let Some((state, after)) = self.draft.current(&instance).zip(to.step(&instance.step.id)) else { continue };
+            let is_open = matches!(state.status, StepStatus::Queued | StepStatus::Leased | StepStatus::BackingOff);
+            if !is_open || after.kind.task().is_none() {
+                continue;
+            }
+            if from.labels == to.labels && instance.step.labels == after.labels && queues(instance.step) == queues(after) {
+                continue;
+            }
+            let subject = PolicySubject::Step { run: &moved, step: id, input: state.input.as_ref() };
+            let verdicts = self.context.policies.judge(&subject, self.context.now);
+            if let Some(denial) = verdicts.denial(&subject) {
+                return Err(Rejection::CantMigrate(vec![format!("step {id} has a task, which would be {denial}")]));
+            }
+            found.push((id.clone(), verdicts.violations));
+        }
+        Ok(found)
     }
 
     /// Checks that the migration does not bypass an approval. An approval is given for one version.
@@ -177,6 +210,11 @@ fn has_other_input(status: StepStatus, before: &PlannedStep, after: &PlannedStep
 fn has_other_slots(status: StepStatus, before: &PlannedStep, after: &PlannedStep) -> bool {
     let slots = |step: &PlannedStep| step.kind.task().map(|task| task.slots);
     matches!(status, StepStatus::Queued | StepStatus::Leased) && slots(before) != slots(after)
+}
+
+/// The queue of a task, and those of its pools.
+fn queues(step: &PlannedStep) -> Option<(&String, Vec<&String>)> {
+    step.kind.task().map(|task| (&task.queue, task.pools.iter().map(|pool| &pool.queue).collect()))
 }
 
 fn has_same(before: Option<&Template>, after: Option<&Template>) -> bool {
