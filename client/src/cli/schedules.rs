@@ -325,7 +325,7 @@ async fn trigger(globals: &Globals, name: String, overlap: Option<Overlap>) -> R
     let client = client::connect(globals)?;
     let firing = client.trigger_schedule(request).await?;
     term::print_as(globals, || render::value(&firing), || format!("schedule {name} fires, run {}\n", firing.run_id))?;
-    if let Ok(Some(firing)) = tokio::time::timeout(START_PATIENCE, decided(&client, &name, firing.number)).await
+    if let Ok(Some(firing)) = tokio::time::timeout(START_PATIENCE, decided(&client, &name, &firing.run_id)).await
         && matches!(firing.status(), v1::FiringStatus::Failed | v1::FiringStatus::Skipped)
     {
         term::remark(globals, &escape::first_line(&format!("warning: the run was not started: {}", firing_reason(&firing))));
@@ -333,12 +333,14 @@ async fn trigger(globals: &Globals, name: String, overlap: Option<Overlap>) -> R
     Ok(())
 }
 
-/// Waits until a firing is no longer starting its run. `None` if the firings can't be read.
-async fn decided(client: &Client, name: &str, number: u64) -> Option<v1::Firing> {
+/// Waits until the firing of a run no longer waits or starts it. `None` if the firings can't be read.
+///
+/// The id of the run names the firing, because the answer of `TriggerSchedule` has no number yet.
+async fn decided(client: &Client, name: &str, run_id: &str) -> Option<v1::Firing> {
     loop {
         let page = client.list_firings(v1::ListFiringsRequest { name: name.to_owned(), ..Default::default() }).await.ok()?;
-        match page.firings.into_iter().find(|firing| firing.number == number) {
-            Some(firing) if firing.status() != v1::FiringStatus::Starting => return Some(firing),
+        match page.firings.into_iter().find(|firing| firing.run_id == run_id) {
+            Some(firing) if !matches!(firing.status(), v1::FiringStatus::Waiting | v1::FiringStatus::Starting) => return Some(firing),
             _ => tokio::time::sleep(START_PATIENCE / 30).await,
         }
     }

@@ -354,6 +354,10 @@ async fn schedules_and_triggers_are_made_tried_and_paused() {
     .await;
     shows(&cluster, &["schedules", "backfill", "slow", "--cancel"], &["cancelled, 3 times skipped"]);
     shows(&cluster, &["schedules", "backfill", "slow", "--cancel"], &["no backfill with times left"]);
+    eventually("a firing by hand says that it was skipped", || async {
+        type_in(&cluster, OK, &["schedules", "trigger", "slow"]).contains("warning: the run was not started: overlap").then_some(())
+    })
+    .await;
     shows(&cluster, &["schedules", "delete", "slow"], &[]);
     shows(&cluster, &["schedules", "resume", "nightly"], &["schedule nightly continues, next"]);
     shows(&cluster, &["schedules", "list"], &["nightly"]);
