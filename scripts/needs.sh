@@ -58,6 +58,7 @@ install() {
     scripts/oidc.sh
     scripts/axe.sh
     scripts/mcp.sh
+    scripts/ruff.sh install
     has opa || scripts/opa.sh >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null
     has vault || scripts/vault.sh >/dev/null
