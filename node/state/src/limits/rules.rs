@@ -121,7 +121,7 @@ impl LimitRules {
     }
 
     /// The names of the limits that will apply to a step, as far as they are known before it runs. Those with `match` depend
-    /// on the run, so they are not. `hosts` are the step's hosts from [`hosts_by_step`].
+    /// on a run, and are left out. `hosts` are the step's hosts from [`hosts_by_step`].
     pub fn foreseen(&self, step: &PlannedStep, hosts: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
         let Some(task) = step.kind.task() else { return step.limits.clone() };
         let names = self.names(step, task, || hosts.get(step.id.as_str()).cloned().unwrap_or_default());
