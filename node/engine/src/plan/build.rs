@@ -9,7 +9,7 @@ use super::kinds::{AttemptFields, default_timeout};
 use super::reads::{self, Reader};
 use super::task::RetryPolicy;
 use super::types::{PlannedConcurrency, PlannedNeed, PlannedTemplate, Role};
-use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_approvals, check_constants, check_fields, check_names};
+use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_approvals, check_constants, check_fields, check_names, recursion};
 use crate::expr::{Expression, Reading, SELF_FIELDS, SecretReferences};
 use crate::{Definition, ErrorMatch, Expect, Kind, Millis, RunOn, StepId};
 
@@ -60,6 +60,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         let step = assemble(index, vertex, compiled.condition, kind, Edges { needs, dependents, level });
         steps.push(PlannedStep { description: descriptions.take(vertex), ..step });
     }
+    problems.extend(recursion::own_successors(&definition.name, &steps));
     Ok(Plan {
         namespace: definition.namespace.clone(),
         name: definition.name.clone(),

@@ -40,6 +40,8 @@ pub struct PlannedTask {
     pub builtin: Option<BuiltIn>,
     /// True for gates, and for requests such as GET. They leave nothing that could be undone.
     pub only_reads: bool,
+    /// The workflow that the signal of an `emit` step starts, as it is written. Empty for other tasks.
+    pub(crate) starts: String,
     /// The secrets that `with` refers to. No other markers are replaced.
     pub secrets: SecretReferences,
     pub(crate) with: Option<Template>,

@@ -61,7 +61,8 @@ impl Compiler<'_> {
             }
             Kind::Emit(emit) => {
                 let with = self.emit(at, emit);
-                Some(PlannedKind::Task(Box::new(self.builtin(BuiltIn::Emit, with, around))))
+                let starts = emit.signal.as_ref().map(|signal| signal.workflow.clone()).unwrap_or_default();
+                Some(PlannedKind::Task(Box::new(PlannedTask { starts, ..self.builtin(BuiltIn::Emit, with, around) })))
             }
             Kind::Wait(wait) => self.wait(at, wait).map(PlannedKind::Wait),
             Kind::Set(value) => Some(PlannedKind::Set(super::PlannedTemplate(self.template(at, ".set", value)))),
@@ -92,6 +93,7 @@ impl Compiler<'_> {
             selectors: std::collections::BTreeMap::new(),
             pools: Vec::<PlannedPool>::new(),
             slots: 1,
+            starts: String::new(),
             builtin: Some(builtin),
             only_reads: builtin == BuiltIn::Gate,
             secrets: std::mem::take(&mut self.secrets),

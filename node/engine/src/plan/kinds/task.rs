@@ -49,6 +49,7 @@ impl Compiler<'_> {
             selectors: task.selectors.clone(),
             pools,
             slots: task.slots.unwrap_or(1),
+            starts: String::new(),
             builtin: None,
             only_reads: false,
             secrets: std::mem::take(&mut self.secrets),
