@@ -47,6 +47,8 @@ pub struct Config {
     pub metrics_without_key: bool,
     /// Whether the HTTP port has the web console, and whether the console can change anything.
     pub console: ConsoleMode,
+    /// Whether the HTTP port has the API.
+    pub http_api: HttpApiMode,
     /// All nodes of the cluster by id, this one included, as `host:port`.
     pub peers: BTreeMap<u64, String>,
     /// Where this node is: its region, zone and host, and other labels.
@@ -187,6 +189,18 @@ pub enum ConsoleMode {
     Write,
 }
 
+/// Whether the HTTP port has the API.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HttpApiMode {
+    /// Only the gRPC port has the API.
+    #[default]
+    Off,
+    /// The HTTP port has the API while the cluster is secure.
+    Secure,
+    /// The HTTP port has the API, in an open cluster for everybody who reaches it.
+    On,
+}
+
 /// Where and how traces of runs are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Otlp {
@@ -240,6 +254,7 @@ impl Config {
             http_listen: SocketAddr::from(([127, 0, 0, 1], 8401)),
             metrics_without_key: false,
             console: ConsoleMode::Read,
+            http_api: HttpApiMode::On,
             peers: BTreeMap::from([(id, listen.to_string())]),
             labels: BTreeMap::new(),
             join: Vec::new(),

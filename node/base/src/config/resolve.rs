@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Display, path::PathBuf, time::Duration};
 
 use super::{
-    Config, ConsoleMode, Invalid, Limits, Log, LogFormat, Node, Origin, Otlp, Problem, Raft, Restore, inherited,
+    Config, ConsoleMode, HttpApiMode, Invalid, Limits, Log, LogFormat, Node, Origin, Otlp, Problem, Raft, Restore, inherited,
     layers::Layer,
     problem::did_you_mean,
     setting::{Kind, SETTINGS, Setting},
@@ -144,6 +144,7 @@ impl Reader {
             http_listen,
             metrics_without_key: self.value("metrics_without_key", value::switch),
             console: self.console(http_listen.ip().is_loopback()),
+            http_api: self.http_api(http_listen.ip().is_loopback()),
             peers,
             labels: self.value("labels", value::labels),
             join,
@@ -231,6 +232,20 @@ impl Reader {
             "read" => ConsoleMode::Read,
             "write" => ConsoleMode::Write,
             _ => ConsoleMode::Off,
+        }
+    }
+
+    /// Operators open the HTTP port for monitoring. By default, that must not let everybody change an open cluster.
+    fn http_api(&mut self, is_loopback: bool) -> HttpApiMode {
+        let word = match self.optional("http_api", |text| choice("http_api", text)) {
+            Some(word) => word,
+            None if is_loopback => self.derived("http_api", "on", "http_listen is a loopback address").to_owned(),
+            None => self.derived("http_api", "secure", "others can reach http_listen").to_owned(),
+        };
+        match word.as_str() {
+            "on" => HttpApiMode::On,
+            "secure" => HttpApiMode::Secure,
+            _ => HttpApiMode::Off,
         }
     }
 

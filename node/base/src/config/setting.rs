@@ -137,6 +137,13 @@ pub static SETTINGS: &[Setting] = &[
         "Whether the HTTP port has the web console, and whether it may change anything. Default: read on a loopback address, else off",
     ),
     setting(
+        "http_api",
+        "http-api",
+        Kind::Choice(&["off", "secure", "on"]),
+        None,
+        "Whether the HTTP port has the API; secure: only in a secure cluster. Default: on for a loopback address, else secure",
+    ),
+    setting(
         "labels",
         "labels",
         Kind::Labels,

@@ -147,6 +147,14 @@ fn an_address_that_others_cannot_reach_is_refused() {
 }
 
 #[test]
+fn by_default_an_open_cluster_has_the_http_api_only_on_a_loopback_address() {
+    let mode = |flags: &[(&str, &str)]| resolve([from_flags(flags)], Vec::new()).unwrap().config.http_api;
+    let everybody = ("http-listen", "0.0.0.0:8401");
+    assert_eq!((mode(&[]), mode(&[everybody])), (HttpApiMode::On, HttpApiMode::Secure));
+    assert_eq!((mode(&[everybody, ("http-api", "on")]), mode(&[("http-api", "off")])), (HttpApiMode::On, HttpApiMode::Off));
+}
+
+#[test]
 fn only_a_loopback_address_has_a_console_by_default() {
     let console = |flags: &[(&str, &str)]| resolve([from_flags(flags)], Vec::new()).unwrap().config.console;
     let everybody = ("http-listen", "0.0.0.0:8401");
