@@ -36,6 +36,8 @@ mod secrets;
 mod serving;
 mod slos;
 mod trust;
+#[cfg(test)]
+mod vectors;
 mod watch;
 mod whole;
 

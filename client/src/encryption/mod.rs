@@ -15,6 +15,8 @@
 mod keys;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod vectors;
 
 use std::{path::Path, sync::Arc};
 

@@ -8,7 +8,7 @@ use quorus_lease::{Action, Leases, Moment, StopReason};
 use quorus_proto::v1::{CancelTask, CheckpointRefused, HeartbeatAck, OutcomeAck, Payload, Task, TaskOutcome, task_outcome, work_request};
 use serde::Deserialize;
 
-const VECTORS: &str = include_str!("../../../docs/design/lease-vectors.json");
+const VECTORS: &str = include_str!("../../../client/conformance/vectors/leases.json");
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,6 +38,10 @@ struct Step {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Input {
     Registered,
+    RegisteredWith {
+        lease_ms: u64,
+        heartbeat_interval_ms: u64,
+    },
     Disconnected,
     Task {
         lease: String,
@@ -170,6 +174,9 @@ fn the_rules_give_the_actions_of_the_vectors() {
             let actions = match input {
                 None => leases.tick(now),
                 Some(Input::Registered) => leases.registered(now, lease_time, interval),
+                Some(Input::RegisteredWith { lease_ms, heartbeat_interval_ms }) => {
+                    leases.registered(now, Duration::from_millis(lease_ms), Duration::from_millis(heartbeat_interval_ms))
+                }
                 Some(Input::Disconnected) => {
                     leases.disconnected();
                     Vec::new()
