@@ -46,6 +46,9 @@ pub struct StageSize {
     pub nodes: u64,
     /// Number of workers.
     pub workers: u64,
+    /// Program and arguments of the workers, separated by spaces; empty for `quorus-chaos worker`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub worker_command: String,
     /// The network that connects the nodes.
     pub network: Network,
     /// The disks of the nodes: `plain`, or `lossy` for simulated disks with faults.
@@ -99,6 +102,7 @@ impl Default for StageSize {
         Self {
             nodes: 3,
             workers: 2,
+            worker_command: String::new(),
             network: Network::Loopback,
             disks: DiskKind::Plain,
             programs: BTreeMap::new(),

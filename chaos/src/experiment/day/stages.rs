@@ -139,6 +139,9 @@ impl Day {
                 if !size.regions.is_empty() {
                     self.show.say(&format!("regions: {}", size.regions));
                 }
+                if !size.worker_command.is_empty() {
+                    self.show.say(&format!("workers: {}", size.worker_command));
+                }
                 for (node, program) in &size.programs {
                     self.show.say(&format!("node {node} begins with {}", program.display()));
                 }

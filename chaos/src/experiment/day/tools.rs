@@ -81,7 +81,9 @@ impl Tools {
         arguments.extend([json!("--disks"), json!(size.disks.word())]);
         // The stage's workers execute the tasks of the workload. Each has a name and a ledger of
         // its own.
-        arguments.extend([json!("--worker-command"), json!(format!("{} worker", self.program.display()))]);
+        let own = format!("{} worker", self.program.display());
+        let worker_command = if size.worker_command.trim().is_empty() { &own } else { &size.worker_command };
+        arguments.extend([json!("--worker-command"), json!(worker_command)]);
         if size.network == Network::Namespaces {
             arguments.extend([json!("--network"), json!("namespaces")]);
         }

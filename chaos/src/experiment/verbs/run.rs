@@ -70,6 +70,11 @@ pub struct RunArgs {
     /// release [default: as the experiment says, else the one beside this program]
     #[arg(long, value_delimiter = ',', value_parser = versions::parse, value_name = "NODE=PATH,...")]
     pub programs: Vec<(u64, PathBuf)>,
+    /// Program and arguments of the workers of a private stage, separated by spaces. They must execute
+    /// `chaos.work`, as the programs of the conformance suite do [default: as the experiment says, else
+    /// `quorus-chaos worker`]
+    #[arg(long, value_name = "COMMAND")]
+    pub worker_command: Option<String>,
     /// Starts no workload, because another program provides one. Then there is no verdict
     #[arg(long)]
     pub no_workload: bool,
@@ -126,6 +131,12 @@ pub async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
     day.stage.network = args.network.unwrap_or(day.stage.network);
     if !args.programs.is_empty() {
         day.stage.programs = versions::by_node(&args.programs, day.stage.nodes)?;
+    }
+    if let Some(command) = &args.worker_command {
+        day.stage.worker_command.clone_from(command);
+    }
+    if !day.stage.worker_command.is_empty() && args.target != Target::Private {
+        bail!("only a private stage starts workers with `{}`: leave out --target, or that command", day.stage.worker_command);
     }
     if args.target == Target::Private && day.stage.network == Network::Namespaces && !network::is_inside() {
         match network::enter()? {}
@@ -230,6 +241,9 @@ fn again(args: &RunArgs, chosen: Option<&Load>) -> String {
     }
     if !args.programs.is_empty() {
         line.push_str(&format!(" --programs {}", versions::flag(&args.programs.iter().cloned().collect())));
+    }
+    if let Some(command) = &args.worker_command {
+        line.push_str(&format!(" --worker-command '{command}'"));
     }
     if let Some(mix) = &args.mix {
         line.push_str(&format!(" --mix {mix}"));
