@@ -13,7 +13,7 @@ use clap::Parser;
 
 use crate::{
     check::recheck,
-    disk,
+    conformance, disk,
     experiment::verbs,
     fault, mutants,
     record::{export, folder::Folder},
@@ -70,6 +70,7 @@ enum Verb {
     Bench(workload::bench::Args),
     /// Executes the tasks of a workload, and records every execution in a ledger
     Worker(workload::worker::Args),
+    Conformance(conformance::Args),
     /// Exports every replica of every shard of a running cluster into a results folder
     Export(export::Args),
 }
@@ -97,6 +98,7 @@ pub fn main() -> ExitCode {
         Verb::Fill(args) => wait_for(workload::fill::run(args)),
         Verb::Bench(args) => wait_for(workload::bench::run(args)),
         Verb::Worker(args) => wait_for(workload::worker::run(args)),
+        Verb::Conformance(args) => conformance::run(args),
         Verb::Export(args) => wait_for(export::run(args)),
     };
     done.unwrap_or_else(|error: anyhow::Error| {

@@ -14,6 +14,7 @@
 //! - [`disk`]: faults of disks and clocks.
 //! - [`experiment`]: experiments as files in the Chaos Toolkit format, and whole game days around
 //!   them. [`report`]: their report as one HTML page.
+//! - [`conformance`]: the Rust library's program for the conformance suite.
 //!
 //! Invariant: no verdict depends on a server's log. Evidence is what clients were answered, what
 //! workers wrote outside of the cluster, and the replicas' exported state.
@@ -22,6 +23,7 @@
 
 pub mod check;
 pub mod cli;
+pub mod conformance;
 pub mod disk;
 pub mod experiment;
 pub mod fault;
