@@ -28,6 +28,8 @@ pub(super) struct Streams {
     pub(super) stderr: Capture,
     /// Bytes that are kept of a stream that is cut.
     cut_bytes: usize,
+    /// Room in the output for members that the caller adds, in bytes.
+    reserved: usize,
 }
 
 impl Streams {
@@ -39,7 +41,13 @@ impl Streams {
             stdout_end: Capture::new(Keep::Tail, END_BYTES),
             stderr: Capture::new(Keep::Tail, max),
             cut_bytes: capture_bytes.unwrap_or(CUT_BYTES),
+            reserved: 0,
         }
+    }
+
+    /// Leaves room in the output for `files` and `log`.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.reserved += bytes;
     }
 
     /// The output of the task, or the details of its failure. Unless `allows_cut`, it lists the members that expressions
@@ -51,7 +59,7 @@ impl Streams {
             self.stderr.shrink(self.cut_bytes);
         }
         // The order of precedence: the last lines of stderr, stdout, `json`, the rest of stderr.
-        let mut room = context.output_bytes_max() - OTHER_BYTES;
+        let mut room = context.output_bytes_max() - OTHER_BYTES - self.reserved;
         let for_stderr = size(&self.stderr.text().into()).min(END_BYTES);
         // JSON needs up to six bytes for one.
         let for_end = if has_failed { 6 * END_BYTES } else { 0 };

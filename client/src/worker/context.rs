@@ -22,6 +22,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::AsciiMetadataValue;
 use tracing::warn;
 
 use super::attempt::masked_payload;
@@ -171,6 +172,7 @@ pub(super) struct Reported {
 #[derive(Clone)]
 pub struct TaskContext {
     pub(super) task: Arc<Task>,
+    pub(super) cluster: Option<AsciiMetadataValue>,
     pub(super) secrets: Arc<Resolved>,
     pub(super) encryption: Option<Encryption>,
     pub(super) signal: Signal,
@@ -191,6 +193,11 @@ impl TaskContext {
     /// The task as the node sent it: run, step, attempt, token, idempotency key and so on.
     pub fn task(&self) -> &Task {
         &self.task
+    }
+
+    /// The id of the cluster that sent the task. Empty if its nodes name none.
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.cluster.as_ref().and_then(|id| id.to_str().ok()).unwrap_or_default()
     }
 
     /// Parses the input as JSON. If it does not fit the type, the error says that the attempt must

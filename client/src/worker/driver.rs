@@ -317,7 +317,7 @@ impl Driver {
     fn carry_out(&mut self, link: &mut Link, actions: Vec<Action>) {
         for action in actions {
             match action {
-                Action::Start(task) if self.phase == Phase::Working => self.start(*task),
+                Action::Start(task) if self.phase == Phase::Working => self.start(link, *task),
                 Action::Start(task) => {
                     let result = Some(task_outcome::Result::Released(TaskReleased { checkpoint: task.checkpoint }));
                     let actions = self.leases.ended(TaskOutcome { lease: task.lease, result, ..TaskOutcome::default() });
@@ -357,9 +357,10 @@ impl Driver {
         }
     }
 
-    fn start(&mut self, task: Task) {
+    fn start(&mut self, link: &Link, task: Task) {
         let (signal, checkpoints) = (Signal::new(), watch::Sender::new(Checkpoints::default()));
         let context = TaskContext {
+            cluster: link.cluster(),
             signal: signal.clone(),
             reports: self.reports.clone(),
             checkpoints: checkpoints.subscribe(),

@@ -107,6 +107,11 @@ impl Link {
         &self.node().address
     }
 
+    /// The id of the cluster, once a node has named it.
+    pub(super) fn cluster(&self) -> Option<AsciiMetadataValue> {
+        self.node().cluster()
+    }
+
     /// Goes on with the nodes as they are known now, at the current node if it is as near as any.
     fn take_view(&mut self) {
         let view = self.views.borrow_and_update().clone();
