@@ -1,23 +1,17 @@
-//! `quorus api`: calls any method of the gRPC API, with requests and answers in the JSON form of
-//! protobuf.
+//! `quorus api`: describes the API, and calls any of its methods. Answers are in the JSON form of protobuf.
 
 use clap::Subcommand;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use quorus_client::{Client, Error};
+use quorus_spec::json::{DynamicCodec, methods, openapi, read};
 use serde_json::json;
 
 use super::{
     args::{Globals, json_text},
     client,
-    dynamic::DynamicCodec,
     failure::Failure,
-    render::POOL,
     table, term,
 };
-
-/// The package with the methods that clients may call. The other packages are for calls between
-/// nodes.
-const PACKAGE: &str = "quorus.v1";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -28,22 +22,20 @@ pub(crate) enum Command {
         /// SERVICE/METHOD, for example RunService/GetRun
         #[arg(value_name = "METHOD")]
         method: String,
-        /// The request: JSON, @FILE, or - for stdin
+        /// The request, in the JSON of protobuf or of the HTTP API: JSON, @FILE, or - for stdin
         #[arg(long, short, default_value = "{}", value_name = "JSON")]
         data: String,
     },
+    /// Print the OpenAPI file of the HTTP API
+    Openapi,
 }
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::List => term::print_as(globals, || json!(methods().map(|method| path(&method)).collect::<Vec<_>>()), list),
         Command::Call { method, data } => call(globals, &method, &data).await,
+        Command::Openapi => term::print_as(globals, openapi, || term::json(&openapi())),
     }
-}
-
-fn methods() -> impl Iterator<Item = MethodDescriptor> {
-    let services = POOL.services().filter(|service| service.package_name() == PACKAGE);
-    services.flat_map(|service| service.methods().collect::<Vec<_>>())
 }
 
 fn path(method: &MethodDescriptor) -> String {
@@ -81,7 +73,9 @@ async fn call(globals: &Globals, name: &str, data: &str) -> Result<(), Failure> 
     }
     let text = json_text("--data", data)?;
     let mut deserializer = serde_json::Deserializer::from_str(&text);
+    // Protobuf's form comes first. In both forms, `{"input": {"data": "MQ=="}}` is valid, but with different meanings.
     let request = DynamicMessage::deserialize(method.input(), &mut deserializer)
+        .or_else(|_| read(&method.input(), &text))
         .map_err(|error| Failure::usage(format!("--data is no {}: {error}", method.input().full_name())))?;
     let client = client::connect(globals)?;
     exchange(globals, &client, &method, request).await

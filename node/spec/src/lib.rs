@@ -34,6 +34,7 @@
 //! | `diagnostics` | reports mistakes at their places in the text |
 //! | `language` | describes the fields of definitions, for the reader, for people and for editors |
 //! | `output` | prints definitions, and has [`render`], [`export`] and [`text`] for messages of the API |
+//! | [`json`] | reads and writes requests and answers of the API as JSON, and describes them in OpenAPI |
 //! | [`wfformat`] | imports recorded scientific workflows |
 //! | `tests` | compares the lists of the manual with the source code |
 //!
@@ -45,6 +46,7 @@
 
 mod diagnostics;
 mod document;
+pub mod json;
 mod language;
 mod output;
 mod reader;

@@ -1,8 +1,8 @@
-//! Provides the comments of the `.proto` files, which document the definition language.
+//! Provides the comments of the `.proto` files, which document the definition language and the API.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use prost_reflect::{EnumValueDescriptor, FieldDescriptor, FileDescriptor, MessageDescriptor};
+use prost_reflect::{EnumValueDescriptor, FieldDescriptor, FileDescriptor, MessageDescriptor, MethodDescriptor, ServiceDescriptor};
 
 use crate::language::schema;
 
@@ -33,6 +33,14 @@ pub(crate) fn of_field(field: &FieldDescriptor) -> &'static str {
 
 pub(crate) fn of_value(value: &EnumValueDescriptor) -> &'static str {
     find(&value.parent_enum().parent_file(), value.path())
+}
+
+pub(crate) fn of_service(service: &ServiceDescriptor) -> &'static str {
+    find(&service.parent_file(), service.path())
+}
+
+pub(crate) fn of_method(method: &MethodDescriptor) -> &'static str {
+    find(&method.parent_file(), method.path())
 }
 
 fn find(file: &FileDescriptor, path: &[i32]) -> &'static str {

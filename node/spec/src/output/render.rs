@@ -27,7 +27,7 @@ pub fn value<M: Message + Name>(message: &M) -> Value {
     }
 }
 
-fn object(message: &DynamicMessage) -> Value {
+pub(crate) fn object(message: &DynamicMessage) -> Value {
     match message.descriptor().full_name() {
         "quorus.v1.Payload" => return message.transcode_to::<Payload>().map_or(Value::Null, |payload| self::payload(&payload, message)),
         "quorus.v1.Workflow" => {
@@ -74,7 +74,7 @@ fn field_value(field: &FieldDescriptor, wire: &Wire) -> Value {
     }
 }
 
-fn scalar(kind: &Kind, wire: &Wire) -> Value {
+pub(crate) fn scalar(kind: &Kind, wire: &Wire) -> Value {
     match wire {
         Wire::Bool(value) => (*value).into(),
         Wire::I32(value) => (*value).into(),
@@ -93,7 +93,7 @@ fn scalar(kind: &Kind, wire: &Wire) -> Value {
 
 /// Shortens the name of an enum value: `RUN_STATUS_RUNNING` becomes `running`. The prefix that all
 /// values share is found through the value with the number zero.
-fn enum_name(of: &EnumDescriptor, number: i32) -> Value {
+pub(crate) fn enum_name(of: &EnumDescriptor, number: i32) -> Value {
     let Some(name) = of.get_value(number) else { return number.into() };
     let zero = of.default_value();
     let prefix = zero.name().strip_suffix("UNSPECIFIED").unwrap_or_default();
@@ -101,7 +101,7 @@ fn enum_name(of: &EnumDescriptor, number: i32) -> Value {
     name.strip_prefix(prefix).unwrap_or(name).to_lowercase().into()
 }
 
-fn key_text(key: &MapKey) -> String {
+pub(crate) fn key_text(key: &MapKey) -> String {
     match key {
         MapKey::String(text) => text.clone(),
         MapKey::Bool(value) => value.to_string(),

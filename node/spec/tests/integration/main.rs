@@ -7,6 +7,7 @@ mod defaults;
 mod diagnostics;
 mod examples;
 mod formats;
+mod json;
 mod language;
 mod limits;
 mod mistakes;
