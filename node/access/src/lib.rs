@@ -11,6 +11,7 @@
 //! - `definition.rs`: checks the definition of an OIDC issuer, and lists the logins of the console.
 //! - `issuer_check.rs`: checks tokens without a cluster.
 //! - `http_port.rs`: identifies the callers of the HTTP port.
+//! - [`browser`]: recognises requests that other sites make a browser send.
 //! - `rules.rs`: the access rules of group 0, in the form in which requests need them.
 //!
 //! Each node decides by its own replica of group 0. It asks another node only before it refuses an unknown key
@@ -20,6 +21,7 @@
 
 mod admit;
 mod authentication;
+pub mod browser;
 mod catch_up;
 mod decision;
 mod definition;

@@ -5,18 +5,11 @@ use axum::{
     extract::{FromRequest, FromRequestParts, Request},
     http::{HeaderMap, HeaderName, StatusCode, header, request::Parts},
 };
+use quorus_node_access::browser::{Sender, sender};
 use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1;
 
-use crate::{
-    Console,
-    answer::Refusal,
-    calls::Calls,
-    guard::{Circumstances, Sender, sender},
-    pages::login,
-    params::Params,
-    session,
-};
+use crate::{Console, answer::Refusal, calls::Calls, guard::Circumstances, pages::login, params::Params, session};
 
 /// The largest form, in bytes. It has room for the largest input of a run, with its escapes.
 const FORM_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -71,7 +64,7 @@ impl FromRequest<Console> for Form {
 
 /// Reads a form. Fails if it was sent by a page of another site.
 pub(super) async fn fields(headers: &HeaderMap, body: Body) -> Result<Params, Refusal> {
-    if sender(headers) != Sender::Console {
+    if sender(headers) != Sender::Own {
         return Err(foreign());
     }
     let too_large = |_| Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large or incomplete. Nothing was changed.");

@@ -16,7 +16,10 @@ use axum::{
 };
 use data_encoding::BASE64URL_NOPAD;
 use maud::{Markup, html};
-use quorus_node_access::{IssuerApi, IssuerProblem, Tokens};
+use quorus_node_access::{
+    IssuerApi, IssuerProblem, Tokens,
+    browser::{Sender, sender},
+};
 use quorus_proto::v1::{self, LoginIssuer};
 use reqwest::Url;
 use sha2::{Digest, Sha256};
@@ -25,7 +28,6 @@ use crate::{
     Console,
     answer::{Page, Refusal},
     calls::Calls,
-    guard::{Sender, sender},
     params::Params,
     session,
     session::Cookies,
@@ -213,7 +215,7 @@ fn issuer_of(api: &Calls, name: &str) -> Result<LoginIssuer, Refusal> {
 /// the header `Referer` has the original ones.
 fn own_address(parts: &Parts) -> String {
     let text = |name: HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let page = Some(text(header::REFERER)).filter(|_| sender(&parts.headers) == Sender::Console);
+    let page = Some(text(header::REFERER)).filter(|_| sender(&parts.headers) == Sender::Own);
     let address = page.and_then(|page| Url::parse(page).ok()?.join(LOGIN).ok());
     address.map_or_else(|| format!("https://{}/ui/{LOGIN}", text(header::HOST)), String::from)
 }
