@@ -53,6 +53,14 @@ pub fn media_type(content_type: &str) -> String {
 /// # Errors
 /// If the bytes are not text, or the text is not JSON.
 pub fn json(content_type: &str, bytes: &[u8]) -> Result<Value, String> {
+    parse_json(&json_text(content_type, bytes)?)
+}
+
+/// Decodes JSON in any charset, without parsing it.
+///
+/// # Errors
+/// If the bytes are not text.
+pub fn json_text(content_type: &str, bytes: &[u8]) -> Result<String, String> {
     let encoding = match bytes {
         // JSON begins with an ASCII character. If one of the first two bytes is zero, they are one
         // unit of UTF-16.
@@ -65,7 +73,7 @@ pub fn json(content_type: &str, bytes: &[u8]) -> Result<Value, String> {
             .unwrap_or(UTF_8),
     };
     let remedy = "name the charset that it has, as in `content-type: application/json; charset=iso-8859-1`";
-    parse_json(&Charset(encoding).decode(bytes).map_err(|why| format!("{why}: {remedy}"))?)
+    Charset(encoding).decode(bytes).map_err(|why| format!("{why}: {remedy}"))
 }
 
 /// Parses JSON. Integers beyond 64 bits become texts, because numbers would be rounded.

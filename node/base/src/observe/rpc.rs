@@ -77,7 +77,7 @@ fn method(path: &str, code: Code) -> &str {
 }
 
 /// The name of a code as gRPC writes it, because operators search for that.
-fn code_name(code: Code) -> &'static str {
+pub fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
         Code::Cancelled => "CANCELLED",

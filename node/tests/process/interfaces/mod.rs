@@ -7,6 +7,7 @@ mod costs;
 mod dev;
 mod dry_run;
 mod foreign_client;
+mod http_api;
 mod policies;
 mod post_mortem;
 mod refusals;
