@@ -52,6 +52,7 @@ for manifest in node/Cargo.toml node/*/Cargo.toml; do
     forbid "$manifest" openraft quorus-client quorus-chaos quorus-mutants quorus-benches
 done
 forbid node/console/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
+forbid node/http/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
 forbid chaos/base/Cargo.toml turmoil quorus-node-state
 forbid chaos/demo/Cargo.toml turmoil quorus-node-state
 forbid benches/options/Cargo.toml quorus-proto quorus-engine quorus-client quorus-node quorus-chaos tokio

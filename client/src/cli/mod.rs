@@ -32,7 +32,6 @@ mod definition;
 mod describe;
 mod diff;
 mod dry_run;
-mod dynamic;
 mod escape;
 mod export;
 mod failure;
@@ -224,7 +223,7 @@ enum Command {
     /// Show who did what, and check the audit logs
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Call the gRPC API
+    /// Call the API, or print its OpenAPI file
     #[command(subcommand)]
     Api(api::Command),
     /// Let an assistant read the cluster, by the Model Context Protocol; it can change nothing

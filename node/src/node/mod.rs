@@ -32,6 +32,7 @@ use quorus_node_base::{
     observe::{Http, Readiness},
 };
 use quorus_node_console::Console;
+use quorus_node_http::HttpApi;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +59,8 @@ pub async fn run(config: Config, for_raft: Option<Handle>, shutdown: Cancellatio
     let http = Http::bind(config.http_listen).map_err(|source| listen_error(config.http_listen, source))?;
     let hooks = Hooks::new(config.trigger_secrets_dir.as_deref());
     let console = Console::new(config.console);
-    let routes = hooks.router().merge(console.router());
+    let api = HttpApi::new(config.http_api);
+    let routes = hooks.router().merge(console.router()).merge(api.router());
     let trust = platform::trust(&config)?;
     let guard = HttpGuard::new(trust.clone(), config.metrics_without_key);
     http.spawn(readiness.clone(), routes, Arc::new(guard.clone()), trust.clone(), stop)
@@ -71,7 +73,7 @@ pub async fn run(config: Config, for_raft: Option<Handle>, shutdown: Cancellatio
         notice.log();
     }
     zones::use_machine();
-    run_on(platform, config, readiness, HttpParts { hooks, guard, console }, shutdown).await
+    run_on(platform, config, readiness, HttpParts { hooks, guard, console, api }, shutdown).await
 }
 
 /// The parts of the HTTP server beside probes and metrics. They exist from the start of the process, and begin to
@@ -84,6 +86,8 @@ pub struct HttpParts {
     pub guard: HttpGuard,
     /// The web console.
     pub console: Console,
+    /// The API with JSON.
+    pub api: HttpApi,
 }
 
 /// Runs a node on a platform until `shutdown` is cancelled, or until a fault. This function serves

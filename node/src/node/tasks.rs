@@ -28,14 +28,16 @@ pub(super) struct Leaders {
 }
 
 impl Node {
-    /// Starts the gRPC server, and opens the console.
+    /// Starts the gRPC server, and opens the console and the HTTP API.
     ///
     /// It takes the listener, because the system would accept connections that are never served if a handle of the socket
     /// outlived the server.
     pub(super) async fn start_server(&self, listener: Arc<dyn Listen>, http: &HttpParts) -> Result<Running, Error> {
         let api = self.context.clone();
         http.guard.open(api.access.clone(), api.audit.clone());
-        http.console.open(server::in_process(&api), api.access.clone());
+        let services = server::in_process(&api);
+        http.console.open(services.clone(), api.access.clone());
+        http.api.open(services, api.access.clone(), self.draining.clone());
         let (prober, cluster_id) = (self.member.prober.clone(), self.member.cluster_id.clone());
         let server = Server { api, prober, times: self.times, draining: self.draining.clone(), cluster_id };
         Ok(server.start(&*listener, &self.stop).await?)
