@@ -67,7 +67,8 @@ enum Command {
     /// Check the backup of a cluster. `quorus backup` makes it.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Give the nodes of an open cluster their certificates, and make keys of administrators.
+    /// Make the credentials of a new cluster, give the nodes of an open one their certificates, and make keys of
+    /// administrators.
     #[command(subcommand)]
     Trust(TrustCommand),
     /// Show the configuration.

@@ -20,7 +20,7 @@ use quorus_node_base::{
     net::AddressBook,
     observe::Readiness,
     trust,
-    trust::{SecureListener, Security, Trust},
+    trust::{Credentials, SecureListener, Security, Trust},
 };
 use quorus_node_request::audit::AuditLog;
 use quorus_node_state::archive::Storages;
@@ -150,7 +150,14 @@ pub fn trust(config: &Config) -> Result<Trust, trust::Error> {
     }
     hosts.sort();
     hosts.dedup();
-    Trust::open(trust::Options { data_dir: config.node.data_dir.clone(), hosts, files: config.tls.clone() })
+    let credentials = config.credentials_dir.as_deref().map(Credentials::in_folder);
+    Trust::open(trust::Options {
+        data_dir: config.node.data_dir.clone(),
+        hosts,
+        names: config.tls_names.clone(),
+        files: config.tls.clone(),
+        credentials,
+    })
 }
 
 /// Name of the readiness check that warns of an open cluster.
@@ -187,6 +194,14 @@ mod tests {
     use quorus_engine::Timestamp;
 
     use super::*;
+
+    #[test]
+    fn the_address_of_a_load_balancer_is_not_one_of_this_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        let tls_names = vec!["192.0.2.7".to_owned()];
+        let trust = trust(&Config { advertise: "192.0.2.1:7401".to_owned(), tls_names, ..Config::alone(1, folder.path()) }).unwrap();
+        assert!(trust.is_own_address([192, 0, 2, 1].into()) && !trust.is_own_address([192, 0, 2, 7].into()));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_open_node_that_others_reach_says_so_until_it_is_secure() {

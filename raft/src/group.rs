@@ -1,7 +1,10 @@
 //! A replica of a group: proposals, reads, status, and the handle that the node uses.
 
 use std::{
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -184,6 +187,12 @@ impl Group {
         }
     }
 
+    /// The highest index that a leader has called committed in a message to this replica; 0 before the first one. The
+    /// replica may not have that entry yet.
+    pub fn leader_committed(&self) -> Index {
+        self.inner.leader_committed.load(Ordering::Relaxed)
+    }
+
     /// Applies the entries that this replica has deferred although it knows that they are committed. Reads that promise
     /// no freshness call this, so that they are not much older than on the leader.
     ///
@@ -310,6 +319,8 @@ pub(crate) struct GroupInner {
     votes_from: Instant,
     /// When this replica last received a message from a leader.
     heard: Mutex<Option<Instant>>,
+    /// The highest index that a leader has called committed in a message to this replica.
+    leader_committed: AtomicU64,
     /// Each [`AwaitedCommits`] has a clone of it.
     awaited_commits: Arc<()>,
     /// The current candidacy of this replica.
@@ -338,6 +349,7 @@ impl GroupInner {
             stop,
             votes_from,
             heard: Mutex::default(),
+            leader_committed: AtomicU64::new(0),
             awaited_commits: Arc::default(),
             candidacy,
             differs: AtomicU64::new(differs),
@@ -401,6 +413,11 @@ impl GroupInner {
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
             *self.heard.lock() = Some(Instant::now());
         }
+    }
+
+    /// Records how far the sender of an append has committed.
+    pub(crate) fn note_commit(&self, request: &AppendRequest) {
+        self.leader_committed.fetch_max(request.leader_commit.as_ref().map_or(0, |id| id.index), Ordering::Relaxed);
     }
 
     /// Publishes that the sender of an append has replaced this replica as the leader. The core

@@ -22,6 +22,8 @@ pub enum CrashPoint {
     /// The shard of a parent has recorded the end of a child run, but the child's shard does not
     /// know this yet.
     ParentTold,
+    /// A node that makes a cluster has stored the id of that cluster, but has no replica of group 0 yet.
+    ClusterNamed,
     /// A new node has stored its number, but has no state of the cluster yet.
     Joined,
     /// Group 0 has recorded that a replica moves, but its Raft group has not changed yet.
@@ -52,6 +54,7 @@ pub fn reached(point: CrashPoint) {
         CrashPoint::OutcomeApplied => "outcome-applied",
         CrashPoint::ChildAccepted => "child-accepted",
         CrashPoint::ParentTold => "parent-told",
+        CrashPoint::ClusterNamed => "cluster-named",
         CrashPoint::Joined => "joined",
         CrashPoint::MoveBegun => "move-begun",
         CrashPoint::LearnerAdded => "learner-added",

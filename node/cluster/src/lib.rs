@@ -1,6 +1,7 @@
 //! A node among the others: how a cluster begins, changes, and comes back.
 //!
 //! - [`bootstrap`]: makes a new cluster. [`members`]: nodes that join and leave, and the replicas that move.
+//! - [`founding`]: chooses the node that makes it. [`provided_keys`]: gives it the keys that were made before.
 //! - [`liveness`], [`other_nodes`]: which nodes answer. [`balance`]: moves leaderships to them.
 //! - [`finder`]: finds nodes that have new addresses.
 //! - [`fitness`], [`damaged_files`]: replicas and files that this node can't read.
@@ -17,8 +18,10 @@ pub mod damaged_files;
 pub mod finalizer;
 pub mod finder;
 pub mod fitness;
+pub mod founding;
 pub mod liveness;
 pub mod members;
 pub mod other_nodes;
+pub mod provided_keys;
 pub mod recover;
 pub mod restore;

@@ -1,21 +1,31 @@
 //! `quorusd trust`: commands that need access to the data folder of a node. `adopt` gives a node of an open cluster
 //! its certificate; the node itself does the work, now or at its next start: see [`quorus_node_cluster::members::Keeper`]. `admin`
-//! is in [`super::admin`].
+//! is in [`super::admin`]. `new` needs no node: it writes the [`Credentials`] of a cluster that does not exist yet.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use clap::Subcommand;
+use clap::{Subcommand, builder::NonEmptyStringValueParser};
 use quorus_node_base::{
     clock::{Clock as _, SystemClock},
     trust,
-    trust::{JoinToken, Security, TOKEN_VARIABLE},
+    trust::{Credentials, JoinToken, Security, TOKEN_VARIABLE},
 };
 
 use super::admin::{self, AdminArgs};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TrustCommand {
+    /// Write the credentials for a new secure cluster: its root, the secret with which nodes join, and keys for an
+    /// administrator, for workers and for metrics. Files that exist stay as they are.
+    New {
+        /// The folder for the files. Nodes get it with --credentials-dir.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+        /// A queue that workers with the key may serve; can be repeated. Replaces the queues in the folder. Default: `default`.
+        #[arg(long = "queue", value_name = "QUEUE", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+        queues: Vec<String>,
+    },
     /// Give this node a certificate, while it runs or before it starts. Begin with one node, which makes the
     /// cluster's root; the others need a token.
     Adopt {
@@ -34,9 +44,23 @@ pub(super) enum TrustCommand {
 
 pub(super) fn run(command: TrustCommand) -> anyhow::Result<()> {
     match command {
+        TrustCommand::New { folder, queues } => new(&folder, &queues),
         TrustCommand::Adopt { data_dir, token_file } => adopt(&data_dir, token_file.as_deref()),
         TrustCommand::Admin(args) => admin::run(&args),
     }
+}
+
+fn new(folder: &Path, queues: &[String]) -> anyhow::Result<()> {
+    let written = Credentials::in_folder(folder).create(queues, SystemClock.now())?;
+    if written.is_empty() {
+        anstream::println!("{} has all credentials already", folder.display());
+        return Ok(());
+    }
+    for path in written {
+        anstream::println!("wrote {}", path.display());
+    }
+    anstream::println!("Give every node this folder with --credentials-dir. Clients need only ca.pem and their key");
+    Ok(())
 }
 
 fn adopt(data_dir: &Path, token_file: Option<&Path>) -> anyhow::Result<()> {

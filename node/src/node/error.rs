@@ -118,6 +118,7 @@ impl Error {
                 error,
                 trust::Error::Token
                     | trust::Error::TokenFile { .. }
+                    | trust::Error::Credentials { .. }
                     | trust::Error::NoCommonRoot
                     | trust::Error::Certificate(_)
                     | trust::Error::Tls(_)

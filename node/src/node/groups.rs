@@ -28,6 +28,8 @@ impl Node {
         folder::confirm(folder, &member.cluster_id, nodes, &config.peers.keys().copied().collect(), &context.peers, ready).await?;
         self.open_system_group().await?;
         self.start_membership();
+        // This does not wait for other nodes to join, because a worker whose key is unknown exits.
+        self.provide_keys().await;
         let cluster = shards_placed(&context.system, ready).await;
         ready.wait_for("the shards' replicas");
         let mut changed = ChangedReplicas::default();

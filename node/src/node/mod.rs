@@ -1,14 +1,15 @@
 //! A node from its start to its end. Begin with [`run_on`] and [`live`].
 //!
 //! - [`notice`]: tells the operator whether this start makes a cluster.
-//! - [`open`]: the data folder, and which node of which cluster this is.
+//! - [`open`]: the data folder, and which node of which cluster this is. [`beginning`]: whether it makes the cluster or joins it.
 //! - [`parts`]: builds the parts of the node.
 //! - [`groups`]: opens group 0, and then the replicas of the shards.
 //! - [`tasks`]: starts the server, the leaders and the tasks in the background.
-//! - [`reached`]: waits until the cluster has reached this node.
+//! - [`reached`]: waits until the cluster has reached this node. [`replicas`]: whether it has all of its replicas.
 //! - [`stop`]: waits for the end, and stops the parts in order.
 //! - [`record`]: follows what group 0 has recorded about this node.
 
+mod beginning;
 mod error;
 mod groups;
 mod notice;
@@ -16,6 +17,7 @@ mod open;
 mod parts;
 mod reached;
 mod record;
+mod replicas;
 mod stop;
 mod tasks;
 

@@ -30,7 +30,7 @@ impl Notice {
                 "--secure has no effect, because the cluster in the data folder {folder} exists and is {security}. `quorusd trust adopt` \
                  and `quorus cluster set security` protect an existing cluster"
             ))),
-            Some(_) if config.secure && config.peers.len() == 1 => Some(Self::Info(format!(
+            Some(_) if config.secure && config.peers.len() == 1 && config.credentials_dir.is_none() => Some(Self::Info(format!(
                 "the cluster in the data folder {folder} exists, and only its first start prints a join token. For a new token, make a \
                  key with `quorusd trust admin --data-dir {folder}`, and use it for `quorus nodes token` on this machine"
             ))),

@@ -1,7 +1,7 @@
 //! Opens the data folder, and finds out which node this is.
 //!
-//! In this order: the backup, if one is restored; the state of group 0; the certificates; for a node that joins, its
-//! number; the record of the folder.
+//! In this order: whether the node makes a cluster; the backup, if one is restored; the state of group 0; the certificates;
+//! for a node that joins, its number; the record of the folder.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,7 +13,7 @@ use quorus_node_base::{
     },
     observe::Readiness,
     trust,
-    trust::{JoinToken, Security},
+    trust::Security,
 };
 use quorus_node_cluster::{
     members,
@@ -25,7 +25,7 @@ use quorus_raft::Peers;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Error,
+    Error, beginning,
     error::{newer_format, not_joined},
     record::recorded_addresses,
 };
@@ -52,15 +52,21 @@ pub(super) async fn open(
 ) -> Result<Option<Opened>, Error> {
     let trust = platform.trust.clone();
     let is_new = Identity::stored(&*platform.disk)?.is_none();
+    if let Some(credentials) = trust.credentials().filter(|_| is_new) {
+        credentials.check()?;
+    }
+    let peers = Arc::new(Peers::new(platform.net.clone()));
+    if config.asks_for_cluster && !config.join.is_empty() {
+        let chosen = Box::pin(beginning::choose(platform, config, &peers, &readiness));
+        let Some(chosen) = shutdown.run_until_cancelled(chosen).await else { return Ok(None) };
+        config = chosen?;
+    }
     let restored = restore::into_new_folder(&platform.disk, &*platform.clock, &trust, &platform.storages, &config, &readiness);
     let Some(restored) = shutdown.run_until_cancelled(restored).await else { return Ok(None) };
     restored?;
     // Open the state of group 0 first, because this only reads. Data of a newer format must not be
     // changed.
-    let system = SystemStore::open(platform.disk.clone()).map_err(|error| match error {
-        StoreError::Codec(reason @ CodecError::NewerFormat { .. }) => newer_format(&config, reason),
-        error => error.into(),
-    })?;
+    let system = open_system(platform, &config)?;
     if config.secure && (is_new || system.cluster().is_none()) {
         if config.peers.len() > 1 && trust.progress().0 == 0 {
             return Err(trust::Error::NoCommonRoot.into());
@@ -70,10 +76,9 @@ pub(super) async fn open(
     if let Some(cluster) = system.cluster() {
         members::follow(&trust, &cluster)?;
     }
-    let peers = Arc::new(Peers::new(platform.net.clone()));
     if !config.join.is_empty() {
         // A node with a certificate needs no token. The file with the token may have been deleted.
-        let token = if trust.is_certified() { None } else { JoinToken::given(config.token_file.as_deref())? };
+        let token = if trust.is_certified() { None } else { beginning::join_token(&config, &trust)? };
         let joining = Joining {
             disk: &*platform.disk,
             clock: &*platform.clock,
@@ -113,4 +118,12 @@ pub(super) async fn open(
     let path = config.node.data_dir.display().to_string();
     let folder = Folder::open(platform.disk.clone(), path, config.node.id, &nodes, platform.clock.unique())?;
     Ok(Some(Opened { config, readiness, system, peers, nodes, folder }))
+}
+
+/// Reads the state of group 0.
+pub(super) fn open_system(platform: &Platform, config: &Config) -> Result<SystemStore, Error> {
+    SystemStore::open(platform.disk.clone()).map_err(|error| match error {
+        StoreError::Codec(reason @ CodecError::NewerFormat { .. }) => newer_format(config, reason),
+        error => error.into(),
+    })
 }

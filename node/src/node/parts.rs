@@ -9,6 +9,7 @@ use quorus_node_base::{
     clock::{bound::ClockBound, steady::SteadyClock},
     config::Config,
     connection::Listen,
+    crash_point::{self, CrashPoint},
     disk_space::DiskSpace,
     folder::{Folder, identity::Identity},
     observe::{Check, Readiness},
@@ -145,8 +146,8 @@ async fn find_cluster(
         support.clone(),
         system.clone(),
     );
-    // Only a node that creates a secure cluster alone prints a join token for others.
-    let was_made = config.secure && config.peers.len() == 1 && identity.cluster_id.is_none();
+    // Only a node that creates a secure cluster alone prints a join token for others, unless they have credentials.
+    let was_made = config.secure && config.peers.len() == 1 && config.credentials_dir.is_none() && identity.cluster_id.is_none();
     let invites = if was_made { u32::try_from(config.nodes.saturating_sub(1).max(1)).unwrap_or(u32::MAX) } else { 0 };
     let cluster_id = match identity.cluster_id.clone() {
         Some(cluster_id) => cluster_id,
@@ -159,6 +160,7 @@ async fn find_cluster(
                 () = shutdown.cancelled() => return Ok(None),
             };
             identity.join(&**disk, &found.cluster_id)?;
+            crash_point::reached(CrashPoint::ClusterNamed);
             prober.update(identity.clone());
             early.stop().await;
             found.cluster_id

@@ -7,7 +7,7 @@ use quorus_node_api::{
     server::{Running, Server, health},
 };
 use quorus_node_base::{clock::bound::UntrustedClock, connection::Listen};
-use quorus_node_cluster::{backup, damaged_files::DamagedFiles, restore};
+use quorus_node_cluster::{backup, damaged_files::DamagedFiles, provided_keys::ProvidedKeys, restore};
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
 use quorus_node_service::{ServiceContext, start_builtin_worker};
 use quorus_node_workers::gateway::follow_flow;
@@ -15,7 +15,7 @@ use quorus_raft::Group;
 use ractor::ActorRef;
 use tokio::{sync::watch, task::JoinHandle};
 
-use super::{Error, HttpParts, parts::Node};
+use super::{Error, HttpParts, parts::Node, replicas::OwnReplicas};
 use crate::{disk_guard, drain, indicators};
 
 /// The root of the actors that lead shards, and what decides whether they may.
@@ -105,8 +105,17 @@ impl Node {
         tokio::spawn(async move { stop.run_until_cancelled(report).await });
     }
 
+    /// Gives the cluster the keys among this node's credentials.
+    pub(super) async fn provide_keys(&self) {
+        let ServiceContext { host, system, port, clock, trust, .. } = &*self.context;
+        let Some(credentials) = trust.credentials().cloned() else { return };
+        let keys = ProvidedKeys { credentials, host: host.clone(), system: system.clone(), port: port.clone(), clock: clock.clone() };
+        self.shutdown.run_until_cancelled(Box::pin(keys.start(self.draining.clone()))).await;
+    }
+
     /// Says that the node is ready. Returns the task that takes this back while no shard has a leader.
     pub(super) async fn report_ready(&self, server: &Running, shards: usize) -> JoinHandle<()> {
+        self.readiness.set_replicas(OwnReplicas::of(&self.context));
         self.ready.pass();
         server.health().set(true).await;
         let led = self.readiness.check("leaders");

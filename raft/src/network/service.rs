@@ -205,6 +205,7 @@ async fn run_session(
     let (queued, compared, of) = (Arc::clone(&ids), Arc::clone(&group), raft.clone());
     let requests = UnboundedReceiverStream::new(requests).map(move |(id, request)| {
         compared.note_successor(&of, &request);
+        compared.note_commit(&request);
         compared.compare(&of, &request);
         queued.lock().push_back(id);
         request
@@ -253,6 +254,7 @@ async fn answer(group: &GroupInner, call: Call) -> Result<Reply, String> {
         Call::Append(append) => {
             let request = convert::append_from_proto(append).map_err(malformed)?;
             group.note_successor(&raft, &request);
+            group.note_commit(&request);
             group.compare(&raft, &request);
             let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id));
             let (vote, is_heartbeat) = (request.vote, request.entries.is_empty());

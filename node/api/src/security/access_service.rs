@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use prost::Message;
 use quorus_engine::{Formula, Timestamp};
 use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide, fixed_keys, is_token_id};
-use quorus_node_base::api_key;
+use quorus_node_base::{api_key, trust::Credentials};
 use quorus_node_request::{
     caller,
     caller::Caller,
@@ -157,6 +157,11 @@ impl AccessService for Api {
         let unknown = key.is_none() && !is_token_id(&credential);
         let (name, entry) = if let Some(key) = key {
             tell_audit(&key.entry);
+            if key.change.changed_by.as_ref().is_some_and(|by| by.subject == Credentials::AUTHOR) {
+                // Without this entry, nodes would add the key again from their folder.
+                let revocation = Some(Entry::Revocation(Revocation { reason }));
+                self.change_access(&request_context, revoked_entry(&credential), revocation, principal.clone()).await?;
+            }
             (key_entry(&credential), None)
         } else {
             (revoked_entry(&credential), Some(Entry::Revocation(Revocation { reason })))

@@ -58,15 +58,20 @@ pub struct Config {
     pub join: Vec<String>,
     /// The file with the token that lets this node into a cluster with certificates.
     pub token_file: Option<PathBuf>,
+    /// The folder with the credentials that were made before the cluster.
+    pub credentials_dir: Option<PathBuf>,
     /// True if a new cluster accepts only encrypted connections.
     pub secure: bool,
     /// True if the node does not warn that others can reach it without encryption.
     pub insecure: bool,
     /// Certificates that the operator provides. Without them, the cluster makes its own.
     pub tls: Option<Files>,
+    /// Further host names and addresses for the certificate that this node makes.
+    pub tls_names: Vec<String>,
     /// How many nodes make a new cluster: all peers, or 0 to never make one.
     pub bootstrap_expect: usize,
     /// True if a setting asks for a new cluster. A node without `join` and `peers` makes one on a new data folder in any case.
+    /// With `join`, which then lists this node, too, the first of the list makes one if all are empty.
     pub asks_for_cluster: bool,
     /// How many nodes a new cluster must have before runs can begin.
     pub nodes: usize,
@@ -259,9 +264,11 @@ impl Config {
             labels: BTreeMap::new(),
             join: Vec::new(),
             token_file: None,
+            credentials_dir: None,
             secure: false,
             insecure: false,
             tls: None,
+            tls_names: Vec::new(),
             bootstrap_expect: 1,
             asks_for_cluster: false,
             nodes: 1,

@@ -84,6 +84,9 @@ impl Reader {
                 None => self.derived("advertise", listen.to_string(), "listen"),
             },
         };
+        if joins && init {
+            self.check_founders(&join, &advertise);
+        }
         let peers = match peers_given {
             Some(peers) => {
                 if entry.is_none() && self.values.contains_key("node.id") {
@@ -125,18 +128,20 @@ impl Reader {
         }
         let nodes = match self.optional("nodes", |text| integer("nodes", text)) {
             Some(nodes) => nodes as usize,
+            None if joins && init => self.derived("nodes", join.len(), "all in join"),
             None if joins => 0,
             None => self.derived("nodes", peers.len(), if alone { "this node alone" } else { "all peers" }),
         };
         let replication_factor = match self.optional("replication_factor", |text| integer("replication_factor", text)) {
             Some(factor) => factor as usize,
-            None => self.derived("replication_factor", if joins { 3 } else { nodes.clamp(1, 3) }, "3, or all nodes if fewer"),
+            None => self.derived("replication_factor", if joins && !init { 3 } else { nodes.clamp(1, 3) }, "3, or all nodes if fewer"),
         };
         if !alone && self.given.contains_key("replication_factor") && replication_factor > peers.len() {
             let origin = self.origin("replication_factor");
             self.problem(origin, &format!("{replication_factor} replicas need as many nodes; peers names {}", peers.len()));
         }
         let raft = self.raft();
+        let credentials_dir = self.credentials_dir();
         Config {
             node: Node { id, id_from_folder: alone && !joins && !self.given.contains_key("node.id"), data_dir },
             listen,
@@ -149,9 +154,11 @@ impl Reader {
             labels: self.value("labels", value::labels),
             join,
             token_file: self.token_file(joins),
-            secure: self.secure(joins),
+            secure: self.secure(joins, init, credentials_dir.is_some()),
+            credentials_dir,
             insecure: self.value("insecure", value::switch),
             tls: self.tls(),
+            tls_names: self.tls_names(),
             bootstrap_expect,
             asks_for_cluster: init || (!alone && bootstrap_expect > 0),
             nodes,
@@ -195,8 +202,7 @@ impl Reader {
         })
     }
 
-    /// Checks that the settings name at most one way into a cluster: to create one, to join one, or to
-    /// restore one.
+    /// Checks that the settings for getting into a cluster fit together.
     fn check_beginning(&mut self, joins: bool, init: bool, has_peers: bool) {
         if joins {
             let clashes = [
@@ -205,18 +211,26 @@ impl Reader {
                 ("bootstrap_expect", "a node that joins makes no cluster: leave bootstrap_expect out"),
                 ("nodes", "nodes is about a new cluster, and this node joins one: leave it out"),
             ];
-            for (key, message) in clashes {
+            for (key, message) in clashes.into_iter().filter(|(key, _)| !init || *key != "nodes") {
                 if let Some(origin) = self.given.get(key).map(|given| given.origin.clone()) {
                     self.problem(origin, message);
                 }
             }
-            if init {
-                let origin = self.origin("init");
-                self.problem(origin, "init makes a new cluster, and join takes part in one: give either of them");
-            }
         } else if init && has_peers {
             let origin = self.origin("init");
             self.problem(origin, "init makes a cluster that other nodes join: give either init or peers");
+        }
+    }
+
+    /// Checks the list of nodes of which the first may make the cluster.
+    fn check_founders(&mut self, join: &[String], advertise: &str) {
+        let origin = self.origin("join");
+        if !join.iter().any(|address| address == advertise) {
+            let message = format!("with init, join lists all nodes, this one included: add {advertise}, or correct advertise");
+            self.problem(origin.clone(), &message);
+        }
+        if let Some(twice) = join.iter().find(|address| join.iter().filter(|other| other == address).count() > 1) {
+            self.problem(origin, &format!("join lists {twice} twice"));
         }
     }
 
@@ -258,13 +272,45 @@ impl Reader {
         file
     }
 
-    fn secure(&mut self, joins: bool) -> bool {
-        let secure = self.value("secure", value::switch);
-        if secure && joins {
-            let origin = self.origin("secure");
-            self.problem(origin, "secure is about a new cluster, and this node joins one: leave it out");
+    fn credentials_dir(&mut self) -> Option<PathBuf> {
+        let folder = self.folder("credentials_dir")?;
+        let clashes = [
+            ("peers", "nodes with credentials_dir make their cluster with init and join: leave peers out"),
+            ("token_file", "credentials_dir has the secret for joining: leave token_file out"),
+            ("tls.cert", "with credentials_dir, the cluster makes its certificates: give either it or tls.cert"),
+        ];
+        for (key, message) in clashes {
+            if let Some(origin) = self.given.get(key).filter(|given| !given.text.is_empty()).map(|given| given.origin.clone()) {
+                self.problem(origin, message);
+            }
         }
-        secure && !joins
+        Some(folder)
+    }
+
+    fn secure(&mut self, joins: bool, init: bool, has_credentials: bool) -> bool {
+        let may_found = init || !joins;
+        if may_found && has_credentials && !self.given.contains_key("secure") {
+            return self.derived("secure", true, "credentials_dir is given");
+        }
+        let secure = self.value("secure", value::switch);
+        let origin = self.origin("secure");
+        if secure && !may_found {
+            self.problem(origin, "secure is about a new cluster, and this node joins one: leave it out");
+        } else if secure && joins && !has_credentials {
+            self.problem(origin, "with init and join, a secure cluster needs credentials_dir: `quorusd trust new` makes that folder");
+        } else if !secure && may_found && has_credentials {
+            self.problem(origin, "credentials_dir makes a new cluster secure: leave one of the two out");
+        }
+        secure && may_found
+    }
+
+    fn tls_names(&mut self) -> Vec<String> {
+        let names = self.value("tls.names", value::hosts);
+        if !names.is_empty() && self.given.get("tls.cert").is_some_and(|cert| !cert.text.is_empty()) {
+            let origin = self.origin("tls.names");
+            self.problem(origin, "the node can't add names to tls.cert: have them put into that certificate, and leave tls.names out");
+        }
+        names
     }
 
     fn tls(&mut self) -> Option<Files> {

@@ -21,6 +21,8 @@ pub enum Kind {
     HostPort,
     /// A list of host names or IP addresses with a port, separated by commas.
     HostPorts,
+    /// A list of host names or IP addresses, separated by commas.
+    Hosts,
     /// True or false. The flag alone means true.
     Switch,
     /// Labels: names with values.
@@ -78,6 +80,7 @@ impl Setting {
             Kind::Socket => "IP:PORT",
             Kind::HostPort => "HOST:PORT",
             Kind::HostPorts => "HOST:PORT,...",
+            Kind::Hosts => "HOST,...",
             Kind::Switch => "true|false",
             Kind::Labels => "NAME=VALUE,...",
             Kind::File => "FILE",
@@ -162,7 +165,7 @@ pub static SETTINGS: &[Setting] = &[
         "init",
         Kind::Switch,
         Some("false"),
-        "Make a new cluster, which other nodes can join. Has no effect on a data folder in use",
+        "Make a new cluster, unless the data folder is in use. With join: the first of that list makes it, if all of them are empty",
     ),
     setting(
         "token_file",
@@ -171,12 +174,32 @@ pub static SETTINGS: &[Setting] = &[
         Some(""),
         "With join: the file with the token of `quorus nodes token`. Default: QUORUS_JOIN_TOKEN has the token itself",
     ),
+    setting(
+        "credentials_dir",
+        "credentials-dir",
+        Kind::Folder,
+        Some(""),
+        "Folder of `quorusd trust new`, with the root, the secret for joining, and the first keys. Makes a new cluster secure",
+    ),
     setting("secure", "secure", Kind::Switch, Some("false"), "With init: the new cluster accepts only encrypted connections"),
     setting("insecure", "insecure", Kind::Switch, Some("false"), "Don't warn that others can reach this node without encryption"),
     setting("tls.cert", "tls-cert", Kind::File, Some(""), "File with this node's certificate. Default: the cluster makes one"),
     setting("tls.key", "tls-key", Kind::File, Some(""), "File with the key of tls.cert"),
     setting("tls.ca", "tls-ca", Kind::File, Some(""), "File with the certificates of the trusted authorities"),
-    setting("nodes", "nodes", Kind::Integer(1, 99), None, "With init: how many nodes must be there before runs can begin. Default: 1"),
+    setting(
+        "tls.names",
+        "tls-names",
+        Kind::Hosts,
+        Some(""),
+        "Further names and addresses for this node's certificate, such as those of a load balancer",
+    ),
+    setting(
+        "nodes",
+        "nodes",
+        Kind::Integer(1, 99),
+        None,
+        "With init: how many nodes must be there before runs can begin. Default: 1, or all in join",
+    ),
     setting(
         "restore",
         "restore",

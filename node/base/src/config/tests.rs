@@ -124,6 +124,23 @@ fn a_cluster_is_only_made_when_it_was_asked_for() {
 }
 
 #[test]
+fn nodes_with_the_same_settings_list_themselves_and_are_secure_with_credentials() {
+    let all = [("init", "true"), ("join", "a:7401,b:7401,c:7401"), ("advertise", "b:7401")];
+    let with = |more: &[(&str, &str)]| [from_flags(&all), from_flags(more)];
+    let credentials = ("credentials-dir", "/credentials");
+    let config = resolve(with(&[credentials, ("tls-names", "quorus.test., ::1")]), Vec::new()).unwrap().config;
+    assert_eq!((config.nodes, config.replication_factor, config.secure, config.asks_for_cluster), (3, 3, true, true));
+    assert_eq!(config.tls_names, ["quorus.test", "::1"]);
+    assert!(!resolve(with(&[credentials, ("init", "false")]), Vec::new()).unwrap().config.secure, "it only joins");
+    assert!(problems_of(with(&[("advertise", "d:7401")])).contains("this one included: add d:7401"));
+    assert!(problems_of(with(&[("join", "b:7401,b:7401")])).contains("twice"));
+    assert!(problems_of(with(&[("secure", "true")])).contains("needs credentials_dir"));
+    assert!(problems_of(with(&[credentials, ("secure", "false")])).contains("leave one of the two out"));
+    assert!(problems_of(with(&[credentials, ("token-file", "token")])).contains("leave token_file out"));
+    assert!(problems_of(with(&[("tls-names", "quorus.test:7401")])).contains("without a port"));
+}
+
+#[test]
 fn a_backup_is_restored_into_a_new_cluster() {
     let backup = ("restore", "file:///mnt/backup");
     assert!(problems_of([from_flags(&[backup])]).contains("give init, too"));

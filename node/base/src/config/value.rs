@@ -89,6 +89,15 @@ pub fn host_ports(text: &str) -> Result<Vec<String>, String> {
     text.split(',').map(str::trim).filter(|host| !host.is_empty()).map(host_port).collect()
 }
 
+/// Parses host names and IP addresses that are separated by commas. An empty text is an empty list.
+pub fn hosts(text: &str) -> Result<Vec<String>, String> {
+    let host = |host: &str| match rustls::pki_types::ServerName::try_from(host) {
+        Ok(_) => Ok(host.trim_end_matches('.').to_owned()),
+        Err(_) => Err(format!("'{host}' is not a host name or an IP address; write for example quorus.example.org, without a port")),
+    };
+    text.split(',').map(str::trim).filter(|host| !host.is_empty()).map(host).collect()
+}
+
 /// Parses labels such as `region=eu,zone=b`. An empty text has none.
 pub fn labels(text: &str) -> Result<BTreeMap<String, String>, String> {
     let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '/'));

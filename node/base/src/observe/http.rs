@@ -171,8 +171,9 @@ fn router(shared: Shared) -> Router {
 }
 
 async fn readyz(State(shared): State<Shared>, head: Parts) -> impl IntoResponse {
-    let verdict = shared.readiness.verdict();
-    let verbose = head.uri.query().is_some_and(|query| query.split('&').any(|part| part.split('=').next() == Some("verbose")));
+    let asks = |name: &str| head.uri.query().is_some_and(|query| query.split('&').any(|part| part.split('=').next() == Some(name)));
+    let verdict = if asks("replicas") { shared.readiness.verdict_with_replicas() } else { shared.readiness.verdict() };
+    let verbose = asks("verbose");
     let status = if verdict.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     // Failed checks are always listed, passed ones only on request.
     let is_listed = (verbose || !verdict.ready) && shared.guard.admits(Shown::Details, &head).await.is_ok();

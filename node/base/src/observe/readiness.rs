@@ -4,7 +4,11 @@
 //! starts or stops. A new check does not pass. So if the code forgets to update a check, the node
 //! gets no requests; otherwise it would get them too early.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt::Debug,
+    sync::{Arc, OnceLock},
+};
 
 use parking_lot::RwLock;
 
@@ -12,6 +16,13 @@ use parking_lot::RwLock;
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     checks: Arc<RwLock<BTreeMap<&'static str, State>>>,
+    replicas: Arc<OnceLock<Box<dyn Replicas>>>,
+}
+
+/// The check of the node's replicas. It is made only for callers who ask for it.
+pub trait Replicas: Debug + Send + Sync {
+    /// What the replicas wait for; `None` if the check passes.
+    fn wait_for(&self) -> Option<String>;
 }
 
 /// One of the checks that decide whether a node is ready.
@@ -67,6 +78,20 @@ impl Readiness {
                 })
                 .collect(),
         }
+    }
+
+    /// Sets the check of the replicas. Until then, it does not pass.
+    pub fn set_replicas(&self, replicas: impl Replicas + 'static) {
+        self.replicas.set(Box::new(replicas)).ok();
+    }
+
+    /// The current result of all checks, and of that of the replicas.
+    pub fn verdict_with_replicas(&self) -> Verdict {
+        let waits = self.replicas.get().map_or_else(|| Some("not started".to_owned()), |replicas| replicas.wait_for());
+        let mut verdict = self.verdict();
+        verdict.ready &= waits.is_none();
+        verdict.checks.push(("replicas", waits));
+        verdict
     }
 
     /// True if there are checks, and all of them pass.

@@ -7,7 +7,7 @@ use quorus_tls::{Identity, Protocol, certificates, pem, private_key, roots};
 use rustls::pki_types::CertificateDer;
 
 use super::{
-    Error, FROM_FILES, Own, Security, State, Trust,
+    Credentials, Error, FROM_FILES, Own, Security, State, Trust,
     authority::{Authority, Validity, has_host, is_below},
     roots::Roots,
     store::Store,
@@ -41,7 +41,7 @@ impl Trust {
         if self.0.files.is_some() {
             store.write("security", &security.to_string())?;
         } else if self.0.state.lock().issuers.values().all(|issuer| issuer.key.is_none()) {
-            found(store, security, now)?;
+            found(store, self.credentials(), security, now)?;
         }
         self.read()
     }
@@ -267,7 +267,7 @@ pub fn found_in(data_dir: &Path, security: Security, now: Timestamp) -> Result<b
     if !store.issuers()?.is_empty() {
         return Ok(false);
     }
-    found(&store, security, now)?;
+    found(&store, None, security, now)?;
     Ok(true)
 }
 
@@ -286,10 +286,13 @@ pub fn copy(from: &Path, to: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-pub(super) fn found(store: &Store, security: Security, now: Timestamp) -> Result<(), Error> {
-    let root = Authority::root(now)?;
+/// Makes the first issuer, below the root of `credentials` or a new one. The key of the former stays in their folder.
+pub(super) fn found(store: &Store, credentials: Option<&Credentials>, security: Security, now: Timestamp) -> Result<(), Error> {
+    let root = credentials.map_or_else(|| Authority::root(now), Credentials::authority)?;
     let issuer = root.issuer(1, now)?;
-    store.write("ca.key", &root.key_pem())?;
+    if credentials.is_none() {
+        store.write("ca.key", &root.key_pem())?;
+    }
     store.write("ca.pem", &pem([&root.certificate]))?;
     store.write("security", &security.to_string())?;
     // The issuer is written last, because a folder with an issuer counts as complete.

@@ -4,7 +4,7 @@
 //! ([`store`]). Every node has the key of the issuer, and signs its own certificate with it. Group 0 lists
 //! the issuers that count, and the nodes that have a certificate (`system`);
 //! `members::Keeper` makes this node follow that. Certificates can also come from files of the
-//! operator ([`files`]).
+//! operator ([`files`]), and the root from [`credentials`] that were made before the cluster.
 //!
 //! Invariants:
 //! - A node without a certificate behaves as if this module did not exist, and encrypts nothing.
@@ -13,6 +13,7 @@
 
 mod accept;
 mod authority;
+mod credentials;
 mod dial;
 mod files;
 mod keys;
@@ -31,6 +32,7 @@ use std::{
 };
 
 pub use accept::{Accepted, SecureListener, greeted};
+pub use credentials::{Credentials, ProvidedKey};
 pub(crate) use dial::channel;
 pub use files::Files;
 pub use keys::{SharedIssuer, copy, found_in};
@@ -129,6 +131,14 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
+    /// A file in the folder with credentials is missing or wrong.
+    #[error("{path} {what}")]
+    Credentials {
+        /// The path of the file.
+        path: PathBuf,
+        /// What is wrong with it.
+        what: String,
+    },
     /// The text of a join token is malformed.
     #[error("this is not a join token, or not a whole one: it begins with quorus-join-, and `quorus nodes token` prints one")]
     Token,
@@ -159,8 +169,12 @@ pub struct Options {
     pub data_dir: PathBuf,
     /// Host names and addresses where the node is reached.
     pub hosts: Vec<String>,
+    /// Further names for the certificate. They may be those of other machines, such as a load balancer.
+    pub names: Vec<String>,
     /// Certificates that the operator provides.
     pub files: Option<Files>,
+    /// The credentials that were made before the cluster.
+    pub credentials: Option<Credentials>,
 }
 
 /// The certificates and keys of a node. Cheap to clone.
@@ -171,8 +185,12 @@ pub struct Trust(Arc<Inner>);
 struct Inner {
     /// `None` if the node never has certificates, as in most simulations.
     store: Option<Store>,
+    /// What the certificate is valid for.
     hosts: Vec<String>,
+    /// The addresses of this machine.
+    addresses: Vec<IpAddr>,
     files: Option<Files>,
+    credentials: Option<Credentials>,
     state: Mutex<State>,
 }
 
@@ -207,8 +225,14 @@ impl Trust {
     /// # Errors
     /// If a file can't be read, or is damaged.
     pub fn open(options: Options) -> Result<Self, Error> {
-        let Options { data_dir, hosts, files } = options;
-        let inner = Inner { store: Some(Store::of(&data_dir)), hosts, files, state: Mutex::default() };
+        let Options { data_dir, mut hosts, names, files, credentials } = options;
+        let addresses = hosts.iter().filter_map(|host| host.parse().ok()).collect();
+        for name in names {
+            if !hosts.contains(&name) {
+                hosts.push(name);
+            }
+        }
+        let inner = Inner { store: Some(Store::of(&data_dir)), hosts, addresses, files, credentials, state: Mutex::default() };
         let trust = Self(Arc::new(inner));
         trust.read()?;
         Ok(trust)
@@ -217,6 +241,11 @@ impl Trust {
     /// True if this node can have certificates.
     pub fn is_possible(&self) -> bool {
         self.0.store.is_some()
+    }
+
+    /// The credentials that were made before the cluster, if this node has them.
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.0.credentials.as_ref()
     }
 
     /// How the connections of the cluster are protected, as far as this node knows.
@@ -253,7 +282,7 @@ impl Trust {
     /// True if an address is one of this machine.
     pub fn is_own_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        address.is_loopback() || self.0.hosts.iter().any(|host| host.parse() == Ok(address))
+        address.is_loopback() || self.0.addresses.contains(&address)
     }
 
     /// True if connections to a node are encrypted.

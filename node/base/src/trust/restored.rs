@@ -28,15 +28,15 @@ impl KeptRoot {
 }
 
 impl Trust {
-    /// Finds the key of the newest of the old cluster's `roots`: in `key_file`, or else in the data folder. `None` if no
-    /// file is named, and the data folder does not have the key.
+    /// Finds the key of the newest of the old cluster's `roots`: in `key_file`, or else in the data folder or among the
+    /// credentials. `None` if no file is named, and neither has the key.
     ///
     /// # Errors
     /// If a file can't be read, or `key_file` has something else.
     pub fn kept_root(&self, roots: Option<Roots>, key_file: Option<&Path>) -> Result<Option<KeptRoot>, Error> {
         let Some(path) = key_file else {
             let Some(store) = self.0.store.as_ref().filter(|_| self.0.files.is_none()) else { return Ok(None) };
-            return Ok(roots.zip(store.read("ca.key")?).and_then(|(roots, key)| KeptRoot::of(roots, &key)));
+            return Ok(self.root_keys(store)?.iter().find_map(|key| KeptRoot::of(roots.clone()?, key)));
         };
         let key = quorus_secrets::read_text(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
         let kept = roots.and_then(|roots| KeptRoot::of(roots, &key));
@@ -67,7 +67,7 @@ impl Trust {
             if let Some(key) = store.read("ca.key")? {
                 store.write(&format!("former-ca-{}.key", now.0), &key)?;
             }
-            found(store, security, now)?;
+            found(store, self.credentials(), security, now)?;
         }
         *self.0.state.lock() = State::default();
         self.read()

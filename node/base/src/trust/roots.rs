@@ -10,7 +10,7 @@ use quorus_engine::Timestamp;
 use quorus_tls::{Identity, certificates, pem};
 use rustls::pki_types::CertificateDer;
 
-use super::{Error, Own, State, Trust, authority::Authority, keys::write_issuer, store::Store};
+use super::{Credentials, Error, Own, State, Trust, authority::Authority, keys::write_issuer, store::Store};
 
 /// The file with the key of a new root certificate, until group 0 has recorded that root.
 const NEXT_KEY: &str = "next-ca.key";
@@ -173,10 +173,20 @@ impl Trust {
     /// The newest root certificate with its key.
     pub(super) fn root_authority(&self) -> Result<(&Store, Authority), Error> {
         let (store, root) = self.present_root()?;
-        let missing = || Error::NoRootKey(store.path("ca.key"));
-        let root = Authority::read(root, &store.read("ca.key")?.ok_or_else(missing)?)?;
-        // The file may contain the key of a former root certificate.
-        if root.has_own_key()? { Ok((store, root)) } else { Err(missing()) }
+        for key in self.root_keys(store)? {
+            let root = Authority::read(root.clone(), &key)?;
+            // A file may contain the key of a former root certificate.
+            if root.has_own_key()? {
+                return Ok((store, root));
+            }
+        }
+        Err(Error::NoRootKey(store.path("ca.key")))
+    }
+
+    /// The keys of roots that this node has, in PEM: in its data folder, and among its credentials.
+    pub(super) fn root_keys(&self, store: &Store) -> Result<Vec<String>, Error> {
+        let provided = self.credentials().map(Credentials::root_key).transpose()?.flatten();
+        Ok(store.read("ca.key")?.into_iter().chain(provided).collect())
     }
 
     /// Keeps the root certificates that group 0 lists, and sends them from the next connection on.

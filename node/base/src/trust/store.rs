@@ -22,13 +22,18 @@ use std::{
 use super::Error;
 
 /// The folder `trust` in the data folder, which has the certificates and keys of the node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Store(PathBuf);
 
 impl Store {
     /// The folder inside of a data folder. It is made when the first file is written.
     pub(super) fn of(data_dir: &Path) -> Self {
         Self(data_dir.join("trust"))
+    }
+
+    /// Another folder with keys.
+    pub(super) fn at(folder: &Path) -> Self {
+        Self(folder.to_owned())
     }
 
     /// The path of a file with keys or certificates.

@@ -32,6 +32,22 @@ impl JoinToken {
         Self { root, secret: rand::random() }
     }
 
+    /// The token whose secret follows from a random text.
+    pub(super) fn of_text(root: KeyHash, text: &str) -> Self {
+        Self { root, secret: Sha256::digest(text).into() }
+    }
+
+    /// A digest of some texts that only those can compute who have this token. It does not reveal the secret.
+    pub fn prove<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> Bytes {
+        let mut message = Sha256::new();
+        for text in texts {
+            message.update(Sha256::digest(text));
+        }
+        // The input has a fixed length, so nobody can extend it to get the digest of other texts.
+        let proof = Sha256::new().chain_update(self.secret).chain_update(self.root.0).chain_update(message.finalize());
+        Bytes::copy_from_slice(&proof.finalize())
+    }
+
     /// The secret, to be sent over an encrypted connection to a node of this cluster.
     pub fn secret(&self) -> Bytes {
         Bytes::copy_from_slice(&self.secret)

@@ -353,6 +353,13 @@ impl Registrar {
             return Ok(());
         }
         let hash = hash_of_secret(secret);
+        if let Some(credentials) = self.trust.credentials() {
+            match credentials.token() {
+                Ok(token) if hash_of_secret(&token.secret()) == hash => return Ok(()),
+                Ok(_) => {}
+                Err(error) => tracing::warn!("no node can join with the secret of credentials_dir: {}", causes::with_causes(&error)),
+            }
+        }
         // Check the token here first. Otherwise anybody could fill the log of group 0 with wrong tokens.
         if cluster.trust.tokens.contains_key(&hash) {
             let change = TrustChange::UseToken { hash: hash.clone(), incarnation: incarnation.to_owned() };
@@ -363,7 +370,8 @@ impl Registrar {
             self.port.read_barrier().await?;
         }
         let known = self.system.cluster().and_then(|cluster| cluster.trust.tokens.get(&hash).cloned());
-        let message = format!("{}: make a new one with `quorus nodes token`", why_refused(secret, known.as_ref()));
+        let or_else = if self.trust.credentials().is_some() { ", or give all nodes the same files in credentials_dir" } else { "" };
+        let message = format!("{}: make a new one with `quorus nodes token`{or_else}", why_refused(secret, known.as_ref()));
         Err(errors::status(Code::PermissionDenied, reason::JOIN_TOKEN_REFUSED, message))
     }
 

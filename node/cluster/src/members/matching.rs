@@ -8,7 +8,7 @@ use quorus_raft::{GroupStatus, NodeId, ReplicaId};
 use super::voters::{self, Contact};
 
 /// A learner that lacks more log entries than this is not ready to vote.
-const LAG_MAX: u64 = 64;
+pub(super) const LAG_MAX: u64 = 64;
 
 /// The replicas that a group should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

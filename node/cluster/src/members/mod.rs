@@ -14,6 +14,7 @@
 //!
 //! [`join`] is how a new node gets into the record, [`refusal`] says which requests of operators are
 //! refused. [`keeper`] keeps the certificates of a node. [`voters`] chooses the nodes that vote in group 0.
+//! [`settled`] says whether a node has all of its replicas.
 //!
 //! Invariant: a shard never has fewer voters than before a move, unless one of its replicas can't be
 //! read. An old replica leaves only when the new one has caught up.
@@ -25,6 +26,7 @@ mod mover;
 mod plan;
 mod planner;
 mod refusal;
+mod settled;
 mod voters;
 
 pub use join::Registrar;
@@ -33,3 +35,4 @@ pub use mover::Mover;
 pub use plan::{Health, Move, Reason, Rules, moves};
 pub use planner::Planner;
 pub use refusal::{Refusal, refuse};
+pub use settled::unsettled;

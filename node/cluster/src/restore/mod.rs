@@ -130,6 +130,14 @@ pub enum RestoreError {
     Interrupted(String),
 }
 
+/// True if a restore into this data folder has begun, and has not ended.
+///
+/// # Errors
+/// If the folder can't be read.
+pub fn is_interrupted(disk: &dyn Disk) -> Result<bool, IdentityError> {
+    Ok(identity::text(disk, &identity::key(RESTORING))?.is_some())
+}
+
 /// Restores the backup that the configuration names, if the data folder is new. Otherwise does nothing.
 ///
 /// # Errors

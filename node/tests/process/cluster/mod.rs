@@ -9,6 +9,7 @@ mod damaged;
 mod disks;
 mod folders;
 mod formats;
+mod founding;
 mod golden;
 pub mod members;
 mod outages;

@@ -43,7 +43,7 @@ fn a_node_with_a_new_address_gets_a_certificate_for_it() {
     let folder = tempfile::tempdir().unwrap();
     trust(folder.path()).found(Security::Secure, NOW).unwrap();
     for host in ["old.example.org", "New_1.example.org.", "10.0.0.7", "fd00::7"] {
-        let node = Trust::open(Options { data_dir: folder.path().to_owned(), hosts: vec![host.to_owned()], files: None }).unwrap();
+        let node = Trust::open(Options { data_dir: folder.path().to_owned(), hosts: vec![host.to_owned()], ..Options::default() }).unwrap();
         assert!(node.certify(1, None, NOW).unwrap(), "{host}");
         assert!(!node.certify(1, None, NOW).unwrap(), "{host}");
     }
@@ -107,7 +107,7 @@ fn an_issuer_that_was_made_beside_the_recorded_one_signs_nothing() {
     assert!(matches!(second.certify(2, None, NOW), Err(Error::NoIssuer)));
 
     // The same case, but `quorusd trust adopt` writes its files after the node has written its own.
-    found(&Store::of(folders[1].path()), Security::Open, NOW).unwrap();
+    found(&Store::of(folders[1].path()), None, Security::Open, NOW).unwrap();
     second.read().unwrap();
     assert_eq!(second.progress(), (1, 0));
     follow();
