@@ -1,0 +1,55 @@
+"""Fixtures of all checks. deploy/tests/run.sh starts pytest in a sandbox."""
+
+import os
+import secrets
+from pathlib import Path
+
+import pytest
+from support import ROOT, run
+
+SANDBOX = ROOT / "deploy/tests/sandbox.sh"
+
+
+def pytest_configure():
+    if not Path("/run/quorus-sandbox").exists():
+        raise pytest.UsageError("these checks run only in a sandbox: use deploy/tests/run.sh")
+
+
+@pytest.fixture(scope="session")
+def programs():
+    """The folder with `quorusd` and `quorus`."""
+    return Path(os.environ["QUORUS_PROGRAMS"])
+
+
+@pytest.fixture(scope="session")
+def packages():
+    """The folder with the archive, the .deb, the wheel and the image."""
+    return Path(os.environ["QUORUS_PACKAGES"])
+
+
+@pytest.fixture(scope="session")
+def image(packages):
+    """The name of Quorus's image. podman has it, and so does Kubernetes whenever it runs."""
+    (archive,) = packages.glob("*.image.tar")
+    loaded = Path("/run/quorus-image")
+    edition = f"{archive} {archive.stat().st_mtime_ns}"
+    if not loaded.exists() or loaded.read_text() != edition:
+        run(SANDBOX, "load", archive)
+        loaded.write_text(edition)
+    return "localhost/quorus:" + archive.name.split("-")[1]
+
+
+@pytest.fixture(scope="session")
+def kubernetes():
+    """Starts Kubernetes. `kubectl` and `helm` are its administrators."""
+    run(SANDBOX, "kubernetes")
+
+
+@pytest.fixture
+def namespace(kubernetes):
+    """A new namespace of Kubernetes, which is deleted afterwards."""
+    name = f"check-{secrets.token_hex(3)}"
+    run("kubectl", "create", "namespace", name)
+    run("kubectl", "wait", "--for=create", "--namespace", name, "serviceaccount/default", "--timeout=120s")
+    yield name
+    run("kubectl", "delete", "namespace", name, "--wait=false")

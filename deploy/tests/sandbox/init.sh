@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# The first process of a sandbox. sandbox.sh starts it in new namespaces.
+set -euo pipefail
+(($$ == 1)) || { echo "only deploy/tests/sandbox.sh may start this" >&2 && exit 2; }
+cd "$QUORUS_SANDBOX"
+
+# unshare has cut the mounts off from those of the machine. The kubelet needs them to be shared within the sandbox.
+mount --make-rshared /
+
+# No program may change a setting of the machine's kernel. Those below net/ belong to the sandbox's network.
+mount --bind /proc/sys /proc/sys
+mount --make-private /proc/sys
+mount --bind /proc/sys/net /proc/sys/net
+mount -o remount,bind,ro /proc/sys
+
+# The roots of the new mounts are the sandbox's own cgroups.
+hierarchies=$(awk '$3 ~ /^cgroup2?$/ && $2 ~ /^\/sys\/fs\/cgroup/ { print $2, $3, $4 }' /proc/mounts)
+umount --recursive --lazy /sys
+mount -t sysfs -o ro sysfs /sys
+[[ $hierarchies == "/sys/fs/cgroup cgroup2"* ]] || mount -t tmpfs tmpfs /sys/fs/cgroup
+while read -r folder type options; do
+    mkdir -p "$folder"
+    mount -t "$type" -o "$options" "$type" "$folder"
+done <<<"$hierarchies"
+if [[ -f /sys/fs/cgroup/cgroup.controllers ]]; then
+    # With cgroup v2, a cgroup that has children with limits can't have processes.
+    mkdir /sys/fs/cgroup/init
+    echo $$ >/sys/fs/cgroup/init/cgroup.procs
+    sed -E 's/\w+/+&/g' /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control
+fi
+
+mount -t tmpfs tmpfs /run
+echo "$QUORUS_SANDBOX" >/run/quorus-sandbox
+for folder in /var/log /var/lib/{cni,containerd,containers,kubelet} /etc/cni /etc/containers/networks; do
+    mkdir -p "$folder" "root$folder"
+    mount --bind "root$folder" "$folder"
+done
+
+hostname sandbox
+printf '127.0.0.1 localhost\n10.250.0.1 sandbox\n' >hosts
+echo 'nameserver 10.250.0.1' >resolv.conf
+mount --bind hosts /etc/hosts
+[[ ! -e /etc/resolv.conf ]] || mount --bind resolv.conf /etc/resolv.conf
+
+# Containers and pods reach the sandbox's other processes at this address.
+ip link set lo up
+ip link add cni0 address 02:00:0a:fa:00:01 type bridge
+ip address add 10.250.0.1/24 dev cni0
+ip link set cni0 up
+
+mkdir -p busybox/{bin,etc} && mkdir -m 1777 busybox/tmp
+cp /bin/busybox busybox/bin/
+chroot busybox /bin/busybox --install -s /bin
+tar -C busybox -c . | CONTAINERS_CONF=$(dirname "$0")/containers.conf podman import --quiet --change ENV=PATH=/bin --change CMD=/bin/sh - localhost/busybox:test
+
+# Docker's client and Compose talk to podman. Docker's daemon is not used.
+CONTAINERS_CONF=$(dirname "$0")/containers.conf podman system service --time 0 unix:///run/podman.sock >logs/podman.log 2>&1 &
+until [[ -S /run/podman.sock ]]; do
+    kill -0 $!
+    sleep 0.05
+done
+
+touch ready
+exec catatonit -P
