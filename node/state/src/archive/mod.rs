@@ -2,7 +2,7 @@
 //! in. `docs/design/backup.md` describes the layout.
 //!
 //! Reading order: [`layout`] (which files there are, and what can be restored from them), [`files`]
-//! (what is in them), [`store`] (reads and writes them), `owner` (keeps a second cluster out), `s3` (settings of the client).
+//! (what is in them), [`store`] (reads and writes them), `owner` (keeps a second cluster out).
 //!
 //! Invariant: no file is changed after it was written. Only parts of copies that are not complete may be
 //! replaced.
@@ -10,7 +10,6 @@
 pub mod files;
 pub mod layout;
 mod owner;
-mod s3;
 pub mod store;
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, local::LocalFileSystem, path::Path};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, path::Path};
 use quorus_node_base::config::setting::SHARDS_MAX;
 use quorus_raft::{Entry, GroupId};
 use serde::de::DeserializeOwned;
@@ -13,7 +13,6 @@ use super::{
     ClusterFile, CopyFile, CopyName, Damaged, LogName, SupersededFile,
     files::{decode_json, decode_log, encode_json, hex},
     layout::{CLUSTER, SUPERSEDED},
-    s3,
 };
 
 /// How often a file is sent to a storage that reports a conflict, but does not have the file.
@@ -131,31 +130,8 @@ impl Archive {
     /// # Errors
     /// [`ArchiveError::Url`].
     pub fn open(url: &str) -> Result<Self, ArchiveError> {
-        let unusable = |reason: String| ArchiveError::Url { url: url.to_owned(), reason };
-        if let Some(folder) = url.strip_prefix("file://") {
-            if !folder.starts_with('/') {
-                return Err(unusable("the path of the folder must be absolute, as in file:///mnt/backup".to_owned()));
-            }
-            // A folder that is missing is not created: an unmounted disk would go unnoticed.
-            if std::fs::metadata(folder).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-                return Err(unusable(format!("there is no folder {folder} on this machine; make it, or mount its disk")));
-            }
-            let store = LocalFileSystem::new_with_prefix(folder)
-                .map_err(|error| unusable(error.to_string()))?
-                .with_fsync(true)
-                .with_automatic_cleanup(true);
-            return Ok(Self::new(Arc::new(store), Path::ROOT, url));
-        }
-        let Some(place) = url.strip_prefix("s3://") else {
-            return Err(unusable("write file:///FOLDER or s3://BUCKET/PREFIX".to_owned()));
-        };
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        if bucket.is_empty() {
-            return Err(unusable("the name of the bucket is missing".to_owned()));
-        }
-        let prefix = Path::parse(prefix).map_err(|error| unusable(error.to_string()))?;
-        let store = s3::from_env(bucket).map_err(unusable)?;
-        Ok(Self::new(Arc::new(store), prefix, url))
+        let (store, prefix) = quorus_storage::open(url).map_err(|reason| ArchiveError::Url { url: url.to_owned(), reason })?;
+        Ok(Self::new(store, prefix, url))
     }
 
     pub(super) fn new(store: Arc<dyn ObjectStore>, prefix: Path, url: &str) -> Self {

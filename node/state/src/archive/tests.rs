@@ -88,7 +88,7 @@ impl HttpConnector for Bucket {
 fn open(content: Content) -> (Bucket, Archive) {
     let bucket = Bucket(Arc::new(Mutex::new(content)));
     let builder = AmazonS3Builder::new().with_access_key_id("id").with_secret_access_key("secret").with_http_connector(bucket.clone());
-    let store = s3::build(builder, "bucket").unwrap();
+    let store = quorus_storage::s3::build(builder, "bucket").unwrap();
     (bucket, Archive::new(Arc::new(store), Path::from("prefix"), "s3://bucket/prefix"))
 }
 
