@@ -163,6 +163,11 @@ impl Node {
         self.note_answer();
     }
 
+    /// The id of the cluster, once a node has named it.
+    pub(crate) fn cluster(&self) -> Option<AsciiMetadataValue> {
+        self.cluster.get().cloned()
+    }
+
     /// Records that the node has answered.
     pub(crate) fn note_answer(&self) {
         self.answers.store(true, Ordering::Relaxed);

@@ -5,6 +5,7 @@
 //! - [`Worker`] registers functions for task types, and executes the attempts that nodes hand out
 //!   under leases.
 //! - [`executors`] are the functions behind `quorus worker exec` and `quorus worker replay`.
+//! - [`files`] pass between steps through a folder or an S3 storage.
 //! - [`Encryption`] encrypts values before they leave a client or a worker.
 //! - [`Ledger`] is a durable record of what a worker really did. It is kept outside of the cluster,
 //!   so that the cluster can be checked against it.
@@ -47,6 +48,7 @@ mod encryption;
 mod endpoint;
 mod error;
 pub mod executors;
+pub mod files;
 mod health;
 mod ledger;
 mod nodes;

@@ -35,6 +35,7 @@ mod dry_run;
 mod escape;
 mod export;
 mod failure;
+mod files;
 mod graph;
 mod import;
 mod init;
@@ -145,6 +146,9 @@ enum Command {
     /// List, show, watch and stop runs
     #[command(subcommand)]
     Runs(runs::Command),
+    /// Delete the files of removed runs; `runs files` lists and fetches files
+    #[command(subcommand)]
+    Files(files::Command),
     /// Add up the runs and costs of a period, beside those of the period before
     #[command(after_help = report::EXAMPLES)]
     Report(report::Args),
@@ -343,6 +347,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Workflows(command) => workflows::run(command, globals).await,
         Command::Start(args) => start::run(args, globals).await,
         Command::Runs(command) => runs::run(command, globals).await,
+        Command::Files(command) => files::run(command, globals).await,
         Command::Report(args) => report::run(args, globals).await,
         Command::Schedules(command) => schedules::run(command, globals).await,
         Command::Calendars(command) => calendars::run(command, globals).await,

@@ -9,7 +9,7 @@ use super::{
     bulk::{self, Targets, Verb},
     client, describe, export,
     failure::Failure,
-    items, lifecycle, list, logs, names, post_mortem, render, term,
+    files, items, lifecycle, list, logs, names, post_mortem, render, term,
     text::{self, namespace_option, run_status},
     view,
     watch::{self, Show},
@@ -57,6 +57,9 @@ pub(crate) enum Command {
         #[arg(long, value_name = "STEP")]
         step: Option<String>,
     },
+    /// List the files that the steps of a run have stored, or fetch them
+    #[command(after_help = files::of_run::EXAMPLES)]
+    Files(files::of_run::Args),
     /// List the items of a `for_each`, or the iterations of a `repeat`, with what was collected of each
     Items(items::Args),
     /// Write the draft of a post-mortem, in Markdown
@@ -118,6 +121,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::History { run, limit } => history(globals, run, limit).await,
         Command::Logs(args) => logs::run(args, globals).await,
         Command::Output { run, step } => output(globals, &run, step.as_deref()).await,
+        Command::Files(args) => files::of_run::run(args, globals).await,
         Command::Items(args) => items::run(args, globals).await,
         Command::Report(args) => post_mortem::run(args, globals).await,
         Command::Cancel { stop, no_compensate } => cancel(globals, stop, no_compensate).await,

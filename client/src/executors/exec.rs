@@ -5,7 +5,8 @@
 //! | `command` | a list is executed as it is, with numbers as their digits; a string is run by `sh -c` |
 //! | `env` | added to the worker's environment, which is inherited without its secrets; `null` removes a variable |
 //! | `stdin` | what the command reads: a text as it is, any other value as JSON |
-//! | `workdir` | where it runs |
+//! | `workdir` | where it runs. Default: the step's folder if it has `files`, otherwise where the worker runs |
+//! | `files` | `in` names the [files](crate::files) that it needs, and `out` those that it makes |
 //! | `stop_on_error` | true: the shell stops at the first command that fails (`sh -e`) |
 //! | `allow_truncated` | true: expressions may read streams that were cut |
 //!
@@ -16,6 +17,9 @@
 //!
 //! If a stream does not fit into a value, the output has `stdout_bytes` or `stderr_bytes`, and `incomplete` lists the
 //! members that expressions must not read. `stdout_not_utf8` and `stderr_not_utf8` say that bytes were replaced.
+//!
+//! With `files`, the step has a temporary folder with `in/` and `out/`, which `QUORUS_IN` and `QUORUS_OUT` name. The output of
+//! a command that succeeded then has `files`. If the worker has a storage and the step's log was cut, the output has `log`.
 //!
 //! When the attempt is told to stop, the whole process group gets SIGTERM, and SIGKILL after the
 //! grace period. When the command has ended, processes that it left in its group are killed.
@@ -34,7 +38,7 @@ use std::{
 
 use quorus_secrets::{Cut, is_secret_variable};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::ChildStdin,
@@ -49,7 +53,10 @@ use super::{
     process::Process,
     usage::UsageFile,
 };
-use crate::{Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError};
+use crate::{
+    Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError,
+    files::{FileError, Files, IN, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog},
+};
 
 /// Type of the tasks that this executor handles.
 pub const TASK_TYPE: &str = "exec";
@@ -61,12 +68,15 @@ pub const CAPTURE_BYTES_DEFAULT: usize = PAYLOAD_BYTES_MAX;
 /// them open.
 const PIPE_GRACE: Duration = Duration::from_millis(500);
 
+/// Time between two signs of progress while files are fetched or stored.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
 /// Longest line of stderr in an error message, in characters. The details have more of stderr.
 const MESSAGE_LINE_MAX: usize = 300;
 
 /// Runs the script in `QUORUS_SCRIPT`. `ps` shows the arguments of a process to every user of the
 /// machine, and its environment only to its owner. So a script with secrets in it is no argument.
-const SCRIPT_FROM_VARIABLE: &str = "eval \"unset QUORUS_SCRIPT\n$QUORUS_SCRIPT\"";
+pub(super) const SCRIPT_FROM_VARIABLE: &str = "eval \"unset QUORUS_SCRIPT\n$QUORUS_SCRIPT\"";
 
 /// Settings of the executor.
 #[derive(Clone, Copy, Debug)]
@@ -94,19 +104,34 @@ struct Input {
     stop_on_error: bool,
     #[serde(default)]
     allow_truncated: bool,
+    #[serde(default)]
+    files: Files,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "`command` must be a list of strings, or a string for the shell")]
-enum CommandLine {
+pub(super) enum CommandLine {
     Shell(String),
     Argv(Vec<Value>),
 }
 
-/// Runs the command of a task, and returns its output.
+/// Runs the command of a task, and returns its output. A task with `files` fails.
 pub async fn exec(context: TaskContext, settings: Exec) -> Result<Output, TaskError> {
+    exec_with_files(context, settings, None).await
+}
+
+/// Like [`exec`], with a storage for the files of steps, and for logs that were cut.
+pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Option<Storage>) -> Result<Output, TaskError> {
     let input: Input = context.input()?;
     let (mut command, program) = prepare(&input, &context)?;
+    let folder = fetch_inputs(&context, &input.files, storage.as_ref()).await?;
+    if let Some(folder) = &folder {
+        command.env("QUORUS_IN", folder.path().join(IN)).env("QUORUS_OUT", folder.path().join(OUT));
+        if input.workdir.is_none() {
+            command.current_dir(folder.path());
+        }
+    }
+    let whole_log = WholeLog::new(&context, storage.as_ref());
     let mut usage = UsageFile::create().map_err(|error| not_started(&program, &error))?;
     let mut checkpoints = CheckpointFile::create(&context).map_err(|error| not_started(&program, &error))?;
     command.env("QUORUS_USAGE_FILE", usage.path()).env("QUORUS_CHECKPOINT_FILE", checkpoints.path());
@@ -123,10 +148,12 @@ pub async fn exec(context: TaskContext, settings: Exec) -> Result<Output, TaskEr
             streams.stdout.push(data);
             streams.stdout_end.push(data);
             out_lines.push(data, log_out);
+            whole_log.push("stdout", data);
         });
         let read_err = read(stderr, |data| {
             streams.stderr.push(data);
             err_lines.push(data, log_err);
+            whole_log.push("stderr", data);
         });
         let pipes = async { tokio::join!(read_out, read_err, write_stdin(stdin, input.stdin.as_ref())) };
         // This future never ends. It only runs beside the process.
@@ -152,11 +179,65 @@ pub async fn exec(context: TaskContext, settings: Exec) -> Result<Output, TaskEr
     usage.read(&context, true);
     checkpoints.finish(&context).await;
     let status = status.map_err(|error| TaskError::failed("ProcessLost", error.to_string()))?;
-    if !status.success() && context.cancellation().is_some() {
+    let (duration, is_cancelled) = (began.elapsed(), !status.success() && context.cancellation().is_some());
+    let stored = match storage.as_ref().zip(folder.as_ref()).filter(|_| status.success()) {
+        Some((storage, folder)) => store_outputs(&context, &input.files, storage, folder).await.map(Some),
+        None => Ok(None),
+    };
+    let log = with_progress(&context, whole_log.keep()).await;
+    if is_cancelled {
         return Err(TaskError::Cancelled { nothing_done: false });
     }
-    let output = streams.output(&context, status, began.elapsed(), input.allow_truncated || capture_bytes.is_some());
-    verdict(&context, status, &streams.stderr, output.into())
+    let files = stored.as_ref().ok().and_then(Option::as_ref);
+    let added = [("files", json!(files)), ("log", json!(log))].into_iter().filter(|(_, value)| !value.is_null());
+    let added: Vec<(&str, Value)> = added.collect();
+    streams.reserve(added.iter().map(|(_, value)| value.to_string().len()).sum());
+    let mut output = streams.output(&context, status, duration, input.allow_truncated || capture_bytes.is_some());
+    for (name, value) in added {
+        output[name] = value;
+    }
+    match stored {
+        Ok(_) => verdict(&context, status, &streams.stderr, output.into()),
+        Err(error) => Err(TaskError::from(error).details(output)),
+    }
+}
+
+/// Makes the step's folder with its inputs. `None` for a step without files.
+async fn fetch_inputs(context: &TaskContext, files: &Files, storage: Option<&Storage>) -> Result<Option<StepFolder>, TaskError> {
+    let namespace = &context.task().namespace;
+    let fetched = async {
+        let Some(storage) = files.check(namespace, storage)? else { return Ok(None) };
+        let folder = StepFolder::create()?;
+        with_progress(context, storage.fetch_inputs(namespace, files, folder.path())).await?;
+        Ok::<_, FileError>(Some(folder))
+    };
+    tokio::select! {
+        biased;
+        fetched = fetched => fetched.map_err(|error| TaskError::from(error).nothing_done()),
+        _ = context.cancelled() => Err(TaskError::Cancelled { nothing_done: true }),
+    }
+}
+
+/// This goes on when the attempt is told to stop, because the work of the command is done.
+async fn store_outputs(
+    context: &TaskContext,
+    files: &Files,
+    storage: &Storage,
+    folder: &StepFolder,
+) -> Result<BTreeMap<String, StoredFile>, FileError> {
+    let (origin, on_retry) = (Origin::of(context), |error: &FileError| context.log(format!("{error}; trying again")));
+    with_progress(context, storage.store_outputs_with(&origin, files, folder.path(), &on_retry)).await
+}
+
+/// Reports progress during a transfer, so that it does not count against the step's `heartbeat_timeout`.
+pub(super) async fn with_progress<T>(context: &TaskContext, transfer: impl Future<Output = T>) -> T {
+    let mut transfer = Box::pin(transfer);
+    loop {
+        match tokio::time::timeout(PROGRESS_EVERY, &mut transfer).await {
+            Ok(result) => return result,
+            Err(_) => context.progress(),
+        }
+    }
 }
 
 fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), TaskError> {
@@ -217,7 +298,7 @@ fn prepare(input: &Input, context: &TaskContext) -> Result<(Command, String), Ta
 }
 
 /// Converts an element of `command` to an argument. A number keeps the digits that it has in JSON.
-fn argument(index: usize, value: &Value) -> Result<String, TaskError> {
+pub(super) fn argument(index: usize, value: &Value) -> Result<String, TaskError> {
     let found = match value {
         Value::String(text) => return Ok(text.clone()),
         Value::Number(_) | Value::Bool(_) => return Ok(value.to_string()),
@@ -249,7 +330,7 @@ fn not_started(program: &str, error: &io::Error) -> TaskError {
 }
 
 /// Reads a stream to its end, so that the program never blocks on a full pipe.
-async fn read(stream: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])) {
+pub(super) async fn read(stream: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])) {
     let Some(mut stream) = stream else { return };
     let mut buffer = vec![0; 16 * 1024];
     // An error while reading counts as the end of the stream.
@@ -284,7 +365,7 @@ async fn end(process: &mut Process, context: &TaskContext) -> io::Result<ExitSta
     process.wait().await
 }
 
-fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, output: Output) -> Result<Output, TaskError> {
+pub(super) fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, output: Output) -> Result<Output, TaskError> {
     let (kind, what) = match (status.code(), status.signal()) {
         (Some(0), _) => return Ok(output),
         (Some(code), _) => ("ExitCode", format!("exit code {code}")),

@@ -12,6 +12,8 @@ use tokio::process::{Child, ChildStdin, Command};
 use super::{Options, child, layout::Layout};
 
 const PROGRAM: &str = "quorus";
+/// The variable that names the storage for the files of steps.
+const FILES: &str = "QUORUS_FILES";
 /// How many commands the worker executes at a time.
 const CONCURRENCY: &str = "8";
 /// How long commands may continue when the cluster is stopped.
@@ -35,6 +37,11 @@ impl Worker {
             .stdin(Stdio::piped())
             // Ctrl-C must reach only this process, which stops the worker before the nodes.
             .process_group(0);
+        if std::env::var_os(FILES).is_none_or(|place| place.is_empty()) {
+            let files = layout.root.join("files");
+            std::fs::create_dir_all(&files).with_context(|| format!("making {}", files.display()))?;
+            command.env(FILES, files);
+        }
         if options.quiet {
             let log = layout.root.join("worker.log");
             command.stderr(OpenOptions::new().create(true).append(true).open(&log).with_context(|| format!("opening {}", log.display()))?);

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{Args, LOOK_EVERY, setup::Setup};
-use crate::cli::{failure::Failure, programs};
+use crate::cli::{failure::Failure, files, programs};
 
 const NODE: &str = "quorusd";
 /// How many of the children's last log lines an error shows.
@@ -58,6 +58,10 @@ impl Local {
             return Err(local.failure("the node did not start"));
         };
         (local.endpoint, local.console) = (format!("http://{grpc}"), format!("http://{http}/"));
+        let data = card["nodes"][0]["data"].as_str().ok_or_else(|| Failure::error("the node does not name its folder"))?;
+        // The node removes its temporary folder, and with it the files of the steps.
+        let storage = Path::new(data).with_file_name("files");
+        std::fs::create_dir(&storage).map_err(|error| Failure::error(format!("can't make {}: {error}", storage.display())))?;
         for (number, (labels, queues)) in (1..).zip(&setup.workers) {
             let mut worker = local.command(&std::env::current_exe()?, args)?;
             worker.args([
@@ -71,6 +75,7 @@ impl Local {
             worker.args(labels.iter().map(|(name, value)| format!("--label={name}={value}")));
             // Commands inherit these. So one that calls `quorus` reaches this node, and no context is read.
             worker.env("QUORUS_ENDPOINTS", &local.endpoint).env("QUORUS_NAMESPACE", &setup.workflow.namespace);
+            worker.env(files::VARIABLE, &storage);
             local.children.push(worker.spawn().map_err(|error| Failure::error(format!("can't start a worker: {error}")))?);
         }
         Ok(local)

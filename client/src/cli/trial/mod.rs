@@ -10,7 +10,10 @@ mod follow;
 mod local;
 mod setup;
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use quorus_client::{Client, exit_code, v1};
 use quorus_spec::Severity;
@@ -28,8 +31,9 @@ use super::{
     client,
     dry_run::{self, Report},
     failure::{Failure, INTERRUPTED},
+    files::of_run,
     lifecycle, names, source, term,
-    text::span,
+    text::{plural, span},
     watch::{self, Show},
 };
 
@@ -77,6 +81,9 @@ pub(crate) struct Args {
     /// Folder with a file for each secret; `QUORUS_SECRET_<NAME>` in the environment comes first
     #[arg(long, env = "QUORUS_SECRETS_DIR", value_name = "DIR", hide_env_values = true)]
     secrets_dir: Option<PathBuf>,
+    /// Keep the files that the steps of the run have stored, each as DIR/STEP/NAME; the folder must be new or empty
+    #[arg(long, value_name = "DIR")]
+    files_to: Option<PathBuf>,
     /// Port of the node's API [default: a free one]
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "PORT")]
     port: u16,
@@ -92,6 +99,13 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let paths = [args.paths.as_slice(), &args.file].concat();
     if args.input.as_deref() == Some("-") && paths.iter().any(|path| path == "-") {
         return Err(Failure::usage("the workflow and --input can't both be stdin"));
+    }
+    // After the run it would be too late: its files end with the node.
+    if let Some(folder) = &args.files_to {
+        let entries = std::fs::create_dir_all(folder).and_then(|()| std::fs::read_dir(folder));
+        if entries.map_err(|error| Failure::usage(format!("--files-to {}: {error}", folder.display())))?.next().is_some() {
+            return Err(Failure::usage(format!("--files-to {}: the folder is not empty", folder.display())));
+        }
     }
     let input = lifecycle::payload("--input", args.input.as_deref())?;
     let mut answers = Answers::new(args.approve, &args.signal)?;
@@ -122,6 +136,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let tried = async {
         let run = execute(&setup, request, args.dry_run, &mut answers, globals).await?;
         let report = if run.dry_run { Some(Report::read(&client::connect_to_wait(globals, None)?, &run).await?) } else { None };
+        keep_files(&run, args.files_to.as_deref(), globals).await?;
         Ok::<_, Failure>((run, report))
     };
     let ended = tokio::select! {
@@ -138,6 +153,17 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     };
     // The usual hint names a command for the cluster, which is gone.
     concluded.map_err(|failure| failure.hint(""))
+}
+
+/// Fetches the files of the run before the node removes them, or says how to.
+async fn keep_files(run: &v1::Run, folder: Option<&Path>, globals: &Globals) -> Result<(), Failure> {
+    let files = of_run::list(&client::connect_to_wait(globals, None)?, run).await?;
+    match folder {
+        Some(folder) => return of_run::fetch(&files, None, folder, globals).await,
+        None if files.is_empty() => {}
+        None => term::remark(globals, &format!("the run has stored {}; `--files-to DIR` keeps files", plural(files.len(), "file"))),
+    }
+    Ok(())
 }
 
 /// Applies the definitions, starts the run, and shows it until it ends or the person gives up.

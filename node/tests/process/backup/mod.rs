@@ -2,5 +2,5 @@
 
 mod archive;
 mod restore;
-mod s3;
+pub mod s3;
 mod under_load;

@@ -15,7 +15,7 @@ use crate::{examples::scenarios::Running, harness::*};
 const KEY: (&str, &str) = ("quorus", "quorus-secret");
 
 /// SeaweedFS on loopback, with the bucket `backups`.
-struct Storage {
+pub struct Storage {
     _server: Running,
     endpoint: String,
     sockets: Vec<String>,
@@ -31,7 +31,7 @@ impl Drop for Storage {
 }
 
 impl Storage {
-    async fn start(dir: &Path) -> Self {
+    pub async fn start(dir: &Path) -> Self {
         let ports = [(); 8].map(|()| reserved_port());
         let (id, secret) = KEY;
         let keys = serde_json::json!([{"accessKey": id, "secretKey": secret}]);
@@ -61,7 +61,7 @@ impl Storage {
     }
 
     /// The environment that gives access to the storage.
-    fn environment(&self) -> [(&str, &str); 4] {
+    pub fn environment(&self) -> [(&str, &str); 4] {
         let (id, secret) = KEY;
         [("AWS_ACCESS_KEY_ID", id), ("AWS_SECRET_ACCESS_KEY", secret), ("AWS_ENDPOINT_URL", &self.endpoint), ("AWS_ALLOW_HTTP", "true")]
     }

@@ -8,22 +8,24 @@ use serde_json::Value;
 use crate::plan::{Problem, did_you_mean};
 
 /// The members of `with`, each with what it takes.
-const MEMBERS: [(&str, &str); 6] = [
+const MEMBERS: [(&str, &str); 7] = [
     ("command", "a text for the shell, or a list of a program and its arguments"),
     ("env", "a mapping from names to texts or numbers"),
     ("stdin", "any value"),
     ("workdir", "a text"),
     ("stop_on_error", "true or false"),
     ("allow_truncated", "true or false"),
+    ("files", "a mapping with `in` and `out`"),
 ];
 
 /// What other tools call these members.
-const OTHER_NAMES: [(&str, &[&str]); 5] = [
+const OTHER_NAMES: [(&str, &[&str]); 6] = [
     ("command", &["args", "argv", "cmd", "run", "script"]),
     ("env", &["environment", "variables"]),
     ("stdin", &["input"]),
     ("workdir", &["cwd", "dir", "working_dir", "working_directory"]),
     ("stop_on_error", &["errexit", "fail_fast", "strict"]),
+    ("files", &["artifacts", "inputs", "outputs"]),
 ];
 
 /// Finds what the worker would refuse. `step` is the path of the step.
@@ -54,6 +56,9 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
             Some(_) => {}
         }
     }
+    if let Some(Value::Object(files)) = members.get("files") {
+        problems.extend(files.iter().filter_map(|(name, value)| check_files(&format!("{path}.files.{name}"), name, value)));
+    }
     match members.get("command") {
         // An unknown member is probably the misspelt `command`.
         None if !has_unknown => problems.push(missing(&path)),
@@ -67,7 +72,27 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
     problems
 }
 
-fn warning(path: &str, code: &'static str, message: impl Into<String>) -> Problem {
+/// Checks a member of `files`.
+fn check_files(path: &str, member: &str, value: &Value) -> Option<Problem> {
+    let wrong = |what: &str| Some(warning(path, "wrong-type", format!("{what}, so the step will fail")));
+    let names: Vec<&str> = match (member, value) {
+        ("in" | "out", _) if is_computed(value) => return None,
+        ("in", Value::Object(files)) if files.values().all(|file| is_computed(file) || file.is_object() || file.is_array()) => {
+            files.keys().map(String::as_str).collect()
+        }
+        ("in", _) => return wrong("`in` takes a mapping from names to files of other steps, such as `${steps.build.output.files.app}`"),
+        ("out", Value::Array(names)) if names.iter().all(Value::is_string) => names.iter().filter_map(Value::as_str).collect(),
+        ("out", _) => return wrong("`out` takes a list of names"),
+        _ => {
+            let problem = warning(path, "unknown-field", format!("`files` has no `{member}`, so the step will fail"));
+            return Some(problem.with_hint("it has in, out"));
+        }
+    };
+    let is_path = |name: &&str| !name.contains("${") && (matches!(*name, "" | "." | "..") || name.contains('/'));
+    wrong(&format!("`{member}` takes names, but `{}` is a path", names.into_iter().find(is_path)?))
+}
+
+pub(super) fn warning(path: &str, code: &'static str, message: impl Into<String>) -> Problem {
     Problem::error(path, code, message).as_warning()
 }
 
@@ -78,7 +103,7 @@ fn hint(name: &str) -> String {
 }
 
 /// True if the type of a value may be known only when the step runs.
-fn is_computed(value: &Value) -> bool {
+pub(super) fn is_computed(value: &Value) -> bool {
     value.as_str().is_some_and(|text| text.starts_with("${") && text.ends_with('}'))
 }
 
@@ -89,7 +114,7 @@ fn fits(name: &str, value: &Value) -> bool {
         ("command", Value::Array(words)) => !words.is_empty() && words.iter().all(|word| is_scalar(word) && !word.is_null()),
         ("env", Value::Object(variables)) => variables.values().all(is_scalar),
         ("command" | "workdir", Value::String(_)) | ("workdir", Value::Null) | ("stdin", _) => true,
-        ("stop_on_error" | "allow_truncated", Value::Bool(_)) => true,
+        ("stop_on_error" | "allow_truncated", Value::Bool(_)) | ("files", Value::Object(_)) => true,
         _ => false,
     }
 }
@@ -114,6 +139,11 @@ mod tests {
             (json!({"command": ["a", ["b"]]}), "s.with.command wrong-type"),
             (json!({"command": "a", "env": ["A=1"]}), "s.with.env wrong-type"),
             (json!({"command": "a", "stop_on_error": "yes"}), "s.with.stop_on_error wrong-type"),
+            (json!({"command": "a", "files": ["a"]}), "s.with.files wrong-type"),
+            (json!({"command": "a", "files": {"outputs": ["a"]}}), "s.with.files.outputs unknown-field"),
+            (json!({"command": "a", "files": {"out": "a"}}), "s.with.files.out wrong-type"),
+            (json!({"command": "a", "files": {"out": ["../a"]}}), "s.with.files.out wrong-type"),
+            (json!({"command": "a", "files": {"in": {"a": "/data/a.csv"}}}), "s.with.files.in wrong-type"),
             (json!({"command": ["bash", "-c", "a; b"], "stop_on_error": true}), "s.with.stop_on_error no-effect"),
         ] {
             assert_eq!(found(&with), [expected], "{with}");
@@ -125,7 +155,10 @@ mod tests {
     #[test]
     fn what_may_work_is_left_alone() {
         let full = json!({"command": "a", "env": {"A": 1, "B": null}, "stdin": [1], "workdir": "/", "stop_on_error": true});
-        for with in [full, json!("${input.with}"), json!({"command": ["a", 1], "env": "${input.env}", "allow_truncated": "${input.all}"})] {
+        let files = json!({"command": "a", "files": {"in": {"a": "${input.a}", "b": ["${input.b}"]}, "out": ["a.csv", "${input.n / 2}"]}});
+        for with in
+            [full, files, json!("${input.with}"), json!({"command": ["a", 1], "env": "${input.env}", "allow_truncated": "${input.all}"})]
+        {
             assert!(found(&with).is_empty(), "{with}");
         }
     }

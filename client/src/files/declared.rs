@@ -1,0 +1,154 @@
+//! What a step says about its files, and the checks that need no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{FileError, FileErrorKind, IN, OUT, Storage};
+
+/// Longest name of an input or output, in bytes.
+pub const NAME_BYTES_MAX: usize = 200;
+/// The most outputs of a step. Each takes room in the value of its output.
+pub const OUTPUTS_MAX: usize = 100;
+/// Number of parts of a file's path in the storage.
+const KEY_PARTS: usize = 4;
+
+/// The member `files` of a task's input.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Files {
+    /// What the step needs, by name. A value is a [`StoredFile`]. A list or a mapping of values becomes a folder.
+    #[serde(default, rename = "in")]
+    pub inputs: BTreeMap<String, Value>,
+    /// Names of the files and folders that the step makes.
+    #[serde(default, rename = "out")]
+    pub outputs: Vec<String>,
+}
+
+/// A file or a folder in a storage, as the output of a step names it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFile {
+    /// Where it was stored.
+    pub url: String,
+    /// Its size in the storage.
+    pub bytes: u64,
+    /// The SHA-256 of these bytes, in hex digits.
+    pub sha256: String,
+    /// True for a folder, which is stored as a tar file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub folder: bool,
+    /// True for a file that may be executed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub executable: bool,
+}
+
+impl StoredFile {
+    /// The URL of the storage, and the path in it, which begins with the namespace.
+    pub(super) fn place(&self) -> Result<(&str, &str), FileError> {
+        let slash = self.url.rmatch_indices('/').nth(KEY_PARTS - 1).map(|(at, _)| at);
+        let place = slash.map(|at| (&self.url[..at], &self.url[at + 1..])).filter(|(_, key)| key.split('/').all(is_part));
+        place.ok_or_else(|| {
+            FileError::new(FileErrorKind::FileRefused, format!("{:?} is not the URL of a file that a step has stored", self.url))
+        })
+    }
+
+    /// The URL of the storage to which the file was written.
+    pub fn storage(&self) -> Result<&str, FileError> {
+        Ok(self.place()?.0)
+    }
+}
+
+/// An entry below `in/`: its path, and its content. `None` is a folder for the entries that follow.
+pub(super) type Input = (String, Option<StoredFile>);
+
+impl Files {
+    /// True if the step neither needs nor makes files.
+    pub fn is_empty(&self) -> bool {
+        self.inputs.is_empty() && self.outputs.is_empty()
+    }
+
+    /// Checks all that can be known before the step begins. Returns the storage if the step has files.
+    pub fn check<'s>(&self, namespace: &str, storage: Option<&'s Storage>) -> Result<Option<&'s Storage>, FileError> {
+        if self.is_empty() {
+            return Ok(None);
+        }
+        self.check_outputs()?;
+        self.inputs_of(namespace)?;
+        let remedy = "the step has `files`, but its worker has no storage: start it with `--files FOLDER` or `--files s3://BUCKET/PREFIX`";
+        storage.map(Some).ok_or_else(|| FileError::new(FileErrorKind::StorageUnavailable, remedy))
+    }
+
+    pub(super) fn check_outputs(&self) -> Result<(), FileError> {
+        if self.outputs.len() > OUTPUTS_MAX {
+            let message = format!("`files.out` has {} names, more than {OUTPUTS_MAX}; put the files into a folder", self.outputs.len());
+            return Err(FileError::new(FileErrorKind::InvalidInput, message));
+        }
+        let mut seen = BTreeSet::new();
+        for name in &self.outputs {
+            check_name(OUT, name)?;
+            if !seen.insert(name) {
+                return Err(FileError::new(FileErrorKind::InvalidInput, format!("`files.out` has `{name}` twice")));
+            }
+        }
+        Ok(())
+    }
+
+    /// All entries below `in/`, each folder before its content. Fails if one is no file of this namespace.
+    pub(super) fn inputs_of(&self, namespace: &str) -> Result<Vec<Input>, FileError> {
+        let mut found = Vec::new();
+        for (name, value) in &self.inputs {
+            check_name(IN, name)?;
+            collect(name.clone(), value, namespace, &mut found)?;
+        }
+        Ok(found)
+    }
+}
+
+fn collect(path: String, value: &Value, namespace: &str, found: &mut Vec<Input>) -> Result<(), FileError> {
+    let members: Vec<(String, &Value)> = match value {
+        Value::Array(items) => items.iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect(),
+        Value::Object(members) if !members.get("url").is_some_and(Value::is_string) => {
+            members.iter().map(|(name, member)| (name.clone(), member)).collect()
+        }
+        _ => {
+            let file = file_of(value, namespace).map_err(|error| error.about(IN, &path))?;
+            found.push((path, Some(file)));
+            return Ok(());
+        }
+    };
+    found.push((path.clone(), None));
+    for (name, member) in members {
+        check_name(IN, &name)?;
+        collect(format!("{path}/{name}"), member, namespace, found)?;
+    }
+    Ok(())
+}
+
+fn file_of(value: &Value, namespace: &str) -> Result<StoredFile, FileError> {
+    let file = StoredFile::deserialize(value).map_err(|error| {
+        let message = format!("expected a file of another step, such as `${{steps.build.output.files.app}}`: {error}");
+        FileError::new(FileErrorKind::InvalidInput, message)
+    })?;
+    let owner = file.place()?.1.split('/').next().unwrap_or_default();
+    if owner != namespace {
+        let message = format!("{} belongs to the namespace `{owner}`, and this step to `{namespace}`", file.url);
+        return Err(FileError::new(FileErrorKind::FileRefused, message));
+    }
+    Ok(file)
+}
+
+/// True for a text that names exactly one entry of a folder, in every storage. A folder storage gives `#` a meaning.
+pub(super) fn is_part(text: &str) -> bool {
+    !matches!(text, "" | "." | "..") && !text.chars().any(|char| matches!(char, '/' | '#') || char.is_control())
+}
+
+fn check_name(member: &str, name: &str) -> Result<(), FileError> {
+    if is_part(name) && name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "`files.{member}` has {name:?}, but takes the name of an entry of `{member}/`: no path, at most {NAME_BYTES_MAX} bytes, and without `#` or control characters"
+    );
+    Err(FileError::new(FileErrorKind::InvalidInput, message))
+}

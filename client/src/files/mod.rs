@@ -1,0 +1,40 @@
+//! Files that pass between steps, through a folder or an S3 storage.
+//!
+//! ```text
+//!   step's folder        storage                                          next step's folder
+//!   out/NAME       ->    NAMESPACE/RUN_UID/STEP-TOKEN-RANDOM/NAME    ->   in/NAME
+//! ```
+//!
+//! The cluster sees only a [`StoredFile`] in the output of one step, and in the input of the next.
+//!
+//! - `declared.rs` is what a step names in `with.files`. `storage.rs` fetches its inputs and stores its outputs.
+//! - `transfer.rs` moves the bytes. `archive.rs` turns a folder into a tar file, and back.
+//! - `runs.rs` lists and deletes the files of runs. `whole_log.rs` keeps a log that nodes cut.
+//!
+//! Invariants:
+//! - Each upload has a URL of its own, so no attempt overwrites the file of another one.
+//! - A file gets its name in a step's folder only after its hash was verified.
+//! - Of a URL, only the last four parts count. So a worker reads nothing but its own storage, wherever that is mounted.
+
+mod archive;
+mod declared;
+mod error;
+mod runs;
+mod step_folder;
+mod storage;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod whole_log;
+
+pub use declared::{Files, NAME_BYTES_MAX, OUTPUTS_MAX, StoredFile};
+pub use error::{FileError, FileErrorKind};
+pub use runs::{Origin, RunFiles, StoredRun};
+pub(crate) use step_folder::StepFolder;
+pub use storage::Storage;
+pub use whole_log::WholeLog;
+
+/// The subfolder of a step's folder that has its inputs.
+pub const IN: &str = "in";
+/// The subfolder of a step's folder in which it leaves its outputs.
+pub const OUT: &str = "out";

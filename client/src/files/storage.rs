@@ -1,0 +1,170 @@
+//! A storage, and the way of a step's files to it and from it.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use object_store::{ObjectStore, path::Path as Location};
+
+use super::{
+    FileError, FileErrorKind, Files, IN, OUT, Origin, StoredFile,
+    archive::{self, Source},
+    transfer::blocking,
+};
+
+/// Pauses before an output is sent again, in seconds. The work of the step is done, so it is worth waiting for the storage.
+const PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
+/// How many entries of `out/` an error lists.
+const ENTRIES_SHOWN: usize = 10;
+
+/// A folder or an S3 storage for the files of steps. Clones are cheap.
+#[derive(Clone)]
+pub struct Storage {
+    pub(super) store: Arc<dyn ObjectStore>,
+    prefix: Location,
+    url: Arc<str>,
+}
+
+impl std::fmt::Debug for Storage {
+    /// Leaves out the client, because it has credentials.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Storage").field(&self.url).finish()
+    }
+}
+
+impl Storage {
+    /// Opens a folder, `file:///FOLDER` or `s3://BUCKET/PREFIX`. This sends nothing. Credentials and the endpoint of
+    /// an S3 storage come from the environment variables `AWS_*`.
+    pub fn open(place: &str) -> Result<Self, FileError> {
+        let unusable = |why: String| FileError::new(FileErrorKind::StorageUnavailable, format!("{place:?} can't be used for files: {why}"));
+        let url = if place.contains("://") {
+            place.to_owned()
+        } else {
+            format!("file://{}", std::path::absolute(place).map_err(|error| unusable(error.to_string()))?.display())
+        };
+        let (store, prefix) = quorus_storage::open(&url).map_err(unusable)?;
+        let storage = Self { store, prefix, url: url.trim_end_matches('/').into() };
+        if storage.folder().is_some_and(|folder| !folder.is_dir()) {
+            return Err(unusable("it is not a folder of its own".to_owned()));
+        }
+        Ok(storage)
+    }
+
+    /// The URL of the storage.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// The folder, if the storage is one.
+    pub fn folder(&self) -> Option<&Path> {
+        self.url.strip_prefix("file://").map(Path::new)
+    }
+
+    /// Makes `in/` with the verified inputs, and an empty `out/`, in the folder of a step.
+    pub async fn fetch_inputs(&self, namespace: &str, files: &Files, folder: &Path) -> Result<(), FileError> {
+        let inputs = files.inputs_of(namespace)?;
+        let make = |path: PathBuf| fs::create_dir_all(&path).map_err(|error| FileError::local("make", &path, &error));
+        make(folder.join(IN))?;
+        make(folder.join(OUT))?;
+        for (name, file) in inputs {
+            let path = folder.join(IN).join(&name);
+            match file {
+                Some(file) => self.fetch(&file, &path).await.map_err(|error| error.about(IN, &name))?,
+                None => make(path)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches a file or a folder. It appears at `path` only when it is complete and verified. The parent of `path` must exist.
+    pub async fn fetch(&self, file: &StoredFile, path: &Path) -> Result<(), FileError> {
+        let unwritable = |error: io::Error| FileError::local("write", path, &error);
+        let beside = tempfile::Builder::new().prefix(".quorus-").tempdir_in(path.parent().unwrap_or(path)).map_err(unwritable)?;
+        let mut fetched = beside.path().join("file");
+        self.download(file, archive::create(&fetched, file.executable).map_err(unwritable)?, path).await?;
+        let (is_folder, path) = (file.folder, path.to_owned());
+        blocking(move || {
+            if is_folder {
+                let unpacked = beside.path().join("folder");
+                archive::unpack(&fetched, &unpacked)?;
+                fetched = unpacked;
+            }
+            fs::rename(&fetched, &path).map_err(|error| FileError::local("write", &path, &error))
+        })
+        .await
+    }
+
+    /// Stores the outputs that a step has left in `out/` of its folder. If one is missing or refused, none is stored.
+    /// While the storage is unavailable, this tries again for a minute.
+    pub async fn store_outputs(&self, origin: &Origin, files: &Files, folder: &Path) -> Result<BTreeMap<String, StoredFile>, FileError> {
+        self.store_outputs_with(origin, files, folder, &|error| tracing::warn!(%error, "an output is sent again")).await
+    }
+
+    /// Like [`Storage::store_outputs`]. `on_retry` gets each error after which it tries again.
+    pub(crate) async fn store_outputs_with(
+        &self,
+        origin: &Origin,
+        files: &Files,
+        folder: &Path,
+        on_retry: &(dyn Fn(&FileError) + Sync),
+    ) -> Result<BTreeMap<String, StoredFile>, FileError> {
+        files.check_outputs()?;
+        let (names, out) = (files.outputs.clone(), folder.join(OUT));
+        let sources: Vec<Source> = blocking(move || names.iter().map(|name| output(&out, name)).collect()).await?;
+        let mut stored = BTreeMap::new();
+        for (name, source) in files.outputs.iter().zip(sources) {
+            let (source, mut pauses) = (Arc::new(source), PAUSES.into_iter());
+            let file = loop {
+                let error = match self.store_file(origin, name, Arc::clone(&source)).await {
+                    Ok(file) => break file,
+                    Err(error) => error.about(OUT, name),
+                };
+                let Some(pause) = pauses.next().filter(|_| error.kind == FileErrorKind::StorageUnavailable) else { return Err(error) };
+                on_retry(&error);
+                tokio::time::sleep(Duration::from_secs(pause)).await;
+            };
+            stored.insert(name.clone(), file);
+        }
+        Ok(stored)
+    }
+
+    pub(super) async fn store_file(&self, origin: &Origin, name: &str, source: Arc<Source>) -> Result<StoredFile, FileError> {
+        self.check_folder()?;
+        self.record_run(origin).await?;
+        let extension = if source.is_folder() { ".tar" } else { "" };
+        self.upload(&format!("{}/{name}{extension}", origin.new_folder()), source).await
+    }
+
+    /// Fails if the folder of the storage is gone. A write would make it again, on the disk below the mount.
+    pub(super) fn check_folder(&self) -> Result<(), FileError> {
+        let Some(folder) = self.folder().filter(|folder| !folder.is_dir()) else { return Ok(()) };
+        Err(FileError::new(FileErrorKind::StorageUnavailable, format!("the storage {} is gone; is its disk mounted?", folder.display())))
+    }
+
+    pub(super) fn location(&self, key: &str) -> Result<Location, FileError> {
+        Location::parse(format!("{}/{key}", self.prefix)).map_err(|error| FileError::new(FileErrorKind::FileRefused, error.to_string()))
+    }
+
+    pub(super) fn url_of(&self, key: &str) -> String {
+        format!("{}/{key}", self.url)
+    }
+}
+
+fn output(out: &Path, name: &str) -> Result<Source, FileError> {
+    if out.is_symlink() {
+        return Err(FileError::new(FileErrorKind::FileRefused, format!("the step has replaced its folder {OUT}/ by a link")));
+    }
+    let path = out.join(name);
+    if fs::symlink_metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        let entries = fs::read_dir(out).into_iter().flatten().flatten().take(ENTRIES_SHOWN);
+        let mut found: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        found.sort();
+        let found = if found.is_empty() { "is empty".to_owned() } else { format!("has {}", found.join(", ")) };
+        return Err(FileError::new(FileErrorKind::OutputMissing, format!("the step did not make {OUT}/{name}; {OUT}/ {found}")));
+    }
+    Source::read(&path).map_err(|error| error.about(OUT, name))
+}
