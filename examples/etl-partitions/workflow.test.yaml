@@ -5,8 +5,8 @@ tests:
     input_file: input.json
     attempt_takes: 1m
     steps: &commands
-      extract: {succeed: {stdout: "product,quantity,cents\ntea,2,450\n"}}
-      transform: {succeed: {stdout: "2026-01-31,north,tea,900\n"}}
+      extract: {succeed: {files: {orders: a file}}}
+      transform: {succeed: {files: {sums: a file}}}
       publish: {succeed: {json: 4}}
     expect:
       status: succeeded

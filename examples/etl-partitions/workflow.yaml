@@ -1,4 +1,5 @@
 # Loads a day's orders into SQLite, one CSV file for each region. Readers see nothing of the day until `publish`.
+# Workers of the queue `etl` reach the orders and the database. Those of `compute` need neither: they get files.
 api_version: quorus/v1
 kind: Workflow
 metadata:
@@ -15,7 +16,7 @@ spec:
       day: {type: string, pattern: '^[0-9]{4}-[0-9]{2}-[0-9]{2}$'}
       partitions: {type: array, items: {type: string, pattern: '^[a-z]+$'}}
       source: {type: string}
-      database: {type: string}
+      database: {type: string, pattern: '^/'}
   timeout: 6h
   concurrency: {key: "${input.day}", limit: 1, on_conflict: reject}
   defaults:
@@ -44,13 +45,16 @@ spec:
         steps:
           - id: extract
             task: {type: exec}
-            with: {command: [cat, "${input.source}/${item}.csv"]}
+            with:
+              command: cp "${input.source}/${item}.csv" "$QUORUS_OUT/orders"
+              workdir: .   # `source` may be relative to the worker's folder
+              files: {out: [orders]}
           - id: transform
             description: Checks each order, and adds up the cents of each product.
             needs: [extract]
-            task: {type: exec}
+            task: {type: exec, queue: compute}
             with:
-              stdin: "${steps.extract.output.stdout}"
+              files: {in: {orders: "${steps.extract.output.files.orders}"}, out: [sums]}
               env: {PREFIX: "${input.day},${item}"}
               command:
                 - awk
@@ -59,22 +63,20 @@ spec:
                   NR == 1 { next }
                   !/^[a-z]+,[0-9]+,[0-9]+$/ { print "line " NR " is not an order: " $0 > "/dev/stderr"; exit 1 }
                   { cents[$1] += $2 * $3 }
-                  END { for (product in cents) print ENVIRON["PREFIX"] "," product "," cents[product] }
+                  END { printf "" > "out/sums"; for (product in cents) print ENVIRON["PREFIX"] "," product "," cents[product] > "out/sums" }
+                - in/orders
             retry: {max_attempts: 1}   # the same lines would fail again
           - id: load
             description: Replaces the partition, so that a second attempt does no harm.
             needs: [transform]
             task: {type: exec}
             with:
-              stdin: "${steps.transform.output.stdout}"
-              command:
-                - sqlite3
-                - -bail
-                - "${input.database}"
-                - .timeout 30000
-                - "BEGIN IMMEDIATE; DELETE FROM staging WHERE day = '${input.day}' AND region = '${item}'"
-                - .import --csv /dev/stdin staging
-                - COMMIT
+              files: {in: {sums: "${steps.transform.output.files.sums}"}}
+              stdin: |
+                BEGIN IMMEDIATE;
+                DELETE FROM staging WHERE day = '${input.day}' AND region = '${item}';
+                .import --csv in/sums staging
+                COMMIT;
     - id: publish
       description: Moves the staged partitions in one transaction.
       needs: [partitions]

@@ -2,6 +2,6 @@
 api_version: quorus/v1
 kind: Stub
 routes:
-  - {method: POST, path: "/snapshots/{what}", responses: [{status: 202}]}
+  - {method: GET, path: "/{what}", responses: [{body: {}}]}
   - {method: POST, path: /tickets, responses: [{status: 403}]}
   - {method: POST, path: /reminders, responses: [{status: 202}]}

@@ -61,8 +61,8 @@ async fn partitions_are_published_together_and_a_repaired_one_is_added() {
                              2026-01-31|west|cocoa|1200\n2026-01-31|west|tea|450\n0\n";
     let cluster = node().await;
     let client = cluster.client();
-    let _worker = Running(worker(&cluster, "etl").spawn().unwrap());
-    let dir = tempfile::tempdir().unwrap();
+    let (dir, storage) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let _workers = ["etl", "compute"].map(|queue| Running(worker(&cluster, queue).arg("--files").arg(storage.path()).spawn().unwrap()));
     let database = dir.path().join("sales.db");
     let etl = Scenario::apply(&cluster, "etl-partitions", None);
 
@@ -77,7 +77,8 @@ async fn partitions_are_published_together_and_a_repaired_one_is_added() {
 
     let read = |name: &str| fs::read_to_string(examples().join("etl-partitions/orders").join(name)).unwrap();
     fs::write(dir.path().join("east.csv"), read("east.csv").replace("two", "2")).unwrap();
-    fs::write(dir.path().join("north.csv"), read("north.csv")).unwrap();
+    // This is more than the output of a step may have.
+    fs::write(dir.path().join("north.csv"), read("north.csv") + "tea,0,450\n".repeat(300_000).as_str()).unwrap();
     etl.start(&cluster, "repaired", &json!({"database": database, "source": dir.path(), "partitions": ["east", "north"]}));
     rests(&client, "repaired", RunStatus::Succeeded).await;
     assert_eq!(sql(&database, ROWS), format!("2026-01-31|east|coffee|1800\n2026-01-31|east|tea|450\n{PUBLISHED}"), "north is there once");

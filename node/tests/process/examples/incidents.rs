@@ -54,11 +54,12 @@ async fn alerts_restart_a_service_twice_and_then_ask_for_a_rollback() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_report_of_a_failed_run_is_posted_to_a_ticket() {
+#[ignore = "needs curl"]
+async fn the_report_of_a_failed_run_is_posted_to_a_ticket_with_its_evidence() {
     let cluster = node().await;
     let client = cluster.client();
-    let _worker = Running(worker(&cluster, "default").spawn().unwrap());
-    let dir = tempfile::tempdir().unwrap();
+    let (dir, storage) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let _worker = Running(worker(&cluster, "default").arg("--files").arg(storage.path()).env("no_proxy", "*").spawn().unwrap());
     let etl = dir.path().join("etl.yaml");
     fs::write(&etl, shorter(&fs::read_to_string(examples().join("etl.yaml")).unwrap())).unwrap();
     let input = json!({"minimum": 100, "target": dir.path().join("missing/report.csv")}).to_string();
@@ -70,9 +71,16 @@ async fn the_report_of_a_failed_run_is_posted_to_a_ticket() {
     stdout(quorus(&cluster).args(["runs", "signal", "good", "written", "--payload", r#"{"url": "https://docs.example.org/17"}"#]));
     let run = rests(&client, "good", RunStatus::Succeeded).await;
     assert_eq!(output_of(&run), json!({"ticket": "OPS-42", "post_mortem": "https://docs.example.org/17"}));
-    let ticket = good.requests().await.pop().unwrap();
+    let requests = good.requests().await;
+    let [.., ticket, history, metrics] = &requests[..] else { panic!("{requests:?}") };
+    assert_eq!(history["path"], "/tickets/OPS-42/attachments/history.jsonl");
+    assert_eq!(metrics["path"], "/tickets/OPS-42/attachments/metrics.json");
+    assert_eq!(metrics["body"], json!({"error_rate": [0.01, 0.4]}));
+    stdout(quorus(&cluster).args(["runs", "files", "good", "--to"]).arg(dir.path()));
+    let kept = fs::read_to_string(dir.path().join("history/history.jsonl")).unwrap();
+    assert!(kept.contains("ExitCode") && history["body"] == kept, "{history}");
     assert_eq!(ticket["path"], "/tickets");
-    assert_eq!(ticket["body"]["snapshots"], json!({"logs": "failed", "metrics": "succeeded"}));
+    assert_eq!(ticket["body"]["evidence"], json!({"logs": "failed", "metrics": "succeeded"}));
     let markdown = ticket["body"]["markdown"].as_str().unwrap();
     assert!(markdown.starts_with("# ") && ["incident-17", "load", "ExitCode"].iter().all(|fact| markdown.contains(fact)), "{markdown}");
 
