@@ -46,6 +46,7 @@ forbid() { # forbid MANIFEST CRATE...: a name also stands for those that have on
 forbid node/engine/Cargo.toml tokio rocksdb tonic prost openraft ractor rand quorus-proto quorus-raft quorus-node quorus-mutants
 forbid node/lease/Cargo.toml tokio tonic rand quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
 forbid node/tls/Cargo.toml tonic prost quorus-proto quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
+forbid node/storage/Cargo.toml quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
 forbid raft/Cargo.toml quorus-engine quorus-spec quorus-node quorus-client quorus-mutants ractor
 forbid proto/Cargo.toml quorus-engine quorus-spec quorus-raft quorus-node quorus-client
 for manifest in node/Cargo.toml node/*/Cargo.toml; do
