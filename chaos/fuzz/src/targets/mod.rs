@@ -6,6 +6,7 @@ mod definitions;
 mod filters;
 mod hooks;
 mod records;
+mod requests;
 mod shell;
 mod templates;
 mod tokens;
@@ -13,7 +14,7 @@ mod tokens;
 use crate::Target;
 
 /// All targets.
-pub static TARGETS: [Target; 9] = [
+pub static TARGETS: [Target; 10] = [
     definitions::TARGET,
     templates::TARGET,
     shell::TARGET,
@@ -21,6 +22,7 @@ pub static TARGETS: [Target; 9] = [
     filters::TARGET,
     tokens::TARGET,
     hooks::TARGET,
+    requests::TARGET,
     records::TARGET,
     archives::TARGET,
 ];
