@@ -11,6 +11,9 @@ use crate::examples::scenarios::{STUB, Scenario, examples, failure_of, listed, n
 /// The scenarios that `commands.rs` and `incidents.rs` test.
 const TESTED_ELSEWHERE: [&str; 6] = ["release", "etl-partitions", "spot-training", "image-fan-out", "incident-remediation", "post-mortem"];
 
+/// The scenarios that need Kubernetes. `make test-deploy` tests them.
+const ON_KUBERNETES: [&str; 1] = ["blue-green-kubernetes"];
+
 /// How a run is expected to end.
 enum End {
     /// It succeeds with this output.
@@ -217,7 +220,7 @@ fn every_scenario_is_tested_on_a_node() {
     let mut listed = listed();
     listed.sort();
     for cases in [good_cases(), bad_cases()] {
-        let mut tested: Vec<_> = cases.iter().map(|case| case.example).chain(TESTED_ELSEWHERE).collect();
+        let mut tested: Vec<_> = cases.iter().map(|case| case.example).chain(TESTED_ELSEWHERE).chain(ON_KUBERNETES).collect();
         tested.sort_unstable();
         assert_eq!(tested, listed);
     }
