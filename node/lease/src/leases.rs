@@ -116,6 +116,11 @@ impl Leases {
         self.held.keys().cloned().collect()
     }
 
+    /// When a lease ends unless it is renewed. `None` if the worker does not hold it.
+    pub fn deadline(&self, lease: &Bytes) -> Option<Moment> {
+        self.held.get(lease).map(|held| held.deadline)
+    }
+
     /// True if the worker holds no lease.
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
