@@ -344,11 +344,14 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     let QueueWorkers { of_queue, fitting, too_few_slots } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
     let queue = &sub_queue.queue;
     if of_queue == 0 {
-        // There is a ready-made worker for commands only.
+        // There is a ready-made worker only for commands and containers.
         let remedy = match &step.kind {
             PlannedKind::Task(task) if task.task_type == "exec" => {
                 let concurrency = if slots > 1 { format!(" --concurrency {slots}") } else { String::new() };
                 format!("; `quorus worker exec --queue {}{concurrency}` starts one", shell_word(queue))
+            }
+            PlannedKind::Task(task) if task.task_type == "container" => {
+                format!("; `quorus worker container --queue {} --allow-image IMAGE` or `quorus worker pod` starts one", shell_word(queue))
             }
             _ => String::new(),
         };

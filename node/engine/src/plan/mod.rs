@@ -30,6 +30,7 @@ mod types;
 pub use behind::{ApprovalsBehind, FoundDefinition, WorkflowApprovals, approvals_behind};
 pub use build::plan;
 pub use builtin::{BUILTIN_QUEUE, BuiltIn, SECRET_MARKER};
+pub use kinds::{container_cpu, container_memory};
 pub use matrix::{FIELDS, KINDS};
 pub use problem::Problem;
 pub(crate) use problem::did_you_mean;

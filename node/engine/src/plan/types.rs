@@ -253,9 +253,9 @@ pub enum PlannedKind {
 }
 
 impl PlannedKind {
-    /// True for a task that runs a command.
+    /// True for a task that runs a command, on its worker's machine or in a container.
     pub fn is_command(&self) -> bool {
-        matches!(self, Self::Task(task) if task.task_type == super::task::COMMAND_TASK)
+        matches!(self, Self::Task(task) if [super::task::COMMAND_TASK, super::task::CONTAINER_TASK].contains(&task.task_type.as_str()))
     }
 
     /// The name of the kind in definitions.

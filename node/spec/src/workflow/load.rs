@@ -57,7 +57,7 @@ pub fn diagnose(mut read: Read) -> Result<Loaded, Vec<Diagnostic>> {
     problems.extend(inherited.overruled(&read.source_map));
     if plan.is_none() || !read.is_ok() {
         // This often follows from an error, such as a misspelt `with`.
-        problems.retain(|problem| problem.code != "missing-command");
+        problems.retain(|problem| !["missing-command", "missing-image"].contains(&problem.code));
     }
     read.add(&problems);
     match (plan, compile(&workflow)) {

@@ -7,9 +7,12 @@ mod containers;
 mod emit;
 mod gate;
 mod http;
+mod image;
 mod people;
 mod simple;
 mod task;
+
+pub use image::{container_cpu, container_memory};
 
 use super::expressions::{Compiler, ExpressionPosition};
 use super::task::{PlannedPool, PlannedTask, RetryPolicy};

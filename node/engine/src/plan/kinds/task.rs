@@ -4,7 +4,7 @@ use super::{AttemptFields, PRIORITY, SCHEDULE, TASK_ATTEMPT};
 use crate::plan::check_fields::zero;
 use crate::plan::check_names::{no_expression, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
-use crate::plan::task::{COMMAND_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
+use crate::plan::task::{COMMAND_TASK, CONTAINER_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
 use crate::{Millis, TaskDefinition};
 
 const QUEUE: &str = "default";
@@ -19,12 +19,14 @@ impl Compiler<'_> {
     pub(super) fn task(&mut self, at: &ExpressionPosition, task: &TaskDefinition, around: &AttemptFields<'_>) -> PlannedTask {
         let path = format!("{}.task", at.path);
         self.check_task(&path, task);
-        if task.task_type == COMMAND_TASK {
-            self.problems.extend(super::command::check(&at.path, around.with));
+        match task.task_type.as_str() {
+            COMMAND_TASK => self.problems.extend(super::command::check(&at.path, around.with)),
+            CONTAINER_TASK => self.problems.extend(super::image::check(&at.path, around.with)),
+            _ => {}
         }
         let schedule_timeout = around.schedule_timeout.unwrap_or(SCHEDULE);
         let with = around.with.map(|with| match task.task_type.as_str() {
-            COMMAND_TASK => self.command(&at.with_secrets(), ".with", with),
+            COMMAND_TASK | CONTAINER_TASK => self.command(&at.with_secrets(), ".with", with),
             _ => self.template(&at.with_secrets(), ".with", with),
         });
         let pools: Vec<PlannedPool> = task
