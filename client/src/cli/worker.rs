@@ -1,5 +1,7 @@
 //! `quorus worker`: runs a worker, which executes tasks.
 
+mod containers;
+
 use std::{path::PathBuf, time::Duration};
 
 use clap::Subcommand;
@@ -15,6 +17,7 @@ use super::{
     args::{Globals, duration, host_name, key_value},
     client,
     failure::{Failure, INTERRUPTED, unusable_credential},
+    files::StorageArgs,
     term,
 };
 
@@ -22,6 +25,10 @@ use super::{
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Pause before the nodes are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// Default of `--shutdown-grace`.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
+/// The default in a pod. Kubernetes kills it after 30 s, and a worker needs up to 10 s to give its tasks back.
+const SHUTDOWN_GRACE_IN_POD: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -33,7 +40,21 @@ pub(crate) enum Command {
         /// fits into the 2 MiB of an output]
         #[arg(long, value_name = "BYTES")]
         capture_bytes: Option<usize>,
+        #[command(flatten)]
+        files: StorageArgs,
     },
+    /// Run containers with podman or Docker: executes tasks of type `container`
+    #[command(after_help = "Example:\n  quorus worker container --allow-image debian --max-memory 2GiB --concurrency 4")]
+    Container(Box<containers::ContainerArgs>),
+    /// Run pods in Kubernetes, with kubectl: executes tasks of type `container`
+    #[command(after_help = "Example:\n  quorus worker pod --allow-image debian --kube-namespace steps --concurrency 20")]
+    Pod(Box<containers::PodArgs>),
+    /// Remove the containers of a worker when their leases end; `quorus worker container` starts it
+    #[command(hide = true)]
+    Guard(containers::GuardArgs),
+    /// Copy the files of the step in a pod; the pods of `quorus worker pod` run it
+    #[command(hide = true)]
+    Transfer(containers::TransferArgs),
     /// Stand in for the programs of an imported workflow: executes tasks of type `replay` by waiting
     Replay {
         #[command(flatten)]
@@ -69,48 +90,79 @@ pub(crate) struct Common {
     /// usage; may be repeated for other units
     #[arg(long, value_name = "UNIT=AMOUNT/TIME")]
     price: Vec<Price>,
-    /// How long running tasks may take to end when the worker is stopped
-    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = duration)]
-    shutdown_grace: Duration,
+    /// How long running tasks may take to end when the worker is stopped; it gives the others back within 10s more [default: 30s;
+    /// in Kubernetes: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    shutdown_grace: Option<Duration>,
     /// Stop at once when stdin ends; for `quorus try` and `quorusd dev`
     #[arg(long, hide = true)]
     attached: bool,
 }
 
+/// The requests to stop.
+struct Signals {
+    /// Stop in order.
+    stop: CancellationToken,
+    /// Stop at once.
+    forced: CancellationToken,
+}
+
+impl Command {
+    /// False for the commands that workers start themselves.
+    pub(crate) fn asks_a_cluster(&self) -> bool {
+        !matches!(self, Self::Guard(_) | Self::Transfer(_))
+    }
+}
+
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     start_log();
-    let (stop, forced) = stop_signals()?;
-    let (Command::Exec { common, .. } | Command::Replay { common, .. }) = &command;
-    if common.attached {
-        let forced = forced.clone();
-        std::thread::spawn(move || {
-            // An error ends the input, too.
-            let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-            forced.cancel();
-        });
-    }
-    let given_name = common.name.clone();
-    let builder = match command {
-        Command::Exec { common, capture_bytes } => {
+    let signals = stop_signals()?;
+    match command {
+        Command::Exec { common, capture_bytes, files } => {
             let settings = match capture_bytes {
                 None => Exec::default(),
                 // This keeps the same bytes as the default, but the flag also allows the cut.
                 Some(CAPTURE_BYTES_DEFAULT) => Exec { capture_bytes: usize::MAX },
                 Some(capture_bytes) => Exec { capture_bytes },
             };
-            builder(common, globals, "default")?.register(executors::exec::TASK_TYPE, move |context| executors::exec(context, settings))
+            let storage = files.open()?;
+            let execute = move |context| executors::exec::exec_with_files(context, settings, storage.clone());
+            serve(builder(&common, globals, "default")?.register(executors::exec::TASK_TYPE, execute), &common, None, globals, signals)
+                .await
         }
+        Command::Container(args) => Box::pin(containers::run_containers(*args, globals, signals)).await,
+        Command::Pod(args) => Box::pin(containers::run_pods(*args, globals, signals)).await,
+        Command::Guard(args) => {
+            containers::guard(args).await;
+            Ok(())
+        }
+        Command::Transfer(args) => Box::pin(containers::transfer(args, signals)).await,
         Command::Replay { common, time_scale } => {
             if !time_scale.is_finite() || time_scale < 0.0 {
                 return Err(Failure::usage(format!("--time-scale is {time_scale}, expected 0 or more")));
             }
-            builder(common, globals, executors::replay::TASK_TYPE)?
-                .register(executors::replay::TASK_TYPE, move |context| executors::replay(context, time_scale))
+            let builder = builder(&common, globals, executors::replay::TASK_TYPE)?
+                .register(executors::replay::TASK_TYPE, move |context| executors::replay(context, time_scale));
+            serve(builder, &common, None, globals, signals).await
         }
-    };
-    let name = match given_name {
-        Some(name) => name,
-        None => match stop.run_until_cancelled(default_name(globals)).await {
+    }
+}
+
+/// Runs the worker until it is stopped. `earlier_name` is the name that it had before a restart.
+async fn serve(
+    builder: WorkerBuilder,
+    common: &Common,
+    earlier_name: Option<String>,
+    globals: &Globals,
+    signals: Signals,
+) -> Result<(), Failure> {
+    let Signals { stop, forced } = signals;
+    if common.attached {
+        cancel_at_end_of_input(forced.clone());
+    }
+    let name = match &common.name {
+        Some(name) => name.clone(),
+        None => match stop.run_until_cancelled(default_name(globals, earlier_name)).await {
             Some(name) => name?,
             None => return Ok(()),
         },
@@ -123,10 +175,18 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     }
 }
 
+fn cancel_at_end_of_input(token: CancellationToken) {
+    std::thread::spawn(move || {
+        // An error ends the input, too.
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        token.cancel();
+    });
+}
+
 /// The name of a worker without `--name`. It begins with the prefix that the worker's key requires. Only the cluster
 /// knows the prefix, so this function waits until a node answers.
-async fn default_name(globals: &Globals) -> Result<String, Failure> {
-    let name = format!("{}-{}-{:04x}", host_name(), std::process::id(), rand::random::<u16>());
+async fn default_name(globals: &Globals, earlier: Option<String>) -> Result<String, Failure> {
+    let name = earlier.unwrap_or_else(|| format!("{}-{}-{:04x}", host_name(), std::process::id(), rand::random::<u16>()));
     if globals.connector()?.is_none() {
         // Only clusters with encrypted connections check keys.
         return Ok(name);
@@ -157,10 +217,11 @@ fn with_prefix(prefix: &str, name: String) -> String {
     if name.starts_with(prefix) { name } else { format!("{}-{name}", prefix.trim_end_matches('-')) }
 }
 
-fn builder(common: Common, globals: &Globals, default_queue: &str) -> Result<WorkerBuilder, Failure> {
-    let mut builder =
-        Worker::builder(globals.endpoints.iter().cloned()).concurrency(common.concurrency).shutdown_grace(common.shutdown_grace);
-    let queues = if common.queue.is_empty() { vec![default_queue.to_owned()] } else { common.queue };
+fn builder(common: &Common, globals: &Globals, default_queue: &str) -> Result<WorkerBuilder, Failure> {
+    let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let grace = common.shutdown_grace.unwrap_or(if is_in_pod { SHUTDOWN_GRACE_IN_POD } else { SHUTDOWN_GRACE });
+    let mut builder = Worker::builder(globals.endpoints.iter().cloned()).concurrency(common.concurrency).shutdown_grace(grace);
+    let queues = if common.queue.is_empty() { vec![default_queue.to_owned()] } else { common.queue.clone() };
     for queue in queues {
         builder = builder.queue(queue);
     }
@@ -170,23 +231,22 @@ fn builder(common: Common, globals: &Globals, default_queue: &str) -> Result<Wor
     if let Some(connector) = globals.connector()? {
         builder = builder.connector(connector);
     }
-    for (key, value) in common.label {
+    for (key, value) in &common.label {
         builder = builder.label(key, value);
     }
-    builder = common.price.into_iter().fold(builder, WorkerBuilder::price);
-    builder = builder.secrets(Secrets::with_folder(common.secrets_dir));
+    builder = common.price.iter().cloned().fold(builder, WorkerBuilder::price);
+    builder = builder.secrets(Secrets::with_folder(common.secrets_dir.clone()));
     if let Some(encryption) = &globals.encryption {
         builder = builder.encryption(encryption.clone());
     }
-    if let Some(path) = common.ledger {
+    if let Some(path) = &common.ledger {
         builder = builder.ledger(Ledger::open(path).map_err(|error| Failure::error(error.to_string()))?);
     }
     Ok(builder)
 }
 
-/// Returns two tokens. The first SIGTERM or Ctrl-C cancels the first token, which stops the worker
-/// in order. The second signal cancels the second token, which stops it at once.
-fn stop_signals() -> Result<(CancellationToken, CancellationToken), Failure> {
+/// The first SIGTERM or Ctrl-C stops the worker in order, and the second one at once.
+fn stop_signals() -> Result<Signals, Failure> {
     let (stop, forced) = (CancellationToken::new(), CancellationToken::new());
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -201,7 +261,7 @@ fn stop_signals() -> Result<(CancellationToken, CancellationToken), Failure> {
             token.cancel();
         }
     });
-    Ok((stop, forced))
+    Ok(Signals { stop, forced })
 }
 
 /// In a terminal, SIGHUP means that the terminal was closed. Elsewhere, as under `nohup`, it must not stop the worker.

@@ -1,10 +1,12 @@
 //! Ready-made functions for workers.
 //!
 //! - [`exec`](mod@exec) runs commands, for `quorus worker exec`.
+//! - [`container`] runs commands in containers and pods, for `quorus worker container` and `quorus worker pod`.
 //! - [`replay`](mod@replay) waits as long as a recorded program ran, for `quorus worker replay`.
 
 mod capture;
 mod checkpoint;
+pub mod container;
 pub mod exec;
 mod output;
 mod process;

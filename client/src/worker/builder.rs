@@ -12,7 +12,7 @@ use quorus_secrets::Secrets;
 use tokio::sync::Semaphore;
 
 use super::{
-    Output, Price, TaskContext, TaskError,
+    Output, Price, TaskContext, TaskError, WorkerState,
     attempt::Shared,
     driver::{Driver, Identity},
     link::Link,
@@ -68,6 +68,7 @@ pub struct WorkerBuilder {
     shutdown_grace: Duration,
     connector: Option<Arc<dyn Connect>>,
     credential: Option<Credential>,
+    state: Option<WorkerState>,
 }
 
 impl Worker {
@@ -89,6 +90,7 @@ impl Worker {
             shutdown_grace: Duration::from_secs(30),
             connector: None,
             credential: None,
+            state: None,
         }
     }
 
@@ -216,6 +218,13 @@ impl WorkerBuilder {
         self
     }
 
+    /// Makes the worker the same one as the last that had this state and this name. It then gets the attempts of that
+    /// process again, so its functions must find what they had begun. Default: each process is a new worker.
+    pub fn state(mut self, state: WorkerState) -> Self {
+        self.state = Some(state);
+        self
+    }
+
     /// Checks the configuration and creates the worker. It does not connect yet.
     pub fn build(self) -> Result<Worker, WorkerError> {
         if self.concurrency == 0 || self.concurrency > CONCURRENCY_MAX {
@@ -238,6 +247,12 @@ impl WorkerBuilder {
         if name.is_empty() {
             return Err(WorkerError::Invalid("the name is empty".to_owned()));
         }
+        let (incarnation, last_session) = match &self.state {
+            Some(state) => state.start(&name, incarnation).map_err(|error| {
+                WorkerError::Invalid(format!("the state of the worker can't be saved in {}: {error}", state.folder().display()))
+            })?,
+            None => (incarnation, 0),
+        };
         let mut queues = self.queues;
         if queues.is_empty() {
             queues.push("default".to_owned());
@@ -257,7 +272,7 @@ impl WorkerBuilder {
         Ok(Worker {
             nodes: Arc::new(Nodes::new(&self.endpoints, self.region, self.connector, &credential)?),
             shared: Arc::new(shared),
-            identity: Identity { name, incarnation, queues, concurrency, labels: self.labels },
+            identity: Identity { name, incarnation, queues, concurrency, labels: self.labels, last_session, state: self.state },
             shutdown_grace: self.shutdown_grace,
         })
     }

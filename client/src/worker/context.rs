@@ -179,6 +179,7 @@ pub struct TaskContext {
     pub(super) reports: UnboundedSender<Report>,
     pub(super) checkpoints: watch::Receiver<Checkpoints>,
     pub(super) reported: Arc<Reported>,
+    pub(super) lease_end: Option<watch::Receiver<Option<Instant>>>,
 }
 
 impl fmt::Debug for TaskContext {
@@ -216,6 +217,12 @@ impl TaskContext {
             self.log(format!("the last checkpoint is not used: it is no `{}`", std::any::type_name::<T>()));
         }
         checkpoint
+    }
+
+    /// On a worker with a state: when the lease ends unless it is renewed. The value becomes `None` when the lease is over,
+    /// as after the acknowledgement of the outcome.
+    pub(crate) fn lease(&self) -> Option<watch::Receiver<Option<Instant>>> {
+        self.lease_end.clone()
     }
 
     /// Size of the largest output that can be stored, in bytes. Encryption makes a value a third longer.

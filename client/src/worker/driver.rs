@@ -29,7 +29,7 @@ use tonic::Code;
 use tracing::{debug, info, warn};
 
 use super::{
-    CancelReason, Cancellation, TaskContext, WorkerError,
+    CancelReason, Cancellation, TaskContext, WorkerError, WorkerState,
     attempt::{self, Shared},
     context::{Checkpoints, Report, Reported, Signal},
     link::{Link, LinkEvent},
@@ -51,6 +51,10 @@ pub(super) struct Identity {
     pub(super) queues: Vec<String>,
     pub(super) concurrency: u32,
     pub(super) labels: BTreeMap<String, String>,
+    /// No earlier session of this incarnation had a higher number.
+    pub(super) last_session: u64,
+    /// It stays locked while the incarnation is in use.
+    pub(super) state: Option<WorkerState>,
 }
 
 struct Running {
@@ -90,6 +94,8 @@ pub(super) struct Driver {
     distrusted: u32,
     leases: Leases,
     running: BTreeMap<Bytes, Running>,
+    /// Tells attempts when their leases end. Only a worker with a state has attempts that outlive it, and need that.
+    lease_ends: BTreeMap<Bytes, watch::Sender<Option<Instant>>>,
     /// Number of attempts that have not reported their end. It includes attempts whose lease has
     /// ended.
     live: usize,
@@ -108,10 +114,10 @@ impl Driver {
         let (reports, receiver) = unbounded_channel();
         let leases = if shared.encryption.is_some() { Leases::without_last_lines() } else { Leases::default() };
         let driver = Self {
+            session: identity.last_session,
             shared,
             identity,
             shutdown_grace,
-            session: 0,
             accepted: false,
             outage_told: false,
             refusal_told: false,
@@ -119,6 +125,7 @@ impl Driver {
             distrusted: 0,
             leases,
             running: BTreeMap::new(),
+            lease_ends: BTreeMap::new(),
             live: 0,
             tracker: TaskTracker::new(),
             reports,
@@ -155,6 +162,7 @@ impl Driver {
                 () = &mut timer, if tick.is_some() => {
                     let actions = self.leases.tick(self.now());
                     self.carry_out(&mut link, actions);
+                    self.tell_lease_ends();
                 }
                 () = until(phase_end) => self.next_phase(),
                 Some(report) = reports.recv() => self.on_report(&mut link, report),
@@ -271,6 +279,16 @@ impl Driver {
             Message::Registered(_) => Vec::new(),
         };
         self.carry_out(link, actions);
+        self.tell_lease_ends();
+    }
+
+    fn tell_lease_ends(&mut self) {
+        let (leases, began) = (&self.leases, self.began);
+        self.lease_ends.retain(|lease, told| {
+            let end = leases.deadline(lease).map(|deadline| began + deadline);
+            told.send_if_modified(|known| std::mem::replace(known, end) != end);
+            end.is_some()
+        });
     }
 
     fn on_closed(&mut self, link: &Link, error: &ApiError) -> Result<(), WorkerError> {
@@ -359,7 +377,13 @@ impl Driver {
 
     fn start(&mut self, link: &Link, task: Task) {
         let (signal, checkpoints) = (Signal::new(), watch::Sender::new(Checkpoints::default()));
+        let lease_end = self.identity.state.is_some().then(|| {
+            let (sender, receiver) = watch::channel(self.leases.deadline(&task.lease).map(|deadline| self.began + deadline));
+            self.lease_ends.insert(task.lease.clone(), sender);
+            receiver
+        });
         let context = TaskContext {
+            lease_end,
             cluster: link.cluster(),
             signal: signal.clone(),
             reports: self.reports.clone(),

@@ -12,6 +12,7 @@
 //!   by task type. `price.rs` adds the price of an attempt's time to its usage.
 //! - `driver.rs` is the main loop. It passes messages, results of attempts and the time to
 //!   [`quorus_lease::Leases`], and carries out its actions.
+//! - `state.rs` lets a worker be the same one after a restart.
 //! - `link.rs` keeps one stream to one node. When the stream breaks, it connects to the next node.
 //!
 //! Invariants:
@@ -27,7 +28,9 @@ mod driver;
 mod link;
 mod price;
 mod registry;
+mod state;
 
 pub use builder::{Worker, WorkerBuilder, WorkerError};
 pub use context::{CancelReason, Cancellation, CheckpointError, LeaseLost, Output, TaskContext, TaskError};
 pub use price::{Price, PriceError};
+pub use state::WorkerState;

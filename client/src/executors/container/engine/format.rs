@@ -1,0 +1,128 @@
+//! The arguments that podman and Docker get, and what their answers mean. Both take the same ones.
+
+use serde_json::Value;
+
+use super::super::{
+    job::{Job, KEY_LABEL, TOKEN_LABEL, cores},
+    phase::{End, Exit, Phase, out_of_memory},
+};
+use crate::TaskError;
+
+/// The options of the operator come after these, so they can override them.
+const DEFAULTS: [&str; 3] = ["--cap-drop=ALL", "--security-opt=no-new-privileges", "--log-driver=json-file"];
+/// A file of variables has lines of less than 64 KiB.
+const LINE_BYTES_MAX: usize = 60_000;
+/// The engine itself reads no variable with these endings, unless its name begins as in [`OF_ENGINE`].
+const OF_SECRETS: [&str; 6] = ["_KEY", "_CERT", "_SECRET", "_TOKEN", "_PASSWORD", "_JSON"];
+const OF_ENGINE: [&str; 4] = ["DOCKER_", "CONTAINER", "PODMAN_", "BUILDAH_"];
+
+/// How the variables of a job reach its container.
+///
+/// The environment of the engine's program can carry any value. But it is no place for most names: with `LD_PRELOAD` or
+/// `DOCKER_HOST`, a step would control a program outside of its container.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Variables {
+    /// Content of the file for `--env-file`.
+    pub(super) file: String,
+    /// For the environment of the engine's program.
+    pub(super) inherited: Vec<(String, String)>,
+    /// `--env` for those that are inherited, and for other values that don't fit into the file.
+    pub(super) arguments: Vec<String>,
+}
+
+impl Variables {
+    pub(super) fn of(job: &Job, has_secret: &dyn Fn(&str) -> bool) -> Result<Self, TaskError> {
+        let mut all = Self::default();
+        for (name, value) in &job.env {
+            let is_harmless = name.starts_with("QUORUS_")
+                || (OF_SECRETS.iter().any(|end| name.ends_with(end)) && !OF_ENGINE.iter().any(|start| name.starts_with(start)));
+            if !value.contains(['\n', '\r']) && name.len() + value.len() < LINE_BYTES_MAX {
+                all.file.push_str(&format!("{name}={value}\n"));
+            } else if is_harmless {
+                all.inherited.push((name.clone(), value.clone()));
+                all.arguments.push(format!("--env={name}"));
+            } else if has_secret(value) {
+                let endings = OF_SECRETS.join(", ");
+                let message =
+                    format!("`env.{name}` has a secret that is long or has several lines, so its name must end with one of {endings}");
+                return Err(TaskError::invalid_input(message));
+            } else {
+                all.arguments.push(format!("--env={name}={value}"));
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// The arguments that create the container of a job. `options` are those of the operator, and those for the variables.
+pub(super) fn create(job: &Job, options: &[String]) -> Vec<String> {
+    let mut all: Vec<_> = ["create", "--pull=never"].into_iter().chain(DEFAULTS).map(str::to_owned).collect();
+    all.extend_from_slice(options);
+    all.push(format!("--name={}", job.attempt_name()));
+    all.extend([format!("--label={KEY_LABEL}={}", job.key), format!("--label={TOKEN_LABEL}={}", job.token)]);
+    all.extend(job.about.iter().map(|(label, value)| format!("--label={label}={value}")));
+    all.extend(job.cpu.map(|cpu| format!("--cpus={}", cores(cpu))));
+    all.extend(job.memory.into_iter().flat_map(|bytes| [format!("--memory={bytes}"), format!("--memory-swap={bytes}")]));
+    all.extend(job.workdir.as_ref().map(|workdir| format!("--workdir={workdir}")));
+    all.extend(job.command.first().map(|program| format!("--entrypoint={program}")));
+    all.push(job.image.clone());
+    all.extend(job.command.iter().skip(1).chain(&job.args).cloned());
+    all
+}
+
+/// Reads the `State` of a container. `has_lacked_memory` is what podman knows beside it.
+pub(super) fn phase(job: &Job, state: &Value, has_lacked_memory: bool) -> Phase {
+    let exit = Exit::read(&state["ExitCode"], &state["StartedAt"], &state["FinishedAt"]);
+    match state["Status"].as_str().unwrap_or_default() {
+        "created" | "configured" | "initialized" => Phase::Unstarted,
+        // A command may succeed although one of its processes was killed.
+        "exited" | "stopped" | "dead" if exit.code != 0 && (state["OOMKilled"] == true || has_lacked_memory) => {
+            Phase::Ended(End::Failed(out_of_memory(job), Some(exit)))
+        }
+        "exited" | "stopped" | "dead" => Phase::Ended(End::Exited(exit)),
+        _ => Phase::Running,
+    }
+}
+
+/// True for the message about a container that does not exist.
+pub(super) fn is_missing(message: &str) -> bool {
+    let message = message.to_ascii_lowercase();
+    message.contains("no such container") || message.contains("no such object")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::executors::container::job::tests::job;
+
+    #[test]
+    fn the_words_of_a_step_come_after_the_image_of_its_container() {
+        let job = job(json!({"image": "debian", "command": ["--privileged", "-v"], "args": ["/:/host"], "cpu": 1.5})).unwrap();
+        let all = create(&job, &["--network=none".to_owned()]);
+        assert_eq!(all[all.len() - 4..], ["--entrypoint=--privileged", "debian", "-v", "/:/host"]);
+        for expected in ["--cap-drop=ALL", "--network=none", "--cpus=1.5", "--memory=1073741824"] {
+            assert!(all.iter().any(|word| word == expected), "{expected}");
+        }
+    }
+
+    #[test]
+    fn no_variable_of_a_container_controls_the_engine_or_shows_a_secret() {
+        let of = |env| Variables::of(&job(json!({"image": "debian", "env": env})).unwrap(), &|text| text.contains("s3cret"));
+        let all = of(json!({"PATH": "/a", "A": "s3cret", "LD_PRELOAD": "/a.so\n", "SSH_KEY": "s3cret\n"})).unwrap();
+        assert!(all.file.contains("PATH=/a\n") && all.file.contains("A=s3cret\n"));
+        assert_eq!(all.inherited, [("SSH_KEY".to_owned(), "s3cret\n".to_owned())]);
+        assert_eq!(all.arguments, ["--env=LD_PRELOAD=/a.so\n", "--env=SSH_KEY"]);
+        assert!(of(json!({"LD_PRELOAD": "s3cret\n"})).is_err());
+    }
+
+    #[test]
+    fn a_container_has_lacked_memory_only_if_it_has_failed() {
+        let job = job(json!({"image": "debian"})).unwrap();
+        let end = |code: i32, is_killed: bool| phase(&job, &json!({"Status": "exited", "ExitCode": code, "OOMKilled": is_killed}), false);
+        assert!(matches!(end(137, true), Phase::Ended(End::Failed(error, Some(_))) if error.to_string().starts_with("OutOfMemory")));
+        assert!(matches!(end(137, false), Phase::Ended(End::Exited(Exit { code: 137, .. }))));
+        assert!(matches!(end(0, true), Phase::Ended(End::Exited(Exit { code: 0, .. }))));
+    }
+}
