@@ -14,7 +14,7 @@ PROGRAMS := $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(PROFILE)),debug)
 
 .PHONY: help
 help: ## This list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: setup
 setup: ## Install what the build needs (idempotent; says what is missing when it can't)
@@ -23,6 +23,10 @@ setup: ## Install what the build needs (idempotent; says what is missing when it
 .PHONY: build
 build: setup ## Compile everything
 	$(CARGO) build $(WORKSPACE) --all-targets
+
+.PHONY: dist
+dist: setup ## Archive, .deb, wheel, image and chart in dist/, from a release build (FORMS="deb image", PROFILE=measure)
+	@deploy/dist.sh
 
 .PHONY: demo
 demo: setup ## Three nodes, one is killed and replaced by a fourth, and the proof that nothing was lost
@@ -54,6 +58,11 @@ fuzz: setup ## Fuzz each parser for a minute (SECONDS_EACH=300, ONLY=cron, JOBS=
 .PHONY: test
 test: setup ## All tests, doc tests included (ONLY=golden for those whose names contain it)
 	@scripts/test.sh $(ONLY)
+
+.PHONY: test-deploy
+test-deploy: setup ## Packages, chart, containers and pods on real systemd, Docker and Kubernetes; needs root (ONLY=compose)
+	$(CARGO) build $(WORKSPACE) --bins --profile $(or $(PROFILE),dev)
+	QUORUS_PROGRAMS=$(PROGRAMS) deploy/tests/run.sh $(if $(ONLY),-k '$(ONLY)')
 
 .PHONY: check
 check: setup ## Before each commit: format, house rules, lints, and the tests without clusters
