@@ -63,6 +63,7 @@ install() {
     scripts/axe.sh
     scripts/mcp.sh
     scripts/ruff.sh install
+    scripts/chart.sh install
     has opa || scripts/opa.sh >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null
     has vault || scripts/vault.sh >/dev/null
