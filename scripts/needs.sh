@@ -29,6 +29,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
     opa) has opa || echo "scripts/opa.sh" ;;
+    podman) { [[ $EUID -eq 0 ]] && has podman runc busybox; } || echo "apt-get install podman runc busybox-static, and run as root" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
     sqlite) has sqlite3 || echo "apt-get install sqlite3" ;;
@@ -48,6 +49,7 @@ install() {
     has chromium chromedriver || packages+=(chromium chromium-driver)
     has curl || packages+=(curl)
     has curl || packages+=(curl)
+    has podman runc busybox || packages+=(podman runc busybox-static)
     has git || packages+=(git)
     has sqlite3 || packages+=(sqlite3)
     has ip || packages+=(iproute2)

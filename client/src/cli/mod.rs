@@ -261,6 +261,9 @@ impl Command {
         if let Self::Policies(command) = self {
             return command.asks_a_cluster();
         }
+        if let Self::Worker(command) = self {
+            return command.asks_a_cluster();
+        }
         if let Self::Slo(command) = self {
             return command.asks_a_cluster();
         }

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
-use super::task::COMMAND_TASK;
+use super::task::{COMMAND_TASK, CONTAINER_TASK};
 use crate::{INCOMPLETE_MEMBER, Kind};
 
 static HTTP: LazyLock<Value> = LazyLock::new(|| {
@@ -49,7 +49,7 @@ pub(super) fn schema(kind: &Kind) -> Option<&'static Value> {
         Kind::Http(_) => Some(&HTTP),
         Kind::Gate(_) => Some(&GATE),
         Kind::ForEach(_) => Some(&FOR_EACH),
-        Kind::Task(task) if task.task_type == COMMAND_TASK => Some(&COMMAND),
+        Kind::Task(task) if task.task_type == COMMAND_TASK || task.task_type == CONTAINER_TASK => Some(&COMMAND),
         Kind::Task(_)
         | Kind::Wait(_)
         | Kind::Set(_)
