@@ -1,31 +1,37 @@
 api_version: quorus/v1
 kind: WorkflowTest
 tests:
-  - name: all images go through, and a failed tag is no failed image
-    input: &input {images: [a.png, b.png, c.png, d.png]}
+  - name: a broken image is left out of the sheet
+    input: &input {source: "https://images.example.org", images: [a.png, b.png, c.png, d.png]}
     steps:
-      resize: {after: 10s, succeed: {json: {bytes: 2048}}}
-      "images[2].tag": fail
+      fetch: &fetched {succeed: {files: {original: an image}}}
+      resize: &resized {after: 10s, succeed: {files: {thumbnail.jpg: a thumbnail}}}
+      "images[2].resize": {fail: {type: OutOfMemory}}
+      sheet: &joined {succeed: {files: {sheet.jpg: the sheet}}}
     expect:
       status: succeeded
-      output: {total: 4, failed: 0}
-      steps: {"images[2].tag": failed, index: succeeded}
-      takes: {at_least: 10s, at_most: 15s}
-  - name: a hanging resize is tried again
+      output: {total: 4, failed: 1, sheet: the sheet}
+      steps: {"images[2].resize": {status: failed, attempts: 1}}
+  - name: an evicted or hanging resize is tried again
     input: *input
     steps:
-      resize: {succeed: {json: {bytes: 2048}}}
-      "images[1].resize": [hang, {succeed: {json: {bytes: 1}}}]
+      fetch: *fetched
+      resize: *resized
+      "images[0].resize": [{fail: {type: Evicted}}, *resized]
+      "images[1].resize": [hang, *resized]
+      sheet: *joined
     expect:
       status: succeeded
+      output: {total: 4, failed: 0, sheet: the sheet}
       steps: {"images[1].resize": {status: succeeded, attempts: 2}}
       takes: {at_least: 5m, at_most: 6m}
   - name: two broken images are one too many
     input: *input
     steps:
-      resize: {succeed: {json: {bytes: 2048}}}
-      "images[0].fetch": {fail: {type: NotFound, non_retryable: true}}
-      "images[3].fetch": {fail: {type: NotFound, non_retryable: true}}
+      fetch: *fetched
+      resize: *resized
+      "images[0].resize": {fail: {type: ExitCode}}
+      "images[3].resize": {fail: {type: ExitCode}}
     expect:
       status: failed
-      steps: {index: cancelled}
+      steps: {sheet: cancelled}
