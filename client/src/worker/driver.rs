@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorus_lease::{Action, Leases, Moment, StopReason};
 use quorus_proto::v1::{
-    RegisterWorker, SetCapacity, Task, TaskOutcome, TaskReleased, WorkRequest, WorkerRegistered, task_outcome, work_request,
+    RegisterWorker, SetCapacity, Task, TaskCancelled, TaskOutcome, TaskReleased, WorkRequest, WorkerRegistered, task_outcome, work_request,
     work_response::Message,
 };
 use quorus_secrets::Resolved;
@@ -257,6 +257,9 @@ impl Driver {
                 self.leases.outcome_ack(&ack);
                 Vec::new()
             }
+            Message::Cancel(cancel) if self.identity.last_session > 0 && self.leases.deadline(&cancel.lease).is_none() => {
+                self.cancel_of_earlier_process(cancel.lease)
+            }
             Message::Cancel(cancel) => self.leases.cancel(self.now(), cancel),
             Message::CheckpointRefused(refused) => {
                 // If the checkpoint came with a heartbeat, the function waits for the result and
@@ -280,6 +283,14 @@ impl Driver {
         };
         self.carry_out(link, actions);
         self.tell_lease_ends();
+    }
+
+    /// A worker releases a task that it never got, which says that nothing was done. After a restart it can't know that.
+    fn cancel_of_earlier_process(&mut self, lease: Bytes) -> Vec<Action> {
+        // This only holds the lease, unless it is over. The attempt is not started.
+        self.leases.task(self.now(), Task { lease: lease.clone(), ..Task::default() });
+        let result = Some(task_outcome::Result::Cancelled(TaskCancelled { nothing_done: false }));
+        self.leases.ended(TaskOutcome { lease, result, ..TaskOutcome::default() })
     }
 
     fn tell_lease_ends(&mut self) {
