@@ -1,13 +1,13 @@
 //! Tests the scenarios that execute commands, by what these leave in databases and files.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
+use std::{fs, process::Command};
 
 use quorus_proto::v1::{self, RunStatus};
 use serde_json::{Value, json};
 
 use crate::{
     examples::scenarios::{Running, Scenario, examples, failure_of, node, output_of, rests, sql, stdout, worker},
-    harness::{eventually, quorus, runs},
+    harness::{eventually, runs},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,33 +124,4 @@ async fn a_training_that_loses_four_machines_ends_on_demand_with_the_same_model(
     assert_eq!(model("preempted.json"), model("undisturbed.json"));
     assert_eq!(failure_of(&rests(&client, "demanding", RunStatus::Failed).await), "NotGoodEnough");
     assert!(!dir.path().join("demanding.json").exists());
-}
-
-/// Replaces the program `echo`, which stands for the work on images. It logs its arguments, and
-/// fails if one of them begins with `bad-`.
-const ECHO: &str = r#"#!/bin/sh
-printf '%s\n' "$*" >> "$ECHO_LOG"
-case "$*" in *" bad-"*) exit 1;; esac
-"#;
-
-#[tokio::test(flavor = "multi_thread")]
-async fn one_bad_image_is_tolerated_and_two_are_not() {
-    let cluster = node().await;
-    let client = cluster.client();
-    let dir = tempfile::tempdir().unwrap();
-    let (echo, log) = (dir.path().join("echo"), dir.path().join("log"));
-    fs::write(&echo, ECHO).unwrap();
-    fs::set_permissions(&echo, fs::Permissions::from_mode(0o755)).unwrap();
-    let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
-    let mut command = quorus(&cluster);
-    let _worker = Running(command.args(["worker", "exec", "--queue", "images"]).env("PATH", path).env("ECHO_LOG", &log).spawn().unwrap());
-
-    let images = Scenario::apply(&cluster, "image-fan-out", None);
-    images.start(&cluster, "one", &json!({"images": ["a.png", "b.png", "bad-c.png"]}));
-    images.start(&cluster, "two", &json!({"images": ["bad-d.png", "e.png", "bad-f.png"]}));
-    assert_eq!(output_of(&rests(&client, "one", RunStatus::Succeeded).await), json!({"total": 3, "failed": 1}));
-    rests(&client, "two", RunStatus::Failed).await;
-    let commands = fs::read_to_string(&log).unwrap();
-    let times = |start: &str| commands.lines().filter(|line| line.starts_with(start)).count();
-    assert_eq!((times("fetch bad-c.png"), times("index 2 images"), times("index")), (4, 1, 1), "{commands}");
 }

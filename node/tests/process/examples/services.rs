@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::examples::scenarios::{STUB, Scenario, examples, failure_of, listed, node, output_of, prometheus, rests};
 
 /// The scenarios that `commands.rs` and `incidents.rs` test.
-const TESTED_ELSEWHERE: [&str; 6] = ["release", "etl-partitions", "spot-training", "image-fan-out", "incident-remediation", "post-mortem"];
+const TESTED_ELSEWHERE: [&str; 5] = ["release", "etl-partitions", "spot-training", "incident-remediation", "post-mortem"];
 
-/// The scenarios that need Kubernetes. `make test-deploy` tests them.
-const ON_KUBERNETES: [&str; 1] = ["blue-green-kubernetes"];
+/// The scenarios that need containers or Kubernetes. `make test-deploy` tests them.
+const IN_CONTAINERS: [&str; 2] = ["blue-green-kubernetes", "image-fan-out"];
 
 /// How a run is expected to end.
 enum End {
@@ -220,7 +220,7 @@ fn every_scenario_is_tested_on_a_node() {
     let mut listed = listed();
     listed.sort();
     for cases in [good_cases(), bad_cases()] {
-        let mut tested: Vec<_> = cases.iter().map(|case| case.example).chain(TESTED_ELSEWHERE).chain(ON_KUBERNETES).collect();
+        let mut tested: Vec<_> = cases.iter().map(|case| case.example).chain(TESTED_ELSEWHERE).chain(IN_CONTAINERS).collect();
         tested.sort_unstable();
         assert_eq!(tested, listed);
     }

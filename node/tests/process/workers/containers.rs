@@ -56,9 +56,11 @@ impl Setup {
     async fn start(settings: &[(&str, &str)]) -> Self {
         let setup = Self { cluster: Cluster::start_with(1, settings).await, dir: tempfile::tempdir().unwrap() };
         let dir = setup.dir.path().display();
-        let engine = format!("runtime = 'runc'\ncgroup_manager = 'cgroupfs'\nevents_logger = 'file'\nlock_type = 'file'\ntmp_dir = '{dir}/tmp'");
+        let engine =
+            format!("runtime = 'runc'\ncgroup_manager = 'cgroupfs'\nevents_logger = 'file'\nlock_type = 'file'\ntmp_dir = '{dir}/tmp'");
         fs::write(setup.path("containers.conf"), format!("[containers]\ndefault_ulimits = []\n[engine]\n{engine}\n")).unwrap();
-        fs::write(setup.path("storage.conf"), format!("[storage]\ndriver = 'vfs'\ngraphroot = '{dir}/graph'\nrunroot = '{dir}/run'\n")).unwrap();
+        fs::write(setup.path("storage.conf"), format!("[storage]\ndriver = 'vfs'\ngraphroot = '{dir}/graph'\nrunroot = '{dir}/run'\n"))
+            .unwrap();
         fs::create_dir(setup.path("files")).unwrap();
         let import = "mkdir -p root/bin && cp \"$(command -v busybox)\" root/bin && for name in sh cat dd sleep; do ln -s busybox root/bin/$name; done \
                       && tar -C root -c . | podman import --quiet - \"$0\"";

@@ -1,6 +1,7 @@
 //! Tests of how tasks reach workers.
 
 mod budgets;
+mod containers;
 mod files;
 pub mod flow;
 pub mod foreign_worker;
