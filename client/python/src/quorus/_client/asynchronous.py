@@ -1,0 +1,225 @@
+"""The client for ``asyncio``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import uuid
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from typing import Any, Literal, TypeAlias, TypeVar, overload
+
+from typing_extensions import Self
+
+from quorus._client import models
+from quorus._client.models import Applied, Event, Logs, Principal, Run
+from quorus._client.nodes import Cluster, Connection
+from quorus._client.session import Session
+from quorus._client.transport import Transport
+from quorus._encryption import Encryption, cipher_of
+from quorus._errors import ApiError, ConfigError, QuorusError, RunFailed
+from quorus._files import StrPath, read_text
+from quorus._proto import Message, method, word
+from quorus._workflow.builder import Workflow
+
+T = TypeVar("T")
+
+OnConflict: TypeAlias = Literal["reject", "use_existing", "terminate_existing", "cancel_existing"]
+OnReuse: TypeAlias = Literal["allow", "allow_if_failed", "reject"]
+
+logger = logging.getLogger("quorus.client")
+
+
+class AsyncClient:
+    """Like :class:`Client`, for ``asyncio``. Use it on one event loop at a time."""
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        namespace: str | None = None,
+        key: str | Callable[[], str] | None = None,
+        ca_file: StrPath | None = None,
+        cert: tuple[StrPath, StrPath] | None = None,
+        region: str | None = None,
+        timeout: float = 30.0,
+        encryption: Encryption | None = None,
+        principal: Principal | None = None,
+    ) -> None:
+        if not timeout > 0:
+            raise ConfigError(f"the timeout is {timeout}, expected more than 0 seconds")
+        transport = Transport(Cluster(Connection(endpoints, key, ca_file, cert, region)), timeout)
+        namespace = namespace or os.environ.get("QUORUS_NAMESPACE") or "default"
+        self._session = Session(transport, namespace, principal, cipher_of(encryption))
+        self._revision = 0
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connections."""
+        await self._session.transport.close()
+
+    async def apply(self, workflow: Workflow | str | os.PathLike[str]) -> Applied:
+        """See :meth:`Client.apply`."""
+        if isinstance(workflow, Workflow):
+            source = {"text": workflow.to_json(self._session.namespace), "name": workflow.name}
+        elif isinstance(workflow, os.PathLike):
+            source = {"text": read_text(workflow), "name": os.fspath(workflow)}
+        elif "\n" not in workflow and workflow.endswith((".yaml", ".yml", ".json")):
+            raise ValueError(f"a str is the text of a definition; to apply the file, pass Path({workflow!r})")
+        else:
+            source = {"text": workflow}
+        try:
+            answer = await self._session.call("WorkflowService/ApplyWorkflow", source=source)
+        except ApiError as error:
+            if error.reason == "INVALID_WORKFLOW" and "listed" in error.metadata:
+                await self._add_all_mistakes(error, source)
+            raise
+        self._revision = max(self._revision, answer.revision)
+        applied = models.applied_from(answer)
+        for warning in applied.warnings:
+            logger.warning("workflow %s: %s", applied.name, warning)
+        return applied
+
+    async def _add_all_mistakes(self, error: ApiError, source: Mapping[str, str]) -> None:
+        with contextlib.suppress(QuorusError):
+            plan = await self._session.call("WorkflowService/PlanWorkflow", source=source)
+            mistakes = [models.violation_from(problem) for problem in plan.problems if not problem.warning]
+            if len(mistakes) > len(error.violations):
+                error.message, error.violations = f"the workflow has {len(mistakes)} mistakes", mistakes
+                del error.metadata["listed"]
+
+    async def start(
+        self,
+        workflow: Workflow | str,
+        input: object = None,
+        *,
+        run_id: str | None = None,
+        request_id: str | None = None,
+        version: int | None = None,
+        labels: Mapping[str, str] | None = None,
+        on_conflict: OnConflict = "reject",
+        on_reuse: OnReuse = "allow",
+        traceparent: str | None = None,
+    ) -> AsyncRunHandle:
+        """See :meth:`Client.start`."""
+        session, request_id = self._session, request_id or str(uuid.uuid4())
+        if isinstance(workflow, Workflow):
+            session, workflow = session.within(workflow.namespace or session.namespace), workflow.name
+        answer = await session.call(
+            "RunService/StartRun",
+            workflow=workflow,
+            workflow_version=version,
+            input=session.write(input, request_id),
+            run_id=run_id,
+            request_id=request_id,
+            labels=labels,
+            on_conflict=f"CONFLICT_POLICY_{on_conflict.upper()}",
+            on_reuse=f"REUSE_POLICY_{on_reuse.upper()}",
+            traceparent=traceparent,
+            min_revision=self._revision,
+        )
+        for warning in answer.warnings:
+            logger.warning("run %s violates the policy %s: %s", answer.run.run_id, warning.policy, warning.message)
+        return AsyncRunHandle(session, answer.run.run_id, answer.run.run_uid, existing=answer.existing)
+
+    def run(self, run_id: str) -> AsyncRunHandle:
+        """See :meth:`Client.run`."""
+        return AsyncRunHandle(self._session, run_id, "", existing=True)
+
+    async def list_runs(self, filter: str = "") -> AsyncGenerator[Run, None]:
+        """See :meth:`Client.list_runs`."""
+        token = ""
+        while True:
+            page = await self._session.call("RunService/ListRuns", filter=filter, page_token=token)
+            for run in page.runs:
+                yield models.run_from(run, self._session.read)
+            if not (token := page.next_page_token):
+                return
+
+    async def call(self, name: str, /, **fields: Any) -> Any:
+        """See :meth:`Client.call`."""
+        if method(name).streams:
+            raise ValueError(f"{name} answers with a stream, which `call` can't return")
+        return await self._session.call(name, **fields)
+
+
+class AsyncRunHandle:
+    """Like :class:`RunHandle`, for ``asyncio``."""
+
+    def __init__(self, session: Session, id: str, uid: str, *, existing: bool) -> None:
+        self._session = session
+        self.id = id
+        self.uid = uid
+        self.existing = existing
+
+    def __repr__(self) -> str:
+        return f"<AsyncRunHandle {self.id!r}>"
+
+    @overload
+    async def result(self, type: type[T], *, timeout: float | None = None) -> T: ...
+    @overload
+    async def result(self, type: Any = Any, *, timeout: float | None = None) -> Any: ...
+    async def result(self, type: Any = Any, *, timeout: float | None = None) -> Any:
+        """See :meth:`RunHandle.result`."""
+        run = await self._ended(timeout)
+        if word(run, "status") != "succeeded":
+            raise RunFailed(models.run_from(run, self._session.read))
+        return self._session.read(run.output, type)
+
+    async def wait(self, *, timeout: float | None = None) -> Run:
+        """See :meth:`RunHandle.wait`."""
+        return models.run_from(await self._ended(timeout), self._session.read)
+
+    async def _ended(self, timeout: float | None) -> Message:
+        try:
+            return await asyncio.wait_for(self._session.wait(self.id, self.uid), timeout)
+        except asyncio.TimeoutError:
+            raise TimeoutError(f"run {self.id!r} has not ended within {timeout} s, and continues") from None
+
+    async def describe(self) -> Run:
+        """See :meth:`RunHandle.describe`."""
+        return models.run_from(await self._session.get_run(self.id, self.uid), self._session.read)
+
+    async def watch(self, *, from_sequence: int = 1) -> AsyncGenerator[Event, None]:
+        """See :meth:`RunHandle.watch`."""
+        async with contextlib.aclosing(self._session.watch(self.id, self.uid, from_sequence)) as answers:
+            async for answer in answers:
+                for event in answer.events:
+                    await self._session.fetch([event.payload, event.failure.details])
+                    yield models.event_from(event, self._session.read)
+
+    async def logs(self, step: str | None = None) -> Logs:
+        """See :meth:`RunHandle.logs`."""
+        uid = self.uid or (await self._session.call("RunService/GetRun", run_id=self.id)).run.run_uid
+        return models.logs_from(await self._session.call("LogService/GetRunLogs", run_uid=uid, step=step))
+
+    async def signal(self, name: str, value: object = None, *, signal_id: str | None = None) -> None:
+        """See :meth:`RunHandle.signal`."""
+        signal_id = signal_id or str(uuid.uuid4())
+        payload = self._session.write(value, signal_id)
+        await self._change("LifecycleService/SignalRun", name=name, signal_id=signal_id, payload=payload)
+
+    async def approve(self, step: str, reason: str = "") -> None:
+        """See :meth:`RunHandle.approve`."""
+        await self._change("LifecycleService/ApproveStep", step=step, reason=reason)
+
+    async def reject(self, step: str, reason: str) -> None:
+        """See :meth:`RunHandle.reject`."""
+        await self._change("LifecycleService/ApproveStep", step=step, reason=reason, reject=True)
+
+    async def cancel(self, reason: str = "", *, compensate: bool = True) -> None:
+        """See :meth:`RunHandle.cancel`."""
+        await self._change("RunService/CancelRun", reason=reason, no_compensate=not compensate)
+
+    async def terminate(self, reason: str = "") -> None:
+        """See :meth:`RunHandle.terminate`."""
+        await self._change("RunService/TerminateRun", reason=reason)
+
+    async def _change(self, name: str, /, **fields: Any) -> None:
+        await self._session.call(name, run_id=self.id, **fields)

@@ -1,0 +1,50 @@
+"""The event loop on which blocking callers make their calls. It has a thread of its own, and starts when needed."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import AsyncGenerator, Coroutine, Generator
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+from quorus._errors import QuorusError
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+# By process id, because a forked process has no copy of the thread.
+_loops: dict[int, asyncio.AbstractEventLoop] = {}
+
+
+def submit(coroutine: Coroutine[Any, Any, T]) -> Future[T]:
+    """Start a coroutine."""
+    with _lock:
+        loop = _loops.get(os.getpid())
+        if loop is None:
+            loop = _loops[os.getpid()] = asyncio.new_event_loop()
+            threading.Thread(target=loop.run_forever, name="quorus-client", daemon=True).start()
+    return asyncio.run_coroutine_threadsafe(coroutine, loop)
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Wait for the result of a coroutine. Ctrl-C cancels it."""
+    future = submit(coroutine)
+    try:
+        return future.result()
+    except QuorusError as error:
+        # The frames of the other thread tell the caller nothing.
+        raise error.with_traceback(None) from error.__cause__
+    finally:
+        future.cancel()
+
+
+def iterate(source: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    """Yield the items of an asynchronous generator. If it is left early, the loop closes it when it is collected."""
+    while (item := run(_next(source))) is not None:
+        yield item
+
+
+async def _next(source: AsyncGenerator[T, None]) -> T | None:
+    return await anext(source, None)

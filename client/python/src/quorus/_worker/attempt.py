@@ -1,0 +1,241 @@
+"""One attempt: puts secrets into its task and decrypts it, passes on its reports, and makes its outcome."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, Protocol
+
+from quorus._encryption import Cipher
+from quorus._errors import Cancelled, CheckpointRefused, EncryptionError, TaskError
+from quorus._proto import PAYLOAD_BYTES_MAX, Message, v1
+from quorus._secrets.mask import Mask
+from quorus._secrets.provider import Resolver, insert
+from quorus._values import Payload
+from quorus._worker.handler import Handler
+from quorus._worker.job import Cancellation, Job, Result, running_future
+from quorus._worker.leases import Action, Leases
+from quorus._worker.lines import LINE_BYTES_MAX, cut
+
+logger = logging.getLogger("quorus.worker")
+
+_TEXT_BYTES_MAX = 8 * 1024
+_NO_MASK = Mask()
+
+
+class Owner(Protocol):
+    """The driver, as an attempt sees it."""
+
+    lock: threading.Lock
+    leases: Leases
+    resolver: Resolver
+    cipher: Cipher | None
+
+    def carry_out(self, actions: list[Action]) -> None:
+        """Carry out actions. The caller holds the lock."""
+
+    def ended(self, attempt: Attempt, outcome: Message) -> None:
+        """Take the outcome of an attempt. The caller holds the lock."""
+
+
+class Attempt:
+    """An attempt, from the arrival of its task to the end of its function. It is the ``Reporter`` of the function.
+
+    Attributes:
+        interrupt: Set by runners that can stop a function. The argument is true if its grace is over.
+        told: The request to stop, if there was one.
+    """
+
+    def __init__(self, task: Message, handler: Handler, slots: int, owner: Owner) -> None:
+        self.task = task
+        self.lease: bytes = task.lease
+        self.handler = handler
+        self.slots = slots
+        self.interrupt: Callable[[bool], None] | None = None
+        self._owner = owner
+        self._mask = _NO_MASK
+        self.told: Cancellation | None = None
+        self._event: threading.Event | None = None
+        self._usage: dict[str, float] = {}
+        self._checkpoint_count = 0
+        self._stored: Message | None = task.checkpoint if task.HasField("checkpoint") else None
+        self._pending: dict[int, tuple[Message, Future[None]]] = {}
+        self._has_lease = True
+
+    def __str__(self) -> str:
+        return f"attempt {self.task.attempt} of step {self.task.step} of run {self.task.run_id}"
+
+    # The runner calls these, without the lock.
+
+    def prepare(self) -> Job | Result:
+        """Return the job, or why the function is not called. With secrets, this blocks."""
+        task, owner = self.task, self._owner
+        given = Payload(task.input.data, task.input.encoding or "json")
+        checkpoint = None if self._stored is None else Payload(self._stored.data, self._stored.encoding or "json")
+        try:
+            if task.secrets:
+                values = owner.resolver.resolve(task)
+                given, self._mask = insert(given, values), Mask(values.values())
+            # After the secrets, or an encrypted value could refer to one, which only the definition may do.
+            if owner.cipher:
+                given, checkpoint = owner.cipher.decrypt(given), checkpoint and owner.cipher.decrypt(checkpoint)
+        except TaskError as error:
+            return error
+        except EncryptionError as error:
+            return TaskError("DecryptionFailed", str(error), nothing_done=True)
+        return Cancelled(nothing_done=True) if self.cancellation() else Job(task, given, checkpoint, self._mask)
+
+    def finish(self, result: Result) -> None:
+        """Report how the function ended."""
+        if isinstance(result, Cancelled) and not self.cancellation():
+            result = TaskError("Cancelled", "the function says that it was cancelled, but nobody asked it to stop")
+        fields = self._protected(result) if isinstance(result, Payload | TaskError) else None
+        with self._owner.lock:
+            self._end(fields or self._stopped(result))
+
+    def crash(self, error: Exception) -> None:
+        """Fail because of an error outside of the function. Without an outcome, the lease would be renewed for ever."""
+        logger.error("%s could not be executed", self, exc_info=None if self.task.secrets else error)
+        self.finish(TaskError("WorkerError", f"{type(error).__name__}: {error}"))
+
+    def _protected(self, result: Payload | TaskError) -> dict[str, Any]:
+        """Mask and encrypt a result, and make it fit into a message."""
+        try:
+            if isinstance(result, TaskError):
+                return {"failed": self._failure(result)}
+            output = self._outgoing(result)
+        except EncryptionError as error:
+            return {"failed": self._failure(TaskError("EncryptionFailed", str(error), retryable=False))}
+        if len(output.data) > PAYLOAD_BYTES_MAX:
+            message = f"the output has {len(output.data)} bytes, more than {PAYLOAD_BYTES_MAX}; store it elsewhere"
+            return {"failed": self._failure(TaskError("OutputTooLarge", message, retryable=False))}
+        return {"succeeded": v1.Payload(data=output.data, encoding=output.encoding)}
+
+    def _outgoing(self, payload: Payload) -> Payload:
+        payload = self._mask.payload(payload)
+        return self._owner.cipher.encrypt(payload) if self._owner.cipher else payload
+
+    def _failure(self, error: TaskError) -> Message:
+        kind, message = (cut(self._mask.text(text), _TEXT_BYTES_MAX) for text in (error.type, error.message))
+        details = self._outgoing(error.details) if isinstance(error.details, Payload) else None
+        if details and len(details.data) > PAYLOAD_BYTES_MAX:
+            details, message = None, f"{message} (details left out: too large)"
+        failure = v1.Failure(
+            type=kind,
+            message=message,
+            details=details and details._asdict(),
+            non_retryable=not error.retryable,
+            nothing_done=error.nothing_done,
+            retry_after_ms=max(0, round(1000 * (error.retry_after or 0))),
+        )
+        logger.warning("%s failed: %s", self, TaskError(kind, message))
+        return failure
+
+    # The function calls these, without the lock.
+
+    def cancellation(self) -> Cancellation | None:
+        """See ``Reporter``."""
+        # After a pause of the whole process, the function may wake before the driver's timer.
+        owner = self._owner
+        if time.monotonic_ns() >= owner.leases.earliest_stop:
+            with owner.lock:
+                owner.carry_out(owner.leases.tick(time.monotonic_ns()))
+        return self.told
+
+    def stop_event(self) -> threading.Event:
+        """See ``Reporter``."""
+        with self._owner.lock:
+            self._event = self._event or threading.Event()
+            if self.told:
+                self._event.set()
+            return self._event
+
+    def store(self, checkpoint: Payload) -> Future[None]:
+        """See ``Reporter``."""
+        owner, future = self._owner, running_future()
+        try:
+            checkpoint = owner.cipher.encrypt_checkpoint(checkpoint) if owner.cipher else checkpoint
+        except EncryptionError as error:
+            future.set_exception(CheckpointRefused(str(error)))
+            return future
+        if (size := len(checkpoint.data)) > PAYLOAD_BYTES_MAX:
+            why = f"the checkpoint has {size} bytes, more than {PAYLOAD_BYTES_MAX}; store the data elsewhere"
+            future.set_exception(CheckpointRefused(why))
+            return future
+        payload = v1.Payload(data=checkpoint.data, encoding=checkpoint.encoding)
+        with owner.lock:
+            if self._has_lease:
+                self._checkpoint_count += 1
+                self._pending[self._checkpoint_count] = (payload, future)
+                owner.carry_out(
+                    owner.leases.checkpoint(time.monotonic_ns(), self.lease, self._checkpoint_count, payload)
+                )
+            else:
+                future.set_exception(Cancelled())
+        return future
+
+    def log(self, text: str) -> None:
+        """See ``Reporter``."""
+        line = v1.LogLine(time_ms=time.time_ns() // 1_000_000, stream="worker", text=cut(text, LINE_BYTES_MAX))
+        with self._owner.lock:
+            self._owner.carry_out(self._owner.leases.log(time.monotonic_ns(), self.lease, line))
+
+    def progress(self) -> None:
+        """See ``Reporter``."""
+        with self._owner.lock:
+            self._owner.carry_out(self._owner.leases.progress(time.monotonic_ns(), self.lease))
+
+    def add_usage(self, unit: str, amount: float) -> None:
+        """See ``Reporter``."""
+        with self._owner.lock:
+            self._usage[unit] = self._usage.get(unit, 0.0) + amount
+            self._owner.carry_out(self._owner.leases.usage(time.monotonic_ns(), self.lease, dict(self._usage)))
+
+    # The driver calls these, with the lock.
+
+    def cancel(self, cancellation: Cancellation) -> bool:
+        """Tell the attempt to stop. Only the first request counts, and the loss of the lease."""
+        if not self._has_lease or (self.told and cancellation.reason != "lease_lost"):
+            return False
+        self.told = cancellation
+        if cancellation.reason == "lease_lost":
+            self._give_up_checkpoints()
+        if self._event:
+            self._event.set()
+        if self.interrupt:
+            self.interrupt(False)
+        return True
+
+    def end_unstarted(self) -> None:
+        """End an attempt that was told to stop while it waited for a slot."""
+        self._end(self._stopped(Cancelled(nothing_done=True)))
+
+    def settle(self, number: int, refusal: str | None) -> None:
+        """Take the decision about a checkpoint. It also counts for earlier ones that this one has replaced."""
+        for earlier in [known for known in self._pending if known <= number]:
+            payload, future = self._pending.pop(earlier)
+            if refusal is None:
+                self._stored = payload
+                future.set_result(None)
+            else:
+                future.set_exception(CheckpointRefused(refusal))
+
+    def _stopped(self, result: Result) -> dict[str, Any]:
+        if isinstance(result, Cancelled) and self.told and self.told.reason != "shutdown":
+            return {"cancelled": {"nothing_done": result.nothing_done}}
+        newest = self._pending[max(self._pending)][0] if self._pending else self._stored
+        return {"released": v1.TaskReleased(checkpoint=newest)}
+
+    def _end(self, fields: dict[str, Any]) -> None:
+        outcome = v1.TaskOutcome(lease=self.lease, usage=self._usage or None, **fields)
+        self._give_up_checkpoints()
+        self.interrupt = None
+        self._owner.ended(self, v1.WorkRequest(outcome=outcome))
+
+    def _give_up_checkpoints(self) -> None:
+        self._has_lease = False
+        while self._pending:
+            self._pending.popitem()[1][1].set_exception(Cancelled())

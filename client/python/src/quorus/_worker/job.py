@@ -1,0 +1,70 @@
+"""What the side of the user's function knows of an attempt, and how it reports back. That side may be a process."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import Literal, NamedTuple, Protocol, TypeAlias
+
+from quorus._errors import Cancelled, Released, TaskError
+from quorus._proto import Message
+from quorus._secrets.mask import Mask
+from quorus._values import Payload
+
+Result: TypeAlias = Payload | TaskError | Cancelled | Released
+"""How a function ended. Exceptions are of exactly these classes, and their details are payloads."""
+
+
+@dataclass(frozen=True)
+class Cancellation:
+    """A request to an attempt to stop.
+
+    Attributes:
+        reason: ``requested`` if the cluster asks, for example because the run was cancelled. ``lease_lost`` if another
+            attempt may begin at any time, so that this one must have no more effects. ``shutdown`` if the worker stops.
+        grace: The seconds that the attempt got to stop.
+        message: What the cluster says about its request.
+    """
+
+    reason: Literal["requested", "lease_lost", "shutdown"]
+    grace: float
+    message: str = ""
+
+
+class Job(NamedTuple):
+    """A task whose values have their secrets, and are decrypted."""
+
+    task: Message
+    input: Payload
+    checkpoint: Payload | None
+    mask: Mask
+
+
+class Reporter(Protocol):
+    """The worker, as a function sees it. Callers mask what they pass."""
+
+    def cancellation(self) -> Cancellation | None:
+        """Return the request to stop, if there is one."""
+
+    def stop_event(self) -> threading.Event:
+        """Return an event that is set when the attempt is told to stop."""
+
+    def store(self, checkpoint: Payload) -> Future[None]:
+        """Store a checkpoint. The future may end with ``CheckpointRefused`` or ``Cancelled``."""
+
+    def log(self, text: str) -> None:
+        """Write a line to the log of the step."""
+
+    def progress(self) -> None:
+        """Report progress."""
+
+    def add_usage(self, unit: str, amount: float) -> None:
+        """Add to the usage of the attempt."""
+
+
+def running_future() -> Future[None]:
+    """Return a future that a coroutine which awaits it can't cancel."""
+    future: Future[None] = Future()
+    future.set_running_or_notify_cancel()
+    return future

@@ -1,0 +1,139 @@
+"""Keeps one stream to one node at a time, and goes to the next node when it breaks.
+
+It pauses for at most a second after a round over all nodes, so that several rounds fit into a lease.
+"""
+
+from __future__ import annotations
+
+import queue
+import random
+import threading
+import time
+from typing import Any, Protocol
+
+import grpc
+
+from quorus._client import status
+from quorus._client.nodes import Cluster, Node
+from quorus._client.retry import SETTLED_AFTER, Rotation
+from quorus._client.status import NoAnswer
+from quorus._errors import ApiError
+from quorus._proto import Message, v1
+from quorus._worker.leases import NEVER, SECOND
+
+_REGISTER_TIMEOUT = 5 * SECOND
+
+
+class Listener(Protocol):
+    """The driver, as the link sees it. The link holds the lock when it calls."""
+
+    lock: threading.Lock
+
+    def registration(self) -> Message:
+        """Return the first message of a new stream."""
+
+    def received(self, response: Message) -> None:
+        """Take a message of the current stream."""
+
+    def closed(self, error: ApiError) -> None:
+        """Take the reason why the current stream has broken, or could not be opened."""
+
+
+class _Stream:
+    def __init__(self, channel: grpc.Channel, headers: dict[str, str], first: Message) -> None:
+        self.requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self.requests.put(first.SerializeToString())
+        work: Any = channel.stream_stream("/quorus.v1.WorkerService/Work", None, v1.WorkResponse.FromString)
+        self.call = work(iter(self.requests.get, None), metadata=tuple(headers.items()))
+        self.registered_at: float | None = None
+
+
+class Link:
+    """The connection of a worker. All methods but :meth:`run` need the driver's lock.
+
+    Attributes:
+        register_by: When the current node has to have answered ``register``.
+    """
+
+    def __init__(self, cluster: Cluster, listener: Listener) -> None:
+        self.register_by = NEVER
+        self._cluster = cluster
+        self._listener = listener
+        self._rotation = Rotation(cluster.nodes, cluster.nodes[0])
+        self._stream: _Stream | None = None
+        self._closing = threading.Event()
+
+    @property
+    def node(self) -> Node:
+        """The current node."""
+        return self._rotation.node
+
+    def run(self) -> None:
+        """Open streams and read them, until the link is closed."""
+        cluster, pause = self._cluster, 0.0
+        # Workers that start together spread over the nodes.
+        self._rotation = Rotation(cluster.nodes, random.choice(cluster.near or cluster.endpoints))
+        near = cluster.near
+        while not self._closing.wait(pause):
+            with cluster.channel(self.node) as channel:
+                registered_at = self._work(channel)
+            if registered_at is not None and time.monotonic() >= registered_at + SETTLED_AFTER:
+                self._rotation.succeeded()
+            was_far = registered_at is not None and not cluster.is_nearest(self.node)
+            pause = self._rotation.failed()
+            if was_far or (cluster.nodes, cluster.near) != (self._rotation.nodes, near):
+                first = self.node if cluster.is_nearest(self.node) else cluster.near[0]
+                self._rotation, near = Rotation(cluster.nodes, first), cluster.near
+
+    def _work(self, channel: grpc.Channel) -> float | None:
+        listener, node, headers = self._listener, self.node, self._cluster.headers()
+        with listener.lock:
+            if self._closing.is_set():
+                return None
+            stream = self._stream = _Stream(channel, headers, listener.registration())
+            self.register_by = time.monotonic_ns() + _REGISTER_TIMEOUT
+        error: ApiError = NoAnswer("UNAVAILABLE", f"{node} closed the stream")
+        try:
+            for response in stream.call:
+                with listener.lock:
+                    if self._stream is not stream:
+                        break
+                    if stream.registered_at is None:
+                        stream.registered_at, self.register_by = time.monotonic(), NEVER
+                        self._cluster.note_answer(stream.call.initial_metadata())
+                    listener.received(response)
+        except grpc.RpcError as failure:
+            error = status.decode(failure, node)
+        has_new_key = self._cluster.headers().get("authorization") != headers.get("authorization")
+        if error.code == "UNAUTHENTICATED" and has_new_key:
+            error = NoAnswer("UNAVAILABLE", "the key of the stream has ended, and the worker has a new one")
+        with listener.lock:
+            if self._stream is stream:
+                self.leave()
+                if not self._closing.is_set():
+                    listener.closed(error)
+        return stream.registered_at
+
+    def has_nearer_node(self) -> bool:
+        """True if the stream has been with another region for a while, although a node of the worker's own serves."""
+        since = self._stream.registered_at if self._stream else None
+        is_settled = since is not None and time.monotonic() >= since + SETTLED_AFTER
+        return is_settled and not self._cluster.is_nearest(self.node)
+
+    def send(self, request: Message) -> None:
+        """Send a message. Without a stream it is dropped: all that matters is sent again on the next one."""
+        if self._stream and self._stream.registered_at is not None:
+            self._stream.requests.put(request.SerializeToString())
+
+    def leave(self) -> None:
+        """Break off the stream. The next one goes to the next node."""
+        stream, self._stream, self.register_by = self._stream, None, NEVER
+        if stream:
+            stream.call.cancel()
+            stream.requests.put(None)
+
+    def close(self) -> None:
+        """End the sending side of the stream, and open no other. :meth:`run` returns when the node ends its side."""
+        self._closing.set()
+        if self._stream:
+            self._stream.requests.put(None)

@@ -1,0 +1,250 @@
+"""The worker, as programs build and run it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import multiprocessing
+import signal
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent import futures
+from typing import Any, TypeVar, overload
+
+from typing_extensions import Self
+
+from quorus._client.nodes import Cluster, Connection
+from quorus._encryption import Encryption, cipher_of
+from quorus._errors import ConfigError, Unavailable
+from quorus._files import StrPath
+from quorus._secrets.provider import Resolver, Secrets
+from quorus._values import name_of
+from quorus._version import __version__
+from quorus._worker.driver import Driver, Settings
+from quorus._worker.handler import Handler
+from quorus._workflow.builder import TASK_ATTRIBUTE
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_CONCURRENCY_MAX = 100_000
+
+
+class Worker:
+    """Executes the tasks of a cluster with functions of this program.
+
+    It renews the leases of its attempts, and keeps them when a node dies or hangs.
+
+    Example:
+        >>> worker = Worker(queues=["payments"])
+        >>> @worker.task("charge")
+        ... def charge(order: Order, ctx: Context) -> Receipt:
+        ...     return bank.charge(order.cents, key=ctx.idempotency_key)
+        >>> worker.run()
+
+    Args:
+        endpoints: As for :class:`Client`, like ``key``, ``ca_file``, ``cert`` and ``region``. The environment is read
+            when the worker starts.
+        queues: The queues whose tasks it takes.
+        concurrency: How many attempts it executes at a time, unless their steps take several slots.
+        name: If a worker starts again under its name, the tasks of its last process are given to others at once.
+            Default: the beginning that its key demands, the host and the process id.
+        labels: Labels that people see, and that the ``selectors`` of steps match.
+        secrets: Where the values of secrets are. Default: in the environment, and in Vault.
+        encryption: Decrypts inputs and checkpoints, and encrypts what functions return. Log lines and the messages of
+            failures are not encrypted.
+        shutdown_grace: Seconds that running attempts may continue when the worker stops.
+    """
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        queues: str | Sequence[str] = "default",
+        concurrency: int = 10,
+        name: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        secrets: Secrets | None = None,
+        encryption: Encryption | None = None,
+        shutdown_grace: float = 30.0,
+        key: str | Callable[[], str] | None = None,
+        ca_file: StrPath | None = None,
+        cert: tuple[StrPath, StrPath] | None = None,
+        region: str | None = None,
+    ) -> None:
+        if not 1 <= concurrency <= _CONCURRENCY_MAX:
+            raise ConfigError(f"the concurrency is {concurrency}, expected 1 to {_CONCURRENCY_MAX}")
+        if not queues:
+            raise ConfigError("a worker needs a queue")
+        if name == "":
+            raise ConfigError("the name is empty")
+        self._handlers: dict[str, Handler] = {}
+        self._settings = Settings(
+            name=name,
+            queues=(queues,) if isinstance(queues, str) else tuple(queues),
+            concurrency=concurrency,
+            labels={"quorus.sdk": f"python/{__version__}", **(labels or {})},
+            handlers={},
+            shutdown_grace=shutdown_grace,
+        )
+        self._connection = Connection(endpoints, key, ca_file, cert, region)
+        self._secrets = secrets or Secrets()
+        self._encryption = encryption
+        self._driver: Driver | None = None
+
+    @property
+    def name(self) -> str | None:
+        """The name of the worker. If it finds its name itself, ``None`` until it has connected."""
+        return self._driver.name if self._driver else self._settings.name
+
+    @overload
+    def task(self, type: F, /) -> F: ...
+    @overload
+    def task(self, type: str | None = None, /, *, process: bool = False) -> Callable[[F], F]: ...
+    def task(self, type: Any = None, /, *, process: bool = False) -> Any:
+        """Return a decorator that registers a function, and leaves it as it is.
+
+        The function takes the input of the task, the context, both, or nothing. The input is converted to the type of
+        its annotation. A blocking function runs on a thread, and an ``async`` one on the worker's event loop.
+
+        Args:
+            type: The type of its tasks. Default: the name of the function.
+            process: Run each attempt in a new process, which is killed if it does not stop in time. The main module
+                then needs ``if __name__ == "__main__":`` around ``worker.run()``.
+        """
+
+        def register(function: F) -> F:
+            name = type if isinstance(type, str) else getattr(function, "__name__", "")
+            if not name:
+                raise ConfigError(f"{name_of(function)} needs a type: worker.task('TYPE')")
+            if name in self._handlers:
+                raise ConfigError(f"the type {name!r} has a function already: {name_of(self._handlers[name].function)}")
+            if self._is_running():
+                raise RuntimeError("register all functions before the worker starts")
+            self._handlers[name] = Handler(function, process=process)
+            queue = self._settings.queues[0]
+            # Methods can't have attributes. Steps name their types instead.
+            with contextlib.suppress(AttributeError):
+                setattr(function, TASK_ATTRIBUTE, {"type": name} | ({} if queue == "default" else {"queue": queue}))
+            return function
+
+        return register(type) if callable(type) else register
+
+    def run(self) -> None:
+        """Execute tasks until SIGINT, SIGTERM or :meth:`stop`. A second signal ends the shutdown grace.
+
+        While no node answers, the worker keeps trying. If logging is not configured, it logs to stderr.
+
+        Raises:
+            ApiError: The cluster refuses the worker or its key.
+            Unavailable: No endpoint is a node with a trusted certificate.
+        """
+        with _default_logging():
+            driver = self._prepare(self._connection)
+            with _stop_on_signals(driver, self._settings.shutdown_grace):
+                driver.start()
+                # On Windows, only a wait with a time limit lets signals through.
+                while not futures.wait([driver.done], 1.0).done:
+                    pass
+            driver.done.result()
+
+    async def serve(self) -> None:
+        """Execute tasks until this coroutine is cancelled. ``async`` functions run on the caller's event loop.
+
+        After the cancellation, the worker shuts down as in :meth:`stop`. It raises like :meth:`run`.
+        """
+        driver = self._prepare(self._connection, asyncio.get_running_loop())
+        driver.start()
+        try:
+            await asyncio.wrap_future(driver.done)
+        except asyncio.CancelledError:
+            try:
+                driver.stop(self._settings.shutdown_grace)
+                await asyncio.wrap_future(driver.done)
+            finally:
+                driver.stop(0)
+            raise
+
+    def start(self, *, timeout: float | None = 30.0) -> None:
+        """Execute tasks in the background, and return when a node has accepted the worker. ``with worker:`` calls it.
+
+        It raises like :meth:`run`, and :class:`Unavailable` if no node answers within ``timeout`` seconds.
+        """
+        self._start(self._connection, timeout)
+
+    def stop(self, *, grace: float | None = None) -> None:
+        """Take no more tasks, and wait until the worker has ended. Raises the error that has ended it earlier, if any.
+
+        Running attempts may continue for ``grace`` seconds, by default for ``shutdown_grace``. Then they are told to
+        stop, and other workers continue from their checkpoints.
+        """
+        if driver := self._driver:
+            driver.stop(self._settings.shutdown_grace if grace is None else grace)
+            driver.done.result()
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.stop()
+
+    def _start(self, connection: Connection, timeout: float | None) -> None:
+        driver = self._prepare(connection)
+        driver.start()
+        if not driver.ready.wait(timeout):
+            self.stop(grace=0)
+            raise Unavailable(f"no node has accepted the worker within {timeout} s; check the endpoints")
+        if driver.done.done():
+            driver.done.result()
+
+    def _is_running(self) -> bool:
+        return self._driver is not None and not self._driver.done.done()
+
+    def _prepare(self, connection: Connection, loop: asyncio.AbstractEventLoop | None = None) -> Driver:
+        if getattr(multiprocessing.current_process(), "_inheriting", False):
+            raise RuntimeError(
+                'a child process imports the main module: start the worker under `if __name__ == "__main__":`'
+            )
+        if self._is_running():
+            raise RuntimeError("the worker is running already")
+        if not self._handlers:
+            raise ConfigError("no function is registered: decorate one with @worker.task")
+        settings = dataclasses.replace(self._settings, handlers=dict(self._handlers))
+        self._driver = Driver(settings, Cluster(connection), Resolver(self._secrets), cipher_of(self._encryption), loop)
+        return self._driver
+
+
+@contextlib.contextmanager
+def _stop_on_signals(driver: Driver, grace: float) -> Iterator[None]:
+    graces = iter([grace])
+
+    def stop(*_: object) -> None:
+        # A handler can interrupt another one, so it must not take the driver's lock itself.
+        threading.Thread(target=driver.stop, args=(next(graces, 0),), name="quorus-stop", daemon=True).start()
+
+    is_main = threading.current_thread() is threading.main_thread()
+    before = {number: signal.signal(number, stop) for number in (signal.SIGINT, signal.SIGTERM) if is_main}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+@contextlib.contextmanager
+def _default_logging() -> Iterator[None]:
+    logger = logging.getLogger("quorus")
+    if logger.hasHandlers():
+        yield
+        return
+    handler, level = logging.StreamHandler(), logger.level
+    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+    logger.addHandler(handler)
+    logger.setLevel(level or logging.INFO)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+        logger.setLevel(level)

@@ -1,0 +1,227 @@
+"""Builds the definition of a workflow."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeAlias, TypeVar
+
+from typing_extensions import Self, Unpack
+
+from quorus._values import name_of
+from quorus._workflow.expressions import Expr, Renderer
+from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, SpecFields, StepFields
+
+Task: TypeAlias = Callable[..., object] | str | Fields
+Needs: TypeAlias = "Sequence[Step | str | Fields]"
+S = TypeVar("S", bound="Step")
+
+TASK_ATTRIBUTE = "__quorus_task__"
+"""The attribute in which a registered function has the field ``task`` of the steps that call it."""
+
+_NOT_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+"""Definitions are read as YAML, which takes these characters only as escapes."""
+
+
+class Step:
+    """A step of a workflow. Another step that uses its ``output``, ``status`` or ``error`` needs it."""
+
+    def __init__(self, id: str, needs: Needs, fields: Fields) -> None:
+        self.id = id
+        self._needs = [_need(need) for need in ([needs] if isinstance(needs, str | Step) else needs)]
+        self._fields = dict(fields)
+
+    def __repr__(self) -> str:
+        return f"<Step {self.id!r}>"
+
+    @property
+    def output(self) -> Expr:
+        """What the step returned, or null if it did not succeed."""
+        return Expr(f"steps.{self.id}.output")
+
+    @property
+    def status(self) -> Expr:
+        """How the step ended, as a word."""
+        return Expr(f"steps.{self.id}.status")
+
+    @property
+    def error(self) -> Expr:
+        """The ``type`` and ``message`` of its failure, or null."""
+        return Expr(f"steps.{self.id}.error")
+
+    def compensate(
+        self, task: Task, input: object = None, *, queue: str | None = None, **fields: Unpack[CompensationFields]
+    ) -> Self:
+        """Undo the step with a task if the run fails later. Expressions read the step as ``self``."""
+        self._fields["compensate"] = _task_fields(task, input, queue) | fields
+        return self
+
+    def _render(self, renderer: Renderer) -> dict[str, Any]:
+        fields = dict(self._fields)
+        # A compensation runs after all steps, so what it reads orders nothing.
+        compensation = Renderer().fields({"compensate": fields.pop("compensate", None)})
+        return renderer.fields(fields) | compensation
+
+
+class Scope:
+    """A list of steps. Fields have the names that they have in YAML, with ``_`` after a keyword: ``if_``."""
+
+    def __init__(self) -> None:
+        self._steps: list[Step] = []
+
+    def step(
+        self,
+        id: str,
+        task: Task,
+        input: object = None,
+        *,
+        queue: str | None = None,
+        needs: Needs = (),
+        **fields: Unpack[StepFields],
+    ) -> Step:
+        """Add a step that a worker executes.
+
+        Args:
+            id: Unique in the workflow.
+            task: A function that a worker has registered, the type of a task, or the whole field ``task``.
+            input: The field ``with``. A text stays text; values of the run come from :func:`expr` and other steps.
+            queue: Default: the first queue of the function's worker, or else ``default``.
+            needs: Steps to wait for, beside those whose results the step uses.
+            **fields: Other fields of the step.
+        """
+        return self._append(Step(id, needs, _task_fields(task, input, queue) | fields))
+
+    def add(self, id: str, *, needs: Needs = (), **fields: Unpack[AnyStepFields]) -> Step:
+        """Add a step of another kind, such as ``add("pause", wait={"for": "5m"})``."""
+        return self._append(Step(id, needs, fields))
+
+    def group(self, id: str, *, needs: Needs = (), **fields: Unpack[StepFields]) -> Container:
+        """Add a step whose own steps succeed, fail and are retried together."""
+        return self._append(Container(id, needs, fields, "group"))
+
+    def for_each(self, id: str, items: object, *, needs: Needs = (), **fields: Unpack[StepFields]) -> Container:
+        """Add a step whose own steps run for each item. They read ``expr("item")`` and ``expr("index")``."""
+        return self._append(Container(id, needs, fields, "for_each").configure(in_=items))
+
+    def repeat(self, id: str, *, needs: Needs = (), **fields: Unpack[StepFields]) -> Container:
+        """Add a step whose own steps run again and again. Configure its ``until`` and ``max_iterations``."""
+        return self._append(Container(id, needs, fields, "repeat"))
+
+    def _append(self, step: S) -> S:
+        if any(known.id == step.id for known in self._steps):
+            raise ValueError(f"there is already a step with the id {step.id!r}")
+        self._steps.append(step)
+        return step
+
+    def _render_steps(self, outer: Renderer) -> list[dict[str, Any]]:
+        rendered = []
+        ancestors: dict[str, set[str]] = {}
+        for step in self._steps:
+            renderer = Renderer()
+            fields = step._render(renderer)
+            outer.read_steps += renderer.read_steps
+            named = [need if isinstance(need, str) else need["step"] for need in step._needs]
+            used = [id for id in dict.fromkeys(renderer.read_steps) if id in ancestors]
+            indirect = set[str]().union(*(ancestors.get(id, ()) for id in named + used))
+            needs = step._needs + [id for id in used if id not in named and id not in indirect]
+            ancestors[step.id] = indirect.union(named, used)
+            rendered.append({"id": step.id} | ({"needs": needs} if needs else {}) | fields)
+        return rendered
+
+
+class Container(Step, Scope):
+    """A step that has steps of its own."""
+
+    def __init__(self, id: str, needs: Needs, fields: Fields, kind: str) -> None:
+        Step.__init__(self, id, needs, fields)
+        Scope.__init__(self)
+        self._kind = kind
+        self._own: dict[str, Any] = {}
+
+    def configure(self, **fields: Any) -> Self:
+        """Set fields of the container's kind, such as ``max_parallel``, ``collect``, ``until`` or ``output``."""
+        self._own |= fields
+        return self
+
+    def _render(self, renderer: Renderer) -> dict[str, Any]:
+        own = renderer.fields(self._own, self._kind) | {"steps": self._render_steps(renderer)}
+        return super()._render(renderer) | {self._kind: own}
+
+
+class Workflow(Scope):
+    """A workflow built in code. It gives the same definition as its YAML form.
+
+    Example:
+        >>> shop = Workflow("shop")
+        >>> paid = shop.step("pay", charge, expr("input"))
+        >>> shop.output = shop.step("ship", ship, paid.output).output
+
+    Attributes:
+        output: The result of a run. Default: none.
+        finally_: The steps that run at the end of every run.
+        on_attention: The steps that run when a run begins to need attention.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        namespace: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        owner: str | None = None,
+        runbook: str | None = None,
+        description: str | None = None,
+        **spec: Unpack[SpecFields],
+    ) -> None:
+        super().__init__()
+        self.name = name
+        self.namespace = namespace
+        self.output: object = spec.pop("output", None)
+        self.finally_ = Scope()
+        self.on_attention = Scope()
+        self._metadata = {
+            "labels": labels and dict(labels),
+            "owner": owner,
+            "runbook": runbook,
+            "description": description,
+        }
+        self._spec = spec
+
+    def __repr__(self) -> str:
+        return f"<Workflow {self.name!r}>"
+
+    def to_dict(self, default_namespace: str = "default") -> dict[str, Any]:
+        """Return the definition as a YAML or JSON parser would."""
+        renderer = Renderer()
+        namespace = self.namespace or (None if default_namespace == "default" else default_namespace)
+        metadata = {"name": self.name, "namespace": namespace} | self._metadata
+        spec = renderer.fields(self._spec) | {"steps": self._render_steps(renderer)}
+        for name, scope in (("finally", self.finally_), ("on_attention", self.on_attention)):
+            if scope._steps:
+                spec[name] = scope._render_steps(renderer)
+        if self.output is not None:
+            spec |= renderer.fields({"output": self.output})
+        given = {name: value for name, value in metadata.items() if value}
+        return {"api_version": "quorus/v1", "kind": "Workflow", "metadata": given, "spec": spec}
+
+    def to_json(self, default_namespace: str = "default") -> str:
+        """Return the definition as a text that ``quorus apply``, ``validate`` and ``test`` read."""
+        text = json.dumps(self.to_dict(default_namespace), indent=2, ensure_ascii=False, allow_nan=False)
+        return _NOT_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def _need(need: Step | str | Fields) -> Any:
+    if isinstance(need, Mapping):
+        return {**need, "step": _need(need["step"])}
+    return need.id if isinstance(need, Step) else need
+
+
+def _task_fields(task: Task, input: object, queue: str | None) -> dict[str, Any]:
+    if isinstance(task, str):
+        task = {"type": task}
+    elif not isinstance(task, Mapping):
+        if not hasattr(task, TASK_ATTRIBUTE):
+            raise TypeError(f"{name_of(task)} is no task: register it with @worker.task, or name its type as a text")
+        task = dict(getattr(task, TASK_ATTRIBUTE))
+    return {"task": {**task, "queue": queue} if queue else task} | ({} if input is None else {"with": input})

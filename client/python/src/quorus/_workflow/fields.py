@@ -1,0 +1,81 @@
+"""The fields of the workflow language, for type checkers and editors. The manual's reference describes them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from typing import Any, Literal, TypeAlias, TypedDict
+
+from quorus._workflow.expressions import Expr
+
+Duration: TypeAlias = timedelta | str
+Fields: TypeAlias = Mapping[str, Any]
+
+
+class Retry(TypedDict, total=False):
+    """What to do when an attempt fails."""
+
+    max_attempts: int
+    initial_interval: Duration
+    backoff_coefficient: float
+    max_interval: Duration
+    jitter: Literal["full", "none"]
+    non_retryable: Sequence[str]
+
+
+class CompensationFields(TypedDict, total=False):
+    """The fields that steps and compensations have."""
+
+    if_: str | Expr
+    retry: Retry
+    timeout: Duration
+    attempt_timeout: Duration
+    schedule_timeout: Duration
+    heartbeat_timeout: Duration
+    description: str
+    labels: Mapping[str, str]
+    limits: Sequence[str]
+
+
+class StepFields(CompensationFields, total=False):
+    """The fields of a step beside its kind. A schema is a JSON Schema, or a type such as a dataclass."""
+
+    run_on: Literal["success", "failure", "always"]
+    continue_on_error: bool | Sequence[str]
+    compensate: Fields
+    point_of_no_return: bool
+    read_only: bool
+    output_schema: Any
+
+
+class AnyStepFields(StepFields, total=False):
+    """The fields of a step with its kind."""
+
+    with_: Any
+    task: Fields
+    wait: Fields
+    set: Any
+    http: Fields
+    signal: Fields
+    approval: Fields
+    gate: Fields
+    workflow: Fields
+    emit: Fields
+    fail: Fields
+
+
+class SpecFields(TypedDict, total=False):
+    """The fields of a workflow's ``spec`` beside its steps."""
+
+    input_schema: Any
+    output: Any
+    timeout: Duration
+    compensation_timeout: Duration
+    retention: Duration
+    on_failure: Literal["compensate", "hold"]
+    concurrency: Fields
+    signals: Fields
+    budget: Fields
+    expect: Fields
+    constants: Fields
+    defaults: Fields

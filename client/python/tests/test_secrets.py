@@ -1,0 +1,148 @@
+"""Secrets, Vault and encrypted values."""
+
+import base64
+import http.server
+import json
+import os
+import threading
+
+import pytest
+from support import failure_of, log_of
+
+import quorus
+from quorus._proto import v1
+from quorus._secrets.provider import Resolver
+
+KEYS = "k1:" + base64.b64encode(bytes(range(32))).decode()
+
+
+def resolve(folder=None, **place):
+    task = v1.Task(secrets=["db"], secret_places=[{"name": "db", **place}] if place else [])
+    return Resolver(quorus.Secrets(folder)).resolve(task)["db"]
+
+
+def test_a_secret_is_in_the_input_and_in_nothing_that_leaves(worker, start, monkeypatch, caplog):
+    secret, seen = "hunter2\t'pass'\\word", []
+    monkeypatch.setenv("QUORUS_SECRET_API_TOKEN", secret)
+
+    @worker.task
+    async def reveal(token: str, ctx):
+        seen.append((token, await ctx.step("login", lambda: f"as {token}")))
+        if ctx.attempt == 1:
+            raise KeyError(token)
+        if ctx.attempt == 2:
+            raise quorus.TaskError("Refused", token, details={token: token})
+        return {"token": token}
+
+    worker.start()
+    run = start(reveal, attempts=3, given="secrets.api_token")
+    assert run.result() == {"token": "***"}
+    assert seen == [(secret, "as ***")] * 3
+    log = log_of(run, "KeyError")
+    assert "the step `login` has a secret" in log
+    assert "hunter2" not in log + caplog.text + str([(event, event.value) for event in run.watch()])
+
+
+def test_a_missing_secret_names_its_variable(worker, start):
+    worker.task("work")(lambda token: token)
+    worker.start()
+    failure = failure_of(start("work", given="secrets.absent"))
+    assert failure.type == "QuorusSecretUnavailable"
+    assert "QUORUS_SECRET_ABSENT" in failure.message
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+def test_a_file_gives_the_same_secret_however_it_was_saved(tmp_path, encoding):
+    (tmp_path / "db").write_bytes("s3crét\r\n".encode(encoding))
+    assert resolve(tmp_path) == "s3crét"
+
+
+def test_a_definition_can_name_only_secrets(tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    (tmp_path / "large").write_text("x" * 65537)
+    for place, message in [
+        ({"env": "PATH"}, "must begin with"),
+        ({"file": "../db"}, "must not begin with"),
+        ({"file": "pipe"}, "no regular file"),
+        ({"file": "large"}, "more than 65536"),
+        ({"vault": "shop/db"}, "QUORUS_VAULT_ADDR"),
+    ]:
+        with pytest.raises(quorus.TaskError, match=message):
+            resolve(tmp_path, **place)
+
+
+@pytest.fixture
+def vault(monkeypatch):
+    """A stand-in for Vault. Its `tokens` are the valid ones, and `logins` the secret ids that it got."""
+
+    class Vault(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            secret_id = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["secret_id"]
+            server.logins.append(secret_id)
+            if secret_id != "right":
+                return self.answer(400)
+            server.tokens.append(f"token-{len(server.logins)}")
+            return self.answer(200, auth={"client_token": server.tokens[-1], "lease_duration": 3600})
+
+        def do_GET(self):
+            if self.headers["X-Vault-Token"] not in server.tokens:
+                return self.answer(403)
+            if not self.path.startswith("/v1/secret/data/shop/"):
+                return self.answer(404)
+            return self.answer(200, data={"data": {"value": self.path.rpartition("/")[2], "port": 5432}})
+
+        def answer(self, status, **body):
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(json.dumps(body).encode())
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Vault) as server:
+        server.tokens, server.logins = ["given"], []
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        monkeypatch.setenv("QUORUS_VAULT_ADDR", f"http://127.0.0.1:{server.server_port}")
+        yield server
+        server.shutdown()
+
+
+def test_vault_is_read_with_a_token(vault, monkeypatch):
+    with pytest.raises(quorus.ConfigError, match="one way to log in"):
+        resolve(vault="shop/db")
+    monkeypatch.setenv("QUORUS_VAULT_TOKEN", "given")
+    assert (resolve(vault="shop/db"), resolve(vault="shop/db#port")) == ("db", "5432")
+    for place, message in [("other", "does not exist"), ("shop/db#user", "`user`"), ("../sys", "path#field")]:
+        with pytest.raises(quorus.TaskError, match=message):
+            resolve(vault=place)
+
+
+def test_a_role_logs_in_only_when_it_can_help(vault, monkeypatch, tmp_path):
+    monkeypatch.setenv("QUORUS_VAULT_ROLE_ID", "workers")
+    monkeypatch.setenv("QUORUS_VAULT_SECRET_ID_FILE", str(tmp_path / "id"))
+    (tmp_path / "id").write_text("wrong\n")
+    for path in ("shop/a", "shop/b"):
+        with pytest.raises(quorus.TaskError, match="refuses the role"):
+            resolve(vault=path)
+    (tmp_path / "id").write_text("right\n")
+    assert (resolve(vault="shop/c"), resolve(vault="shop/d")) == ("c", "d")
+    vault.tokens.clear()
+    assert resolve(vault="shop/e") == "e"
+    assert vault.logins == ["wrong", "right", "right"]
+
+
+def test_nodes_see_only_encrypted_fields_and_checkpoints(quorus_cluster, client, make_worker, start):
+    encryption = quorus.Encryption(KEYS, fields=["card"])
+    worker = make_worker(encryption=encryption)
+
+    @worker.task
+    def pay(order, ctx):
+        card = ctx.step("read", lambda: f"{order['card']} in attempt {ctx.attempt}")
+        if ctx.attempt == 1:
+            raise quorus.Released
+        return {"card": card, "id": order["id"]}
+
+    worker.start()
+    with quorus_cluster.client(encryption=encryption) as knowing:
+        run = start(pay, {"card": "card 4111", "id": 7}, using=knowing)
+        assert run.result() == {"card": "card 4111 in attempt 1", "id": 7}
+    stored = client.run(run.id)
+    assert stored.result()["card"].startswith("{{quorus.encrypted:k1:")
+    assert "card 4111" not in str([event.value for event in stored.watch()])
