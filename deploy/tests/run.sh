@@ -4,7 +4,7 @@
 #   deploy/tests/run.sh                        all checks
 #   deploy/tests/run.sh -k compose             those whose names contain a word; all arguments go to pytest
 #
-# QUORUS_PROGRAMS    the folder with quorusd and quorus; by default that of the debug build
+# QUORUS_PROGRAMS    the folder with quorusd, quorus and quorus-chaos; by default that of the debug build
 # QUORUS_PACKAGES    the folder with what deploy/pack.sh made of them; by default they are packed now
 # QUORUS_SANDBOX     a sandbox to use and keep; by default a new one is made and removed
 set -euo pipefail
@@ -16,10 +16,11 @@ export QUORUS_PROGRAMS=${QUORUS_PROGRAMS:-$target/debug}
 # A sandbox has no network, so all is installed before.
 deploy/tests/install.sh
 pytest=$(deploy/tools.sh deploy/tests/requirements.txt)/pytest
+command -v weed >/dev/null || PATH=$PATH:$(scripts/seaweedfs.sh)
 QUORUS_SYSTEMD_ROOT=$(deploy/image/base.sh dbus,systemd)
 if [[ -z ${QUORUS_PACKAGES:-} ]]; then
     QUORUS_PACKAGES=$target/packages
-    KUBECTL=$target/kubernetes/bin/kubectl deploy/pack.sh "$QUORUS_PROGRAMS" "$QUORUS_PACKAGES"
+    PATH=$PATH:$target/kubernetes/bin KUBECTL=$target/kubernetes/bin/kubectl deploy/pack.sh "$QUORUS_PROGRAMS" "$QUORUS_PACKAGES"
 fi
 export QUORUS_PACKAGES QUORUS_SYSTEMD_ROOT PYTHONDONTWRITEBYTECODE=1
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Gives tests a real podman and a real Kubernetes. Needs root, and `deploy/tests/install.sh`.
+# Gives tests real podman, Docker and Kubernetes. Needs root, and `deploy/tests/install.sh`.
 #
 #   sandbox.sh run COMMAND...    runs COMMAND in a new sandbox, and removes the sandbox
 #   sandbox.sh start             starts a sandbox that stays
@@ -17,6 +17,11 @@ set -euo pipefail
 here=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
 target=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
 sandbox=$(realpath -m "${QUORUS_SANDBOX:-$target/sandbox}")
+
+# The arguments of `env` for all processes inside. The caller's proxies, daemons and clusters are not theirs.
+environment=(--unset={http,https,all}_proxy --unset={HTTP,HTTPS,ALL}_PROXY --unset={DOCKER_CONTEXT,DOCKER_TLS_VERIFY,CONTAINER_HOST}
+    QUORUS_SANDBOX="$sandbox" PATH="$target/kubernetes/bin:$PATH" KUBECONFIG="$sandbox/kubeconfig"
+    CONTAINERS_CONF="$here/sandbox/containers.conf" DOCKER_HOST=unix:///run/docker.sock DOCKER_CONFIG="$sandbox/docker")
 
 fail() {
     echo "sandbox: $*" >&2
@@ -58,14 +63,14 @@ join_cgroups() {
 
 start() {
     ((EUID == 0)) || fail "needs root"
-    command -v podman >/dev/null || fail "podman is missing: run deploy/tests/install.sh"
+    hash podman dockerd 2>/dev/null || fail "podman or Docker is missing: run deploy/tests/install.sh"
     ! first_process >/dev/null || return 0
     stop
     mkdir -p "$sandbox/logs"
     make_cgroups >"$sandbox/cgroups"
     (
         join_cgroups
-        QUORUS_SANDBOX=$sandbox exec setsid unshare --net --mount --pid --uts --ipc --cgroup --fork --mount-proc "$here/sandbox/init.sh"
+        exec env "${environment[@]}" setsid unshare --net --mount --pid --uts --ipc --cgroup --fork --mount-proc "$here/sandbox/init.sh"
     ) </dev/null >"$sandbox/logs/init.log" 2>&1 &
     local parent=$!
     until [[ -e $sandbox/ready ]]; do
@@ -99,10 +104,7 @@ inside() { # inside COMMAND...: replaces this process
     [[ $(cat /run/quorus-sandbox 2>/dev/null) != "$sandbox" ]] || exec "$@"
     pid=$(first_process) || fail "none runs in $sandbox: run deploy/tests/sandbox.sh start"
     join_cgroups
-    exec nsenter --target "$pid" --net --mount --pid --uts --ipc --cgroup env --chdir "$PWD" \
-        --unset={http,https,all}_proxy --unset={HTTP,HTTPS,ALL}_PROXY --unset=DOCKER_CONTEXT --unset=CONTAINER_HOST \
-        QUORUS_SANDBOX="$sandbox" PATH="$target/kubernetes/bin:$PATH" KUBECONFIG="$sandbox/kubeconfig" \
-        CONTAINERS_CONF="$here/sandbox/containers.conf" DOCKER_HOST=unix:///run/podman.sock "$@"
+    exec nsenter --target "$pid" --net --mount --pid --uts --ipc --cgroup env --chdir "$PWD" "${environment[@]}" "$@"
 }
 
 load() { # load ARCHIVE

@@ -31,7 +31,7 @@ fi
 
 mount -t tmpfs tmpfs /run
 echo "$QUORUS_SANDBOX" >/run/quorus-sandbox
-for folder in /var/log /var/lib/{cni,containerd,containers,kubelet} /etc/cni /etc/containers/networks; do
+for folder in /var/log /var/lib/{cni,containerd,containers,docker,kubelet} /etc/{cni,containers/networks,docker} /opt/containerd; do
     mkdir -p "$folder" "root$folder"
     mount --bind "root$folder" "$folder"
 done
@@ -48,17 +48,24 @@ ip link add cni0 address 02:00:0a:fa:00:01 type bridge
 ip address add 10.250.0.1/24 dev cni0
 ip link set cni0 up
 
+# If Docker had to turn forwarding on, it would also drop the packets of podman and Kubernetes.
+echo 1 >/proc/sys/net/ipv4/ip_forward
+dockerd --ip-forward=false --exec-opt native.cgroupdriver=cgroupfs --oom-score-adjust "$(</proc/self/oom_score_adj)" >logs/dockerd.log 2>&1 &
+mkdir -p docker/cli-plugins
+echo '{}' >docker/config.json
+ln -s "$(command -v docker-compose)" docker/cli-plugins/
+
 mkdir -p busybox/{bin,etc} && mkdir -m 1777 busybox/tmp
 cp /bin/busybox busybox/bin/
 chroot busybox /bin/busybox --install -s /bin
-tar -C busybox -c . | CONTAINERS_CONF=$(dirname "$0")/containers.conf podman import --quiet --change ENV=PATH=/bin --change CMD=/bin/sh - localhost/busybox:test
-
-# Docker's client and Compose talk to podman. Docker's daemon is not used.
-CONTAINERS_CONF=$(dirname "$0")/containers.conf podman system service --time 0 unix:///run/podman.sock >logs/podman.log 2>&1 &
-until [[ -S /run/podman.sock ]]; do
-    kill -0 $!
-    sleep 0.05
+tar -C busybox -cf busybox.tar .
+image=(--change 'ENV PATH=/bin' --change 'CMD ["/bin/sh"]' busybox.tar localhost/busybox:test)
+podman import --quiet "${image[@]}"
+until docker version &>/dev/null; do
+    kill -0 $! || { cat logs/dockerd.log && exit 1; }
+    sleep 0.1
 done
+docker import "${image[@]}"
 
 touch ready
 exec catatonit -P

@@ -52,8 +52,6 @@ cat >/etc/cni/net.d/pods.conflist <<END
 END
 cat >containerd.toml <<END
 version = 2
-[plugins."io.containerd.internal.v1.opt"]
-path = "$PWD/opt"
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "localhost/pause:test"
 # Without this, pods start only if the sandbox has CAP_SYS_RESOURCE.
