@@ -1,0 +1,220 @@
+import { randomUUID } from "node:crypto";
+import type { DescMessage, DescMethod, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
+import { call } from "../connection/call.js";
+import { Nodes } from "../connection/nodes.js";
+import { type ConnectionOptions, resolveSettings } from "../connection/settings.js";
+import { Encryption } from "../encryption.js";
+import { ApiError, ConfigurationError, QuorusError, type Violation } from "../errors.js";
+import { RunSchema } from "../gen/quorus/v1/common_pb.js";
+import { ConflictPolicy, ReusePolicy, RunService } from "../gen/quorus/v1/run_pb.js";
+import { type Problem, WorkflowService } from "../gen/quorus/v1/workflow_pb.js";
+import { stringifyJson, unicodeEscape } from "../json.js";
+import type { Workflow } from "../workflow/workflow.js";
+import { RunHandle } from "./run-handle.js";
+import { type CallOptions, Session } from "./session.js";
+import type { Run } from "./views.js";
+
+/** Options of a {@link Client}. */
+export interface ClientOptions extends ConnectionOptions {
+  /** Default: `QUORUS_NAMESPACE`, else `default`. */
+  namespace?: string;
+  /** The time limit of a call with all its tries. A watch fails after this time without any node. Default: 30 s. */
+  timeoutMs?: number;
+  /** Encrypts inputs and signals, and decrypts results. Default: `QUORUS_ENCRYPTION_KEYS` and `QUORUS_ENCRYPT`. */
+  encryption?: Encryption;
+  /** Who is recorded with changes in a cluster without keys. Nothing verifies it. */
+  principal?: { subject: string; roles?: string[] };
+}
+
+/** Options of {@link Client.start}. */
+export interface StartOptions extends CallOptions {
+  /** Default: derived from the request id. */
+  runId?: string;
+  /** A start with the same id returns the same run, for 7 days. Default: a new one, which all tries of this call share. */
+  requestId?: string;
+  labels?: Readonly<Record<string, string>>;
+  /** The version of the workflow. Default: the latest. */
+  version?: number;
+  /** What happens if a run with this id is active. Default: `reject`. */
+  onConflict?: Lowercase<Exclude<keyof typeof ConflictPolicy, "UNSPECIFIED">>;
+  /** What happens if a run with this id has ended. Default: `allow`. */
+  onReuse?: Lowercase<Exclude<keyof typeof ReusePolicy, "UNSPECIFIED">>;
+  /** The W3C trace context, which the tasks of the run get. */
+  traceparent?: string;
+}
+
+/** The result of {@link Client.apply}. */
+export interface Applied {
+  readonly name: string;
+  readonly version: number;
+  /** The SHA-256 of the definition. It is the same for YAML and for code. */
+  readonly digest: string;
+  /** False if the latest version had this content already. */
+  readonly changed: boolean;
+  /** What is legal, but deserves a look. */
+  readonly warnings: readonly Violation[];
+}
+
+type AnyWorkflow = Pick<Workflow, "name" | "toDefinition">;
+
+type StartArguments<Input> = undefined extends Input
+  ? [input?: Input, options?: StartOptions]
+  : [input: Input, options?: StartOptions];
+
+/**
+ * Applies workflows, and starts and follows runs. If a node does not answer, the call is repeated on the next one.
+ * An idle client does not keep the process alive.
+ *
+ * @example
+ * const client = new Client();
+ * const run = await client.start("shop", { cents: 990 }, { requestId: "order-17" });
+ * console.log(await run.result());
+ */
+export class Client implements Disposable {
+  readonly #session: Session;
+  /** Of this client's last `apply`. Starts pass it, so that any node knows that version. */
+  #revision = 0n;
+
+  constructor(options: ClientOptions = {}) {
+    const { env = process.env, timeoutMs = 30_000 } = options;
+    if (!(timeoutMs > 0)) throw new ConfigurationError(`timeoutMs is ${timeoutMs}, expected a number above 0`);
+    this.#session = new Session(
+      new Nodes(resolveSettings(options)),
+      options.namespace || env.QUORUS_NAMESPACE || "default",
+      timeoutMs,
+      options.encryption ?? Encryption.fromEnvironment(env),
+      options.principal,
+    );
+  }
+
+  /**
+   * Makes a new version of a workflow, unless the latest has the same content. A string is a definition in YAML or
+   * JSON, and names its namespace itself.
+   *
+   * @throws {ApiError} with the reason `INVALID_WORKFLOW`, and all mistakes in `violations`.
+   */
+  async apply(workflow: AnyWorkflow | string, options: CallOptions = {}): Promise<Applied> {
+    const session = this.#session;
+    const isText = typeof workflow === "string";
+    const text = isText ? workflow : sourceOf(workflow, session.namespace);
+    const definition = { case: "source", value: { text } } as const;
+    try {
+      const request = { definition, principal: session.principal };
+      const answer = await session.call(WorkflowService.method.applyWorkflow, request, options);
+      if (answer.revision > this.#revision) this.#revision = answer.revision;
+      return {
+        name: answer.workflow?.workflow?.metadata?.name ?? "",
+        version: Number(answer.workflow?.version),
+        digest: answer.workflow?.digest ?? "",
+        changed: answer.changed,
+        warnings: answer.warnings.map((problem) => violationOf(problem, isText)),
+      };
+    } catch (error) {
+      if (!(error instanceof ApiError && error.reason === "INVALID_WORKFLOW")) throw error;
+      // An error has room for only a few mistakes. The plan has all.
+      const plan = await session.call(WorkflowService.method.planWorkflow, { definition }, options).catch(() => {});
+      const planned = plan?.problems.filter(({ warning }) => !warning).map((problem) => violationOf(problem, isText));
+      const violations = planned && planned.length >= error.violations.length ? planned : error.violations;
+      if (violations.length === 0) throw error;
+      const lines = violations.map(({ field, description }) => `\n  ${field && `${field}: `}${description}`);
+      throw new ApiError(error.code, `the workflow is not valid:${lines.join("")}`, {
+        reason: error.reason,
+        violations,
+      });
+    }
+  }
+
+  /** Starts a run of an applied workflow. With a {@link Workflow}, input and result have its types. */
+  start<Input, Output>(
+    workflow: Workflow<Input, Output>,
+    ...rest: StartArguments<NoInfer<Input>>
+  ): Promise<RunHandle<Output>>;
+  start<Output = unknown>(workflow: string, input?: unknown, options?: StartOptions): Promise<RunHandle<Output>>;
+  async start(workflow: AnyWorkflow | string, input?: unknown, options: StartOptions = {}): Promise<RunHandle> {
+    const session = this.#session;
+    const requestId = options.requestId || randomUUID();
+    const request = {
+      namespace: session.namespace,
+      workflow: typeof workflow === "string" ? workflow : workflow.name,
+      workflowVersion: BigInt(options.version ?? 0),
+      runId: options.runId,
+      requestId,
+      input: session.payload(input, requestId),
+      labels: options.labels,
+      onConflict: choice(ConflictPolicy, "onConflict", options.onConflict),
+      onReuse: choice(ReusePolicy, "onReuse", options.onReuse),
+      minRevision: this.#revision,
+      traceparent: options.traceparent,
+      principal: session.principal,
+    };
+    const { run } = await session.call(RunService.method.startRun, request, options);
+    if (!run) throw new QuorusError("the node's answer has no run");
+    return new RunHandle(session, run.runId, run.runUid);
+  }
+
+  /** Returns a handle of the run with this id. It makes no call. */
+  run<Output = unknown>(runId: string): RunHandle<Output> {
+    return new RunHandle(this.#session, runId);
+  }
+
+  /**
+   * Yields runs, newest first, without their values and steps.
+   *
+   * @param filter as for `quorus runs list`, such as `status=failed started>2h`.
+   */
+  async *listRuns(filter = "", options: CallOptions = {}): AsyncGenerator<Run, void> {
+    const session = this.#session;
+    let pageToken = "";
+    do {
+      const request = { namespace: session.namespace, filter, pageToken };
+      const page = await session.call(RunService.method.listRuns, request, options);
+      for (const run of page.runs) yield await session.view(RunSchema, run, options);
+      pageToken = page.nextPageToken;
+    } while (pageToken !== "");
+  }
+
+  /**
+   * Calls any method of the API that has one answer. The request is sent as it is: nothing is filled in or encrypted.
+   * A try that may have taken effect is repeated only with `idempotent`, the default for `Get...` and `List...`.
+   *
+   * @example
+   * import { QueueService } from "quorus-sdk/api/queue";
+   * const { queues } = await client.call(QueueService.method.listQueues, {});
+   */
+  call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethod & { methodKind: "unary"; input: I; output: O },
+    request: MessageInitShape<I>,
+    options: CallOptions & { idempotent?: boolean } = {},
+  ): Promise<MessageShape<O>> {
+    const { idempotent = /^(Get|List)/.test(method.name) } = options;
+    return call<I, O>(this.#session.nodes, method, request, { ...this.#session.limits(options), idempotent });
+  }
+
+  /** Closes the connections. Calls and watches that have not ended fail. */
+  close(): void {
+    this.#session.nodes.close(new QuorusError("the client is closed"));
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+}
+
+/** Nodes read JSON as YAML, which refuses or converts some characters that JSON leaves as they are. */
+function sourceOf(workflow: AnyWorkflow, namespace: string): string {
+  const json = stringifyJson(workflow.toDefinition(namespace));
+  return json.replace(/[\u007f-\u009f\u2028\u2029\ufeff\ufffe\uffff]/g, unicodeEscape);
+}
+
+function choice(values: Record<string, string | number>, option: string, word: string | undefined): number | undefined {
+  if (word === undefined) return undefined;
+  const value = values[word.toUpperCase()];
+  if (typeof value !== "number") throw new ConfigurationError(`\`${word}\` is no value of ${option}`);
+  return value;
+}
+
+/** Lines and columns mean nothing for a workflow that was built in code. */
+function violationOf({ path, code, message, hint, line, column }: Problem, withPlace: boolean): Violation {
+  const place = withPlace && line > 0 ? `${line}:${column}: ` : "";
+  return { field: path, reason: code, description: `${place}${message}${hint && ` (${hint})`}` };
+}

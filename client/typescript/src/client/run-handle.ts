@@ -1,0 +1,167 @@
+import { randomUUID } from "node:crypto";
+import { QuorusError } from "../errors.js";
+import { type Run as RunMessage, RunSchema, RunStatus } from "../gen/quorus/v1/common_pb.js";
+import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
+import { LogService, StepLogLineSchema } from "../gen/quorus/v1/log_pb.js";
+import { HistoryEventSchema, RunService } from "../gen/quorus/v1/run_pb.js";
+import type { CallOptions, Session } from "./session.js";
+import type { Failure, LogLine, Run, RunEvent } from "./views.js";
+import { watchRun } from "./watch.js";
+
+/** No event has a later sequence, so a watch from here gets only the end of the run. */
+const AFTER_ALL_EVENTS = 2n ** 64n - 1n;
+
+/** A run failed, was cancelled or was terminated. */
+export class RunFailedError extends QuorusError {
+  override name = "RunFailedError";
+  readonly run: Run;
+  /** Not set if the run was stopped without a failure. */
+  readonly failure: Failure | undefined;
+
+  constructor(run: Run) {
+    const { runId, status, failure, stoppedBy } = run;
+    const why = failure ? `${failure.type}: ${failure.message}` : stoppedBy?.reason;
+    super(`run \`${runId}\` ${status === "failed" ? "failed" : `was ${status}`}${why ? `: ${why}` : ""}`);
+    this.run = run;
+    this.failure = failure;
+  }
+}
+
+/** Options of calls that change a run. */
+export interface ChangeOptions extends CallOptions {
+  /** Recorded in the history. */
+  reason?: string;
+}
+
+/** The lines that the attempts of a run wrote. */
+export interface Logs {
+  readonly lines: readonly LogLine[];
+  /** True if there are more lines than an answer holds. Ask for one step, or one attempt. */
+  readonly truncated: boolean;
+  /** Nodes that did not answer. Their lines are missing. */
+  readonly missingNodes: readonly number[];
+}
+
+/**
+ * Reads and changes one run. `Output` is the type of its result.
+ *
+ * `result`, `wait` and `watch` have no time limit while a node answers. Pass `AbortSignal.timeout()` for one.
+ */
+export class RunHandle<Output = unknown> {
+  readonly id: string;
+  /** Tells this run from others that had its id. Known if the handle comes from `Client.start`. */
+  readonly uid: string | undefined;
+  readonly #session: Session;
+
+  /** @internal */
+  constructor(session: Session, id: string, uid?: string) {
+    this.#session = session;
+    this.id = id;
+    this.uid = uid;
+  }
+
+  /**
+   * Waits for the end of the run, and returns its output; `null` if the workflow has none.
+   *
+   * @throws {RunFailedError} if the run did not succeed.
+   * @throws {EncryptionError} if the client has keys, but not that of the output.
+   */
+  async result(options: CallOptions = {}): Promise<Output> {
+    const run = await this.#ended(options);
+    if (run.status !== RunStatus.SUCCEEDED) throw new RunFailedError(await this.#whole(run, options));
+    return (run.output ? await this.#session.value(run.output, options) : null) as Output;
+  }
+
+  /** Waits for the end of the run, and returns it with any status. */
+  async wait(options: CallOptions = {}): Promise<Run> {
+    return this.#whole(await this.#ended(options), options);
+  }
+
+  /** Returns the run as it is now, with all steps and values. */
+  async describe(options: CallOptions = {}): Promise<Run> {
+    return this.#whole(await this.#read(this.uid, "", options), options);
+  }
+
+  /** Yields each event once and in order until the run ends, also if nodes fail meanwhile. */
+  async *watch(options: CallOptions & { fromSequence?: number | bigint } = {}): AsyncGenerator<RunEvent, void> {
+    for await (const { events } of this.#watch(BigInt(options.fromSequence || 1), options)) {
+      for (const event of events) yield await this.#session.view(HistoryEventSchema, event, options);
+    }
+  }
+
+  /** Returns the log lines of the run, or of one step or attempt. */
+  async logs(options: CallOptions & { step?: string; attempt?: number } = {}): Promise<Logs> {
+    const session = this.#session;
+    const runUid = this.uid ?? (await this.#read(undefined, "", options)).runUid;
+    const request = { namespace: session.namespace, runUid, step: options.step, attempt: options.attempt };
+    const { lines, truncated, missingNodes } = await session.call(LogService.method.getRunLogs, request, options);
+    return {
+      lines: await Promise.all(lines.map((line) => session.view(StepLogLineSchema, line, options))),
+      truncated,
+      missingNodes: missingNodes.map(Number),
+    };
+  }
+
+  /** Sends a signal. A second signal with the same `signalId` is the same signal. */
+  async signal(name: string, value?: unknown, options: CallOptions & { signalId?: string } = {}): Promise<void> {
+    const signalId = options.signalId || randomUUID();
+    const request = { ...this.#change({}), name, signalId, payload: this.#session.payload(value, signalId) };
+    await this.#session.call(LifecycleService.method.signalRun, request, options);
+  }
+
+  /** Approves a step that waits for approvals. */
+  async approve(step: string, options: ChangeOptions = {}): Promise<void> {
+    const request = { ...this.#change(options), step, requestId: randomUUID() };
+    await this.#session.call(LifecycleService.method.approveStep, request, options);
+  }
+
+  /** Rejects a step that waits for approvals. The step then fails. */
+  async reject(step: string, options: ChangeOptions & { reason: string }): Promise<void> {
+    const request = { ...this.#change(options), step, reject: true, requestId: randomUUID() };
+    await this.#session.call(LifecycleService.method.approveStep, request, options);
+  }
+
+  /** Asks the attempts of the run to stop, and compensates its steps unless `compensate` is false. */
+  async cancel(options: ChangeOptions & { compensate?: boolean } = {}): Promise<void> {
+    const request = { ...this.#change(options), noCompensate: options.compensate === false };
+    await this.#session.call(RunService.method.cancelRun, request, options);
+  }
+
+  /** Ends the run at once, without compensation. */
+  async terminate(options: ChangeOptions = {}): Promise<void> {
+    await this.#session.call(RunService.method.terminateRun, this.#change(options), options);
+  }
+
+  #change({ reason }: ChangeOptions) {
+    return { namespace: this.#session.namespace, runId: this.id, principal: this.#session.principal, reason };
+  }
+
+  #watch(fromSequence: bigint, options: CallOptions) {
+    const { nodes, namespace } = this.#session;
+    const wholeRun = fromSequence === AFTER_ALL_EVENTS;
+    const request = { namespace, runId: this.id, runUid: this.uid ?? "", fromSequence, wholeRun };
+    return watchRun(nodes, request, this.#session.limits(options));
+  }
+
+  async #ended(options: CallOptions): Promise<RunMessage> {
+    let last;
+    for await (last of this.#watch(AFTER_ALL_EVENTS, options));
+    // Nodes of the first versions don't send the whole run.
+    return last?.run && last.wholeRun ? last.run : this.#read(last?.run?.runUid, "", options);
+  }
+
+  async #read(runUid: string | undefined, pageToken: string, options: CallOptions): Promise<RunMessage> {
+    const request = { namespace: this.#session.namespace, runId: this.id, runUid, pageToken };
+    const { run } = await this.#session.call(RunService.method.getRun, request, options);
+    if (!run) throw new QuorusError("the node's answer has no run");
+    return run;
+  }
+
+  async #whole(run: RunMessage, options: CallOptions): Promise<Run> {
+    for (let page = run; page.moreSteps !== "";) {
+      page = await this.#read(run.runUid, page.moreSteps, options);
+      run.steps = run.steps.concat(page.steps);
+    }
+    return this.#session.view(RunSchema, run, options);
+  }
+}

@@ -1,0 +1,164 @@
+// Makes one call, with as many tries as it needs. If a try gets no answer, the next node is asked. If a node is busy and
+// names a delay, it is asked again after that. Any other answer is final.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { create, type DescMessage, type DescMethod, type MessageInitShape } from "@bufbuild/protobuf";
+import { type MessageShape, toBinary } from "@bufbuild/protobuf";
+import { ApiError, UnavailableError } from "../errors.js";
+import { type Endpoint, MESSAGE_BYTES_MAX } from "./endpoint.js";
+import type { Nodes } from "./nodes.js";
+import { Rotation } from "./rotation.js";
+import { busyDelay, isLasting, TransportError } from "./status.js";
+
+/** The time limit of one try. */
+export const TRY_MS = 10_000;
+/** If a try has no answer for this long, the node is compared with the others. */
+const SILENCE_MS = 1000;
+
+export interface Limits {
+  /** For the call with all its tries. */
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal | undefined;
+  /** False if a try that may have taken effect must not be repeated. */
+  readonly idempotent?: boolean;
+}
+
+export async function call<I extends DescMessage, O extends DescMessage>(
+  nodes: Nodes,
+  method: DescMethod & { input: I; output: O },
+  request: MessageInitShape<I>,
+  limits: Limits,
+): Promise<MessageShape<O>> {
+  const bytes = toBinary<I>(method.input, create<I>(method.input, request));
+  if (bytes.length > MESSAGE_BYTES_MAX) {
+    const message =
+      `the request has ${bytes.length} bytes, and was not sent: a request may have 8 MiB, and each value in it 2 MiB; ` +
+      "store the data elsewhere, and pass a reference to it";
+    throw new ApiError("INVALID_ARGUMENT", message, { reason: "PAYLOAD_TOO_LARGE" });
+  }
+  using tries = new Tries(nodes, limits);
+  await tries.begin();
+  for (;;) {
+    try {
+      return await tries.attempt((node, signal) => node.unary<O>(method, bytes, tries.timeForTry(), signal));
+    } catch (error) {
+      await tries.failed(error);
+    }
+  }
+}
+
+/** The tries of one call or watch: which node is asked, and when it is time to give up. */
+export class Tries implements Disposable {
+  readonly #nodes: Nodes;
+  readonly #limits: Limits;
+  readonly #rotation = new Rotation();
+  readonly #aborter = new AbortController();
+  readonly #abort = (event: Event) => this.#aborter.abort((event.target as AbortSignal).reason);
+  #node: Endpoint;
+  /** A node that serves, while the current one is silent. */
+  #other: Endpoint | undefined;
+  /** Not set while a watch has its stream. */
+  #deadline: number | undefined;
+  #count = 0;
+  #lasting = 0;
+  #best: ApiError | undefined;
+
+  constructor(nodes: Nodes, limits: Limits) {
+    limits.signal?.throwIfAborted();
+    nodes.closed.throwIfAborted();
+    this.#nodes = nodes;
+    this.#limits = limits;
+    this.#node = nodes.preferred;
+    this.#deadline = performance.now() + limits.timeoutMs;
+    // `AbortSignal.any` would keep an entry for each call in a signal that lives as long as the client.
+    for (const source of [limits.signal, nodes.closed]) source?.addEventListener("abort", this.#abort);
+  }
+
+  /** Aborted if the caller gives up, or the client is closed. */
+  get signal(): AbortSignal {
+    return this.#aborter.signal;
+  }
+
+  async begin(): Promise<void> {
+    await this.#nodes.prepare();
+    this.#node = this.#nodes.preferred;
+  }
+
+  timeForTry(): number {
+    return Math.max(1, Math.min(TRY_MS, (this.#deadline ?? Infinity) - performance.now()));
+  }
+
+  /** Makes one try. Its signal is also aborted if the node is silent while another one serves. */
+  async attempt<T>(ask: (node: Endpoint, signal: AbortSignal) => Promise<T>): Promise<T> {
+    this.signal.throwIfAborted();
+    const node = this.#node;
+    const aborter = new AbortController();
+    const abort = () => aborter.abort(new TransportError(`${node.address} did not answer in time`));
+    let isOver = false;
+    const compare = async () => {
+      const other = await this.#nodes.otherThan(node, SILENCE_MS);
+      if (isOver) return;
+      this.#other = other;
+      if (other) abort();
+      else timer?.refresh();
+    };
+    const mayLeave = this.#nodes.all.length > 1 && this.#limits.idempotent !== false;
+    const timer = mayLeave ? setTimeout(() => void compare(), SILENCE_MS) : undefined;
+    this.signal.addEventListener("abort", abort);
+    try {
+      const result = await ask(node, aborter.signal);
+      this.#nodes.noteAnswer(node);
+      return result;
+    } catch (error) {
+      throw aborter.signal.aborted ? aborter.signal.reason : error;
+    } finally {
+      isOver = true;
+      clearTimeout(timer);
+      this.signal.removeEventListener("abort", abort);
+    }
+  }
+
+  /** Waits until the next try is due, or throws if there must be none. */
+  async failed(error: unknown): Promise<void> {
+    this.signal.throwIfAborted();
+    if (!(error instanceof ApiError)) throw error;
+    let pause = busyDelay(error);
+    const isSafe = this.#limits.idempotent !== false || (error instanceof TransportError && !error.maybeSent);
+    const isFinal = pause === undefined && !isSafe;
+    if (pause === undefined) {
+      if (error.code !== "UNAVAILABLE") throw error;
+      this.#nodes.noteFailure();
+      [this.#node, pause] = this.#rotation.next(this.#nodes.all, this.#node);
+      this.#node = this.#other ?? this.#node;
+      this.#other = undefined;
+    }
+    this.#count++;
+    this.#lasting = isLasting(error) ? this.#lasting + 1 : 0;
+    if (!this.#best || significance(error) >= significance(this.#best)) this.#best = error;
+    this.#deadline ??= performance.now() + this.#limits.timeoutMs;
+    if (isFinal || performance.now() + pause >= this.#deadline || this.#lasting >= this.#nodes.all.length) {
+      const addresses = this.#nodes.all.map((node) => node.address).join(", ");
+      const tries = this.#count === 1 ? "1 try" : `${this.#count} tries`;
+      const cause = this.#best;
+      throw new UnavailableError(`no answer from ${addresses} after ${tries}: ${cause.message}`, { cause });
+    }
+    if (pause > 0) await sleep(pause, undefined, { signal: this.signal }).catch(() => this.signal.throwIfAborted());
+  }
+
+  /** A watch got an answer. Only progress ends the pauses, or a node that closes each stream would get no rest. */
+  answered(hasProgressed: boolean): void {
+    this.#deadline = this.#best = undefined;
+    this.#count = this.#lasting = 0;
+    if (hasProgressed) this.#rotation.reset();
+  }
+
+  [Symbol.dispose](): void {
+    for (const source of [this.#limits.signal, this.#nodes.closed]) source?.removeEventListener("abort", this.#abort);
+  }
+}
+
+/** If most nodes are down, their refused connections say less than the answer of the node that is left. */
+function significance(error: ApiError): number {
+  if (!(error instanceof TransportError)) return 2;
+  return error.maybeSent ? 0 : 1;
+}

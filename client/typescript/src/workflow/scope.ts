@@ -1,0 +1,130 @@
+import { ConfigurationError } from "../errors.js";
+import * as api from "../gen/quorus/v1/workflow_pb.js";
+import type { Serialized } from "../json.js";
+import type { Task } from "../worker/task.js";
+import { Converter, type Fields, type Mapping } from "./definition.js";
+import { type Expression, type Ref, reference, type Template } from "./expression.js";
+
+type Kind = Exclude<api.Step["kind"]["case"], undefined>;
+
+/** All fields of a step but its id, as in the workflow language. */
+export type StepFields = Fields<Omit<api.StepJson, "id">>;
+/** The fields that steps of all kinds share. */
+export type StepOptions = Fields<Omit<api.StepJson, "id" | "with" | Kind>>;
+/** Options of a step that executes a task: also its queue, priority, selectors, pools and slots. */
+export type TaskStepOptions = StepOptions & Fields<Omit<api.TaskStepJson, "type">>;
+/** Options of {@link Scope.group}. */
+export type GroupOptions = StepOptions & Fields<Omit<api.GroupStepJson, "steps" | "output">>;
+/** Options of {@link Scope.forEach}. */
+export type ForEachOptions = StepOptions & Fields<Omit<api.ForEachStepJson, "in" | "steps" | "collect">>;
+/** Options of {@link Scope.repeat}. */
+export type RepeatOptions = StepOptions & Fields<Pick<api.RepeatStepJson, "interval">> & { maxIterations: number };
+
+/** A step of a workflow. A step that reads one of these expressions needs this step. */
+export interface Step<Output = unknown> {
+  readonly id: string;
+  readonly output: Ref<Output>;
+  readonly status: Ref<string>;
+  readonly error: Ref<{ type: string; message: string } | null>;
+}
+
+/** The value that a template has in a run. */
+// prettier-ignore
+export type Evaluated<T> =
+  T extends Expression<infer Value> ? Value :
+  T extends void ? null :
+  T extends { toJSON(): infer Converted } ? Converted :
+  T extends object ? { [K in keyof T]: Evaluated<T[K]> } :
+  T;
+
+type TaskArguments<Input> = unknown extends Input
+  ? [input?: unknown, options?: TaskStepOptions]
+  : [input: Template<Input>, options?: TaskStepOptions];
+
+/** A list of steps: those of a workflow, or those in a container. Steps without needs between them run side by side. */
+export class Scope {
+  /** @internal */
+  readonly steps: Mapping[] = [];
+  readonly #own = new Map<object, string>();
+  /** Steps outside of this scope that its steps read. The container needs them. */
+  readonly #outside = new Set<object>();
+
+  /** Adds a step that executes a task. */
+  step<Input, Output>(
+    id: string,
+    task: Task<Input, Output>,
+    ...rest: TaskArguments<NoInfer<Input>>
+  ): Step<Serialized<Awaited<Output>>>;
+  /** Adds a step that executes a task of this type, for example one of a worker in another language. */
+  step<Output = unknown>(id: string, type: string, input?: unknown, options?: TaskStepOptions): Step<Output>;
+  /** Adds a step of any kind: `step("pause", { wait: { for: "1m" } })`. */
+  step<Output = unknown>(id: string, fields: StepFields): Step<Output>;
+  step(id: string, what: Task<never> | string | StepFields, input?: unknown, options: TaskStepOptions = {}): Step {
+    if (typeof what === "function") {
+      throw new ConfigurationError(
+        `the step \`${id}\` needs a task, not a function: wrap it with task(type, function)`,
+      );
+    }
+    if (typeof what !== "string" && !("handler" in what)) return this.#add(id, what);
+    const task =
+      typeof what === "string" ? { type: what } : { type: what.type, queue: options.pools ? undefined : what.queue };
+    return this.#add(id, { ...nest("task", task, options), with: input });
+  }
+
+  /** Adds steps that succeed, fail and are retried together. What `build` returns is the output of the group. */
+  group<Output>(id: string, build: (scope: Scope) => Output, options: GroupOptions = {}): Step<Evaluated<Output>> {
+    const inner = new Scope();
+    return this.#add(id, nest("group", { output: build(inner) }, options), ["group", inner]);
+  }
+
+  /** Adds steps that run for each item of a list. What `build` returns is collected in `output.items`. */
+  forEach<Item, Collected>(
+    id: string,
+    items: Expression<readonly Item[]> | readonly Item[] | Ref,
+    build: (scope: Scope, item: Ref<Item>, index: Ref<number>) => Collected,
+    options: ForEachOptions = {},
+  ): Step<{ total: number; succeeded: number; failed: number; items: (Evaluated<Collected> | null)[] }> {
+    const inner = new Scope();
+    const collect = build(inner, reference("item"), reference("index"));
+    return this.#add(id, nest("forEach", { in: items, collect }, options), ["for_each", inner]);
+  }
+
+  /** Adds steps that run again and again, until the condition that `build` returns is true. */
+  repeat<Output = { iterations: number }>(
+    id: string,
+    build: (scope: Scope, index: Ref<number>) => { until: Expression | string; output?: Output },
+    options: RepeatOptions,
+  ): Step<Evaluated<Output>> {
+    const inner = new Scope();
+    return this.#add(id, nest("repeat", build(inner, reference("index")), options), ["repeat", inner]);
+  }
+
+  #add<Output>(id: string, fields: object, [kind, inner]: [string?, Scope?] = []): Step<Output> {
+    const converter = new Converter();
+    const definition = converter.message(api.StepSchema, { id, ...fields });
+    if (kind && inner) {
+      (definition[kind] as Mapping).steps = inner.steps;
+      for (const read of inner.#outside) converter.reads.add(read);
+    }
+    const needs = [...((definition.needs ?? []) as (string | { step: string })[])];
+    for (const read of converter.reads) {
+      const needed = this.#own.get(read);
+      if (needed === undefined) this.#outside.add(read);
+      else if (!needs.some((need) => (typeof need === "string" ? need : need.step) === needed)) needs.push(needed);
+    }
+    if (needs.length > 0) definition.needs = needs;
+    this.steps.push(definition);
+
+    this.#own.set(definition, id);
+    const member = <T>(name: string) => reference<T>(`steps.${id}.${name}`, [definition]);
+    return { id, output: member("output"), status: member("status"), error: member("error") };
+  }
+}
+
+/** Moves the options that belong to the kind of a step into the mapping of that kind. */
+function nest(kind: Kind, given: object, options: object): Mapping {
+  const names = new Set(api.StepSchema.field[kind].message?.fields.map(({ jsonName }) => jsonName));
+  const entries = Object.entries(options).filter(([, value]) => value !== undefined);
+  const part = (isInner: boolean) => Object.fromEntries(entries.filter(([name]) => names.has(name) === isInner));
+  return { [kind]: { ...given, ...part(true) }, ...part(false) };
+}

@@ -1,0 +1,97 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
+import { Client } from "quorus-sdk";
+import { ClusterService } from "quorus-sdk/api/cluster";
+import { QueueService } from "quorus-sdk/api/queue";
+
+const { listQueues, pauseQueue } = QueueService.method;
+const SERVING = Buffer.of(8, 1);
+
+/** A node of this cluster that records its calls. `answers` has a function for each method, by name. */
+async function mockNode(t, cluster, answers = {}) {
+  const server = new Server();
+  const calls = [];
+  const serve = (path, handle) => {
+    const handler = (call, answer) => {
+      const metadata = new Metadata();
+      metadata.set("quorus-cluster", cluster);
+      call.sendMetadata(metadata);
+      Promise.resolve(call.request)
+        .then(handle)
+        .then((bytes) => answer(null, bytes), answer);
+    };
+    server.register(path, handler, Buffer.from, Buffer.from, "unary");
+  };
+  serve("/grpc.health.v1.Health/Check", answers.health ?? (() => SERVING));
+  for (const { parent, name, localName, input, output } of [listQueues, pauseQueue, ClusterService.method.listNodes]) {
+    serve(`/${parent.typeName}/${name}`, async (bytes) => {
+      calls.push(localName);
+      return toBinary(output, create(output, await answers[localName]?.(fromBinary(input, bytes))));
+    });
+  }
+  const port = await new Promise((resolve, reject) => {
+    server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, bound) =>
+      error ? reject(error) : resolve(bound),
+    );
+  });
+  t.after(() => server.forceShutdown());
+  return { address: `127.0.0.1:${port}`, port, calls };
+}
+
+function clientOf(t, nodes, options) {
+  const client = new Client({ endpoints: nodes.map(({ address }) => address), env: {}, ...options });
+  t.after(() => client.close());
+  return client;
+}
+
+test("endpoints of two clusters are refused before anything is sent", async (t) => {
+  const nodes = [await mockNode(t, "real"), await mockNode(t, "new")];
+  await assert.rejects(clientOf(t, nodes).call(listQueues, {}), { reason: "TWO_CLUSTERS" });
+  assert.deepEqual(
+    nodes.flatMap(({ calls }) => calls),
+    [],
+  );
+});
+
+test("a client with a region finds a node of that region", async (t) => {
+  const near = await mockNode(t, "one");
+  const far = await mockNode(t, "one", { listNodes: () => ({ nodes: [listed(far, "us"), listed(near, "eu")] }) });
+  await clientOf(t, [far], { region: "eu" }).call(listQueues, {});
+  assert.deepEqual([far.calls, near.calls], [["listNodes"], ["listQueues"]]);
+});
+
+function listed({ address }, region) {
+  return { address, answers: true, labels: { region } };
+}
+
+test("a node that falls silent is left for one that serves", async (t) => {
+  const never = new Promise(() => {});
+  const frozen = await mockNode(t, "one", {
+    listQueues: () => never,
+    health: () => (frozen.calls.length > 0 ? never : SERVING),
+  });
+  const other = await mockNode(t, "one");
+  // The limit is below that of one try, so only the comparison of the nodes can end the wait.
+  await clientOf(t, [frozen, other], { timeoutMs: 9000 }).call(listQueues, {});
+  assert.deepEqual([frozen.calls, other.calls], [["listQueues"], ["listQueues"]]);
+});
+
+test("a call that may have taken effect is repeated only if it is idempotent", async (t) => {
+  const lost = () => node.calls.length < 3 && Promise.reject({ code: status.UNAVAILABLE, details: "outcome unknown" });
+  const node = await mockNode(t, "one", { pauseQueue: () => lost() || {} });
+  const client = clientOf(t, [node]);
+  await assert.rejects(client.call(pauseQueue, {}), { name: "UnavailableError", message: /1 try.*outcome unknown/ });
+  await client.call(pauseQueue, {}, { idempotent: true });
+  assert.equal(node.calls.length, 3);
+});
+
+test("a key is sent without encryption only to a loopback address", async (t) => {
+  const node = await mockNode(t, "one");
+  // This address leads to the same server, but is no loopback address.
+  const client = clientOf(t, [{ address: `0.0.0.0:${node.port}` }], { key: "quorus_ab_cd" });
+  await assert.rejects(client.call(listQueues, {}), { name: "ConfigurationError", message: /https:\/\// });
+  await clientOf(t, [node], { key: "quorus_ab_cd" }).call(listQueues, {});
+  assert.deepEqual(node.calls, ["listQueues"]);
+});

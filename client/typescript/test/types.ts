@@ -1,0 +1,44 @@
+// What the compiler must accept and refuse. It is compiled with the samples of the manual, and never run.
+
+import { Client, expr, task, Workflow } from "quorus-sdk";
+import { z } from "zod";
+
+const Order = z.object({ cents: z.number(), tags: z.array(z.string()).default([]) });
+const charge = task("charge", { input: Order }, async (order) => ({ id: order.tags.join(), at: new Date() }));
+const ship = task("ship", (parcel: { receipt: string; at?: string }, ctx) =>
+  ctx.step("send", () => parcel.receipt.length),
+);
+
+const shop = new Workflow("shop", { input: Order, onFailure: "hold", retention: "30d" });
+const paid = shop.step("pay", charge, shop.input, { priority: 1, retry: { maxAttempts: 2, jitter: "none" } });
+const sent = shop.step("ship", ship, { receipt: paid.output.id, at: paid.output.at });
+shop.step("any", ship, expr("input.parcel"), { if: expr`${paid.output.id} != ""`, continueOnError: ["Lost"] });
+shop.step("wait", { wait: { for: "1m" }, needs: [paid, "ship"], runOn: "always" });
+shop.step("call", {
+  http: { url: paid.output.id, headers: { a: paid.output.id }, expect: [200, "4xx"], body: { sent } },
+});
+const each = shop.forEach("each", ["a"], (scope, item) => scope.step("one", ship, { receipt: item }).output);
+
+// @ts-expect-error: a string is expected
+shop.step("a", ship, { receipt: shop.input.cents });
+// @ts-expect-error: the task needs an input
+shop.step("b", ship);
+// @ts-expect-error: the output has no such field
+shop.step("c", ship, { receipt: paid.output.name });
+// @ts-expect-error: no such choice
+shop.step("d", { set: 1, runOn: "sometimes" });
+// @ts-expect-error: no such field
+shop.step("e", ship, { receipt: "r" }, { retry: { attempts: 2 } });
+
+export async function start(client: Client): Promise<[number, (number | null)[], "succeeded" | undefined]> {
+  const typed = shop.returns({ length: sent.output, all: each.output.items });
+  // @ts-expect-error: the input does not fit
+  await client.start(typed, { cents: "1" });
+  await client.apply(typed);
+  const run = await client.start(typed, { cents: 1 }, { onConflict: "use_existing" });
+  const { length, all } = await run.result();
+  const { status, startedAt, steps } = await run.describe();
+  // @ts-expect-error: no such status
+  if (steps[0]?.status === "done") startedAt?.getTime();
+  return [length, all, status === "succeeded" ? status : undefined];
+}

@@ -1,0 +1,74 @@
+#!/usr/bin/env bash
+# Builds and checks the TypeScript library in client/typescript.
+#
+#   scripts/typescript.sh install           installs its tools, generates code from proto/, and compiles. Does only what is outdated
+#   scripts/typescript.sh lint              oxlint and prettier on all files, and tsc in strict mode on the source
+#   scripts/typescript.sh test [NAME...]    the tests, or those whose names contain a NAME
+#   scripts/typescript.sh test-install      installs the library from a git URL, and runs the samples of the manual with it
+#   scripts/typescript.sh program ARGS...   runs the program of the conformance suite
+#
+# The tests find quorus and quorusd in $QUORUS_PROGRAMS.
+set -euo pipefail
+library=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/typescript" && pwd)
+
+[[ ${1:-} != program ]] || exec node "$library/build/program.js" "${@:2}"
+
+cd "$library"
+export PATH=$library/node_modules/.bin:$PATH
+export QUORUS_PROGRAMS=${QUORUS_PROGRAMS:-${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}/debug}
+
+# Runs a command unless RESULT exists, and was made from the same files.
+make_from() { # make_from RESULT COMMAND PATH...
+    local result=$1 command=$2 stamp=node_modules/.made-$2 sum
+    shift 2
+    sum=$(find "$@" -type f -exec cksum {} + | sort | cksum)
+    [[ -e $result && -f $stamp && $(<"$stamp") == "$sum" ]] && return
+    rm -f "$stamp"
+    "$command"
+    echo "$sum" >"$stamp"
+}
+
+tools() { npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel=error; }
+generate() { buf generate; }
+compile() { rm -rf dist build && tsc && tsc --project conformance; }
+
+install() {
+    if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' 2>/dev/null; then
+        echo "typescript: the library needs Node.js 20 or later, and npm" >&2
+        exit 1
+    fi
+    make_from node_modules tools package-lock.json
+    make_from src/gen generate buf.gen.yaml ../../proto/proto/quorus/v1
+    make_from build compile tsconfig.json src conformance
+}
+
+case ${1:-} in
+install) install ;;
+lint)
+    # Compiling checks the types.
+    install
+    oxlint --deny-warnings
+    prettier --check --log-level warn .
+    ;;
+test)
+    install
+    shift
+    files=(test/*.test.js)
+    patterns=()
+    if (($#)); then
+        # Files without such a test would start their clusters for nothing.
+        mapfile -t files < <(printf '%s\n' "$@" | grep -lFf - "${files[@]}")
+        ((${#files[@]})) || exit 0
+        mapfile -t patterns < <(printf '%s\n' "$@" | sed 's/[][\\.*+?^(){}|$/]/\\&/g; s/^/--test-name-pattern=/')
+    fi
+    exec node --test --test-concurrency=1 --test-reporter=spec ${patterns[@]+"${patterns[@]}"} "${files[@]}"
+    ;;
+test-install)
+    install
+    exec node --test --test-reporter=spec test/install.js
+    ;;
+*)
+    echo "usage: scripts/typescript.sh install | lint | test [NAME...] | test-install | program ARGS..." >&2
+    exit 2
+    ;;
+esac
