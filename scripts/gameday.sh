@@ -4,6 +4,7 @@
 #
 #   scripts/gameday.sh short                 two experiments with real processes, for CI
 #   scripts/gameday.sh long [SEED...]        all shipped experiments, once for each seed
+#   scripts/gameday.sh libraries [NAME...]   three experiments with the workers of each library
 #
 # Without root, `long` leaves out the experiments that need it. It upgrades clusters from each of the
 # releases below, whose programs it builds if they are not there, and uses their clients and workers with
@@ -84,8 +85,24 @@ long)
     old_clients
     for name in $left_out; do lines+=("$(printf '%-28s %s' "$name" "left out: it needs root")"); done
     ;;
+libraries)
+    shift
+    libraries=("$@")
+    ((${#libraries[@]})) || libraries=(rust python typescript)
+    for library in "${libraries[@]}"; do
+        program="quorus-chaos conformance"
+        if [[ $library != rust ]]; then
+            "scripts/$library.sh" install || exit 2
+            program="scripts/$library.sh program"
+        fi
+        for name in leader-kill worker-cut-off worker-paused-beyond-lease; do
+            day "$name" --worker-command "$program worker"
+            lines[-1]+=", with $library"
+        done
+    done
+    ;;
 *)
-    echo "usage: scripts/gameday.sh short, or scripts/gameday.sh long [SEED...]" >&2
+    echo "usage: scripts/gameday.sh short | long [SEED...] | libraries [NAME...]" >&2
     exit 2
     ;;
 esac

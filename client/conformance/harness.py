@@ -1,0 +1,188 @@
+"""Real clusters and the programs of the libraries, as processes."""
+
+import contextlib
+import json
+import os
+import shlex
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Self, TypeVar
+
+T = TypeVar("T")
+
+ROOT = Path(__file__).resolve().parents[2]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or Path.home() / ".cache/quorus/target")
+PROGRAMS = Path(os.environ.get("QUORUS_PROGRAMS") or TARGET / "debug")
+COMMANDS = {
+    "rust": [str(PROGRAMS / "quorus-chaos"), "conformance"],
+    "python": [str(ROOT / "scripts/python.sh"), "program"],
+    "typescript": [str(ROOT / "scripts/typescript.sh"), "program"],
+}
+# Seconds after which a wait has failed, even on a busy machine.
+PATIENCE = 120
+
+
+@dataclass(frozen=True)
+class Library:
+    """A library, and the command that starts its program."""
+
+    name: str
+    command: Sequence[str]
+
+    @classmethod
+    def parse(cls, text: str) -> "Library":
+        """Reads `NAME=COMMAND`, or the name of a library of this repository."""
+        name, _, command = text.partition("=")
+        if not command and name not in COMMANDS:
+            raise ValueError(f"expected NAME=COMMAND, or one of {', '.join(COMMANDS)}")
+        return cls(name, shlex.split(command) or COMMANDS[name])
+
+
+class Process:
+    """A program that runs in the background. Its output goes to `NAME.out` and `NAME.err`."""
+
+    def __init__(self, command: Sequence[str], variables: Mapping[str, str], files: Path) -> None:
+        self.out, self.err = files.with_suffix(".out"), files.with_suffix(".err")
+        with self.out.open("w") as out, self.err.open("w") as err:
+            self.popen = subprocess.Popen(
+                command, env=environment(variables), stdin=subprocess.DEVNULL, stdout=out, stderr=err
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.popen.terminate()
+        try:
+            self.popen.wait(15)
+        except subprocess.TimeoutExpired:
+            self.kill()
+
+    def kill(self) -> None:
+        self.popen.kill()
+        self.popen.wait()
+
+    def must_live(self) -> None:
+        if self.popen.poll() is not None:
+            raise RuntimeError(f"{self.out.stem} has ended with {self.popen.returncode}:\n{self.err.read_text()}")
+
+    def wait(self) -> int:
+        return self.popen.wait(PATIENCE)
+
+
+class Cluster:
+    """Three nodes of `quorusd dev`. `variables` lets programs use them."""
+
+    def __init__(self, folder: Path, process: Process, secure: bool) -> None:
+        self.folder = folder
+        until("the cluster is ready", lambda: "Quorus is ready" in process.out.read_text(), process)
+        self.nodes = {node["id"]: node for node in json.loads((folder / "dev.json").read_text())["nodes"]}
+        scheme = "https" if secure else "http"
+        self.endpoints = {number: f"{scheme}://{node['grpc']}" for number, node in self.nodes.items()}
+        self.variables = {"QUORUS_ENDPOINTS": ",".join(self.endpoints.values())}
+        if secure:
+            self.variables["QUORUS_CA_FILE"] = str(folder / "trust/ca.pem")
+            admin = [str(PROGRAMS / "quorusd"), "trust", "admin", "--data-dir", self.nodes[1]["data"]]
+            self.variables["QUORUS_KEY"] = checked(run(admin, {})).strip()
+            roles = ["--role=owner", "--role=cluster-admin", "--all-namespaces"]
+            self.variables["QUORUS_KEY"] = self.key("suite", *roles, "--endpoints", self.endpoints[1])
+
+    @classmethod
+    @contextlib.contextmanager
+    def start(cls, folder: Path, *, secure: bool, flags: Sequence[str]) -> Iterator["Cluster"]:
+        """`flags` are those of each node."""
+        command = [str(PROGRAMS / "quorusd"), "dev", "--nodes=3", "--port=0", "--http-port=0", "--quiet"]
+        command += ["--data", str(folder / "cluster"), *(["--secure"] if secure else []), "--", *flags]
+        with Process(command, {}, folder / "quorusd") as process:
+            yield cls(folder / "cluster", process, secure)
+
+    def quorus(self, *arguments: str, stdin: str = "") -> str:
+        """What the command line prints."""
+        return checked(run([str(PROGRAMS / "quorus"), *arguments], self.variables, stdin))
+
+    def read(self, *arguments: str) -> Any:
+        return json.loads(self.quorus(*arguments, "-o", "json"))
+
+    def key(self, owner: str, *options: str) -> str:
+        return self.quorus("auth", "keys", "create", owner, *options).strip()
+
+    def send(self, node: int, number: signal.Signals) -> None:
+        os.kill(self.nodes[node]["pid"], number)
+
+
+class Gate:
+    """An address that refuses connections until it is opened, and then passes them on to a node."""
+
+    def __init__(self, node: str) -> None:
+        host, _, port = node.rpartition(":")
+        self._node = (host, int(port))
+        self._listener = socket.socket()
+        self._listener.bind(("127.0.0.1", 0))
+        self.endpoint = f"https://127.0.0.1:{self._listener.getsockname()[1]}"
+
+    def open(self) -> None:
+        self._listener.listen()
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def _accept(self) -> None:
+        while True:
+            near, _ = self._listener.accept()
+            threading.Thread(target=self._connect, args=(near,), daemon=True).start()
+
+    def _connect(self, near: socket.socket) -> None:
+        with contextlib.suppress(OSError), near, socket.create_connection(self._node) as far:
+            back = threading.Thread(target=self._copy, args=(far, near), daemon=True)
+            back.start()
+            self._copy(near, far)
+            back.join()
+
+    @staticmethod
+    def _copy(source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(65536):
+                sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+def environment(variables: Mapping[str, str]) -> dict[str, str]:
+    """The environment of this process, without settings that could lead a program to another cluster."""
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("QUORUS_")}
+    return {**inherited, **variables}
+
+
+def run(command: Sequence[str], variables: Mapping[str, str], stdin: str = "") -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command,
+        env=environment(variables),
+        input=stdin,
+        capture_output=True,
+        encoding="utf-8",
+        timeout=PATIENCE,
+        check=False,
+    )
+
+
+def checked(ended: subprocess.CompletedProcess[str]) -> str:
+    if ended.returncode != 0:
+        raise RuntimeError(f"{shlex.join(ended.args)} has ended with {ended.returncode}:\n{ended.stdout}{ended.stderr}")
+    return ended.stdout
+
+
+def until(what: str, condition: Callable[[], T], *needed: Process) -> T:
+    """Waits until the condition is true. Fails at once if a needed process ends."""
+    deadline = time.monotonic() + PATIENCE
+    while not (found := condition()):
+        for process in needed:
+            process.must_live()
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited in vain until {what}")
+        time.sleep(0.1)
+    return found

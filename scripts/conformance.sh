@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Runs the conformance suite (client/conformance). It builds nothing: the programs of Quorus must be in
+# QUORUS_PROGRAMS, by default the debug folder, and the libraries must be installed.
+#
+#   scripts/conformance.sh install             installs pytest below ~/.cache/quorus. May run repeatedly
+#   scripts/conformance.sh test [NAME]         the scenarios, or those whose names contain NAME
+#   scripts/conformance.sh pytest ARGUMENT...  the scenarios, with --long, --library and the options of pytest
+#   scripts/conformance.sh bench [--help]      steps a second with the worker of each library
+set -euo pipefail
+suite=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/conformance" && pwd)
+
+pytest=9.2.0
+tools=$HOME/.cache/quorus/conformance-$pytest
+export PYTHONDONTWRITEBYTECODE=1
+
+install() {
+    [[ ! -f $tools/installed ]] || return 0
+    python3 -m venv "$tools"
+    timeout 300 "$tools/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: "pytest==$pytest"
+    touch "$tools/installed"
+}
+
+verb=${1:-}
+shift || true
+case $verb in
+install) install ;;
+test)
+    install
+    exec "$tools/bin/pytest" "$suite/scenarios" --quiet -k "${1:-}"
+    ;;
+pytest)
+    install
+    exec "$tools/bin/pytest" "$suite/scenarios" "$@"
+    ;;
+bench) exec python3 "$suite/bench.py" "$@" ;;
+*)
+    echo "usage: scripts/conformance.sh install | test [NAME] | pytest ARGUMENT... | bench ARGUMENT..." >&2
+    exit 2
+    ;;
+esac
