@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Runs the tests of the workspace, with nextest if it is installed, else with cargo test.
+# Runs the tests of the workspace, with nextest if it is installed, else with cargo test. Then runs three
+# more suites side by side, and installs what they need: python, typescript and conformance.
 #
 #   scripts/test.sh [--quick] [NAME...]
 #
-# --quick leaves out the programs whose tests start clusters, and the documentation tests. With names,
-# only the tests run whose names contain one of them.
+# --quick leaves out these suites, the programs whose tests start clusters, and the documentation tests.
+# With names, only the tests of the workspace run whose names contain one of them. The name of a suite
+# selects that suite, and SUITE:NAME its tests whose names contain NAME.
 #
 # A test is skipped if this machine lacks what it needs (scripts/needs.sh). With QUORUS_SKIP_NOTHING=1,
 # that is a failure.
@@ -26,6 +28,50 @@ if [[ ${1:-} == --quick ]]; then
     targets=(--lib --bin quorus --bin quorus-bench --bin quorus-demo --test integration --test surface --test vectors)
 fi
 
+suites=()
+selected=()
+for name in "$@"; do
+    case ${name%%:*} in
+    python | typescript | conformance) suites+=("$name") ;;
+    *) selected+=("$name") ;;
+    esac
+done
+[[ -n $quick || $# -gt 0 ]] || suites=(python typescript conformance)
+
+# They run after the tests of the workspace: those use all cores, and some count on a leader that stays.
+run_suites() {
+    local suite name logs index failed=0 pids=()
+    scripts/cargo build --workspace --locked --bins || return
+    for suite in python typescript conformance; do
+        # The conformance suite needs the libraries.
+        if [[ ${suites[*]%%:*} =~ $suite|conformance ]]; then "scripts/$suite.sh" install || return; fi
+    done
+    logs=$(mktemp -d)
+    echo "test: running ${suites[*]}"
+    for index in "${!suites[@]}"; do
+        IFS=: read -r suite name <<<"${suites[index]}"
+        # Without a trap, a command in the background ignores Ctrl-C.
+        (
+            trap - INT
+            exec "scripts/$suite.sh" test ${name:+"$name"}
+        ) >"$logs/$index" 2>&1 &
+        pids+=($!)
+    done
+    for index in "${!suites[@]}"; do
+        name=passed
+        wait "${pids[index]}" || name=FAILED failed=1
+        cat "$logs/$index"
+        echo "test: ${suites[index]} $name"
+    done
+    rm -r "$logs"
+    return "$failed"
+}
+
+if ((${#suites[@]} && $# && ${#selected[@]} == 0)); then
+    run_suites
+    exit
+fi
+
 # Prints a line "NEED TEST" for each need of each test. Fails if a test is ignored without a need.
 needs() {
     find . \( -name target -o -name .git -o -name node_modules \) -prune -o -name '*.rs' -exec awk '
@@ -39,7 +85,7 @@ needs() {
 }
 
 needs=$(needs)
-filters=("$@")
+filters=(${selected[@]+"${selected[@]}"})
 notes=()
 refused=
 names=$(cut -d' ' -f1 <<<"$needs" | sort -u)
@@ -71,5 +117,6 @@ if cargo nextest --version >/dev/null 2>&1; then
 else
     scripts/cargo test --workspace --locked ${targets[@]+"${targets[@]}"} --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
+((${#suites[@]} == 0)) || run_suites || status=$?
 ((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"
 exit "$status"
