@@ -56,8 +56,17 @@ fuzz: setup ## Fuzz each parser for a minute (SECONDS_EACH=300, ONLY=cron, JOBS=
 	@scripts/fuzz.sh
 
 .PHONY: test
-test: setup ## All tests, doc tests included (ONLY=golden for those whose names contain it)
+test: setup ## All tests, those of the libraries included (ONLY=golden for Rust tests whose names contain it; ONLY=python)
 	@scripts/test.sh $(ONLY)
+
+.PHONY: test-libraries
+test-libraries: setup ## The long checks of the libraries and the HTTP API: default leases, game days with each library's workers
+	$(CARGO) build $(WORKSPACE) --bins
+	@scripts/python.sh install
+	@scripts/typescript.sh test-install
+	@scripts/conformance.sh pytest --quiet --long
+	@scripts/schemathesis.sh
+	@scripts/gameday.sh libraries
 
 .PHONY: test-deploy
 test-deploy: setup ## Packages, chart, containers and pods on real systemd, Docker and Kubernetes; needs root (ONLY=compose)
