@@ -64,7 +64,7 @@ install() {
     scripts/oidc.sh
     scripts/axe.sh
     scripts/mcp.sh
-    scripts/ruff.sh install
+    scripts/python.sh install
     scripts/chart.sh install
     has opa || scripts/opa.sh >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null

@@ -24,7 +24,7 @@ gate house-rules scripts/tidy.sh
 gate lints scripts/cargo clippy --workspace --locked --all-targets -- -D warnings
 if [[ ${1:-} != --quick ]]; then
     gate shell-scripts scripts/shell.sh
-    gate python scripts/ruff.sh
+    gate python scripts/python.sh lint
     gate chart scripts/chart.sh
     gate planted-bugs scripts/planted.sh check
     gate licences scripts/licences.sh
