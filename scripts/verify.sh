@@ -25,6 +25,7 @@ gate lints scripts/cargo clippy --workspace --locked --all-targets -- -D warning
 if [[ ${1:-} != --quick ]]; then
     gate shell-scripts scripts/shell.sh
     gate python scripts/python.sh lint
+    gate typescript scripts/typescript.sh lint
     gate chart scripts/chart.sh
     gate planted-bugs scripts/planted.sh check
     gate licences scripts/licences.sh
