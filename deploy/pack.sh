@@ -25,7 +25,7 @@ prepare() { # prepare FORM
     archive) ;;
     deb) "$deploy/apt.sh" dpkg-dev ;;
     wheel)
-        "$deploy/apt.sh" patchelf python3-venv
+        "$deploy/apt.sh" python3-venv
         wheel_tools=$("$deploy/tools.sh" "$deploy/wheel/requirements.txt")
         ;;
     image)
@@ -75,6 +75,7 @@ pack_deb() {
         "$version" "$maintainer" "$(date --utc --rfc-email --date "@$SOURCE_DATE_EPOCH")" | gzip --no-name --best >"$doc/changelog.gz"
     rm "$doc"/{LICENSE,CHANGELOG.md}
 
+    install -D -t "$folder/DEBIAN" "$deploy"/deb/DEBIAN/{postinst,prerm,postrm}
     # dpkg-shlibdeps runs only beside this file.
     install -D /dev/null "$work/debian/control"
     libraries=$(cd "$work" && dpkg-shlibdeps -O "$folder"/usr/bin/*)
@@ -84,7 +85,6 @@ pack_deb() {
     control=${control/@MAINTAINER@/"$maintainer"}
     control=${control/@SIZE@/"$(du --summarize --apparent-size --block-size=1K "$folder" | cut -f 1)"}
     control=${control/@LIBRARIES@/"${libraries#*=}"}
-    install -D -t "$folder/DEBIAN" "$deploy"/deb/DEBIAN/{postinst,prerm,postrm}
     echo "$control" >"$folder/DEBIAN/control"
     (cd "$folder" && find etc -type f -printf '/%p\n' | sort >DEBIAN/conffiles && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
     dpkg-deb --root-owner-group -Zgzip -z3 --build "$folder" "$made" >/dev/null
@@ -100,7 +100,7 @@ pack_wheel() {
     printf 'Wheel-Version: 1.0\nGenerator: quorus\nRoot-Is-Purelib: false\nTag: py3-none-linux_%s\n' "$machine" >"$info/WHEEL"
     "$wheel_tools/wheel" pack --dest-dir "$work" "$folder" >/dev/null
     # auditwheel finds the oldest Linux on which the programs run, and names the wheel after it.
-    logged "$wheel_tools/auditwheel" repair --zip-compression-level 3 --wheel-dir "$made" "$work"/*.whl
+    logged "$wheel_tools/auditwheel" repair --patcher none --zip-compression-level 3 --wheel-dir "$made" "$work"/*.whl
 }
 
 pack_image() {
