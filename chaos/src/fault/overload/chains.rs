@@ -37,6 +37,8 @@ const STEPS: u32 = 10;
 const WORKER_ROOM: usize = 16_384;
 /// Connections to each node. A node accepts a limited number of calls on each one.
 const CONNECTIONS: usize = 16;
+/// Starts in a row that use the same connection to each node. They share packets and system calls, as those of a busy client do.
+const IN_A_ROW: usize = 256;
 /// A run is given up if the worker gets no task of any run for this time.
 const STALL: Duration = Duration::from_secs(60);
 /// The load is over if the worker gets no task for this time.
@@ -182,7 +184,8 @@ impl Chains {
             ..StartRunRequest::default()
         });
         request.set_timeout(PATIENCE);
-        let mut node = self.nodes[number as usize % self.nodes.len()].clone();
+        let (nodes, number) = (self.nodes.len() / CONNECTIONS, number as usize);
+        let mut node = self.nodes[number / IN_A_ROW % CONNECTIONS * nodes + number % nodes].clone();
         let miss = match timeout_at(due + PATIENCE, node.start_run(request)).await {
             Ok(Ok(_)) => return Ok(ended),
             Ok(Err(status)) => Miss::of(status.into()),

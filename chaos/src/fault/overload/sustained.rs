@@ -41,6 +41,8 @@ use crate::{
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 /// Pause before the cluster is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// The starts that are due within this time are sent together. One by one, the load would take much of the nodes' CPU time.
+const TOGETHER: Duration = Duration::from_millis(20);
 /// Number of runs, one after the other, that show how fast the cluster is without load.
 const SAMPLES: usize = 5;
 /// Single runs are fast again if their median takes at most twice as long as before, plus this time.
@@ -154,14 +156,18 @@ async fn overload(chains: &Chains, order: &Order, rate: f64, capacity: f64, figu
 async fn offer<T>(rate: f64, mut start: impl FnMut(Instant), until: impl Future<Output = T>) -> T {
     let (began, mut until) = (Instant::now(), std::pin::pin!(until));
     let mut number = 0_u64;
+    let due = |number: u64| began + Duration::from_secs_f64(number as f64 / rate);
     loop {
-        let due = began + Duration::from_secs_f64(number as f64 / rate);
         tokio::select! {
             biased;
             over = &mut until => return over,
-            () = sleep_until(due) => start(due),
+            () = sleep_until(due(number)) => {}
         }
-        number += 1;
+        let last = due(number) + TOGETHER;
+        while due(number) < last {
+            start(due(number).min(Instant::now()));
+            number += 1;
+        }
     }
 }
 
