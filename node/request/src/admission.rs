@@ -11,6 +11,7 @@
 //! While the disk is almost full, or the decisions of runs wait too long (see [`waits`]), only starts are refused.
 //! Everything else may make room, or lets runs end.
 
+mod pace;
 mod waits;
 
 use std::{

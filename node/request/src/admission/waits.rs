@@ -7,17 +7,20 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
+use super::pace::Pace;
+
 /// Waits are averaged over this time.
 const WINDOW: Duration = Duration::from_millis(100);
 /// If fewer runs than this wait at a time, they wait for a slow disk or network, and refusals would not help them.
 const RUNS_MIN: u32 = 16;
 /// For how long waits must be too long before the first start is refused. A burst that is over by then causes no refusals.
-const GRACE: Duration = Duration::from_secs(1);
+/// Each moment of it lets in several times the work that the node can do meanwhile.
+const GRACE: Duration = Duration::from_millis(300);
 /// An overload is over when no start was held back for this long.
 const OVER_AFTER: Duration = Duration::from_secs(3);
 /// During an overload, waits may exceed the usual ones only by this part of the limit. A step has several waits, and a run
 /// many steps. So the accepted runs stay quick, and are done soon after the overload.
-const PART_OF_LIMIT: u32 = 3;
+const PART_OF_LIMIT: u32 = 8;
 /// By how much the usual wait can rise in one window.
 const USUAL_RISE_MAX: Duration = Duration::from_millis(10);
 /// In each second of an overload, this many workflows can start one run. So a flood of one workflow does not stop the others.
@@ -33,10 +36,17 @@ pub(super) struct Waits {
     window: Window,
     /// Set while many runs wait at a time.
     busy: Option<Busy>,
-    /// When a start was last held back.
-    last_overload: Option<Instant>,
+    overload: Option<Overload>,
     /// The begin of the current second of an overload, and the workflows that have started a run in it.
     started: (Instant, BTreeSet<(String, String)>),
+}
+
+struct Overload {
+    /// When a start was last held back.
+    seen: Instant,
+    /// The last average wait that was too long.
+    waited: Duration,
+    pace: Pace,
 }
 
 struct Window {
@@ -64,7 +74,7 @@ impl Busy {
 impl Waits {
     pub(super) fn new(limit: Duration, now: Instant) -> Self {
         let window = Window { began: now, count: 0, sum: Duration::ZERO };
-        Self { limit, usual: Duration::ZERO, window, busy: None, last_overload: None, started: (now, BTreeSet::new()) }
+        Self { limit, usual: Duration::ZERO, window, busy: None, overload: None, started: (now, BTreeSet::new()) }
     }
 
     /// Records a decision that was asked for at `asked`, and has taken effect now.
@@ -89,22 +99,32 @@ impl Waits {
 
     /// Decides about the start of a run. The error is how long decisions wait.
     pub(super) fn admit(&mut self, namespace: &str, workflow: &str, now: Instant) -> Result<(), Duration> {
-        let Some(busy) = self.busy.filter(|busy| busy.lasts(now)) else { return Ok(()) };
-        let is_too_long = if self.last_overload.is_some_and(|last| now.saturating_duration_since(last) < OVER_AFTER) {
-            busy.average > self.limit.min(self.usual + self.limit / PART_OF_LIMIT)
-        } else {
-            busy.beyond_limit.is_some_and(|since| busy.seen - since >= GRACE)
-        };
-        if !is_too_long {
-            return Ok(());
-        }
-        self.last_overload = Some(now);
+        let Some(waited) = self.holds_back(now) else { return Ok(()) };
         if now.saturating_duration_since(self.started.0) >= SECOND {
             self.started = (now, BTreeSet::new());
         }
         let workflows = &mut self.started.1;
         let is_first = workflows.len() < WORKFLOWS_MAX && workflows.insert((namespace.to_owned(), workflow.to_owned()));
-        if is_first { Ok(()) } else { Err(busy.average) }
+        if is_first { Ok(()) } else { Err(waited) }
+    }
+
+    /// How long decisions wait, if there is no time for a start now.
+    fn holds_back(&mut self, now: Instant) -> Option<Duration> {
+        let busy = self.busy.filter(|busy| busy.lasts(now));
+        self.overload.take_if(|overload| now.saturating_duration_since(overload.seen) >= OVER_AFTER);
+        let Some(overload) = &mut self.overload else {
+            let waited = busy.filter(|busy| busy.beyond_limit.is_some_and(|since| busy.seen - since >= GRACE))?.average;
+            self.overload = Some(Overload { seen: now, waited, pace: Pace::new(now) });
+            return Some(waited);
+        };
+        let longest = self.limit.min(self.usual + self.limit / PART_OF_LIMIT);
+        if let Some(busy) = busy.filter(|busy| busy.average > longest) {
+            overload.waited = busy.average;
+        } else if overload.pace.take(now) {
+            return None;
+        }
+        overload.seen = now;
+        Some(overload.waited)
     }
 }
 
@@ -144,14 +164,26 @@ mod tests {
     fn starts_are_refused_while_many_runs_wait_too_long() {
         let mut node = Node::new();
         assert_eq!(node.decides(5_000, 1, 250).admitted("flood"), 20, "busy, but within the limit");
-        assert_eq!(node.decides(800, 1, 500).admitted("flood"), 20, "it may be a burst");
-        assert_eq!(node.decides(400, 1, 500).admitted("flood"), 1);
+        assert_eq!(node.decides(300, 1, 500).admitted("flood"), 20, "it may be a burst");
+        assert_eq!(node.decides(200, 1, 500).admitted("flood"), 1);
         assert_eq!(node.waits.admit("default", "flood", node.now), Err(500 * MS));
-        assert_eq!(node.decides(100, 1, 50).admitted("flood"), 20);
+        assert_eq!(node.decides(100, 1, 30).admitted("flood"), 20);
         assert_eq!(node.decides(100, 1, 120).admitted("flood"), 0, "the same overload goes on");
         node.now += SECOND;
         assert_eq!(node.admitted("flood"), 20, "nothing is left to decide");
         assert_eq!(node.decides(3_000, 1, 250).admitted("flood"), 20, "the overload is over");
+    }
+
+    #[test]
+    fn a_moment_with_short_waits_does_not_let_a_flood_in_but_lasting_room_is_used() {
+        let mut node = Node::new();
+        assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
+        let mut of_a_thousand = || {
+            node.decides(250, 1, 20);
+            (0..50).map(|_| node.admitted("flood")).sum::<usize>()
+        };
+        assert_eq!(of_a_thousand(), 24);
+        assert_eq!((0..30).map(|_| of_a_thousand()).last(), Some(1_000));
     }
 
     #[test]
