@@ -96,7 +96,7 @@ def render(words: list[str], summary: str, parsed: Help, version: str) -> str:
 
 def output(*command: str) -> str:
     # The help shows the values of variables, so the program gets none of ours.
-    return subprocess.run(command, env={}, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
+    return subprocess.run(command, env={"COLUMNS": "120"}, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
 
 
 def write(program: Path, words: list[str], folder: Path, version: str) -> None:
