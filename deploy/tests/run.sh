@@ -18,11 +18,12 @@ deploy/tests/install.sh
 pytest=$(deploy/tools.sh deploy/tests/requirements.txt)/pytest
 command -v weed >/dev/null || PATH=$PATH:$(scripts/seaweedfs.sh)
 QUORUS_SYSTEMD_ROOT=$(deploy/image/base.sh dbus,systemd)
+QUORUS_IMAGE_TOOLS_ROOT=$(deploy/image/base.sh curl,imagemagick)
 if [[ -z ${QUORUS_PACKAGES:-} ]]; then
     QUORUS_PACKAGES=$target/packages
     PATH=$PATH:$target/kubernetes/bin KUBECTL=$target/kubernetes/bin/kubectl deploy/pack.sh "$QUORUS_PROGRAMS" "$QUORUS_PACKAGES"
 fi
-export QUORUS_PACKAGES QUORUS_SYSTEMD_ROOT PYTHONDONTWRITEBYTECODE=1
+export QUORUS_PACKAGES QUORUS_SYSTEMD_ROOT QUORUS_IMAGE_TOOLS_ROOT PYTHONDONTWRITEBYTECODE=1
 
 cd deploy/tests
 if [[ -z ${QUORUS_SANDBOX:-} ]]; then exec ./sandbox.sh run "$pytest" "$@"; fi
