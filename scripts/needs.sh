@@ -22,7 +22,6 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     browser) has chromium chromedriver || echo "apt-get install chromium chromium-driver" ;;
     celspec) [[ -n ${QUORUS_CEL_SPEC:-} ]] || echo "set QUORUS_CEL_SPEC to a folder with string_ext.textproto and encoders_ext.textproto of cel-spec" ;;
     curl) has curl || echo "apt-get install curl" ;;
-    curl) has curl || echo "apt-get install curl" ;;
     git) has git || echo "apt-get install git" ;;
     mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
@@ -47,7 +46,6 @@ install() {
     has prometheus promtool || packages+=(prometheus)
     has prometheus-alertmanager amtool || packages+=(prometheus-alertmanager)
     has chromium chromedriver || packages+=(chromium chromium-driver)
-    has curl || packages+=(curl)
     has curl || packages+=(curl)
     has podman runc busybox || packages+=(podman runc busybox-static)
     has git || packages+=(git)
