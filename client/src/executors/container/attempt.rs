@@ -90,7 +90,7 @@ impl Attempt {
         let folder = Folder::open(&settings.state, &job.attempt_name())
             .and_then(|folder| folder.set_lease(left(&lease)).map(|()| folder))
             .map_err(|error| unusable(format!("{}: {error}", settings.state.display())))?;
-        // After a restart, the lines of the attempt are numbered from 1 again, and nodes keep one line for each number.
+        // After a restart, the lines of the attempt are numbered from 1 again, and nodes show equal lines of one number once.
         // So all lines are written again, and each gets the number that it had.
         let notes = folder.notes();
         notes.lines().for_each(|line| context.log(line));
@@ -111,7 +111,7 @@ impl Attempt {
     pub(super) fn note(&self, line: &str) {
         let line = self.context.without_secrets(line, None);
         if !line.is_empty() && std::mem::replace(&mut *self.last_note.lock(), line.clone()) != line {
-            // Without the note, a restart of the worker hides one line of the log.
+            // Without the note, the log has lines twice after a restart of the worker.
             let _ = self.folder.add_note(&line);
             self.context.log(line);
         }

@@ -10,8 +10,8 @@ use quorus_proto::v1::StepLogLine;
 /// its first and its last lines. Returns true if lines were removed.
 pub(super) fn fit(lines: &mut Vec<StepLogLine>, bytes_max: usize) -> bool {
     lines.sort_by(|a, b| (&a.step, a.attempt, a.position, a.node).cmp(&(&b.step, b.attempt, b.position, b.node)));
-    // A worker sends its newest line again after its stream has closed.
-    lines.dedup_by(|a, b| is_same_attempt(a, b) && (a.position, a.time_ms, &a.text) == (b.position, b.time_ms, &b.text));
+    // A worker sends its newest line again after its stream has closed, and all lines of a container after its restart.
+    lines.dedup_by(|a, b| is_same_attempt(a, b) && (a.position, &a.text) == (b.position, &b.text));
     let sizes = lines.chunk_by(is_same_attempt).map(|attempt| attempt.iter().map(size).sum()).collect();
     let Some(share) = share(sizes, bytes_max) else { return false };
     let count = lines.len();
