@@ -4,10 +4,10 @@ import base64
 import json
 import re
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
-import tomllib
 import yaml
 
 CHART = Path(__file__).parent / "quorus"
