@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
         assert_eq!(node.decides(200, 1, 150).admitted("flood"), 0);
         // The refusals have left only a few runs, and those wait just as long.
-        node.decides(1_000, 20, 150);
+        node.decides(2_000, 20, 150);
         assert_eq!(node.decides(200, 1, 160).admitted("flood"), 20);
     }
 
