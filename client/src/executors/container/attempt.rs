@@ -152,7 +152,8 @@ impl Attempt {
     async fn run(&self) -> Result<Output, TaskError> {
         let began = Instant::now();
         with_progress(&self.context, self.begin(began)).await?;
-        let mut logs = Logs::new(&self.context, self.settings().storage.as_ref());
+        let is_pod = matches!(self.shared.runtime, Runtime::Pods(_));
+        let mut logs = Logs::new(&self.context, self.settings().storage.as_ref(), is_pod);
         let end = self.watch_or_stop(&mut logs, began).await.ok_or(CANCELLED)?;
         tokio::select! {
             result = with_progress(&self.context, self.finish(end, logs)) => result,

@@ -57,12 +57,14 @@ pub(super) struct Logs<'c> {
     whole: WholeLog,
     stdout: (Seen, Lines),
     stderr: (Seen, Lines),
+    /// True if stdout has both streams, and so the message of a failure.
+    is_joined: bool,
 }
 
 impl<'c> Logs<'c> {
-    pub(super) fn new(context: &'c TaskContext, storage: Option<&Storage>) -> Self {
+    pub(super) fn new(context: &'c TaskContext, storage: Option<&Storage>, is_joined: bool) -> Self {
         let whole = WholeLog::new(context, storage);
-        Self { context, streams: Streams::new(None), whole, stdout: Default::default(), stderr: Default::default() }
+        Self { context, streams: Streams::new(None), whole, stdout: Default::default(), stderr: Default::default(), is_joined }
     }
 
     /// Runs a command that prints the log of the container. Returns true if it has succeeded.
@@ -106,7 +108,7 @@ impl<'c> Logs<'c> {
         files: Result<Option<Value>, TaskError>,
         allows_cut: bool,
     ) -> Result<Output, TaskError> {
-        let Self { context, mut streams, whole, mut stdout, mut stderr } = self;
+        let Self { context, mut streams, whole, mut stdout, mut stderr, is_joined } = self;
         stdout.1.flush(|line, is_cut| context.log_from("stdout", line, is_cut));
         stderr.1.flush(|line, is_cut| context.log_from("stderr", line, is_cut));
         let log = whole.keep().await.map(|log| json!(log));
@@ -126,7 +128,7 @@ impl<'c> Logs<'c> {
             mark_as_cut(&mut output, allows_cut);
         }
         match files {
-            Ok(_) => verdict(context, status, &streams.stderr, output.into()),
+            Ok(_) => verdict(context, status, if is_joined { &streams.stdout_end } else { &streams.stderr }, output.into()),
             Err(error) => Err(error.details(output)),
         }
     }
