@@ -15,8 +15,9 @@ x-container: &container
 
 x-node: &node
   <<: *container
+  # On one machine, four shards are faster than the default of sixteen.
   command: >-
-    quorusd serve --init --join node-1:7401,node-2:7401,node-3:7401
+    quorusd serve --init --join node-1:7401,node-2:7401,node-3:7401 --shards 4
     --listen 0.0.0.0:7401 --http-listen 0.0.0.0:8401 --data-dir /var/lib/quorus
     --credentials-dir /var/lib/quorus-credentials --tls-names localhost,127.0.0.1
   restart: unless-stopped
@@ -24,7 +25,7 @@ x-node: &node
     credentials: {condition: service_completed_successfully}
   healthcheck:
     test: [CMD, curl, --fail, --silent, "http://127.0.0.1:8401/readyz?replicas"]
-    interval: 2s
+    interval: 3s
     timeout: 5s
     start_period: 2m
 
@@ -71,7 +72,11 @@ services:
     restart: unless-stopped
     # Running commands have 30 s to end. Then the worker gives their tasks back.
     stop_grace_period: 1m
-    depends_on: [node-1, node-2, node-3]
+    # A new cluster does not know the worker's key at once.
+    depends_on:
+      node-1: {condition: service_healthy}
+      node-2: {condition: service_healthy}
+      node-3: {condition: service_healthy}
     environment:
       <<: *client
       QUORUS_KEY_FILE: /var/lib/quorus-credentials/worker.key
