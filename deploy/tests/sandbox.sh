@@ -50,6 +50,8 @@ make_cgroups() {
         echo "$parent/$name"
         # A new cpuset has no CPU.
         [[ $controllers != cpuset ]] || cp "$parent"/cpuset.{cpus,mems} "$parent/$name"
+        # On a busy machine, all processes of the sandbox together would get as much CPU as one thread outside.
+        [[ ! -f $parent/$name/cpu.shares ]] || echo 8192 >"$parent/$name/cpu.shares"
     done </proc/self/cgroup
 }
 
