@@ -1,0 +1,122 @@
+"""A node, and workers for containers and pods, as processes that a check can kill."""
+
+import json
+import os
+import socket
+import subprocess
+
+from support import run, until
+
+# Pods and containers reach the sandbox at this address.
+HOST = "10.250.0.1"
+BUSYBOX = "localhost/busybox:test"
+ENDED = {"succeeded", "failed", "cancelled", "terminated"}
+
+# The rights that the manual names.
+ROLE = [
+    {"apiGroups": [""], "resources": ["pods"], "verbs": ["create", "get", "list", "patch", "delete"]},
+    {"apiGroups": [""], "resources": ["pods/log"], "verbs": ["get"]},
+    {"apiGroups": [""], "resources": ["secrets"], "verbs": ["create"]},
+]
+
+
+def free_ports(count):
+    sockets = [socket.create_server(("", 0)) for _ in range(count)]
+    ports = [one.getsockname()[1] for one in sockets]
+    for one in sockets:
+        one.close()
+    return ports
+
+
+def script(path, text):
+    path.write_text("#!/bin/sh\n" + text)
+    path.chmod(0o755)
+    return path
+
+
+def create(namespace, kind, name, api="v1", **members):
+    manifest = {"apiVersion": api, "kind": kind, "metadata": {"name": name}, **members}
+    run("kubectl", "create", "--namespace", namespace, "--filename=-", input=json.dumps(manifest))
+
+
+def account(namespace, folder):
+    """Makes the service account `worker`. Returns a kubeconfig that gets its token from a plugin."""
+    create(namespace, "ServiceAccount", "worker")
+    create(namespace, "Role", "worker", "rbac.authorization.k8s.io/v1", rules=ROLE)
+    kubectl = ["kubectl", "--namespace", namespace]
+    run(*kubectl, "create", "rolebinding", "worker", "--role=worker", f"--serviceaccount={namespace}:worker")
+    api = "client.authentication.k8s.io/v1"
+    credential = {"apiVersion": api, "kind": "ExecCredential", "status": {"token": run(*kubectl, "create", "token", "worker")}}
+    plugin = script(folder / "plugin", f"echo '{json.dumps(credential)}'")
+    config = json.loads(run("kubectl", "config", "view", "--raw", "--flatten", "--minify", "--output=json"))
+    config["users"][0]["user"] = {"exec": {"apiVersion": api, "command": str(plugin), "interactiveMode": "Never"}}
+    config["contexts"][0]["context"]["namespace"] = namespace
+    (folder / "kubeconfig").write_text(json.dumps(config))
+    return folder / "kubeconfig"
+
+
+class Cluster:
+    """One node. `close` ends it, and all processes that were started with it."""
+
+    def __init__(self, programs, folder):
+        self.programs, self.folder, self.processes = programs, folder, []
+        self.environment = {**os.environ, "XDG_STATE_HOME": str(folder / "state"), "QUORUS_SECRET_WORD": "very-secret\nvalue"}
+        self.port, self.http_port = free_ports(2)
+        self.environment["QUORUS_ENDPOINTS"] = f"http://{HOST}:{self.port}"
+
+    def serve(self, *flags):
+        addresses = ["--listen", f"{HOST}:{self.port}", "--http-listen", f"127.0.0.1:{self.http_port}"]
+        self.spawn(self.programs / "quorusd", "serve", "--init", "--shards=1", "--data-dir", self.folder / "data", *addresses, *flags)
+        until("the node is ready", lambda: run("curl", "-fs", f"http://127.0.0.1:{self.http_port}/readyz", check=False))
+
+    def spawn(self, *command, **variables):
+        with (self.folder / f"process-{len(self.processes)}.log").open("w") as log:
+            environment = {**self.environment, **variables}
+            self.processes.append(subprocess.Popen([str(word) for word in command], env=environment, stdout=log, stderr=log))
+        return self.processes[-1]
+
+    def worker(self, *arguments, **variables):
+        return self.spawn(self.programs / "quorus", "worker", *arguments, **variables)
+
+    def close(self):
+        for process in reversed(self.processes):
+            process.terminate()
+            try:
+                process.wait(45)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+    def quorus(self, *words, **options):
+        return run(self.programs / "quorus", *words, env=self.environment, **options)
+
+    def start(self, name, given, **fields):
+        """Starts a run whose step `only` has this `with`."""
+        step = {"id": "only", "task": {"type": "container"}, "with": {"image": BUSYBOX, **given}, "retry": {"max_attempts": 1}}
+        self.start_steps(name, [{**step, **fields}])
+
+    def start_steps(self, name, steps, output="${steps.only.output}"):
+        workflow = {"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": {"steps": steps, "output": output}}
+        (self.folder / f"{name}.yaml").write_text(json.dumps(workflow))
+        self.quorus("start", "-f", self.folder / f"{name}.yaml", "--id", name)
+
+    def describe(self, name):
+        return json.loads(self.quorus("runs", "describe", name, "-o", "json"))
+
+    def step(self, name):
+        return next(step for step in self.describe(name)["steps"] if step["step"] == "only")
+
+    def end(self, name, status, seconds=180):
+        until(f"the run {name} ends", lambda: self.describe(name)["status"] in ENDED, seconds)
+        ended = self.describe(name)
+        assert ended["status"] == status, (ended, self.logs(name))
+        return ended
+
+    def failure(self, name):
+        self.end(name, "failed")
+        return self.step(name)["failure"]
+
+    def logs(self, name):
+        return self.quorus("runs", "logs", name)
+
+    def until_logged(self, name, text):
+        until(f"the log of {name} has {text!r}", lambda: text in self.logs(name))
