@@ -101,16 +101,14 @@ async fn accept(listener: TcpListener, port: u16, routes: Arc<Mutex<Routes>>, pi
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (routes, pids) = (routes.clone(), pids.lock().clone());
-        tokio::spawn(async move {
-            let Ok(to) = stream.local_addr() else { return };
-            let node = spawn_blocking(move || opened_by(&pids, from, to)).await.ok().flatten();
-            let link = routes.lock().link(port, node);
-            if let Some(link) = link {
-                // Fails if the link is closed. Then the connection closes, too.
-                let _ = link.send(stream).await;
-            }
-        });
+        let (Ok(to), pids) = (stream.local_addr(), pids.lock().clone()) else { continue };
+        // One at a time: on a busy machine, nodes would connect again faster than these searches end.
+        let node = spawn_blocking(move || opened_by(&pids, from, to)).await.ok().flatten();
+        let link = routes.lock().link(port, node);
+        if let Some(link) = link {
+            // Fails if the link is closed. Then the connection closes, too.
+            tokio::spawn(async move { link.send(stream).await });
+        }
     }
 }
 
