@@ -41,7 +41,7 @@ spec:
         with: {command: [sh, "${constants.sets}", "${input.namespace}", delete, "${steps.sets.output.new}"]}
     - id: migrate
       needs: [provision]
-      task: {type: container, queue: pods}
+      task: {type: quorus.container, queue: pods}
       with:
         image: "${input.image}"
         env: &apis
@@ -54,7 +54,7 @@ spec:
     - id: checksum
       description: Both sets list the same prices, although they store them differently.
       needs: [migrate]
-      task: {type: container, queue: pods}
+      task: {type: quorus.container, queue: pods}
       with:
         image: "${input.image}"
         env: *apis
@@ -67,7 +67,7 @@ spec:
       retry: {max_attempts: 1}
     - id: smoke
       needs: [checksum]
-      task: {type: container, queue: pods}
+      task: {type: quorus.container, queue: pods}
       with:
         image: "${input.image}"
         env: *apis
@@ -92,7 +92,7 @@ spec:
           - id: observe
             description: Calls the service 100 times, as clients do. Prints how often the new set has answered.
             needs: [shift]
-            task: {type: container, queue: pods}
+            task: {type: quorus.container, queue: pods}
             with:
               image: "${input.image}"
               env: {API: "http://catalog.${input.namespace}/cgi-bin/api", SET: "${steps.sets.output.new}"}

@@ -23,7 +23,7 @@ spec:
         collect: "${steps.resize.output.files['thumbnail.jpg']}"
         steps:
           - id: fetch
-            task: {type: container, queue: images}
+            task: {type: quorus.container, queue: images}
             limits: [image-source]
             with:
               image: localhost/image-tools:1
@@ -33,7 +33,7 @@ spec:
           - id: resize
             needs: [fetch]
             # An image that is fetched is finished before more are fetched.
-            task: {type: container, queue: images, priority: 2}
+            task: {type: quorus.container, queue: images, priority: 2}
             with:
               image: localhost/image-tools:1
               command: [convert, "/quorus/in/original[0]", -auto-orient, -thumbnail, 200x200, /quorus/out/thumbnail.jpg]
@@ -46,7 +46,7 @@ spec:
             retry: {max_attempts: 2, initial_interval: 1s, jitter: none, non_retryable: [ExitCode, OutOfMemory]}
     - id: sheet
       needs: [images]
-      task: {type: container, queue: images}
+      task: {type: quorus.container, queue: images}
       with:
         image: localhost/image-tools:1
         command: convert $(ls -v /quorus/in/thumbnails/*) +append /quorus/out/sheet.jpg

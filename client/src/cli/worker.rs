@@ -43,10 +43,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         files: StorageArgs,
     },
-    /// Run containers with podman or Docker: executes tasks of type `container`
+    /// Run containers with podman or Docker: executes tasks of type `quorus.container`
     #[command(after_help = "Example:\n  quorus worker container --allow-image debian --max-memory 2GiB --concurrency 4")]
     Container(Box<containers::ContainerArgs>),
-    /// Run pods in Kubernetes, with kubectl: executes tasks of type `container`
+    /// Run pods in Kubernetes, with kubectl: executes tasks of type `quorus.container`
     #[command(after_help = "Example:\n  quorus worker pod --allow-image debian --kube-namespace steps --concurrency 20")]
     Pod(Box<containers::PodArgs>),
     /// Remove the containers of a worker when their leases end; `quorus worker container` starts it

@@ -30,7 +30,7 @@ metadata: {name: in-a-pod}
 spec:
   steps:
     - id: greet
-      task: {type: container, queue: pods}
+      task: {type: quorus.container, queue: pods}
       with: {image: "localhost/busybox:test", command: [sh, -c, "echo $GREETING"]}
   output: "${steps.greet.output.stdout}"
 """

@@ -194,7 +194,7 @@ def test_without_its_worker_a_container_is_gone_before_the_next_attempt(cluster,
 def test_a_step_that_was_cancelled_during_a_restart_is_compensated(cluster, engine):
     cluster.serve()
     worker = engine.worker()
-    undo = {"task": {"type": "container"}, "with": {"image": BUSYBOX, "command": "echo undone"}}
+    undo = {"task": {"type": "quorus.container"}, "with": {"image": BUSYBOX, "command": "echo undone"}}
     cluster.start("long", {"command": COUNT}, compensate=undo)
     cluster.until_logged("long", "line 2.")
     worker.kill()
@@ -335,7 +335,7 @@ def test_a_gibibyte_passes_from_a_command_to_a_pod_in_bounded_memory(cluster, po
     back = {"command": "cat in/size", "files": {"in": "${steps.only.output.files}"}}
     steps = [
         {"id": "make", "task": {"type": "exec", "queue": "commands"}, "with": make},
-        {"id": "only", "needs": ["make"], "task": {"type": "container"}, "with": use, "retry": {"max_attempts": 1}},
+        {"id": "only", "needs": ["make"], "task": {"type": "quorus.container"}, "with": use, "retry": {"max_attempts": 1}},
         {"id": "back", "needs": ["only"], "task": {"type": "exec", "queue": "commands"}, "with": back},
     ]
     cluster.start_steps("large", steps, {"size": "${steps.back.output.json}", "small": "${steps.make.output.files.small}"})

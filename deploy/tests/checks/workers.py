@@ -91,7 +91,7 @@ class Cluster:
 
     def start(self, name, given, **fields):
         """Starts a run whose step `only` has this `with`."""
-        step = {"id": "only", "task": {"type": "container"}, "with": {"image": BUSYBOX, **given}, "retry": {"max_attempts": 1}}
+        step = {"id": "only", "task": {"type": "quorus.container"}, "with": {"image": BUSYBOX, **given}, "retry": {"max_attempts": 1}}
         self.start_steps(name, [{**step, **fields}])
 
     def start_steps(self, name, steps, output="${steps.only.output}"):

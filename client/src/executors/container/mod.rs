@@ -1,4 +1,4 @@
-//! Task type `container`: runs a command in a container of podman or Docker, or in a pod. `docs/containers.md` has its
+//! Task type `quorus.container`: runs a command in a container of podman or Docker, or in a pod. `docs/containers.md` has its
 //! input. Its output is that of [`exec`](mod@super::exec).
 //!
 //! | | pure | acts |
@@ -40,7 +40,7 @@ use crate::{Output, TaskContext, TaskError, files::Storage};
 use runtime::Runtime;
 
 /// Type of the tasks that this executor handles.
-pub const TASK_TYPE: &str = "container";
+pub const TASK_TYPE: &str = "quorus.container";
 
 /// How long a worker that stops waits for the removal of its containers.
 const CLOSE_WITHIN: Duration = Duration::from_secs(5);

@@ -350,7 +350,7 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
                 let concurrency = if slots > 1 { format!(" --concurrency {slots}") } else { String::new() };
                 format!("; `quorus worker exec --queue {}{concurrency}` starts one", shell_word(queue))
             }
-            PlannedKind::Task(task) if task.task_type == "container" => {
+            PlannedKind::Task(task) if task.task_type == "quorus.container" => {
                 format!("; `quorus worker container --queue {} --allow-image IMAGE` or `quorus worker pod` starts one", shell_word(queue))
             }
             _ => String::new(),

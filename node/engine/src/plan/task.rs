@@ -10,7 +10,7 @@ use super::BuiltIn;
 /// The type of tasks that run a command. `quorus worker exec` executes them.
 pub(super) const COMMAND_TASK: &str = "exec";
 /// The type of tasks that run a command in a container. `quorus worker container` and `quorus worker pod` execute them.
-pub(super) const CONTAINER_TASK: &str = "container";
+pub(super) const CONTAINER_TASK: &str = "quorus.container";
 
 /// Maximum number of a worker's slots that a task takes.
 pub const SLOTS_MAX: u32 = 1_000;

@@ -19,7 +19,7 @@ kind: Workflow
 metadata: {name: any}
 spec:
   steps:
-    - {id: only, task: {type: container}, with: "${input}", retry: {max_attempts: 1}}
+    - {id: only, task: {type: quorus.container}, with: "${input}", retry: {max_attempts: 1}}
   output: "${steps.only.output}"
 "#;
 
@@ -30,7 +30,7 @@ metadata: {name: pass}
 spec:
   steps:
     - id: make
-      task: {type: container}
+      task: {type: quorus.container}
       with:
         image: localhost/busybox:test
         command: echo "${input.text}" >$QUORUS_OUT/text; echo "$${#TOKEN} $TOKEN" >&2
@@ -38,7 +38,7 @@ spec:
         files: {out: [text]}
     - id: use
       needs: [make]
-      task: {type: container}
+      task: {type: quorus.container}
       with: {image: "localhost/busybox:test", command: [cat, /quorus/in/text], files: {in: "${steps.make.output.files}"}}
   output: ["${steps.make.output.stderr}", "${steps.use.output.stdout}"]
 "#;

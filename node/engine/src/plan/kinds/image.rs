@@ -50,7 +50,7 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
 pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
     let path = format!("{step}.with");
     let missing = |path: &str| {
-        warning(path, "missing-image", "a task of type `container` needs an `image`").with_hint("write `with: {image: \"...\"}`")
+        warning(path, "missing-image", "a task of type `quorus.container` needs an `image`").with_hint("write `with: {image: \"...\"}`")
     };
     let members = match with {
         Some(Value::Object(members)) => members,
@@ -68,7 +68,7 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
         match OWN.iter().find(|(known, _)| known == name) {
             None => {
                 has_unknown = true;
-                let message = format!("`container` has no `{name}`, so the step will fail");
+                let message = format!("`quorus.container` has no `{name}`, so the step will fail");
                 problems.push(warning(&path, "unknown-field", message).with_hint(hint(name)));
             }
             Some((_, takes)) if !fits(name, value) => {
@@ -149,5 +149,16 @@ mod tests {
         assert_eq!(["512", "512m", "1MiB", "-1GiB", "1e3MiB", "GiB", "99999999999999GiB"].map(container_memory), [None; 7]);
         assert_eq!(["0.5", "500m"].map(container_cpu), [Some(500); 2]);
         assert_eq!(["0", "-1", "inf", "", "1m"].map(container_cpu), [None; 5]);
+    }
+
+    #[test]
+    fn a_type_named_container_stays_one_of_its_user() {
+        let planned = |task_type: &str| {
+            let kind = Some(crate::Kind::Task(crate::TaskDefinition { task_type: task_type.into(), ..Default::default() }));
+            let steps = vec![crate::StepDefinition { id: "s".into(), kind, ..Default::default() }];
+            let plan = crate::plan(&crate::Definition { name: "w".into(), steps, ..Default::default() }).unwrap();
+            (plan.steps[0].kind.is_command(), plan.since_format_4.is_some())
+        };
+        assert_eq!([planned("container"), planned("quorus.container")], [(false, false), (true, true)]);
     }
 }

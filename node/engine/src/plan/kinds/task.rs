@@ -62,9 +62,16 @@ impl Compiler<'_> {
     fn check_task(&mut self, path: &str, task: &TaskDefinition) {
         if task.task_type.is_empty() {
             self.error(format!("{path}.type"), "missing-task-type", "a task needs the type of function that executes it", "");
+        } else if task.task_type == CONTAINER_TASK {
+            self.needs_format_4("the task type `quorus.container`");
         } else if task.task_type.starts_with("quorus.") {
-            let message = format!("`{}` is reserved: types that start with `quorus.` are executed by the node", task.task_type);
-            self.error(format!("{path}.type"), "invalid-task-type", message, "use the kinds http, gate and emit");
+            let message = format!("`{}` is reserved: types that start with `quorus.` are those of Quorus", task.task_type);
+            self.error(
+                format!("{path}.type"),
+                "invalid-task-type",
+                message,
+                "use the kinds http, gate and emit, or the type quorus.container",
+            );
         } else {
             word(&format!("{path}.type"), "the task's type", &task.task_type, "invalid-task-type", &mut self.problems);
         }
