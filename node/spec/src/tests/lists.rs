@@ -46,7 +46,8 @@ fn the_reserved_failure_types_are_those_that_are_raised() {
     assert_produced(&manual);
     let rules = page("../examples/observability/quorus.rules");
     let alerts = rules.lines().filter_map(|line| line.split_once("- alert: ")).map(|(_, name)| name.to_owned());
-    let known = manual.into_iter().chain(alerts).collect();
+    // The libraries have a class of this name.
+    let known = manual.into_iter().chain(alerts).chain(["QuorusError".to_owned()]).collect();
     assert_eq!(missing(&mentioned(is_failure_type), &known), NONE, "a page names failure types or alerts that don't exist");
 }
 

@@ -234,6 +234,8 @@ fn every_error_code_is_listed() {
     used.extend(quoted("node/spec/src", &is_code));
     // This is a suggestion in a test of the schema, not an error code.
     used.remove("max-interval");
+    // And this is a format of OpenAPI.
+    used.remove("date-time");
     let listed = listed("## Errors and warnings");
     let missing: Vec<_> = used.difference(&listed).collect();
     assert!(missing.is_empty(), "codes that the reference does not list: {missing:?}");
