@@ -75,6 +75,11 @@ impl Setup {
         self.dir.path().join(name)
     }
 
+    /// The name of the cgroup that has all containers. podman never removes it.
+    fn cgroup(&self) -> String {
+        format!("quorus-test{}", self.dir.path().file_name().unwrap().display())
+    }
+
     fn with_podman(&self, mut command: Command) -> Command {
         command.env("CONTAINERS_CONF", self.path("containers.conf")).env("CONTAINERS_STORAGE_CONF", self.path("storage.conf"));
         command.current_dir(self.dir.path());
@@ -89,6 +94,7 @@ impl Setup {
         let mut command = self.with_podman(quorus(&self.cluster));
         command.args(["worker", "container", "--engine=podman", "--pull=never", "--run-option=--network=none", "--concurrency=4"]);
         command.args(["--allow-image=localhost/*", "--state=state", "--files=files"]).env("QUORUS_SECRET_TOKEN", "very-secret");
+        command.arg(format!("--run-option=--cgroup-parent=/{}", self.cgroup()));
         Running(command.spawn().unwrap())
     }
 
@@ -121,6 +127,10 @@ impl Setup {
 impl Drop for Setup {
     fn drop(&mut self) {
         self.with_podman(Command::new("podman")).args(["rm", "--all", "--force", "--time=0"]).output().ok();
+        // With cgroup v1, each hierarchy has one. The monitor of a container stays in it for a moment.
+        let remove = r#"for cgroup in /sys/fs/cgroup/"$0" /sys/fs/cgroup/*/"$0"; do for _ in $(seq 20); do
+                          [ ! -d "$cgroup" ] || find "$cgroup" -depth -type d -delete || sleep 0.1; done; done"#;
+        Command::new("sh").args(["-c", remove, &self.cgroup()]).output().ok();
     }
 }
 
