@@ -136,6 +136,16 @@ def test_a_retry_has_a_new_container(cluster, runtime):
     until("nothing is left", lambda: not runtime.all())
 
 
+def test_a_retry_does_not_go_on_with_a_container_that_hangs(cluster, runtime):
+    cluster.serve()
+    runtime.worker()
+    retry = {"max_attempts": 2, "initial_interval": "1ms"}
+    cluster.start("hangs", {"command": "echo begun; test $QUORUS_ATTEMPT = 2 || sleep 600"}, heartbeat_timeout="5s", retry=retry)
+    cluster.end("hangs", "succeeded")
+    assert "QuorusHeartbeatTimeout" in cluster.quorus("runs", "history", "hangs")
+    until("nothing is left", lambda: not runtime.all())
+
+
 def test_a_cancelled_or_late_step_is_stopped(cluster, runtime):
     cluster.serve()
     runtime.worker()

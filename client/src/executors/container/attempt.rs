@@ -26,6 +26,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PAUSE_RUNNING_MAX: Duration = Duration::from_secs(10);
 /// How often the log of a container that has ended is asked for.
 const LAST_READINGS: usize = 3;
+/// Time for the worker of an attempt that has timed out to delete its pod. It learns of that with its next heartbeat at the latest.
+const ADOPT_AFTER: Duration = Duration::from_secs(7);
 
 const CANCELLED: TaskError = TaskError::Cancelled { nothing_done: false };
 
@@ -59,7 +61,8 @@ pub(super) async fn execute(shared: Arc<Shared>, context: TaskContext, result: o
         never = async { attempt.hold().await; std::future::pending::<Infallible>().await } => match never {},
     };
     let is_lost = attempt.context.cancellation().is_some_and(|cancellation| cancellation.reason == CancelReason::LeaseLost);
-    if is_lost && matches!(runtime, Runtime::Pods(_)) {
+    // If the cluster ends a lease before its time, the step has timed out or was terminated. Then the pod must go.
+    if is_lost && attempt.folder.is_expired() && matches!(runtime, Runtime::Pods(_)) {
         // The next attempt adopts the pod. If none comes, the claim runs out.
         drop(result.send(outcome));
         return attempt.folder.remove();
@@ -178,7 +181,14 @@ impl Attempt {
 
     async fn try_to_begin(&self) -> Result<(), Trouble> {
         let (runtime, job) = (&self.shared.runtime, &self.job);
-        let found = self.unless_cancelled(runtime.find(self)).await??;
+        let mut found = self.unless_cancelled(runtime.find(self)).await??;
+        if let Runtime::Pods(pods) = runtime
+            && found.as_ref().is_some_and(|found| found.may_hang(job.token))
+        {
+            // Its claim is about to run out if its worker is gone.
+            self.unless_cancelled(async { tokio::join!(pods.renew_claims(), sleep(ADOPT_AFTER)) }).await?;
+            found = self.unless_cancelled(runtime.find(self)).await??;
+        }
         match (Begin::with(found.as_ref(), job.token), found) {
             (Begin::Yield, _) => Err(superseded().into()),
             (Begin::Adopt, Some(found)) => {

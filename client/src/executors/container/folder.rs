@@ -18,8 +18,8 @@ use crate::{files::FileError, monotonic_us};
 const ATTEMPTS: &str = "attempts";
 const DEADLINE: &str = "deadline";
 const NOTES: &str = "notes";
-/// Time that it may take to kill a container.
-const KILL_TAKES: Duration = Duration::from_secs(2);
+/// Time that it may take to kill a container. With more, containers would not survive a shard without a leader for 30 s.
+const KILL_TAKES: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Folder(PathBuf);

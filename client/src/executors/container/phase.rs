@@ -20,6 +20,13 @@ pub(super) struct Found {
     pub(super) secret: Option<(String, String)>,
 }
 
+impl Found {
+    /// True if it is still at work for an attempt before the one with this token. That attempt may have timed out.
+    pub(super) fn may_hang(&self, token: u64) -> bool {
+        self.token < token && !self.is_leaving && !matches!(self.phase, Phase::Ended(_))
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Phase {
     /// Its worker ended between creating and starting it.

@@ -84,7 +84,7 @@ impl Runtime {
         }
     }
 
-    /// Kills and removes the container, if there is one that belongs to the attempt with this token.
+    /// Kills and removes the container, unless it belongs to an attempt after the one with this token.
     pub(super) async fn remove(&self, job: &Job, token: u64) -> Result<(), String> {
         match self {
             Self::Engine(engine) => engine.remove(&job.attempt_name()).await,

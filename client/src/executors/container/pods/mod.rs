@@ -47,8 +47,8 @@ const RIGHTS: [(&str, &str); 7] = [
     ("get", "pods/log"),
     ("create", "secrets"),
 ];
-/// Longest time between two renewals of the claims.
-const RENEW_EVERY_MAX: Duration = Duration::from_secs(10);
+/// Longest time between two renewals of the claims. The claim of a worker that dies may be this old, and must outlast its lease.
+const RENEW_EVERY_MAX: Duration = Duration::from_secs(5);
 /// Kubernetes stores no larger Secret.
 const SECRET_BYTES_MAX: usize = 1024 * 1024;
 /// Time that the kubelet takes to kill a pod and to report it, in seconds.
@@ -235,15 +235,21 @@ impl Pods {
         self.remove(&job.key, job.token, grace.as_secs().saturating_sub(KILL_SECONDS).max(1)).await
     }
 
-    /// Deletes the pod of a step, if it belongs to the attempt with this token.
+    /// Deletes the pod of a step, unless it belongs to an attempt after the one with this token.
     pub(super) async fn remove(&self, key: &str, token: u64, grace_seconds: u64) -> Result<(), String> {
-        let (selector, grace) = (format!("--selector={KEY_LABEL}={key},{TOKEN_LABEL}={token}"), format!("--grace-period={grace_seconds}"));
+        let selector = format!("--selector={KEY_LABEL}={key},{TOKEN_LABEL}<{}", token.saturating_add(1));
+        let grace = format!("--grace-period={grace_seconds}");
         self.kubectl.call(&["delete", "pods", &selector, &grace, "--wait=false", "--ignore-not-found"]).await.map(drop)
     }
 
     pub(super) fn claim(&self, job: &Job) -> Claim<'_> {
         self.claimed.lock().insert((job.name.clone(), job.token));
         Claim(self, (job.name.clone(), job.token))
+    }
+
+    /// False for a folder that an earlier process has left.
+    fn is_in_use(&self, folder: &Folder) -> bool {
+        self.claimed.lock().iter().any(|(name, token)| folder.name() == format!("{name}-{token}"))
     }
 
     fn new_claim(&self) -> String {
@@ -281,7 +287,7 @@ impl Pods {
             loop {
                 let now = ticks.tick().await.saturating_duration_since(began);
                 self.remove_orphans(&mut claims, now).await;
-                Folder::all(state).iter().filter(|folder| folder.is_expired()).for_each(Folder::remove);
+                Folder::all(state).iter().filter(|folder| folder.is_expired() && !self.is_in_use(folder)).for_each(Folder::remove);
             }
         };
         tokio::select! {
