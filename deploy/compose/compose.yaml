@@ -72,7 +72,6 @@ services:
     restart: unless-stopped
     # Running commands have 30 s to end. Then the worker gives their tasks back.
     stop_grace_period: 1m
-    # A new cluster does not know the worker's key at once.
     depends_on:
       node-1: {condition: service_healthy}
       node-2: {condition: service_healthy}

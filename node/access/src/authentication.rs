@@ -1,20 +1,23 @@
 //! Finds out who sends a request, from the credential that it shows.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use data_encoding::HEXLOWER;
 use quorus_engine::Timestamp;
 use quorus_node_base::{
     api_key,
     connection::{ConnectedPeer, PeerCertificate},
-    trust::Security,
+    trust::{Credentials, Security},
 };
-use quorus_node_request::caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds};
+use quorus_node_request::{
+    caller::{ALL_NAMESPACES, Caller, CallerKind, WorkerBounds},
+    wire::errors,
+};
 use quorus_node_state::system::ClusterInfo;
 use quorus_proto::log::ApiKey;
 use quorus_raft::NodeId;
 use tonic::{
-    Status,
+    Code, Status,
     body::Body,
     codegen::http::{HeaderMap, Request},
 };
@@ -23,7 +26,7 @@ use crate::{
     Access, Needs,
     decision::{no_node, not_accepted, unauthenticated},
     local_admin, methods, rules,
-    rules::{CERTIFICATE_ISSUER, KEY_ISSUER, LOCAL_ISSUER, Roles},
+    rules::{CERTIFICATE_ISSUER, KEY_ISSUER, LOCAL_ISSUER, Roles, Rules},
     token,
 };
 
@@ -121,12 +124,16 @@ impl Access {
             return Ok(Identity { caller: caller.into(), expires: Some(admin.expires()), ..Identity::default() });
         }
         let (hash, mut rules) = (api_key::hash(shown), self.rules());
+        let may_be_new = |rules: &Rules| rules.key(&hash).is_none() && api_key::id(shown).is_some_and(|id| !rules.is_revoked(id));
         if let Some(catch_up) = &self.catch_up
-            && rules.key(&hash).is_none()
-            && api_key::id(shown).is_some_and(|id| !rules.is_revoked(id))
+            && may_be_new(&rules)
         {
             catch_up.wait().await?;
             rules = self.rules();
+        }
+        if may_be_new(&rules) && self.is_provided(&hash) {
+            let message = "the cluster has not stored this key of credentials_dir yet; try again";
+            return Err(errors::retry_later(Code::Unavailable, errors::reason::NO_LEADER, message, Duration::from_millis(200)));
         }
         let unknown = "this cluster does not know the key (it was revoked, or `quorusd trust admin` made it for another node)";
         let (id, known) = rules.key(&hash).ok_or_else(|| unauthenticated(unknown))?;
@@ -149,6 +156,12 @@ impl Access {
         let namespaces = if is_worker { known.namespaces.clone() } else { Vec::new() };
         let worker = WorkerBounds { queues: known.queues.clone(), namespaces, name_prefix: known.name_prefix.clone() };
         Ok(Identity { caller: caller.into(), expires: Some(expires), worker, notes: Vec::new() })
+    }
+
+    /// True if this node's folder with credentials has the key. The cluster stores such a key within seconds.
+    fn is_provided(&self, hash: &[u8]) -> bool {
+        let keys = self.inner.trust.credentials().map(Credentials::keys).unwrap_or_default();
+        keys.iter().flatten().any(|provided| provided.key.hash[..] == *hash)
     }
 
     async fn by_token(&self, shown: &str) -> Result<Identity, Status> {

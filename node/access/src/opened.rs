@@ -151,7 +151,7 @@ mod tests {
     use quorus_node_base::{
         api_key,
         clock::SystemClock,
-        trust::{Security, Trust},
+        trust::{self, Credentials, Security, Trust},
     };
     use quorus_node_state::{
         formats::Format,
@@ -183,9 +183,13 @@ mod tests {
 
     impl Group {
         fn new() -> Self {
+            Self::with(Trust::default())
+        }
+
+        fn with(trust: Trust) -> Self {
             let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
             let system = SystemStore::open(disk.clone()).unwrap();
-            let access = Access::new(system.clone(), Arc::new(SystemClock), "no-such-folder".into(), Trust::default());
+            let access = Access::new(system.clone(), Arc::new(SystemClock), "no-such-folder".into(), trust);
             let mut group = Self { disk, replica: SystemReplica::new(system), access, index: 0 };
             group.apply(&SystemCommand::RegisterCluster(ClusterInfo { format: Format::V3, ..ClusterInfo::default() }));
             group
@@ -240,6 +244,21 @@ mod tests {
         ] {
             let refused = access.admit(request(WORK, Body::empty(), true, key)).await.err();
             assert_eq!(refused.map(|refused| refused.status.code()), Some(code), "{key:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_key_of_the_folder_with_credentials_is_not_refused_before_the_cluster_has_stored_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let credentials = Credentials::in_folder(folder.path());
+        credentials.create(&[], Timestamp(1000)).unwrap();
+        let provided = std::fs::read_to_string(folder.path().join("worker.key")).unwrap();
+        let options = trust::Options { data_dir: folder.path().join("data"), credentials: Some(credentials), ..trust::Options::default() };
+        let mut group = Group::with(Trust::open(options).unwrap());
+        group.become_secure();
+        for (key, code) in [(provided.trim(), tonic::Code::Unavailable), (KEY, tonic::Code::Unauthenticated)] {
+            let refused = group.access.admit(request(WORK, Body::empty(), true, Some(key))).await.err();
+            assert_eq!(refused.map(|refused| refused.status.code()), Some(code));
         }
     }
 
