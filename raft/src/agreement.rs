@@ -8,7 +8,8 @@
 //!
 //! A replica that differs continues to follow, because the group may need it for a majority. But it
 //! is not healthy, and does not stand for election. Only a snapshot from the leader repairs it,
-//! because the snapshot replaces the whole state.
+//! because the snapshot replaces the whole state. To follow, it may have to cut applied entries off its
+//! log. If it stops while its log is that short, the next start refuses the replica as corrupt.
 
 use std::{
     cmp::Ordering::{Equal, Greater, Less},

@@ -418,10 +418,14 @@ async fn a_replica_that_applied_other_entries_than_its_leader_is_not_healthy() {
     }
 
     let others = [start(2, &disks[1]).await, start(3, &old_copy).await];
-    propose(leader(&others, 0).await.0, "other").await;
+    // More than was forgotten. A replica whose log ends before what it has applied can't be opened again.
+    let mut last = 0;
+    for number in 0..20 {
+        last = propose(leader(&others, 0).await.0, &format!("other {number}")).await;
+    }
     for _ in 0..2 {
         let returned = start(1, &disks[0]).await;
-        while returned.group.differs_at().is_none() {
+        while returned.group.differs_at().is_none() || returned.group.status().applied < Some(last) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         assert!(!returned.group.status().healthy);
