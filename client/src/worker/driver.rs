@@ -221,6 +221,7 @@ impl Driver {
             // 0 means that tasks come as a whole. This worker accepts larger messages than the
             // largest task.
             max_message_bytes: 0,
+            batches: false,
         }
     }
 
@@ -269,9 +270,8 @@ impl Driver {
                 }
                 self.leases.checkpoint_refused(refused)
             }
-            // Nodes send tasks in parts only to workers with a limit for messages, and this worker
-            // has none.
-            Message::TaskPart(_) => Vec::new(),
+            // Nodes send these only to workers that ask for them, and this worker does not.
+            Message::TaskPart(_) | Message::Batch(_) => Vec::new(),
             Message::Drain(_) => {
                 info!(node = link.address(), "the node is about to stop, connecting to another one");
                 self.leases.disconnected();

@@ -169,6 +169,7 @@ impl Session {
             node: "fake".to_owned(),
             lease_ms,
             heartbeat_interval_ms: lease_ms / 3,
+            batches: false,
         }));
     }
 

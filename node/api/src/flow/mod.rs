@@ -4,4 +4,5 @@ pub(crate) mod concurrency_service;
 pub(crate) mod limit_service;
 pub(crate) mod queue_service;
 pub(crate) mod worker_admin;
+mod worker_batches;
 pub(crate) mod worker_service;

@@ -17,8 +17,10 @@ use quorus_proto::v1::{
 };
 use quorus_spec::text::shell_word;
 use tokio::sync::mpsc;
-use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
+
+use super::worker_batches;
 
 /// Accepts the streams of workers.
 pub struct Workers {
@@ -57,10 +59,12 @@ impl WorkerService for Workers {
         let (worker, responses) = mpsc::unbounded_channel();
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (lease_ms, heartbeat_interval_ms) = (millis(self.times.lease), millis(self.times.heartbeat));
-        let registered = WorkerRegistered { node: self.node.clone(), lease_ms, heartbeat_interval_ms };
+        let registered = WorkerRegistered { node: self.node.clone(), lease_ms, heartbeat_interval_ms, batches: true };
         // The receiver still exists, so sending can't fail.
         worker.send(Ok(WorkResponse { message: Some(work_response::Message::Registered(registered)) })).ok();
         let refusals = worker.clone();
+        let responses: Self::WorkStream =
+            if register.batches { Box::pin(worker_batches::packed(responses)) } else { Box::pin(UnboundedReceiverStream::new(responses)) };
         let session = WorkerSession::open(self.gateway.clone(), register, worker);
         tokio::spawn(async move {
             let _permit = permit;
@@ -75,17 +79,13 @@ impl WorkerService for Workers {
                         break;
                     }
                 };
-                match request.message {
-                    Some(work_request::Message::Register(_)) | None => {
-                        let violation = ("message".into(), "is missing, or registers a second time".into());
-                        refusals.send(Err(errors::invalid(vec![violation]))).ok();
-                        break;
-                    }
-                    Some(message) => session.handle(message),
+                if let Err(refusal) = worker_batches::unpack(request, |message| session.handle(message)) {
+                    refusals.send(Err(refusal)).ok();
+                    break;
                 }
             }
         });
-        Ok(Response::new(Box::pin(UnboundedReceiverStream::new(responses).map(|item| item))))
+        Ok(Response::new(responses))
     }
 }
 

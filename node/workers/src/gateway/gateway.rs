@@ -96,8 +96,8 @@ impl Gateway {
         use v1::work_request::Message;
         let mut registry = self.registry.lock();
         match message {
-            // The stream's reader handles the first registration, and refuses a second one.
-            Message::Register(_) => {}
+            // The stream's reader handles the first registration, and refuses a second one. It also unpacks batches.
+            Message::Register(_) | Message::Batch(_) => {}
             Message::Heartbeat(mut heartbeat) => {
                 for progress in &mut heartbeat.progress {
                     // Log lines stay on this node. The leader still gets the progress without them,
