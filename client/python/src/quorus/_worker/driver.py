@@ -236,6 +236,7 @@ class Driver:
             labels=settings.labels,
             held=self.leases.inventory(),
             task_types=sorted(settings.handlers),
+            batches=True,
         )
         return v1.WorkRequest(register=register)
 

@@ -1,6 +1,8 @@
 """Keeps one stream to one node at a time, and goes to the next node when it breaks.
 
 It pauses for at most a second after a round over all nodes, so that several rounds fit into a lease.
+
+grpcio passes each message between several threads, which costs more than a short task. So messages travel in batches.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ import queue
 import random
 import threading
 import time
+from collections.abc import Iterator
 from typing import Any, Protocol
 
 import grpc
@@ -22,6 +25,7 @@ from quorus._proto import Message, v1
 from quorus._worker.leases import NEVER, SECOND
 
 _REGISTER_TIMEOUT = 5 * SECOND
+_BATCH_BYTES_MAX = 64 * 1024
 
 
 class Listener(Protocol):
@@ -39,13 +43,61 @@ class Listener(Protocol):
         """Take the reason why the current stream has broken, or could not be opened."""
 
 
+class Outbox:
+    """The messages that wait to be sent on a stream. Those that wait together leave together; none waits for others.
+
+    Attributes:
+        may_batch: True if the node takes batches. Older ones don't.
+    """
+
+    def __init__(self) -> None:
+        self.may_batch = False
+        self._waiting: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
+
+    def put(self, request: Message) -> None:
+        """Add a message. It must not be changed afterwards."""
+        self._waiting.put(request)
+
+    def close(self) -> None:
+        """End the iteration after the messages that wait."""
+        self._waiting.put(None)
+
+    def __iter__(self) -> Iterator[Message]:
+        batch: list[Message] = []
+        size = 0
+        while (request := self._waiting.get()) is not None:
+            length = request.ByteSize()
+            if batch and size + length > _BATCH_BYTES_MAX:
+                yield _packed(batch)
+                batch, size = [], 0
+            batch.append(request)
+            size += length
+            if not self.may_batch or self._waiting.empty():
+                yield _packed(batch)
+                batch, size = [], 0
+        if batch:
+            yield _packed(batch)
+
+
+def _packed(requests: list[Message]) -> Message:
+    return requests[0] if len(requests) == 1 else v1.WorkRequest(batch={"requests": requests})
+
+
 class _Stream:
     def __init__(self, channel: grpc.Channel, headers: dict[str, str], first: Message) -> None:
-        self.requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self.requests.put(first.SerializeToString())
-        work: Any = channel.stream_stream("/quorus.v1.WorkerService/Work", None, v1.WorkResponse.FromString)
-        self.call = work(iter(self.requests.get, None), metadata=tuple(headers.items()))
+        self.outbox = Outbox()
+        self.outbox.put(first)
+        method = "/quorus.v1.WorkerService/Work"
+        work: Any = channel.stream_stream(method, v1.WorkRequest.SerializeToString, v1.WorkResponse.FromString)
+        self.call = work(iter(self.outbox), metadata=tuple(headers.items()))
         self.registered_at: float | None = None
+
+    def __iter__(self) -> Iterator[Message]:
+        for response in self.call:
+            if response.HasField("batch"):
+                yield from response.batch.responses
+            else:
+                yield response
 
 
 class Link:
@@ -94,12 +146,13 @@ class Link:
             self.register_by = time.monotonic_ns() + _REGISTER_TIMEOUT
         error: ApiError = NoAnswer("UNAVAILABLE", f"{node} closed the stream")
         try:
-            for response in stream.call:
+            for response in stream:
                 with listener.lock:
                     if self._stream is not stream:
                         break
                     if stream.registered_at is None:
                         stream.registered_at, self.register_by = time.monotonic(), NEVER
+                        stream.outbox.may_batch = response.registered.batches
                         self._cluster.note_answer(stream.call.initial_metadata())
                     listener.received(response)
         except grpc.RpcError as failure:
@@ -123,17 +176,17 @@ class Link:
     def send(self, request: Message) -> None:
         """Send a message. Without a stream it is dropped: all that matters is sent again on the next one."""
         if self._stream and self._stream.registered_at is not None:
-            self._stream.requests.put(request.SerializeToString())
+            self._stream.outbox.put(request)
 
     def leave(self) -> None:
         """Break off the stream. The next one goes to the next node."""
         stream, self._stream, self.register_by = self._stream, None, NEVER
         if stream:
             stream.call.cancel()
-            stream.requests.put(None)
+            stream.outbox.close()
 
     def close(self) -> None:
         """End the sending side of the stream, and open no other. :meth:`run` returns when the node ends its side."""
         self._closing.set()
         if self._stream:
-            self._stream.requests.put(None)
+            self._stream.outbox.close()
