@@ -43,7 +43,7 @@ pub(crate) async fn connection_ended(host: Arc<HostInner>, node: NodeId) {
     let groups: Vec<_> = groups.collect();
     if !groups.is_empty() {
         tracing::info!(node, groups = groups.len(), "the node that led these groups is gone; electing new leaders at once");
-        futures::future::join_all(groups.iter().map(|group| elect_successor(group, node))).await;
+        futures::future::join_all(groups.iter().map(|group| elect_successor(&host, group, node))).await;
     }
 }
 
@@ -60,7 +60,7 @@ async fn is_gone(host: &HostInner, node: NodeId) -> bool {
 
 /// Stands for election in a group whose leader is gone, until some replica is a candidate, or
 /// [`CANDIDACIES_MAX`] times at most. After that the usual election timeouts apply.
-async fn elect_successor(group: &GroupInner, gone: NodeId) {
+async fn elect_successor(host: &HostInner, group: &GroupInner, gone: NodeId) {
     let Some(raft) = group.raft() else { return };
     let (turn, voters, old) = {
         let server = raft.server_metrics();
@@ -93,7 +93,7 @@ async fn elect_successor(group: &GroupInner, gone: NodeId) {
         wait = pause(voters);
         // After a restart, this replica does not know which lease its previous process granted.
         // Until such a lease has ended it must not vote, and so it must not be a candidate either.
-        if group.may_vote().is_err() || group.differs_at().is_some() {
+        if group.may_vote().is_err() || group.differs_at().is_some() || host.caller_hangs() {
             continue;
         }
         if raft.trigger().elect(true).await.is_err() {

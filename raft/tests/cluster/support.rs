@@ -13,7 +13,10 @@ use quorus_raft::{
     ApplyError, Entry, Group, GroupConfig, GroupId, Host, Index, Leadership, Net, NodeId, Options, Peers, ProposeError, StateMachine,
     disk::{Batch, Disk, DiskError, Order, RocksDisk, RocksOptions, Table},
 };
-use tokio::{net::TcpListener, runtime::Runtime};
+use tokio::{
+    net::TcpListener,
+    runtime::{Handle, Runtime},
+};
 use tonic::transport::server::TcpIncoming;
 
 /// A state machine that stores each record under its index, and answers with the record. Followers may defer all
@@ -144,13 +147,30 @@ impl Running {
         disk: Arc<dyn Disk>,
         options: Options,
     ) -> Self {
+        Self::start_called_from(None, machine, node, voters, addresses, disk, options).await
+    }
+
+    /// With `caller`, the host is made on that runtime, and only its groups and its server run on their own, as in a node.
+    pub async fn start_called_from(
+        caller: Option<Handle>,
+        machine: Box<dyn StateMachine>,
+        node: NodeId,
+        voters: u64,
+        addresses: &Arc<Addresses>,
+        disk: Arc<dyn Disk>,
+        options: Options,
+    ) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let (addresses, shared) = (Arc::clone(addresses), Arc::clone(&disk));
         let opening = runtime.spawn(async move {
             let listener = TcpListener::bind(reserved_address()).await.unwrap();
             addresses.set(node, listener.local_addr().unwrap().to_string());
-            let options = Options { node_id: node, cluster_id: "test".to_owned(), ..options };
-            let host = Host::new(options, shared, Arc::new(Peers::new(addresses))).unwrap();
+            let options =
+                Options { node_id: node, cluster_id: "test".to_owned(), runtime: caller.is_some().then(Handle::current), ..options };
+            let host = {
+                let _entered = caller.as_ref().map(Handle::enter);
+                Host::new(options, shared, Arc::new(Peers::new(addresses))).unwrap()
+            };
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
             let router = tonic::transport::Server::builder().add_service(host.services());
             tokio::spawn(async move { router.serve_with_incoming(incoming).await.unwrap() });
