@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use quorus_proto::peer::{
     InstallSnapshotRequest, InstallSnapshotResponse, RaftHello, RaftLogId, RaftMembership, RaftReplica, RaftSnapshotEnd,
     RaftSnapshotHeader, RaftVote, RaftVoters, install_snapshot_request::Part, raft_service_client::RaftServiceClient,
 };
-use quorus_raft::{GroupConfig, GroupId, Net as _, NodeId, Options, ProposeError};
+use quorus_raft::{GroupConfig, GroupId, Net as _, NodeId, Options, ProposeError, disk::MemoryDisk};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
@@ -177,4 +178,38 @@ async fn a_snapshot_that_arrives_while_the_core_stops_is_installed_whole() {
     }
     installing.await.unwrap().unwrap();
     assert_eq!(support::records(node.disk.as_ref(), group), [vec![large; 20], vec!["last".to_owned()]].concat());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_superfluous_snapshot_is_acknowledged_only_when_the_log_is_on_disk() {
+    let addresses = Arc::<Addresses>::default();
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        let disk = Arc::new(MemoryDisk::new());
+        nodes.push((id, Running::start(id, 3, &addresses, disk.clone(), Options::default()).await, disk));
+    }
+    let (leading, term) = leader(nodes.iter().map(|(_, node, _)| node), 0).await;
+    propose(leading, "one").await;
+    let (to, follower, disk) = nodes.iter().find(|(_, node, _)| !std::ptr::eq(node, leading)).unwrap();
+    follower.group.read_barrier().await.unwrap();
+
+    // The other two replicas commit an entry. The follower has it, but can't sync it.
+    disk.hang(true);
+    let index = propose(leading, "two").await;
+    while follower.group.status().last_log < Some(index) {
+        tokio::task::yield_now().await;
+    }
+    let Part::Header(header) = strange_header(GROUP, *to, term) else { panic!("not a header") };
+    let vote = Some(RaftVote { term, replica: leading.group.replica(), committed: true });
+    // The follower knows that this entry is committed, so it installs nothing.
+    let header = RaftSnapshotHeader { vote, last: Some(RaftLogId { term, index: index - 1 }), ..header };
+    let messages = [Part::Header(header), Part::End(RaftSnapshotEnd::default())].map(request);
+    let mut client = raft_client(&addresses, *to).await;
+    let mut answer = tokio::spawn(async move { client.install_snapshot(futures::stream::iter(messages)).await });
+    let early = tokio::time::timeout(Duration::from_millis(500), &mut answer).await;
+    disk.hang(false);
+    assert!(early.is_err(), "{early:?}");
+    answer.await.unwrap().unwrap();
+    follower.group.read_barrier().await.unwrap();
+    assert_eq!(follower.records(), ["one", "two"]);
 }
