@@ -48,11 +48,8 @@ async fn add_and_tell(context: &ServiceContext) {
 }
 
 async fn add(context: &ServiceContext, backup: &Backup) -> Result<Mark, &'static str> {
-    // Marks only rise, so a mark from a clock that is ahead would give the following ones wrong times.
-    if context.clock_bound.is_outside() {
-        return Err("no majority confirms its clock");
-    }
-    let mark = mark_after(backup, context.system.marks().highest(), context.clock.now());
+    let mark = mark_after(backup, context.system.marks().highest(), context.clock.now(), &context.clock_bound);
+    let mark = mark.ok_or("no majority confirms its clock")?;
     let command = SystemCommand::CommitMark(mark);
     let committed = timeout(COMMITS_WITHIN, context.port.propose(&command)).await;
     let (Ok(Ok(_)), Ok(shards)) = (committed, context.shards()) else { return Err("no majority of the nodes answers") };
