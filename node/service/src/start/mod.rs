@@ -17,6 +17,7 @@ use quorus_engine::{Payload, RunInfo, RunUid};
 use quorus_node_base::observe::names;
 use quorus_node_leader::mailboxes::{Ask, LedShard, StartAsk, StartedSlot};
 use quorus_node_request::{
+    admission::Admission,
     labels,
     routing::RunKey,
     wire::{RequestContext, errors},
@@ -67,11 +68,8 @@ pub async fn start_run(
 ) -> Result<Answered<StartedRun, v1::StartRunResponse>, Status> {
     start.complete(request_context)?;
     let start = &*start;
-    // A node that would only forward the request checks this, too, because a refusal takes less of its time. A schedule is
-    // no source of overload, and its run should not be late because of others.
-    if !start.labels.contains_key(labels::SCHEDULE) {
-        context.admission.has_time_for(&start.namespace, &start.workflow)?;
-    }
+    // A node that would only forward the request checks this, too, because a refusal takes less of its time.
+    admit(&context.admission, start)?;
     let (shard, group) = context.shard_of(&start.namespace, &start.run_id)?;
     let here = || async {
         let led = context.led.get(shard)?;
@@ -79,6 +77,15 @@ pub async fn start_run(
     };
     let answer = LeaderCall::new(context, request_context, start).of_shard(shard, group.as_ref(), here, start_elsewhere).await?;
     Ok(answer.into_inner())
+}
+
+/// Refuses a start during an overload. A schedule is no source of overload, and its run should not be late because of others.
+fn admit(admission: &Admission, start: &StartRun) -> Result<(), Status> {
+    // Only nodes set this label, whereas clients choose request ids.
+    if start.labels.contains_key(labels::SCHEDULE) {
+        return Ok(());
+    }
+    admission.has_time_for(&start.namespace, &start.workflow)
 }
 
 /// Sends the request to another node.
@@ -187,7 +194,28 @@ fn is_same(a: &Payload, b: &Payload) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, advance};
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_label_of_a_schedule_gets_a_start_past_an_overload() {
+        let admission = Admission::new(1, 1, 1, 1).with_wait(Duration::from_millis(300));
+        let asked = Instant::now();
+        for _ in 0..1_000 {
+            advance(Duration::from_millis(2)).await;
+            admission.decided(asked);
+        }
+        let request = v1::StartRunRequest { workflow: "w".into(), request_id: "schedule:nightly:1".into(), ..Default::default() };
+        let mut start = StartRun::from(request);
+        // Each workflow can start one run in each second of an overload.
+        admit(&admission, &start).unwrap();
+        assert_eq!(errors::reason_of(&admit(&admission, &start).unwrap_err()).as_deref(), Some("OVERLOADED"));
+        start.labels.insert(labels::SCHEDULE.to_owned(), "nightly".to_owned());
+        admit(&admission, &start).unwrap();
+    }
 
     #[test]
     fn a_request_id_belongs_to_a_workflow_and_an_input() {
