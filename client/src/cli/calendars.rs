@@ -74,7 +74,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Override { name, wanted } => {
             let (lasts, reason) = wanted.request();
             let request = v1::OverrideCalendarRequest { name: name.clone(), lasts, reason, principal: None };
-            let answer = client::connect(globals)?.override_calendar(request).await?;
+            let answer = client::connect(globals)?.override_calendar(request).await.map_err(super::overrides::refused)?;
             term::remark(globals, &format!("calendar {name}: {}", wanted.effect(answer.changed)));
             Ok(())
         }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::args::duration;
+use quorus_client::Error;
+
+use super::{args::duration, failure::Failure};
 
 /// How long changes may begin, and why
 #[derive(Debug, clap::Args)]
@@ -34,4 +36,9 @@ impl Override {
             (true, false) => "there is no override".to_owned(),
         }
     }
+}
+
+/// The failure of a request for an override.
+pub(crate) fn refused(error: Error) -> Failure {
+    Failure::from(error).with_flag("lasts", "--for")
 }

@@ -105,7 +105,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Override { name, wanted } => {
             let (lasts, reason) = wanted.request();
             let request = v1::OverrideSloRequest { name: name.clone(), lasts, reason, ..Default::default() };
-            let answer = client::connect(globals)?.override_slo(request).await?;
+            let answer = client::connect(globals)?.override_slo(request).await.map_err(super::overrides::refused)?;
             term::remark(globals, &format!("objective {name}: {}", wanted.effect(answer.changed)));
             Ok(())
         }

@@ -185,7 +185,7 @@ async fn override_policy(args: OverrideArgs, globals: &Globals) -> Result<(), Fa
     };
     let covered = scope(&request.namespace, &request.workflow, &request.run_id);
     let lasts = quorus_spec::format_duration(&request.lasts.unwrap_or_default());
-    let answer = client::connect(globals)?.override_policy(request).await?;
+    let answer = client::connect(globals)?.override_policy(request).await.map_err(super::overrides::refused)?;
     let effect = match (end, answer.changed) {
         (false, _) => format!("policy {name} is overridden for {lasts}: {covered}"),
         (true, true) => format!("the override of policy {name} has ended: {covered}"),

@@ -1,6 +1,6 @@
 //! Tests of `quorus policies`, with the files of `docs/policies.md`.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Stdio};
 
 use serde_json::{Value, json};
 
@@ -60,6 +60,12 @@ async fn a_policy_is_tried_on_past_runs_then_enforced_and_overridden_as_the_manu
     let found = check(&cluster, OK, &["pinned-images", "--prefix", "deploy-3"]);
     assert_eq!(found["not_judged"][0]["example"], "deploy-3", "{found:#}");
 
+    for kind in ["policies", "slo", "calendars"] {
+        let mut command = quorus(&cluster);
+        command.args([kind, "override", "pinned-images", "--for", "8d", "--reason", "the fix"]).stderr(Stdio::piped());
+        let told = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert!(told.contains("--for: must be above 0 and at most 7 days") && !told.contains("lasts"), "{kind}: {told}");
+    }
     type_in(&cluster, OK, &["policies", "override", "pinned-images", "--run", "deploy-3", "--for", "1h", "--reason", "the fix"]);
     type_in(&cluster, OK, &["runs", "retry", "deploy-3"]);
     type_in(&cluster, OK, &["runs", "wait", "deploy-3"]);
