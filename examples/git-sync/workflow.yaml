@@ -31,13 +31,15 @@ spec:
           dir=$(mktemp -d)
           trap 'rm -rf "$dir"' EXIT
 
-          # The last line on stderr becomes the message of a failure, so the first error is repeated there.
+          # The last line on stderr becomes the message of a failure, so the first error is repeated there, after its place.
           run() {
             status=0
             "$@" 2>"$dir/errors" || status=$?
             cat "$dir/errors" >&2
             if [ "$status" != 0 ]; then
-              grep -m 1 -E '^(error|fatal)' "$dir/errors" >&2
+              awk 'first { if (sub(/^ *--> /, "")) first = $0 ": " first; exit }
+                /^(error|fatal)/ { first = $0 }
+                END { if (first) print first }' "$dir/errors" >&2
               exit "$status"
             fi
           }

@@ -153,4 +153,11 @@ async fn the_cluster_follows_a_git_repository_unless_a_push_deletes_too_much() {
     assert_eq!((latest().await, count().await), ((6, 2, deleting.clone()), 1));
     let changes = cli(&["audit", "list", "--changes"]);
     assert_eq!(changes.lines().filter(|line| line.contains("DeleteWorkflow") && line.ends_with(&deleting)).count(), 4, "{changes}");
+
+    fs::write(folder.join("mistyped.yaml"), "steps: [\n").unwrap();
+    push(&clone);
+    assert_eq!(webhook(&cluster).await.status(), RunStatus::Failed);
+    let message =
+        eventually("Slack is told of the mistake", || async { messages.lock().iter().find(|text| text.contains("YAML")).cloned() }).await;
+    assert!(message.contains("workflows/mistyped.yaml:1:8: error[syntax]"), "{message}");
 }
