@@ -1,14 +1,16 @@
-//! Tests backups to a real S3 storage: SeaweedFS.
+//! Tests backups to a real S3 storage, SeaweedFS, and the trust in the certificate of a storage.
 
 use std::{
     fs,
     path::Path,
     process::{Command, Stdio},
+    sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use quorus_client::Output;
 use quorus_proto::v1::{self, RunStatus};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 use crate::{examples::scenarios::Running, harness::*};
 
@@ -108,4 +110,37 @@ async fn a_cluster_is_backed_up_to_s3_and_restored_from_there() {
         assert_eq!(end(&restored.client_of(1), run).await.status(), RunStatus::Succeeded);
     }
     eventually("the old cluster is held", || async { client.cluster_status().await.ok()?.held }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_with_a_private_authority_is_trusted_only_with_its_bundle() {
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = quorus_tls::private_key(made.signing_key.serialize_pem().as_bytes()).unwrap();
+    let config = rustls::ServerConfig::builder_with_provider(quorus_tls::provider()).with_safe_default_protocol_versions().unwrap();
+    let config = config.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("https://{}", listener.local_addr().unwrap());
+    let (asked, mut requests) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        loop {
+            let Ok(mut stream) = acceptor.accept(listener.accept().await.unwrap().0).await else { continue };
+            let mut line = String::new();
+            BufReader::new(&mut stream).read_line(&mut line).await.ok();
+            asked.send(line).ok();
+            stream.write_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").await.ok();
+            stream.shutdown().await.ok();
+        }
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let bundle = dir.path().join("ca.pem");
+    fs::write(&bundle, made.cert.pem()).unwrap();
+
+    let mut verify = tokio::process::Command::new(env!("CARGO_BIN_EXE_quorusd"));
+    verify.args(["backup", "verify", "s3://backups/test"]).env_clear();
+    verify.envs([("AWS_ACCESS_KEY_ID", KEY.0), ("AWS_SECRET_ACCESS_KEY", KEY.1), ("AWS_ENDPOINT_URL", endpoint.as_str())]);
+    let without = verify.output().await.unwrap();
+    assert!(!without.status.success() && requests.try_recv().is_err(), "{without:?}");
+    let with = verify.env("AWS_CA_BUNDLE", &bundle).output().await.unwrap();
+    assert!(requests.try_recv().is_ok_and(|line| line.starts_with("GET /backups")), "{with:?}");
 }
