@@ -1,11 +1,14 @@
-//! A leader keeps its lease while the disks of its followers hang.
+//! A leader keeps its lease while the disks of its followers hang or lag.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorus_raft::{Options, disk::MemoryDisk};
+use quorus_raft::{
+    ApplyError, Entry, Index, Options, StateMachine,
+    disk::{Batch, MemoryDisk},
+};
 
-use crate::support::{Addresses, Running, leader, propose};
+use crate::support::{Addresses, GROUP, Records, Running, leader, propose};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_keeps_its_lease_while_the_disks_of_its_followers_hang() {
@@ -35,4 +38,37 @@ async fn a_leader_keeps_its_lease_while_the_disks_of_its_followers_hang() {
     followers().for_each(|(_, disk)| disk.hang(false));
     pending.applied().await.unwrap();
     assert_eq!(leading.group.leadership().borrow().term, term);
+}
+
+/// Like [`Records`], but followers defer nothing.
+struct UrgentRecords(Records);
+
+impl StateMachine for UrgentRecords {
+    fn apply(&mut self, entries: &[Entry], batch: &mut Batch) -> Result<Vec<Bytes>, ApplyError> {
+        self.0.apply(entries, batch)
+    }
+
+    fn applied(&mut self, _index: Index) {}
+
+    fn restored(&mut self) -> Result<(), ApplyError> {
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_answers_while_many_commits_wait_for_its_disk() {
+    let addresses = Arc::<Addresses>::default();
+    let mut nodes = Vec::new();
+    for id in 1..=2 {
+        let (machine, disk) = (Box::new(UrgentRecords(Records { group: GROUP })), Arc::new(MemoryDisk::new()));
+        nodes.push((Running::start_with(machine, id, 2, &addresses, disk.clone(), Options::default()).await, disk));
+    }
+    let (leading, _) = leader(nodes.iter().map(|(node, _)| node), 0).await;
+    let (follower, disk) = nodes.iter().find(|(node, _)| !std::ptr::eq(node, leading)).unwrap();
+    disk.lag(Duration::from_secs(1_000));
+    // By default, the core of openraft blocks when 1,024 commits wait for the state machine.
+    for _ in 0..1_200 {
+        tokio::time::timeout(Duration::from_secs(30), propose(leading, "waits")).await.expect("the follower answers");
+    }
+    assert!(follower.records().len() < 100, "the follower has not waited");
 }
