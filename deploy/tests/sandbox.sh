@@ -16,7 +16,12 @@ set -euo pipefail
 
 here=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
 target=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
-sandbox=$(realpath -m "${QUORUS_SANDBOX:-$target/sandbox}")
+sandbox=${QUORUS_SANDBOX:-$target/sandbox}
+if [[ ${1:-} == run && $# -gt 1 ]]; then
+    mkdir -p "$target"
+    sandbox=$(mktemp -d "$target/sandbox.XXXXXX")
+fi
+sandbox=$(realpath -m "$sandbox")
 
 # The arguments of `env` for all processes inside. The caller's proxies, daemons and clusters are not theirs.
 environment=(--unset={http,https,all}_proxy --unset={HTTP,HTTPS,ALL}_PROXY --unset={DOCKER_CONTEXT,DOCKER_TLS_VERIFY,CONTAINER_HOST}
@@ -117,8 +122,6 @@ load() { # load ARCHIVE
 case ${1:-}:$# in
 run:1 | exec:1) fail "$1 needs a command" ;;
 run:*)
-    mkdir -p "$target"
-    sandbox=$(mktemp -d "$target/sandbox.XXXXXX")
     trap stop EXIT
     start
     (inside "${@:2}")
