@@ -48,7 +48,7 @@ def test_compose_runs_a_first_workflow_and_keeps_it_through_down_and_up(compose,
 
     def cluster():
         status = json.loads(cli("cluster", "status", "-o", "json"))
-        return status["cluster_id"], sorted(node["id"] for node in status["nodes"])
+        return status["cluster_id"], sorted(node["node_id"] for node in status["nodes"])
 
     compose("up", "--wait")
     (tmp_path / "hello.yaml").write_text(manual_block("docs/install.md", "api_version"))
