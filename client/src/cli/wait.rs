@@ -116,7 +116,9 @@ impl Wait {
 /// the node that leaves, and its process ends.
 fn with_all_nodes(client: &Client, status: &GetClusterStatusResponse) -> Client {
     let options = client.options().clone();
-    let known = status.nodes.iter().filter(|node| node.reachable).map(|node| node.address.clone());
+    // Nodes tell their addresses without a scheme.
+    let scheme = if options.endpoints.iter().any(|endpoint| endpoint.trim().starts_with("https://")) { "https://" } else { "" };
+    let known = status.nodes.iter().filter(|node| node.reachable).map(|node| format!("{scheme}{}", node.address));
     let endpoints: Vec<String> = options.endpoints.iter().cloned().chain(known).collect();
     Client::new(Options { endpoints, ..options }).unwrap_or_else(|_| client.clone())
 }
