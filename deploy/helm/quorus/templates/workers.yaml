@@ -99,7 +99,6 @@ spec:
             - {{ $workers.kind }}
             - {{ join "," $workers.queues | printf "--queue=%s" | quote }}
             - --concurrency={{ int $workers.concurrency }}
-            - --shutdown-grace={{ sub (int $workers.terminationGracePeriodSeconds) 10 }}s
             {{- if $makesPods }}
             - --kube-namespace={{ $pods.namespace }}
             - --state=/tmp/state
@@ -116,6 +115,8 @@ spec:
             - {{ printf "--files-secret=%s" . | quote }}
             {{- end }}
             {{- end }}
+            {{- else }}
+            - --shutdown-grace={{ sub (int $workers.terminationGracePeriodSeconds) 10 }}s
             {{- end }}
             {{- range $workers.args }}
             - {{ . | quote }}
