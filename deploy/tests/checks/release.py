@@ -21,7 +21,7 @@ class Release:
 
     def install(self, values):
         """Installs or upgrades the release, and waits until all is ready."""
-        command = ["helm", "upgrade", "--install", "quorus", self.chart, "--namespace", self.namespace, "--wait", "--timeout=8m"]
+        command = ["helm", "upgrade", "--install", "quorus", self.chart, "--namespace", self.namespace, "--wait", "--timeout=3m"]
         run(*command, "--values", "-", input=json.dumps(values))
 
     def uninstall(self):

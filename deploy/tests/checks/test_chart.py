@@ -34,8 +34,7 @@ spec:
       with: {image: "localhost/busybox:test", command: [sh, -c, "echo $GREETING"]}
   output: "${steps.greet.output.stdout}"
 """
-# Debug programs on two cores need time for each shard, and answer late.
-SMALL = {"settings": {"shards": 2, "raft.profile": "wan"}}
+SMALL = {"settings": {"shards": 4}}
 
 
 @pytest.fixture
@@ -191,20 +190,24 @@ def test_game_day_pods_and_volumes_are_deleted_and_the_chart_is_upgraded_under_l
     faults = []
 
     def inject(kind, pods, act):
+        """Records a fault for each of the pods, which `act` replaces in this order."""
         uids, nodes = {pod: release.uid(pod) for pod in pods}, release.nodes()
-        fault = {"id": len(faults), "kind": kind, "targets": [f"node-{nodes[release.address(pod)]}" for pod in pods]}
-        faults.append(fault | {"phase": "installed", "at_us": microseconds()})
-        act()
-        for pod, uid in uids.items():
-            release.until_replaced(pod, uid)
-        faults.append(fault | {"phase": "healed", "at_us": microseconds()})
+        with ThreadPoolExecutor() as pool:
+            acting = pool.submit(act)
+            for pod, uid in uids.items():
+                fault = {"id": len(faults), "kind": kind, "targets": [f"node-{nodes[release.address(pod)]}"]}
+                faults.append(fault | {"phase": "installed", "at_us": microseconds()})
+                release.until_replaced(pod, uid)
+                faults.append(fault | {"phase": "healed", "at_us": microseconds()})
+            acting.result()
+        print(f"{kind} of the pods {pods}: over {(microseconds() - faults[0]['at_us']) / 1e6:.0f} s after the first fault")
 
     def crash(pod):
         container = release.get(f"pod/quorus-{pod}")["status"]["containerStatuses"][0]["containerID"].removeprefix("containerd://")
         run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL", container)
         release.kubectl("delete", f"pod/quorus-{pod}")
 
-    workload = [chaos, "workload", "--endpoints", endpoints, "--results", results, "--runs=100", "--rate=0.25", "--mix=small", "--no-approvals"]
+    workload = [chaos, "workload", "--endpoints", endpoints, "--results", results, "--runs=750", "--rate=5", "--mix=small", "--no-approvals"]
     with subprocess.Popen(workload, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as running:
         try:
             until("the load has begun", lambda: "succeeded" in release.quorus("runs", "list", "--output=json"))
@@ -212,7 +215,7 @@ def test_game_day_pods_and_volumes_are_deleted_and_the_chart_is_upgraded_under_l
             inject("kill", [2], lambda: crash(2))
             inject("wipe", [0], lambda: release.delete_volume(0))
             upgraded = {"nodes": SMALL | {"podAnnotations": {"edition": "2"}}, "workers": {"default": None}}
-            inject("upgrade", [0, 1, 2], lambda: release.install(upgraded))
+            inject("upgrade", [2, 1, 0], lambda: release.install(upgraded))
             inject("wipe", [2], lambda: release.delete_volume(2))
             was_loaded = running.poll() is None
             said, _ = running.communicate()
