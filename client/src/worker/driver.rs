@@ -22,7 +22,7 @@ use tokio::{
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
         watch,
     },
-    time::Instant,
+    time::{Instant, MissedTickBehavior},
 };
 use tokio_util::task::TaskTracker;
 use tonic::Code;
@@ -42,6 +42,10 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 const FLUSH_GRACE: Duration = Duration::from_secs(3);
 /// Time for the node to see the end of the stream.
 const CLOSE_GRACE: Duration = Duration::from_secs(1);
+/// How often the loop runs at least, so that it can tell a pause from a quiet time.
+const AWAKE_EVERY: Duration = Duration::from_secs(1);
+/// A shorter time without running never counts as a pause.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// The worker's description of itself, which it sends when it registers.
 #[derive(Debug)]
@@ -104,6 +108,10 @@ pub(super) struct Driver {
     /// Attempts begin with it. Only those whose tasks name secrets get values of their own.
     no_secrets: Arc<Resolved>,
     began: Instant,
+    /// When [`Self::leave_if_paused`] ran last.
+    awake_at: Instant,
+    /// The time that the first deadline of a lease allows for the way of its task.
+    pause_max: Duration,
     phase: Phase,
 }
 
@@ -131,6 +139,8 @@ impl Driver {
             reports,
             no_secrets: Arc::default(),
             began: Instant::now(),
+            awake_at: Instant::now(),
+            pause_max: Duration::MAX,
             phase: Phase::Working,
         };
         (driver, receiver)
@@ -146,6 +156,8 @@ impl Driver {
         let mut shutdown = pin!(shutdown);
         // One timer for all ticks. It rarely changes, while a new one for each message would have to be registered.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut awake = tokio::time::interval(AWAKE_EVERY);
+        awake.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.finished() {
             let tick = self.leases.next_tick().map(|tick| self.began + tick);
             if let Some(tick) = tick.filter(|tick| *tick != timer.deadline()) {
@@ -163,6 +175,9 @@ impl Driver {
                     let actions = self.leases.tick(self.now());
                     self.carry_out(&mut link, actions);
                     self.tell_lease_ends();
+                }
+                _ = awake.tick() => {
+                    self.leave_if_paused(&mut link);
                 }
                 () = until(phase_end) => self.next_phase(),
                 Some(report) = reports.recv() => self.on_report(&mut link, report),
@@ -189,6 +204,20 @@ impl Driver {
         }
     }
 
+    /// Gives up the stream after a pause of the process, and returns true then. Tasks may have waited in it beyond their
+    /// leases. The next stream brings those again that are still valid.
+    fn leave_if_paused(&mut self, link: &mut Link) -> bool {
+        let now = Instant::now();
+        let pause = now.duration_since(std::mem::replace(&mut self.awake_at, now));
+        if pause <= self.pause_max {
+            return false;
+        }
+        warn!(seconds = pause.as_secs(), "the worker was paused or its runtime was blocked, connecting again");
+        self.leases.disconnected();
+        link.leave();
+        true
+    }
+
     fn on_link(&mut self, link: &mut Link, event: LinkEvent) -> Result<(), WorkerError> {
         match event {
             LinkEvent::Due => {
@@ -197,7 +226,11 @@ impl Driver {
                 link.open(self.register());
             }
             LinkEvent::Opened(registered) => self.on_registered(link, &registered),
-            LinkEvent::Message(message) => self.on_message(link, *message),
+            LinkEvent::Message(message) => {
+                if !self.leave_if_paused(link) {
+                    self.on_message(link, *message);
+                }
+            }
             LinkEvent::Closed(error) => self.on_closed(link, &error)?,
             LinkEvent::Nearer => {
                 info!(left = link.address(), "a node of the worker's region serves, connecting to it");
@@ -240,6 +273,7 @@ impl Driver {
             link.send(capacity(0));
         }
         let millis = Duration::from_millis;
+        self.pause_max = PAUSE_MIN.max(millis(registered.lease_ms) / 4);
         let actions = self.leases.registered(self.now(), millis(registered.lease_ms), millis(registered.heartbeat_interval_ms));
         self.carry_out(link, actions);
     }
