@@ -1,8 +1,10 @@
 import { AsyncResource } from "node:async_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from "node:worker_threads";
 import type { Encryption } from "../encryption.js";
 import { ApiError, ConfigurationError, QuorusError } from "../errors.js";
 import { Attempt, type Host } from "./attempt.js";
+import { Awake } from "./awake.js";
 import type { Cancellation } from "./errors.js";
 import { execute, nameOf, stopped, type Tools } from "./execute.js";
 import type { Assignment, Lease, Notice, Outcome, PostedError, Report, ThreadData } from "./protocol.js";
@@ -10,6 +12,7 @@ import { Slots } from "./slots.js";
 
 /** How long after its grace period a function may still run without a warning. */
 const OVERDUE_AFTER_MS = 1000;
+const CATCH_UP_POLL_MS = 10;
 
 interface Running {
   readonly attempt: Attempt;
@@ -28,6 +31,7 @@ export class Executor implements Host {
   readonly #port: MessagePort;
   readonly #thread: Thread;
   readonly #slots: Slots;
+  readonly #awake = new Awake();
   /** Keeps the `AsyncLocalStorage` of a task that polls from reaching the tasks that it finds. */
   readonly #scope = new AsyncResource("quorus.Worker");
   readonly #running = new Map<Lease, Running>();
@@ -37,7 +41,7 @@ export class Executor implements Host {
   #isPolling = false;
   #isStopped = false;
 
-  constructor(data: Omit<ThreadData, "port">, tools: Tools, onRegistered: (name: string) => void) {
+  constructor(data: Omit<ThreadData, "port" | "awake">, tools: Tools, onRegistered: (name: string) => void) {
     const { port1, port2: port } = new MessageChannel();
     this.encryption = tools.encryption;
     this.#tools = tools;
@@ -47,7 +51,7 @@ export class Executor implements Host {
     this.#port = port1.on("message", (notices: Notice[]) => this.poll(notices));
     // The thread runs only code of this library. Loaders and flags of the program would be in its way.
     this.#thread = new Thread(new URL("./thread/main.js", import.meta.url), {
-      workerData: { ...data, port } satisfies ThreadData,
+      workerData: { ...data, port, awake: this.#awake.memory } satisfies ThreadData,
       transferList: [port],
       execArgv: [],
     });
@@ -106,6 +110,7 @@ export class Executor implements Host {
     const { attempt, slots } = running;
     const { lease } = attempt.task;
     const hasSlots = this.#slots.tryTake(slots) || (await this.#slots.take(slots, attempt.signal));
+    while (this.#awake.isBehind && !attempt.cancellation) await sleep(CATCH_UP_POLL_MS);
     const outcome = hasSlots ? await execute(attempt, this.#tools).catch(unreadable) : stopped(attempt, true);
     attempt.end();
     clearTimeout(running.overdue);

@@ -16,6 +16,8 @@ export type Usage = Record<string, number>;
 
 export interface ThreadData {
   readonly port: MessagePort;
+  /** The memory of an `Awake`. */
+  readonly awake: SharedArrayBuffer;
   readonly settings: Settings;
   readonly name: string | undefined;
   readonly queues: string[];

@@ -50,6 +50,8 @@ _STOP_GRACE = 5 * SECOND
 _FLUSH_GRACE = 3 * SECOND
 """Further time for nodes to acknowledge the last outcomes."""
 _CLOSE_GRACE = 1.0
+_PAUSE_MIN = 2 * SECOND
+"""A shorter time without running never counts as a pause."""
 _HOPELESS = ("INVALID_ARGUMENT", "PERMISSION_DENIED", "UNAUTHENTICATED", "UNIMPLEMENTED")
 
 
@@ -110,6 +112,7 @@ class Driver:
         self._phase, self._phase_ends = _Phase.WORKING, NEVER
         self._alarm = threading.Condition(self.lock)
         self._alarm_at = 0
+        self._awake_at, self._pause_max = time.monotonic_ns(), NEVER
         self._preparing: Future[None] | None = None
         self._error: BaseException | None = None
         self._told: str | None = None
@@ -199,6 +202,7 @@ class Driver:
         with self.lock:
             while self._error is None:
                 now = time.monotonic_ns()
+                self._leave_if_paused(now)
                 self.carry_out(self.leases.tick(now))
                 self._slots.tick(now)
                 self._offer_slots()
@@ -213,10 +217,22 @@ class Driver:
                         self._cancel(attempt, Cancellation("shutdown", _STOP_GRACE / SECOND))
                 if now >= self._phase_ends or self._is_drained():
                     return
-                # At least once a second. So the usual task, whose first heartbeat is later, need not wake this thread.
+                # At least once a second. So the usual task, whose first heartbeat is later, need not wake this thread,
+                # and a longer time without it is a pause.
                 due = (self.leases.next_tick(), self._slots.next_tick(), self._link.register_by, self._phase_ends)
                 self._alarm_at = min(now + SECOND, *due)
                 self._alarm.wait((self._alarm_at - now) / SECOND)
+
+    def _leave_if_paused(self, now: int) -> bool:
+        """Give up the stream after a pause of the process, because tasks may have waited in it beyond their leases.
+
+        The next stream brings those again that are still valid.
+        """
+        pause, self._awake_at = now - self._awake_at, now
+        if pause <= self._pause_max:
+            return False
+        self._leave("paused", f"the worker was paused for {pause // SECOND} s, or could not get the interpreter's lock")
+        return True
 
     def _is_drained(self) -> bool:
         return self._phase is not _Phase.WORKING and not self.leases and self._slots.is_idle
@@ -243,6 +259,8 @@ class Driver:
     def received(self, response: Message) -> None:
         """See ``Listener``."""
         leases, now = self.leases, time.monotonic_ns()
+        if self._leave_if_paused(now):
+            return
         # The time comes first, or a flood of messages could delay the stop of an attempt whose lease ends.
         if now >= leases.earliest_stop:
             self.carry_out(leases.tick(now))
@@ -279,6 +297,8 @@ class Driver:
         self._offered = self._settings.concurrency
         self._offer_slots()
         lease, interval = registered.lease_ms * MILLISECOND, registered.heartbeat_interval_ms * MILLISECOND
+        # The time that the first deadline of a lease allows for the way of its task.
+        self._pause_max = max(lease // 4, _PAUSE_MIN)
         self.carry_out(self.leases.registered(now, lease, interval))
         self.ready.set()
 

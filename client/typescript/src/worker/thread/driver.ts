@@ -8,6 +8,7 @@ import { ApiError, ConfigurationError, messageOf, UnavailableError } from "../..
 import { AccessService } from "../../gen/quorus/v1/access_pb.js";
 import type { Task, WorkerRegistered, WorkResponse } from "../../gen/quorus/v1/worker_pb.js";
 import type { Logger } from "../../logger.js";
+import { Awake, AWAKE_EVERY_MS, PAUSE_MIN_MS } from "../awake.js";
 import type { Cancellation } from "../errors.js";
 import type { Lease, Notice, PostedError, Report, ThreadData } from "../protocol.js";
 import { Leases } from "./leases.js";
@@ -48,6 +49,9 @@ export class Driver {
   #notices: Notice[] = [];
   #timer: NodeJS.Timeout | undefined;
   #timerAt = Infinity;
+  #awakeAt = performance.now();
+  /** The time that the first deadline of a lease allows for the way of its task. */
+  #pauseMaxMs = Infinity;
 
   constructor(data: ThreadData) {
     this.#data = data;
@@ -75,6 +79,7 @@ export class Driver {
 
   async start(): Promise<void> {
     this.#data.port.on("message", (report: Report) => this.#onReport(report));
+    this.#stayAwake();
     try {
       await this.#nodes.prepare();
       this.#name = this.#data.name ?? (await this.#defaultName());
@@ -82,6 +87,30 @@ export class Driver {
     } catch (error) {
       await this.#stop(error instanceof UnavailableError ? error.cause : error);
     }
+  }
+
+  #stayAwake(): void {
+    const awake = new Awake(this.#data.awake);
+    awake.caughtUp(process.hrtime.bigint());
+    setInterval(() => {
+      const atNs = process.hrtime.bigint();
+      this.#onTimer();
+      // After the notices of this turn.
+      setImmediate(() => awake.caughtUp(atNs));
+    }, AWAKE_EVERY_MS).unref();
+  }
+
+  /**
+   * Gives up the stream after a pause of the process, because tasks may have waited in it beyond their leases. The next
+   * stream brings those again that are still valid.
+   */
+  #leaveIfPaused(now: number): boolean {
+    const pauseMs = now - this.#awakeAt;
+    this.#awakeAt = now;
+    if (pauseMs <= this.#pauseMaxMs) return false;
+    this.#log("warn", `the worker was paused for ${Math.floor(pauseMs / 1000)} s, connecting again`);
+    this.#link.leave();
+    return true;
   }
 
   /** A key may demand a prefix, which only the cluster knows. */
@@ -110,6 +139,7 @@ export class Driver {
 
   #onMessage({ case: kind, value }: WorkResponse["message"], node: Endpoint): void {
     const now = performance.now();
+    if (this.#leaveIfPaused(now)) return;
     const leases = this.#leases;
     // A node accepts workers also while it can't answer heartbeats.
     const isAnswer = kind !== "registered" || leases.size === 0;
@@ -152,6 +182,7 @@ export class Driver {
     this.#told.delete("outage");
     this.#told.delete("refusal");
     if (this.#phase !== "working" || this.#capacity < this.#data.concurrency) this.#sendCapacity();
+    this.#pauseMaxMs = Math.max(Number(leaseMs) / 4, PAUSE_MIN_MS);
     this.#leases.registered(now, Number(leaseMs), Number(heartbeatIntervalMs));
   }
 
@@ -215,7 +246,9 @@ export class Driver {
 
   #onTimer(): void {
     this.#timerAt = Infinity;
-    this.#leases.tick(performance.now());
+    const now = performance.now();
+    this.#leaveIfPaused(now);
+    this.#leases.tick(now);
     if (this.#isSilent) {
       this.#isSilent = false;
       this.#tell("silence", "heartbeats are not answered: the node hangs, or a shard has no leader. Trying the others");
