@@ -161,15 +161,15 @@ def test_a_cancelled_or_late_step_is_stopped(cluster, runtime):
 
 @pytest.mark.parametrize("stop", [signal.SIGKILL, signal.SIGTERM], ids=["killed", "stopped"])
 def test_a_restarted_worker_finds_its_container_in_the_same_attempt(cluster, runtime, stop):
-    cluster.serve()
+    cluster.serve("--lease=15s")
     worker = runtime.worker("--keep-running")
     cluster.start("long", {"command": COUNT})
     cluster.until_logged("long", "line 2.")
     worker.send_signal(stop)
     worker.wait()
     runtime.worker("--keep-running")
-    # By then, the lease that the first process had is over.
-    cluster.until_logged("long", "line 90.")
+    # By then, the lease of 20 s that the first process had is over.
+    cluster.until_logged("long", "line 50.")
     runtime.finish()
     counted_once(cluster.end("long", "succeeded")["output"]["stdout"])
     counted_once(cluster.logs("long"))
@@ -216,13 +216,14 @@ def test_a_step_that_was_cancelled_during_a_restart_is_compensated(cluster, engi
     until("nothing is left", lambda: not engine.all(), 60)
 
 
-def test_the_next_worker_adopts_a_pod(cluster, pods):
+def test_the_next_worker_adopts_a_pod(cluster, pods, tmp_path):
     cluster.serve()
     first = pods.worker()
     cluster.start("long", {"command": COUNT, "env": {"A": "${secrets.word}"}})
     cluster.until_logged("long", "line 2.")
     assert "very-secret" not in pods.kubectl("get", pods.pod(), "--output=json")
-    pods.worker()
+    pods.worker("--state", tmp_path / "another")
+    until("the worker has registered", lambda: "worker registered" in (tmp_path / "process-2.log").read_text())
     first.kill()
     cluster.until_logged("long", "which an earlier attempt has created")
     cluster.until_logged("long", "line 140.")
