@@ -10,7 +10,7 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorus/target
 CARGO := scripts/cargo
 WORKSPACE := --workspace --locked
 # Simulations and game days use debug builds, unless PROFILE is `measure` or `release`.
-PROGRAMS := $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(PROFILE)),debug)
+PROGRAMS = $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(PROFILE)),debug)
 
 .PHONY: help
 help: ## This list
@@ -69,8 +69,9 @@ test-libraries: setup ## The long checks of the libraries and the HTTP API: defa
 	@scripts/gameday.sh libraries
 
 .PHONY: test-deploy
+test-deploy: PROFILE ?= measure
 test-deploy: setup ## Packages, chart, containers and pods on real systemd, Docker and Kubernetes; needs root (ONLY=compose)
-	$(CARGO) build $(WORKSPACE) --bins --profile $(or $(PROFILE),dev)
+	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-chaos --profile $(PROFILE)
 	QUORUS_PROGRAMS=$(PROGRAMS) deploy/tests/run.sh $(if $(ONLY),-k '$(ONLY)')
 
 .PHONY: check

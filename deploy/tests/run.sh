@@ -4,14 +4,14 @@
 #   deploy/tests/run.sh                        all checks
 #   deploy/tests/run.sh -k compose             those whose names contain a word; all arguments go to pytest
 #
-# QUORUS_PROGRAMS    the folder with quorusd, quorus and quorus-chaos; by default that of the debug build
+# QUORUS_PROGRAMS    the folder with quorusd, quorus and quorus-chaos; by default that of the profile `measure`
 # QUORUS_PACKAGES    the folder with what deploy/pack.sh made of them; by default they are packed now
 # QUORUS_SANDBOX     a sandbox to use and keep; by default a new one is made and removed
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 target=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
-export QUORUS_PROGRAMS=${QUORUS_PROGRAMS:-$target/debug}
+export QUORUS_PROGRAMS=${QUORUS_PROGRAMS:-$target/measure}
 
 # A sandbox has no network, so all is installed before.
 deploy/tests/install.sh
