@@ -247,7 +247,8 @@ impl Driver {
             incarnation: self.identity.incarnation.clone(),
             session: self.session,
             queues: self.identity.queues.clone(),
-            capacity: self.identity.concurrency,
+            // A worker that is stopping can say 0 only after `registered`. Until then, a lease that it holds takes this slot.
+            capacity: if self.phase == Phase::Working { self.identity.concurrency } else { 1 },
             labels: self.identity.labels.clone(),
             held: self.leases.inventory(),
             task_types: self.shared.registry.task_types(),

@@ -410,6 +410,30 @@ async fn tasks_that_arrive_while_the_worker_stops_are_given_back() {
 }
 
 #[tokio::test]
+async fn a_worker_that_stops_offers_no_free_slot_on_a_new_stream() {
+    let node = FakeNode::start(Script::default());
+    let worker = start(Worker::builder([&node.endpoint]).concurrency(8).register("wait", |context: TaskContext| async move {
+        context.cancelled().await;
+        Ok(())
+    }));
+    let mut first = node.session().await;
+    first.registered(LEASE_MS);
+    first.task(task("l1", "wait"));
+    first.task(task("l0", "unknown"));
+    assert_eq!(first.outcome().await.lease, "l0");
+    first.ack(b"l0");
+    worker.stop.send(()).unwrap();
+    assert!(matches!(first.next().await, Some(work_request::Message::Capacity(_))));
+    first.send(work_response::Message::Drain(v1::Drain {}));
+    let mut second = node.session().await;
+    assert_eq!(second.register.capacity, 1);
+    assert_eq!(second.register.held, ["l1"]);
+    second.registered(LEASE_MS);
+    assert!(matches!(second.next().await, Some(work_request::Message::Capacity(v1::SetCapacity { capacity: 0 }))));
+    worker.handle.abort();
+}
+
+#[tokio::test]
 async fn secrets_reach_the_function_and_nothing_that_it_says() {
     let node = FakeNode::start(Script::default());
     let secrets = Secrets::from_environment().with_value("token", "s3cr3t-\"value");

@@ -248,7 +248,8 @@ class Driver:
             incarnation=self._incarnation,
             session=self._session,
             queues=settings.queues,
-            capacity=settings.concurrency,
+            # A worker that is stopping can say 0 only after `registered`. Until then, a held lease takes this slot.
+            capacity=settings.concurrency if self._phase is _Phase.WORKING else 1,
             labels=settings.labels,
             held=self.leases.inventory(),
             task_types=sorted(settings.handlers),

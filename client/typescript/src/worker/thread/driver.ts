@@ -131,7 +131,9 @@ export class Driver {
   }
 
   #register(): Request {
-    const { queues, concurrency: capacity, labels, taskTypes } = this.#data;
+    const { queues, concurrency, labels, taskTypes } = this.#data;
+    // A worker that is stopping can say 0 only after `registered`. Until then, a lease that it holds takes this slot.
+    const capacity = this.#phase === "working" ? concurrency : 1;
     const held = this.#leases.inventory().map(bytesOf);
     const identity = { name: this.#name, incarnation: this.#incarnation, session: ++this.#session };
     return { case: "register", value: { ...identity, queues, capacity, labels, taskTypes, held } };
