@@ -195,7 +195,7 @@ def test_without_its_worker_a_container_is_gone_before_the_next_attempt(cluster,
     cluster.start("long", {"command": COUNT})
     cluster.until_logged("long", "line 2.")
     worker.send_signal(stop)
-    until("the lease ends", lambda: cluster.step("long")["status"] == "queued")
+    until("the lease ends", lambda: "abandoned" in cluster.quorus("runs", "history", "long").lower())
     assert engine.names() == []
     until("nothing is left", lambda: not engine.all())
     worker.kill()
