@@ -63,10 +63,10 @@ impl Access {
     /// Decides whether a request is allowed.
     ///
     /// # Errors
-    /// If the request is refused. UNAVAILABLE if this node can't judge the credential yet.
+    /// If the request is refused. UNAVAILABLE if this node can't judge it yet.
     pub async fn admit(&self, request: Request<Body>) -> Result<Admitted, Refused> {
-        // A worker ends if its key is refused, so it must be sent to another node instead.
-        let is_in_doubt = request.headers().contains_key("authorization") && self.lacks_rules();
+        // A worker ends if it is refused, so it must be sent to another node instead. Even the mode may be an old one.
+        let is_in_doubt = self.lacks_rules() && methods::needs_of(request.uri().path().trim_start_matches('/')) != Some(Needs::Node);
         self.judge(request).await.map_err(|refused| match refused.status.code() {
             Code::Unauthenticated | Code::PermissionDenied if is_in_doubt => {
                 let message = "this node has not received the access rules of the cluster yet; try again, or ask another node";

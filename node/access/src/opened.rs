@@ -233,13 +233,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_has_just_joined_does_not_call_a_key_unknown() {
+    async fn a_node_that_has_just_joined_refuses_no_client_for_good() {
         let mut group = Group::new();
         group.become_secure();
         let joining = group.access.clone().on_node(4);
         for (access, key, code) in [
             (&joining, Some(KEY), tonic::Code::Unavailable),
-            (&joining, None, tonic::Code::Unauthenticated),
+            (&joining, None, tonic::Code::Unavailable),
+            (&group.access, None, tonic::Code::Unauthenticated),
             (&group.access, Some(KEY), tonic::Code::Unauthenticated),
         ] {
             let refused = access.admit(request(WORK, Body::empty(), true, key)).await.err();
