@@ -48,6 +48,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds::bytes([
         format!("{header}\n{few}"),
         format!("{header}\n{many}"),
+        format!("{header}\n{}", json!({"iss": URL, "aud": AUDIENCE, "sub": "ada", "exp": 1.9e21})),
         format!("{}.{}", signed_part(&header, &few.to_string()), BASE64URL_NOPAD.encode(&[0; 64])),
         format!("quorus-join-{}", BASE64URL_NOPAD.encode(&[1; 64])),
         api_key::new([1; 8], [2; 32]).1,
@@ -84,6 +85,6 @@ fn check(input: &[u8]) -> bool {
     assert!(header.contains("EdDSA") || header.contains('\\'));
     assert_eq!(claims["iss"], URL);
     assert!(claims["aud"] == AUDIENCE || claims["aud"].as_array().unwrap().contains(&AUDIENCE.into()));
-    assert!(claims["exp"].as_i64().unwrap() > NOW.0 / 1000 - 60);
+    assert!(claims["exp"].as_f64().unwrap() > f64::from(u32::try_from(NOW.0 / 1000 - 60).unwrap()));
     true
 }
