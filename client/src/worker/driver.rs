@@ -110,7 +110,7 @@ pub(super) struct Driver {
     began: Instant,
     /// When [`Self::leave_if_paused`] ran last.
     awake_at: Instant,
-    /// The time that the first deadline of a lease allows for the way of its task.
+    /// After a longer pause, the stream is given up. The first deadline of a lease assumes that its task arrived within this time.
     pause_max: Duration,
     phase: Phase,
 }

@@ -65,7 +65,8 @@ impl Access {
     /// # Errors
     /// If the request is refused. UNAVAILABLE if this node can't judge it yet.
     pub async fn admit(&self, request: Request<Body>) -> Result<Admitted, Refused> {
-        // A worker ends if it is refused, so it must be sent to another node instead. Even the mode may be an old one.
+        // Clients and workers give up after a refusal, so a node that is still joining sends them to another node. It may
+        // lack their keys, or take the cluster for secure although it is mixed by now.
         let is_in_doubt = self.lacks_rules() && methods::needs_of(request.uri().path().trim_start_matches('/')) != Some(Needs::Node);
         self.judge(request).await.map_err(|refused| match refused.status.code() {
             Code::Unauthenticated | Code::PermissionDenied if is_in_doubt => {

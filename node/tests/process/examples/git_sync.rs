@@ -158,6 +158,6 @@ async fn the_cluster_follows_a_git_repository_unless_a_push_deletes_too_much() {
     push(&clone);
     assert_eq!(webhook(&cluster).await.status(), RunStatus::Failed);
     let message =
-        eventually("Slack is told of the mistake", || async { messages.lock().iter().find(|text| text.contains("YAML")).cloned() }).await;
+        eventually("Slack has the syntax error", || async { messages.lock().iter().find(|text| text.contains("YAML")).cloned() }).await;
     assert!(message.contains("workflows/mistyped.yaml:1:8: error[syntax]"), "{message}");
 }

@@ -298,7 +298,7 @@ class Driver:
         self._offered = self._settings.concurrency
         self._offer_slots()
         lease, interval = registered.lease_ms * MILLISECOND, registered.heartbeat_interval_ms * MILLISECOND
-        # The time that the first deadline of a lease allows for the way of its task.
+        # The first deadline of a lease assumes that its task arrived within this time.
         self._pause_max = max(lease // 4, _PAUSE_MIN)
         self.carry_out(self.leases.registered(now, lease, interval))
         self.ready.set()

@@ -50,7 +50,7 @@ export class Driver {
   #timer: NodeJS.Timeout | undefined;
   #timerAt = Infinity;
   #awakeAt = performance.now();
-  /** The time that the first deadline of a lease allows for the way of its task. */
+  /** The first deadline of a lease assumes that its task arrived within this time. */
   #pauseMaxMs = Infinity;
 
   constructor(data: ThreadData) {
