@@ -71,6 +71,8 @@ pub enum Condition {
         /// The patterns, of which the run's id must match one. There is at least one pattern.
         any: Vec<Pattern>,
     },
+    /// The run has this uid.
+    Uid(RunUid),
     /// The name of the run's workflow matches one of the patterns.
     Workflow {
         /// True if the name must match no pattern.
@@ -163,6 +165,7 @@ impl Condition {
         let one_of = |any: &[Pattern], text: &str| any.iter().any(|pattern| pattern.matches(text));
         match self {
             Self::RunId { negated, any } => one_of(any, &row.run_id) != *negated,
+            Self::Uid(uid) => row.uid == *uid,
             Self::Workflow { negated, any } => one_of(any, &row.workflow) != *negated,
             Self::Parent { negated, any } => one_of(any, &row.parent) != *negated,
             Self::ErrorType { negated, any } => one_of(any, &row.error_type) != *negated,

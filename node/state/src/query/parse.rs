@@ -7,6 +7,7 @@
 //!            | "status" ("=" | "!=") name { "," name }         running, failed, needs_attention, ...; open, ended
 //!            | "late" ("=" | "!=") ("true" | "false")             was not done when it was expected to be
 //!            | "repaired" ("=" | "!=") ("true" | "false")
+//!            | "uid" "=" 32 hexadecimal digits
 //!            | "version" comparison number
 //!            | "dry_run" ("=" | "!=") ("true" | "false")
 //!            | ("started" | "ended") ("<" | "<=" | ">" | ">=") time
@@ -18,7 +19,7 @@
 
 use std::{collections::BTreeSet, str::FromStr};
 
-use quorus_engine::{RunStatus, Timestamp};
+use quorus_engine::{RunStatus, RunUid, Timestamp};
 
 use super::{Comparison, Condition, Pattern, RunFilter, text::status_name};
 use crate::codec;
@@ -29,8 +30,8 @@ const CONDITIONS_MAX: usize = 64;
 const VALUES_MAX: usize = 1_000;
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// All fields, for error messages.
-const FIELDS: [&str; 12] =
-    ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error", "dry_run", "repaired"];
+const FIELDS: [&str; 13] =
+    ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error", "dry_run", "repaired", "uid"];
 
 /// A mistake in the text of a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -122,6 +123,14 @@ impl Reader<'_> {
             }
             "late" => Ok(Condition::Late(self.flag(comparison, operator_at, "late")?)),
             "repaired" => Ok(Condition::Repaired(self.flag(comparison, operator_at, "repaired")?)),
+            "uid" => {
+                if comparison != Comparison::Equal {
+                    return Err(self.error(operator_at, "uid takes only ="));
+                }
+                let word = self.single()?;
+                let uid = u128::from_str_radix(&word.text, 16).ok().filter(|_| word.text.len() == 32);
+                Ok(Condition::Uid(RunUid(uid.ok_or_else(|| self.error(word.begin, "a uid has 32 hexadecimal digits"))?)))
+            }
             "version" => {
                 let word = self.single()?;
                 let version = word.text.parse().map_err(|_| self.error(word.begin, "a version is a whole number"))?;
@@ -327,6 +336,7 @@ fn similar<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
 fn example(field: &str) -> &'static str {
     match field {
         "id" => "id=release-*",
+        "uid" => "uid=5f0c2a9e7b1d4c38a6e2d94b07c1f863",
         "workflow" => "workflow=release",
         "version" => "version>=3",
         "status" => "status=failed,terminated",

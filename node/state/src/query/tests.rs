@@ -40,6 +40,7 @@ pub(crate) fn condition() -> impl Strategy<Value = Condition> {
         (words().prop_filter("has a name", |name| !name.is_empty()), any::<bool>(), patterns(0))
             .prop_map(|(name, negated, any)| Condition::Label { name, negated, any }),
         (any::<bool>(), statuses).prop_map(|(negated, any)| Condition::Status { negated, any }),
+        any::<u128>().prop_map(|uid| Condition::Uid(RunUid(uid))),
         any::<bool>().prop_map(Condition::Late),
         any::<bool>().prop_map(Condition::Repaired),
         (comparison(), 0u64..4).prop_map(|(comparison, version)| Condition::Version(comparison, version)),
@@ -101,6 +102,13 @@ proptest! {
             prop_assert!(!filter.only_open() || !row.status.is_final());
         }
     }
+}
+
+#[test]
+fn a_uid_finds_one_run() {
+    let filter = parse("ns", &format!("uid={}", RunUid(0xab)), NOW).unwrap();
+    assert_eq!([0xab, 0xac].map(|uid| filter.matches(&RunRow { uid: RunUid(uid), ..RunRow::default() })), [true, false]);
+    assert_eq!(parse("ns", "uid=ab", NOW).unwrap_err().to_string(), "column 5: a uid has 32 hexadecimal digits");
 }
 
 #[test]

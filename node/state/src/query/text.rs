@@ -23,6 +23,7 @@ impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::RunId { negated, any } => texts(f, "id", *negated, any),
+            Self::Uid(uid) => write!(f, "uid={uid}"),
             Self::Workflow { negated, any } => texts(f, "workflow", *negated, any),
             Self::Parent { negated, any } => texts(f, "parent", *negated, any),
             Self::ErrorType { negated, any } => texts(f, "error", *negated, any),
