@@ -49,6 +49,11 @@ lint)
     install
     oxlint --deny-warnings
     prettier --check --log-level warn .
+    # The scripts of the web console are checked with the same tools. Their types are in comments.
+    cd ../../node/console
+    tsc
+    oxlint --deny-warnings --config "$library/.oxlintrc.json" --allow import/no-unassigned-import src/assets/scripts
+    prettier --check --log-level warn --print-width 120 src/assets/scripts
     ;;
 test)
     install

@@ -22,11 +22,23 @@ pub(super) struct Page {
     pub(super) body: Markup,
     /// The ETag of the page. `None` to use a hash of the page.
     pub(super) version: Option<String>,
+    /// The entry of the menu to which the page belongs. `None` for the one with the page's title.
+    pub(super) under: Option<&'static str>,
 }
 
 impl Page {
     pub(super) fn new(title: impl Into<String>, body: Markup) -> Self {
-        Self { title: title.into(), body, version: None }
+        Self { title: title.into(), body, version: None, under: None }
+    }
+
+    /// Marks an entry of the menu, such as `Runs` for the page of a run.
+    pub(super) fn under(self, entry: &'static str) -> Self {
+        Self { under: Some(entry), ..self }
+    }
+
+    /// The title of the menu's entry that is marked.
+    pub(super) fn menu(&self) -> &str {
+        self.under.unwrap_or(&self.title)
     }
 }
 

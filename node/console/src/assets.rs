@@ -1,6 +1,7 @@
-//! The files that pages load: style sheet, scripts and icon. They are compiled into the program.
+//! The files that pages load: style sheet, scripts, fonts and icon. They are compiled into the program.
 //!
-//! Each file name contains a hash of the content, so browsers can cache the files for ever.
+//! They are served from a folder whose name contains a hash of them all, so browsers can cache them for ever.
+//! `assets/vendor/` has the work of others, unchanged.
 
 use std::sync::LazyLock;
 
@@ -8,29 +9,63 @@ use axum::{Router, http::header, routing::get};
 
 use crate::answer::fingerprint;
 
-/// A file that pages load.
-pub(super) struct Asset {
-    /// The name of the file, relative to the pages.
-    pub(super) name: String,
-    media_type: &'static str,
-    content: &'static [u8],
+/// The icons, as SVG symbols. Each page contains them.
+pub(super) const SYMBOLS: &str = include_str!("assets/symbols.svg");
+
+const STYLE: &str = concat!(
+    include_str!("assets/styles/base.css"),
+    include_str!("assets/styles/forms.css"),
+    include_str!("assets/styles/lists.css"),
+    include_str!("assets/styles/graph.css"),
+    include_str!("assets/styles/charts.css"),
+    include_str!("assets/styles/run.css"),
+    include_str!("assets/styles/pages.css"),
+);
+
+macro_rules! script {
+    ($name:literal) => {
+        ($name, "text/javascript", include_bytes!(concat!("assets/scripts/", $name)))
+    };
 }
 
-pub(super) static STYLE: LazyLock<Asset> = LazyLock::new(|| Asset::new("css", "text/css", include_bytes!("assets/console.css")));
-pub(super) static SCRIPT: LazyLock<Asset> = LazyLock::new(|| Asset::new("js", "text/javascript", include_bytes!("assets/console.js")));
-pub(super) static LOGIN_SCRIPT: LazyLock<Asset> = LazyLock::new(|| Asset::new("js", "text/javascript", include_bytes!("assets/login.js")));
-pub(super) static ICON: LazyLock<Asset> = LazyLock::new(|| Asset::new("svg", "image/svg+xml", include_bytes!("assets/icon.svg")));
+/// The name, the media type and the content of each file.
+const FILES: &[(&str, &str, &[u8])] = &[
+    ("console.css", "text/css", STYLE.as_bytes()),
+    ("icon.svg", "image/svg+xml", include_bytes!("assets/icon.svg")),
+    ("inter.woff2", "font/woff2", include_bytes!("assets/vendor/inter/inter-latin-wght-normal.woff2")),
+    ("mono.woff2", "font/woff2", include_bytes!("assets/vendor/jetbrains-mono/jetbrains-mono-latin-wght-normal.woff2")),
+    ("dagre.js", "text/javascript", include_bytes!("assets/vendor/dagre/dagre.esm.js")),
+    script!("main.js"),
+    script!("live.js"),
+    script!("times.js"),
+    script!("keys.js"),
+    script!("login.js"),
+    script!("run.js"),
+    script!("graph.js"),
+    script!("graph-layout.js"),
+    script!("graph-draw.js"),
+    script!("graph-view.js"),
+    script!("charts.js"),
+    script!("lists.js"),
+    script!("forms.js"),
+    script!("editor.js"),
+    script!("cluster.js"),
+];
 
-impl Asset {
-    fn new(extension: &str, media_type: &'static str, content: &'static [u8]) -> Self {
-        Self { name: format!("console-{}.{extension}", fingerprint(content)), media_type, content }
-    }
+static FOLDER: LazyLock<String> = LazyLock::new(|| {
+    let hashes: String = FILES.iter().map(|(_, _, content)| fingerprint(content)).collect();
+    format!("assets-{}", fingerprint(hashes.as_bytes()))
+});
+
+/// The address of a file, relative to the pages.
+pub(super) fn address(name: &str) -> String {
+    format!("{}/{name}", *FOLDER)
 }
 
 /// The routes of all files.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    [&*STYLE, &*SCRIPT, &*LOGIN_SCRIPT, &*ICON].into_iter().fold(Router::new(), |router, asset| {
-        let headers = [(header::CONTENT_TYPE, asset.media_type), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
-        router.route(&format!("/ui/{}", asset.name), get(move || async move { (headers, asset.content) }))
+    FILES.iter().fold(Router::new(), |router, &(name, media_type, content)| {
+        let headers = [(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
+        router.route(&format!("/ui/{}", address(name)), get(move || async move { (headers, content) }))
     })
 }

@@ -16,8 +16,8 @@ use quorus_proto::v1::{
     access_service_client::AccessServiceClient, audit_log_service_client::AuditLogServiceClient,
     cluster_service_client::ClusterServiceClient, index_service_client::IndexServiceClient,
     lifecycle_service_client::LifecycleServiceClient, limit_service_client::LimitServiceClient, log_service_client::LogServiceClient,
-    queue_service_client::QueueServiceClient, run_service_client::RunServiceClient, schedule_service_client::ScheduleServiceClient,
-    slo_service_client::SloServiceClient, trigger_service_client::TriggerServiceClient,
+    policy_service_client::PolicyServiceClient, queue_service_client::QueueServiceClient, run_service_client::RunServiceClient,
+    schedule_service_client::ScheduleServiceClient, slo_service_client::SloServiceClient, trigger_service_client::TriggerServiceClient,
     worker_admin_service_client::WorkerAdminServiceClient, workflow_service_client::WorkflowServiceClient,
 };
 use tonic::{
@@ -86,6 +86,10 @@ impl Calls {
 
     pub(super) fn logs(&self) -> LogServiceClient<Self> {
         LogServiceClient::new(self.clone())
+    }
+
+    pub(super) fn policies(&self) -> PolicyServiceClient<Self> {
+        PolicyServiceClient::new(self.clone())
     }
 
     pub(super) fn queues(&self) -> QueueServiceClient<Self> {

@@ -1,30 +1,31 @@
 //! The layout of all pages: the menu, the namespace, and the list of keyboard shortcuts.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::{
-    answer::Page,
-    assets::{ICON, LOGIN_SCRIPT, SCRIPT, STYLE},
-    params::Params,
-};
+use crate::{answer::Page, assets, params::Params, parts::icon};
 
-/// The pages in the menu: addresses and titles.
-const MENU: &[(&str, &str)] = &[
-    ("", "Now"),
-    ("runs", "Runs"),
-    ("workflows", "Workflows"),
-    ("approvals", "Approvals"),
-    ("deadletters", "Dead letters"),
-    ("schedules", "Schedules"),
-    ("queues", "Queues"),
-    ("objectives", "Objectives"),
-    ("cluster", "Cluster"),
-    ("audit", "Audit"),
+/// A page in the menu: its address, title and icon.
+type Entry = (&'static str, &'static str, &'static str);
+
+/// The groups of the menu.
+const MENU: &[(&str, &[Entry])] = &[
+    ("", &[("", "Now", "now"), ("runs", "Runs", "list"), ("approvals", "Approvals", "approval"), ("deadletters", "Dead letters", "inbox")]),
+    ("Define", &[("workflows", "Workflows", "workflow"), ("schedules", "Schedules", "calendar"), ("try", "Try a definition", "code")]),
+    (
+        "Govern",
+        &[
+            ("objectives", "Objectives", "target"),
+            ("policies", "Policies", "shield"),
+            ("costs", "Costs", "chart"),
+            ("audit", "Audit", "file"),
+        ],
+    ),
+    ("Operate", &[("queues", "Queues", "layers"), ("cluster", "Cluster", "nodes")]),
 ];
-/// The keyboard shortcuts and their descriptions. `console.js` implements them.
+/// The keyboard shortcuts and their descriptions. `keys.js` implements them.
 const KEYS: &[(&str, &str)] = &[
     ("/", "go to the filter"),
-    ("f", "go to the form that changes something"),
+    ("f", "go to the form or button that changes something"),
     ("j", "next row"),
     ("k", "previous row"),
     ("Enter", "open the row"),
@@ -41,20 +42,29 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (page.title) " · Quorus" }
-                link rel="stylesheet" href=(STYLE.name);
-                link rel="icon" href=(ICON.name);
-                script src=(SCRIPT.name) defer {}
-                script src=(LOGIN_SCRIPT.name) defer {}
+                link rel="stylesheet" href=(assets::address("console.css"));
+                link rel="icon" href=(assets::address("icon.svg"));
+                script type="module" src=(assets::address("main.js")) {}
             }
             body {
+                (PreEscaped(assets::SYMBOLS))
                 a class="skip" href="#main" { "Skip to content" }
                 header class="top" {
+                    a class="product" href=(elsewhere.link("")) { img src=(assets::address("icon.svg")) alt="" width="24" height="24"; "Quorus" }
+                    form role="search" action="runs" {
+                        @for (name, value) in elsewhere.except(&[]) { input type="hidden" name=(name) value=(value); }
+                        input id="find" type="search" name="filter" placeholder="Find a run" aria-label="Find a run by its id, or by a filter"
+                            autocomplete="off" spellcheck="false";
+                    }
                     nav aria-label="Pages" {
-                        @for (address, title) in MENU {
-                            a href=(elsewhere.link(address)) aria-current=[(page.title == *title).then_some("page")] { (title) }
+                        @for (group, entries) in MENU {
+                            @if !group.is_empty() { span { (group) } }
+                            @for (address, title, symbol) in *entries {
+                                a href=(elsewhere.link(address)) aria-current=[(page.menu() == *title).then_some("page")] { (icon(symbol)) (title) }
+                            }
                         }
                     }
-                    form class="choose" action="./" {
+                    form action="./" {
                         label for="namespace" { "Namespace" }
                         input id="namespace" name="namespace" value=(params.namespace()) autocomplete="off" spellcheck="false";
                     }
@@ -85,7 +95,10 @@ mod tests {
         let body = html! { p { "<script>" } };
         let text = page("corp:ada", true, &Params::parse("namespace=shop"), &Page::new("Runs", body)).into_string();
         assert!(text.contains("<p>&lt;script&gt;</p>") && text.contains("corp:ada"), "{text}");
-        assert!(text.contains(r#"href="cluster?namespace=shop""#) && text.contains(r#"aria-current="page">Runs<"#), "{text}");
+        assert!(
+            text.contains(r#"href="cluster?namespace=shop""#) && text.contains(r#"href="runs?namespace=shop" aria-current="page""#),
+            "{text}"
+        );
         for absolute in ["href=\"/", "src=\"/", "action=\"/", "http:", "https:", "style=", "onclick"] {
             assert!(!text.contains(absolute), "{absolute} in {text}");
         }

@@ -36,7 +36,9 @@ mod answer;
 mod approver;
 mod assets;
 mod calls;
+mod chart;
 mod frame;
+mod graph;
 mod guard;
 mod offer;
 mod pages;
@@ -99,6 +101,11 @@ impl Console {
             .route("/ui/cluster", get(pages::cluster::page))
             .route("/ui/audit", get(pages::audit::page))
             .route("/ui/workflows", get(pages::workflows::page))
+            .route("/ui/workflow", get(pages::workflow::page))
+            .route("/ui/try", get(pages::editor::page).post(pages::editor::send))
+            .route("/ui/policies", get(pages::policies::page).post(pages::policies::change))
+            .route("/ui/costs", get(pages::costs::page))
+            .route("/ui/log", get(pages::run::download))
             .route("/ui/start", get(pages::start::page).post(pages::start::start))
             .route("/ui/login", get(pages::login::page).post(pages::login::change))
             .route("/ui/{page}", get(no_page))

@@ -13,11 +13,23 @@ use crate::params::Params;
 pub(super) enum Tone {
     Good,
     Bad,
-    /// Not a problem yet, but it can become one.
+    /// Needs attention, or can become a problem.
     Unsure,
     /// Work is in progress.
     Busy,
-    /// For a status that is neither good nor bad, such as that of a paused workflow.
+    /// Waits for a worker, a time or a signal.
+    Waiting,
+    /// Waits for a person.
+    Approval,
+    /// Waits for its next attempt.
+    Retrying,
+    /// Is compensated, or was.
+    Undone,
+    Paused,
+    /// Has not begun.
+    Pending,
+    Skipped,
+    /// Neither good nor bad, such as a cancelled run.
     Quiet,
 }
 
@@ -27,21 +39,40 @@ impl Tone {
         match self {
             Self::Good => "good",
             Self::Bad => "bad",
-            Self::Unsure => "unsure",
+            Self::Unsure | Self::Retrying | Self::Paused => "unsure",
             Self::Busy => "busy",
-            Self::Quiet => "soft",
+            Self::Waiting => "waiting",
+            Self::Approval => "approval",
+            Self::Undone => "undone",
+            Self::Pending | Self::Skipped | Self::Quiet => "soft",
         }
     }
 
-    pub(super) fn icon(self) -> &'static str {
+    /// The name of the icon. In a drawing, `<use href="#i-NAME">` shows it.
+    pub(super) fn symbol(self) -> &'static str {
         match self {
-            Self::Good => "✓",
-            Self::Bad => "✗",
-            Self::Unsure => "!",
-            Self::Busy => "▸",
-            Self::Quiet => "–",
+            Self::Retrying => "retry",
+            Self::Paused => "paused",
+            Self::Pending => "pending",
+            Self::Skipped => "skipped",
+            Self::Quiet => "quiet",
+            _ => self.class(),
         }
     }
+
+    pub(super) fn icon(self) -> Markup {
+        icon(self.symbol())
+    }
+}
+
+/// An icon of `assets/symbols.svg`, in the colour of the text. Screen readers skip it.
+pub(super) fn icon(name: &str) -> Markup {
+    html! { svg class="icon" aria-hidden="true" { use href={ "#i-" (name) } {} } }
+}
+
+/// The first row of a page: its title, and its buttons.
+pub(super) fn heading(title: &str, actions: &Markup) -> Markup {
+    html! { div class="heading" { h1 { (title) } @if !actions.0.is_empty() { div class="actions" { (actions) } } } }
 }
 
 /// A block of a page. The script replaces each block by itself when its content has changed, so `id` must be unique.
@@ -67,7 +98,7 @@ pub(super) fn result(tone: Tone, words: &str, reasons: &[Markup]) -> Markup {
 fn framed(tone: Tone, words: &str, reasons: &[Markup], is_live: bool) -> Markup {
     html! {
         section id="verdict" class={ "verdict " (tone.class()) } data-live[is_live] {
-            strong { span aria-hidden="true" { (tone.icon()) " " } (words) }
+            strong { (tone.icon()) (words) }
             @if !reasons.is_empty() { ul { @for reason in reasons { li { (reason) } } } }
         }
     }
@@ -126,18 +157,20 @@ pub(super) fn pairs(caption: &str, pairs: Vec<(&str, Markup)>) -> Markup {
     }
 }
 
-/// A word with an icon, such as `✓ succeeded`.
+/// A word with the icon and the colour of its tone.
 pub(super) fn badge(tone: Tone, word: &str) -> Markup {
-    html! { span class={ "badge " (tone.class()) } { span aria-hidden="true" { (tone.icon()) " " } (word) } }
+    html! { span class={ "badge " (tone.class()) } { (tone.icon()) (word) } }
 }
 
 pub(super) fn run_tone(status: RunStatus) -> Tone {
     match status {
         RunStatus::Succeeded => Tone::Good,
-        RunStatus::Failed | RunStatus::Terminated | RunStatus::NeedsAttention => Tone::Bad,
-        RunStatus::Failing | RunStatus::Cancelling | RunStatus::Compensating => Tone::Unsure,
-        RunStatus::Running | RunStatus::Queued => Tone::Busy,
-        RunStatus::Cancelled | RunStatus::Unspecified => Tone::Quiet,
+        RunStatus::Failed | RunStatus::Failing | RunStatus::Terminated => Tone::Bad,
+        RunStatus::NeedsAttention => Tone::Unsure,
+        RunStatus::Compensating => Tone::Undone,
+        RunStatus::Running => Tone::Busy,
+        RunStatus::Queued => Tone::Waiting,
+        RunStatus::Cancelled | RunStatus::Cancelling | RunStatus::Unspecified => Tone::Quiet,
     }
 }
 
@@ -145,9 +178,12 @@ pub(super) fn step_tone(status: StepStatus) -> Tone {
     match status {
         StepStatus::Succeeded => Tone::Good,
         StepStatus::Failed => Tone::Bad,
-        StepStatus::BackingOff => Tone::Unsure,
-        StepStatus::Leased | StepStatus::Running | StepStatus::Queued | StepStatus::Waiting | StepStatus::Awaiting => Tone::Busy,
-        StepStatus::Pending | StepStatus::Skipped | StepStatus::Cancelled | StepStatus::Unspecified => Tone::Quiet,
+        StepStatus::BackingOff => Tone::Retrying,
+        StepStatus::Leased | StepStatus::Running => Tone::Busy,
+        StepStatus::Queued | StepStatus::Waiting | StepStatus::Awaiting => Tone::Waiting,
+        StepStatus::Pending | StepStatus::Unspecified => Tone::Pending,
+        StepStatus::Skipped => Tone::Skipped,
+        StepStatus::Cancelled => Tone::Quiet,
     }
 }
 
@@ -206,7 +242,7 @@ mod tests {
     #[test]
     fn a_status_is_a_word_with_an_icon() {
         let text = run_badge(RunStatus::NeedsAttention).into_string();
-        assert_eq!(text, r#"<span class="badge bad"><span aria-hidden="true">✗ </span>needs attention</span>"#);
+        assert!(text.contains("#i-unsure") && text.ends_with("</svg>needs attention</span>"), "{text}");
     }
 
     #[test]

@@ -23,7 +23,7 @@ const FLAGS: [&str; 11] = [
     "--no-first-run",
     "--no-proxy-server",
     "--host-resolver-rules=MAP * ~NOTFOUND , EXCLUDE 127.0.0.1",
-    "--window-size=1100,800",
+    "--window-size=1440,900",
 ];
 
 pub struct Browser {
@@ -56,7 +56,15 @@ impl Browser {
             wanted.add_arg("--no-sandbox").unwrap();
         }
         let web = WebDriver::builder(address, wanted).client(http).await.unwrap();
-        Self { web, _driver: driver, _profile: profile }
+        let browser = Self { web, _driver: driver, _profile: profile };
+        browser.resize(1440, 900).await;
+        browser
+    }
+
+    /// Sets the size of the area in which pages are shown.
+    pub async fn resize(&self, width: u32, height: u32) {
+        let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        self.web.cdp().send_raw("Emulation.setDeviceMetricsOverride", size).await.unwrap();
     }
 
     /// Opens a page, and waits until it is loaded.

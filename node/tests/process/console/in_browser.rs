@@ -49,16 +49,16 @@ spec:
 ";
 
 /// A node whose console allows changes, and which accepts approvals without a verified identity.
-async fn node() -> Cluster {
+pub async fn node() -> Cluster {
     Cluster::start_with(1, &[("QUORUS_CONSOLE", "write"), ("QUORUS_UNVERIFIED_APPROVALS", "allow")]).await
 }
 
 /// The address of the console of a node.
-fn console(cluster: &Cluster) -> String {
+pub fn console(cluster: &Cluster) -> String {
     format!("http://{}/ui/", cluster.http_address(1))
 }
 
-async fn start_of(client: &Client, workflow: &str, run_id: &str) {
+pub async fn start_of(client: &Client, workflow: &str, run_id: &str) {
     let request = v1::StartRunRequest { workflow: workflow.into(), run_id: run_id.into(), ..Default::default() };
     client.start_run(request).await.unwrap();
 }
@@ -71,7 +71,7 @@ async fn serve(router: Router) -> String {
 }
 
 /// Checks the accessibility of the page with axe.
-async fn must_be_accessible(browser: &Browser, page: &str) {
+pub async fn must_be_accessible(browser: &Browser, page: &str) {
     let home = std::env::var_os("HOME").unwrap_or_default();
     let axe = std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js"))
         .expect("scripts/axe.sh has installed axe");
@@ -83,7 +83,7 @@ async fn must_be_accessible(browser: &Browser, page: &str) {
 }
 
 /// Writes a picture for the manual if the environment has `QUORUS_PICTURES`.
-async fn picture(browser: &Browser, name: &str) {
+pub async fn picture(browser: &Browser, name: &str) {
     if std::env::var_os("QUORUS_PICTURES").is_some() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/console");
         std::fs::create_dir_all(&folder).unwrap();

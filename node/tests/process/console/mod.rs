@@ -1,7 +1,13 @@
 //! Tests of the web console.
 
 mod browser;
+mod charts_in_browser;
 mod forms;
+mod graph_in_browser;
 mod in_browser;
+mod lists_in_browser;
 mod pages;
+mod pages_in_browser;
+mod repairs_in_browser;
+mod run_in_browser;
 mod vault;

@@ -52,7 +52,10 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let approver = Approver::of(&visitor, &params).await?;
     let version = version::of(&visitor, &params, &run);
     let shown = Shown { run, step, definition: definition.unwrap_or_default() };
-    Ok(visitor.show(&params, Page { title: format!("Approve {id}"), body: body(&params, &shown, &approver), version: Some(version) }))
+    Ok(visitor.show(
+        &params,
+        Page { version: Some(version), ..Page::new(format!("Approve {id}"), body(&params, &shown, &approver)).under("Approvals") },
+    ))
 }
 
 /// Finds a step of a run. A run can have more steps than fit into one response, so this may take several calls.

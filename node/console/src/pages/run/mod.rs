@@ -87,7 +87,12 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         }
         (view)
     };
-    Ok(visitor.show(&params, Page { title: run_id.to_owned(), body, version: Some(version::of(&visitor, &params, &run)) }))
+    Ok(visitor.show(&params, Page { version: Some(version::of(&visitor, &params, &run)), ..Page::new(run_id, body).under("Runs") }))
+}
+
+/// The log of a run or a step as a file.
+pub(crate) async fn download(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    page(visitor, params).await
 }
 
 /// The parameters that name the run, without those of a tab.

@@ -1,0 +1,1 @@
+//! Steps and labels for the axes of charts.

@@ -1,0 +1,1 @@
+//! Tests the timeline and the page of a workflow in a real browser.

@@ -1,0 +1,1 @@
+//! Tests the graph in a real browser.

@@ -1,0 +1,1 @@
+//! Tests the list of runs in a real browser.

@@ -1,0 +1,1 @@
+//! Tests the repairs in a real browser.

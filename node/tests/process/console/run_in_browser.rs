@@ -1,0 +1,1 @@
+//! Tests the page of a run in a real browser.
