@@ -17,13 +17,16 @@ use quorus_client::{
     v1::{self, apply_workflow_request::Definition},
 };
 use quorus_proto::REASON_CHARS_MAX;
-use quorus_spec::{Loaded, Severity};
+use quorus_spec::{
+    Loaded, Severity,
+    applying::{cluster_warnings, depth},
+};
 use serde_json::{Value, json};
 
 use super::{
     args::{Format, Globals},
     client,
-    definition::{Name, Resource, cluster_warnings},
+    definition::{Name, Resource},
     diff,
     failure::Failure,
     set, source, table, term,
@@ -169,16 +172,6 @@ pub(crate) fn in_order(mut resources: Vec<Resource>, globals: &Globals) -> Resul
     // Child workflows come before their parents. Otherwise the order of the files is kept.
     resources.sort_by_cached_key(|resource| (resource.rank(), depth(&resource.name().name, &children, 0)));
     Ok(resources)
-}
-
-/// Number of levels of child workflows below a workflow, among the given definitions. The search
-/// ends if workflows start each other in a circle.
-fn depth(name: &str, children: &BTreeMap<String, Vec<String>>, above: usize) -> usize {
-    let below = children.get(name).map(Vec::as_slice).unwrap_or_default();
-    if above > children.len() {
-        return 0;
-    }
-    below.iter().filter(|child| children.contains_key(*child)).map(|child| 1 + depth(child, children, above + 1)).max().unwrap_or_default()
 }
 
 /// Shows the plan and asks for a confirmation, if there is a person at the terminal. Without a

@@ -5,21 +5,19 @@
 
 mod other;
 
-use prost::Message;
 use quorus_client::{
     Client, Error,
-    v1::{self, Workflow, apply_workflow_request::Definition},
+    v1::{self, apply_workflow_request::Definition},
 };
-use quorus_engine::{PlannedKind, PlannedStep};
-use quorus_spec::{Diagnostic, Loaded, ReadResource};
+use quorus_secrets::secret_problems;
+use quorus_spec::{
+    Diagnostic, Loaded, ReadResource,
+    applying::{self, SET_LABEL, cluster_warnings, workflow_yaml},
+};
 use serde_json::Value;
 use tonic::Code;
 
 use super::{args::Globals, failure::Failure, render, source::Source};
-
-/// Label with the name of the set that a definition belongs to. `apply --set NAME --prune` may
-/// delete definitions with this label.
-pub(crate) const SET_LABEL: &str = "quorus.dev/set";
 
 /// A definition that was read and has no mistakes.
 #[derive(Debug)]
@@ -93,7 +91,7 @@ impl Resource {
         if read.diagnostics.iter().any(Diagnostic::is_error) {
             return Err(read.diagnostics);
         }
-        let problems = other::problems(kind, &read);
+        let problems = applying::problems(&read, secret_problems);
         if !problems.is_empty() {
             return Err(quorus_spec::place(&source.text, &source.name, &Name::in_files(kind), &problems));
         }
@@ -121,12 +119,7 @@ impl Resource {
 
     /// Position in the order in which definitions are applied: lower ranks come first.
     pub(crate) fn rank(&self) -> u8 {
-        match self {
-            // Workflows refer to limits and secrets. Schedules and triggers refer to workflows.
-            Self::Other { name, .. } if name.is_shared() => 0,
-            Self::Workflow { .. } => 5,
-            Self::Other { .. } => 9,
-        }
+        applying::rank(self.name().kind)
     }
 
     /// Number of steps of a workflow. `None` for other kinds.
@@ -192,15 +185,7 @@ impl Resource {
     /// Names of the workflows that this workflow starts as children.
     pub(crate) fn children(&self) -> Vec<&str> {
         match self {
-            Self::Workflow { loaded, .. } => {
-                fn child(step: &PlannedStep) -> Option<&str> {
-                    match &step.kind {
-                        PlannedKind::Workflow(child) => Some(child.name.as_str()),
-                        _ => None,
-                    }
-                }
-                loaded.plan.steps.iter().filter_map(child).collect()
-            }
+            Self::Workflow { loaded, .. } => applying::children(&loaded.plan),
             Self::Other { .. } => Vec::new(),
         }
     }
@@ -220,15 +205,6 @@ impl Resource {
     }
 }
 
-/// The warnings that depend on the state of the cluster. The other ones were already shown, with
-/// their places in the text.
-pub(crate) fn cluster_warnings(warnings: &[v1::Problem]) -> Vec<String> {
-    let of_cluster = warnings
-        .iter()
-        .filter(|warning| matches!(warning.code.as_str(), "nobody-can-approve" | "starts-itself-indirectly" | "reserved-label" | "policy"));
-    of_cluster.map(|warning| format!("{}; {}", warning.message, warning.hint)).collect()
-}
-
 impl Name {
     /// The kind as it is written in files, for example `Workflow`.
     pub(crate) fn in_files(kind: &str) -> String {
@@ -246,7 +222,7 @@ impl Name {
 
     /// True if the kind belongs to the whole cluster instead of a namespace.
     pub(crate) fn is_shared(&self) -> bool {
-        other::is_shared(self.kind)
+        applying::is_shared(self.kind)
     }
 
     /// True if only the cluster checks definitions of this kind completely. This program checks
@@ -301,11 +277,4 @@ impl Name {
         }
         client.delete_workflow(v1::DeleteWorkflowRequest { namespace, name, principal: None }).await.map(drop)
     }
-}
-
-/// A workflow as canonical YAML.
-fn workflow_yaml(workflow: &Workflow) -> String {
-    let (bytes, _) = quorus_spec::canonical(workflow);
-    // `canonical` returns an encoded workflow, so decoding can't fail.
-    Workflow::decode(bytes).map_or_else(|_| quorus_spec::to_yaml(workflow), |canonical| quorus_spec::to_yaml(&canonical))
 }

@@ -50,7 +50,7 @@ pub(crate) fn text(bytes: Vec<u8>, name: &str) -> Result<String, Failure> {
             text.filter(|_| rest.is_empty()).ok_or_else(|| broken(name, "UTF-32"))?
         }
     };
-    Ok(plain(text))
+    Ok(quorus_spec::applying::plain(text))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,14 +93,6 @@ fn utf8(bytes: Vec<u8>, name: &str) -> Result<String, Failure> {
 
 fn broken(name: &str, encoding: &str) -> Failure {
     Failure::error(format!("{name} begins like a text in {encoding}, but is not valid")).hint("save it as UTF-8")
-}
-
-/// Converts all line ends to `\n`, and removes byte-order marks at the beginnings of lines. These
-/// are there if several files were joined.
-fn plain(text: String) -> String {
-    const MARK: char = '\u{feff}';
-    let text = if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text };
-    if text.contains(MARK) { text.split_inclusive('\n').map(|line| line.trim_start_matches(MARK)).collect() } else { text }
 }
 
 #[cfg(test)]

@@ -121,21 +121,9 @@ fn no_definition(source: &Source) -> Option<Diagnostic> {
     Some(Diagnostic::from_problem(&problem, &source.text, &source.name))
 }
 
-/// Splits a text into its YAML documents at lines with `---`. Empty lines in front of each document
-/// keep the line numbers of the whole text.
+/// The YAML documents of a text, with the line numbers of the whole text.
 pub(crate) fn documents(source: &Source) -> Vec<Source> {
-    let mut documents = Vec::new();
-    let mut text = String::new();
-    for (number, line) in source.text.split_inclusive('\n').enumerate() {
-        let rest = line.strip_prefix("---");
-        if number > 0 && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(char::is_whitespace)) {
-            documents.push(Source { name: source.name.clone(), text: std::mem::take(&mut text) });
-            text = "\n".repeat(number);
-        }
-        text.push_str(line);
-    }
-    documents.push(Source { name: source.name.clone(), text });
-    documents
+    quorus_spec::applying::documents(&source.text).into_iter().map(|text| Source { name: source.name.clone(), text }).collect()
 }
 
 /// The result of checking some texts: the valid definitions, and the mistakes and warnings of all.

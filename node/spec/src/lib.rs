@@ -30,10 +30,11 @@
 //! | `reader` | converts that tree to a protobuf message |
 //! | `workflow` | checks a workflow, and converts it to a plan |
 //! | `resources` | checks the other kinds of definitions, such as limits and calendars |
+//! | [`applying`] | has the rules for applying a text with several definitions |
 //! | `values` | reads durations, sizes and `${...}`, and applies JSON Schemas to values |
 //! | `diagnostics` | reports mistakes at their places in the text |
 //! | `language` | describes the fields of definitions, for the reader, for people and for editors |
-//! | `output` | prints definitions, and has [`render`], [`export`] and [`text`] for messages of the API |
+//! | `output` | prints definitions, and has [`render`], [`export`], [`report`] and [`text`] for messages of the API |
 //! | [`json`] | reads and writes requests and answers of the API as JSON, and describes them in OpenAPI |
 //! | [`wfformat`] | imports recorded scientific workflows |
 //! | `tests` | compares the lists of the manual with the source code |
@@ -44,6 +45,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod applying;
 mod diagnostics;
 mod document;
 pub mod json;
@@ -70,7 +72,7 @@ pub use output::{
     counts::EventCounter,
     export,
     print::{to_json_value, to_yaml, value_to_yaml},
-    render, text,
+    render, report, text,
 };
 pub use quorus_engine::DurationError;
 pub use reader::{

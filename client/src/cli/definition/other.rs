@@ -3,12 +3,14 @@
 
 use prost::Message;
 use quorus_client::{Client, Error, v1};
-use quorus_secrets::secret_problems;
-use quorus_spec::{Problem, ReadResource, access_problems, calendar_problems, limit_problems, notifier_problems, slo_problems};
+use quorus_spec::{
+    ReadResource,
+    applying::{SET_LABEL, stored_limit},
+};
 use serde_json::Value;
 use tonic::Code;
 
-use super::{Applied, Latest, Name, SET_LABEL};
+use super::{Applied, Latest, Name};
 use crate::cli::{failure::Failure, render, term};
 
 /// Size of a page. Nodes return no larger ones.
@@ -31,30 +33,10 @@ pub(super) fn kind(kind: &str) -> Option<&'static str> {
     }
 }
 
-/// True if the kind belongs to the whole cluster instead of a namespace.
-pub(super) fn is_shared(kind: &str) -> bool {
-    matches!(kind, "limit" | "secret" | "access" | "notifier" | "calendar" | "policy")
-}
-
-/// Mistakes that a node would report although each field is valid by itself.
-pub(super) fn problems(kind: &str, read: &ReadResource) -> Vec<Problem> {
-    let found = match kind {
-        "limit" => read.decode().map(|limit| limit_problems(&limit)),
-        "secret" => read.decode().map(|secret| secret_problems(&secret)),
-        "access" => read.decode().map(|access| access_problems(&access)),
-        "slo" => read.decode().map(|slo| slo_problems(&slo)),
-        "notifier" => read.decode().map(|notifier| notifier_problems(&notifier)),
-        "calendar" => read.decode().map(|calendar| calendar_problems(&calendar)),
-        "policy" => return read.decode().ok().and_then(|policy| quorus_spec::compile_policy(&policy).err()).unwrap_or_default(),
-        _ => return Vec::new(),
-    };
-    found.unwrap_or_default().into_iter().map(|(field, what)| Problem::error(&field, "invalid", format!("{field}: {what}"))).collect()
-}
-
 /// The definition as canonical YAML, made from the decoded message.
 pub(super) fn yaml(name: &Name, read: &ReadResource, set: Option<&str>) -> String {
     let value = match name.kind {
-        "limit" => limit(read, set).map(|limit| render::value(&with_defaults(limit))),
+        "limit" => limit(read, set).map(|limit| render::value(&stored_limit(limit))),
         "secret" => secret(read, set).map(|secret| render::value(&secret)),
         "access" => access(read, set).map(|access| render::value(&access)),
         "slo" => slo(name, read, set).map(|slo| render::value(&slo)),
@@ -75,7 +57,7 @@ pub(super) async fn latest(client: &Client, name: &Name) -> Result<Option<Latest
         "limit" => {
             let asked = client.list_limits(v1::ListLimitsRequest { name: name.name.clone() }).await;
             let found = if_found(asked)?.and_then(|answer| answer.limits.into_iter().next()?.limit);
-            found.map(|limit| render::value(&with_defaults(limit)))
+            found.map(|limit| render::value(&stored_limit(limit)))
         }
         "secret" => {
             let asked = client.list_secrets(v1::ListSecretsRequest { name: name.name.clone() }).await;
@@ -355,31 +337,6 @@ fn join(metadata: &mut v1::Metadata, set: Option<&str>) {
     if let Some(set) = set {
         metadata.labels.insert(SET_LABEL.to_owned(), set.to_owned());
     }
-}
-
-/// Fills in default values and removes unused fields, so that the limit equals the one that the
-/// cluster stores.
-fn with_defaults(mut limit: v1::Limit) -> v1::Limit {
-    let seconds = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
-    let v1::Metadata { name, description, labels, .. } = limit.metadata.unwrap_or_default();
-    limit.metadata = Some(v1::Metadata { name, description, labels, ..v1::Metadata::default() });
-    let spec = limit.spec.get_or_insert_default();
-    if spec.on_exceeded() == v1::OnLimit::Unspecified {
-        spec.set_on_exceeded(v1::OnLimit::Wait);
-    }
-    if let Some(rate) = &mut spec.rate {
-        rate.per = rate.per.or(seconds(1));
-        rate.burst = if rate.burst == 0 { rate.count } else { rate.burst };
-    }
-    if let Some(breaker) = &mut spec.breaker {
-        breaker.window = breaker.window.or(seconds(60));
-        breaker.open_for = breaker.open_for.or(seconds(30));
-        breaker.probes = breaker.probes.max(1);
-    }
-    if let Some(budget) = spec.budget.as_mut().filter(|budget| budget.on_exceeded() == v1::budget::OnExceeded::Unspecified) {
-        budget.set_on_exceeded(v1::budget::OnExceeded::Pause);
-    }
-    limit
 }
 
 /// The namespace that a definition names. Empty if it names none.

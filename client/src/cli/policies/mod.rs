@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorus_client::{exit_code, v1};
+use quorus_spec::text::{override_scope, policy_mode, policy_point};
 
 use super::{
     args::{Format, Globals, duration},
@@ -20,7 +21,7 @@ use super::{
     render, resource,
     table::{facts, table, table_with},
     term,
-    text::{age, lower, time},
+    text::{age, time},
 };
 
 const KIND: &str = "Policy";
@@ -183,7 +184,7 @@ async fn override_policy(args: OverrideArgs, globals: &Globals) -> Result<(), Fa
         reason: reason.unwrap_or_default(),
         principal: None,
     };
-    let covered = scope(&request.namespace, &request.workflow, &request.run_id);
+    let covered = override_scope(&request.namespace, &request.workflow, &request.run_id);
     let lasts = quorus_spec::format_duration(&request.lasts.unwrap_or_default());
     let answer = client::connect(globals)?.override_policy(request).await.map_err(super::overrides::refused)?;
     let effect = match (end, answer.changed) {
@@ -203,34 +204,16 @@ fn warn_of_shards(unconfirmed: &[u32]) {
     }
 }
 
-/// What an override covers. An empty name stands for all.
-fn scope(namespace: &str, workflow: &str, run_id: &str) -> String {
-    let parts = [("run", run_id), ("workflow", workflow), ("namespace", namespace)];
-    let parts: Vec<String> = parts.iter().filter(|(_, name)| !name.is_empty()).map(|(noun, name)| format!("{noun} {name}")).collect();
-    if parts.is_empty() { "everything in all namespaces".to_owned() } else { parts.join(" of ") }
-}
-
 fn parts(status: &v1::PolicyStatus) -> (v1::Metadata, v1::PolicySpec) {
     let policy = status.policy.clone().unwrap_or_default();
     (policy.metadata.unwrap_or_default(), policy.spec.unwrap_or_default())
-}
-
-fn point(spec: &v1::PolicySpec) -> String {
-    lower(spec.at().as_str_name(), "POLICY_POINT_")
-}
-
-fn mode(spec: &v1::PolicySpec) -> String {
-    match spec.mode() {
-        v1::PolicyMode::Unspecified => "dry_run".to_owned(),
-        mode => lower(mode.as_str_name(), "POLICY_MODE_"),
-    }
 }
 
 fn list(policies: &[v1::PolicyStatus]) -> String {
     let row = |status: &v1::PolicyStatus| {
         let (metadata, spec) = parts(status);
         let exceptions = if spec.except.is_empty() { String::new() } else { spec.except.len().to_string() };
-        [metadata.name, point(&spec), mode(&spec), metadata.owner, exceptions, age(status.changed_at.as_ref())]
+        [metadata.name, policy_point(&spec), policy_mode(&spec), metadata.owner, exceptions, age(status.changed_at.as_ref())]
     };
     let header = ["POLICY", "AT", "MODE", "OWNER", "EXCEPTIONS", "AGE"];
     sections([table_with(header, &["OWNER", "EXCEPTIONS"], policies.iter().map(row)), overrides(policies)])
@@ -244,8 +227,8 @@ fn describe(status: &v1::PolicyStatus) -> String {
         ("Description", metadata.description),
         ("Owner", metadata.owner),
         ("Runbook", metadata.runbook),
-        ("At", point(&spec)),
-        ("Mode", mode(&spec)),
+        ("At", policy_point(&spec)),
+        ("Mode", policy_mode(&spec)),
         ("Match", spec.r#match.clone()),
         ("Require", spec.require.clone()),
         ("Message", spec.message.clone()),
@@ -260,7 +243,7 @@ fn overrides(policies: &[v1::PolicyStatus]) -> String {
     for status in policies {
         for made in &status.overrides {
             let by = made.by.as_ref().map(|by| by.subject.clone()).unwrap_or_default();
-            let covered = scope(&made.namespace, &made.workflow, &made.run_id);
+            let covered = override_scope(&made.namespace, &made.workflow, &made.run_id);
             rows.push([parts(status).0.name, covered, time(made.until.as_ref()), by, made.reason.clone()]);
         }
     }

@@ -11,10 +11,12 @@ use std::{
 };
 
 use quorus_client::v1::{Run, RunStatus};
-use quorus_spec::EventCounter;
+use quorus_spec::{
+    EventCounter,
+    report::{Period, millis},
+};
 use serde_json::Value;
 
-use super::period::{Period, millis};
 use crate::cli::failure::Failure;
 
 /// The runs that were read so far.

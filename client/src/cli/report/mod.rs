@@ -1,20 +1,21 @@
 //! `quorus report`: adds up the runs of a period, beside those of the period before.
 //!
-//! - `period.rs` has the two periods, `figures.rs` the sums, and `view.rs` prints them.
+//! - [`quorus_spec::report`] has the two periods and the sums, and `view.rs` prints them.
 //! - The runs come from the cluster's list, or from the files that `exported.rs` reads.
 //!
 //! Invariant: if runs are known to be missing from the figures, a note in the report says so.
 
 mod exported;
-mod figures;
-mod period;
 #[cfg(test)]
 mod tests;
 mod view;
 
 use indicatif::ProgressBar;
 use quorus_client::v1;
-use quorus_spec::DEFAULT_NAMESPACE;
+use quorus_spec::{
+    DEFAULT_NAMESPACE,
+    report::{By, Period, Report, figure_notes, instant, millis, removed_notes, timestamp},
+};
 
 use super::{
     args::{Globals, key_value},
@@ -26,13 +27,9 @@ use super::{
     text::{now, plural},
 };
 use exported::Exported;
-use figures::{By, MANUAL_MINUTES, Report};
-use period::{Period, millis, timestamp};
 
 /// Number of runs in a page. Nodes return no more.
 const PAGE: u32 = 1000;
-/// A note names this many workflows, and counts the others.
-const NAMED_MAX: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   quorus report                                  the last 7 days, by workflow
@@ -72,13 +69,14 @@ impl Args {
 }
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
-    let mut report = Report::new(args.by.clone(), Period::of(&args.since, args.until.as_deref(), millis(now()))?);
+    let mut report =
+        Report::new(args.by.clone(), Period::of(&args.since, args.until.as_deref(), millis(now()), "--").map_err(Failure::usage)?);
     let (mut notes, mut removed) = (Vec::new(), Vec::new());
     if args.asks_a_cluster() {
         let last = add_listed(&mut report, &args, globals).await?;
         removed = last.removed;
         removed.retain(|runs| args.selects_workflow(&runs.workflow));
-        notes.extend(removed_notes(&report, &removed));
+        notes.extend(removed_notes(&report, &removed, "Use -f to report from an export"));
         if last.removed_left_out > 0 {
             notes.push(format!("runs of up to {} more workflows were removed", last.removed_left_out));
         }
@@ -138,50 +136,14 @@ fn add_exported(report: &mut Report, exported: Exported, args: &Args, namespace:
     }
 }
 
-/// A note for each period that lacks removed runs. Nodes know only the first and the last start of those, so a period
-/// between the two may have had no runs.
-fn removed_notes(report: &Report, removed: &[v1::RemovedRuns]) -> Vec<String> {
-    let starts = |runs: &v1::RemovedRuns| [runs.first_started_at, runs.last_started_at].map(|time| millis(time.unwrap_or_default()));
-    let note = |(name, period): (&str, Period)| {
-        let within: Vec<_> = removed.iter().filter(|runs| period.overlaps(starts(runs)[0], starts(runs)[1])).collect();
-        let last = within.iter().map(|runs| starts(runs)[1]).max()?;
-        let is_certain = within.iter().flat_map(|runs| starts(runs)).any(|start| period.contains(start));
-        Some(format!(
-            "{name} period {} incomplete: retention or a purge has removed runs of {} that started until {}. Use -f to report from an export",
-            if is_certain { "is" } else { "may be" },
-            named(within.iter().map(|runs| runs.workflow.as_str()).collect()),
-            view::instant(last),
-        ))
-    };
-    [("this", report.current), ("the previous", report.previous)].into_iter().filter_map(note).collect()
-}
-
 fn export_notes(report: &Report, exported: &Exported) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(first) = exported.first_start.filter(|first| *first > report.previous.since) {
-        notes.push(format!("the export has no run that started before {}", view::instant(first)));
+        notes.push(format!("the export has no run that started before {}", instant(first)));
     }
     if exported.incomplete() > 0 {
         let runs = plural(exported.incomplete(), "run");
         notes.push(format!("the export of {runs} is incomplete, and is not counted. `quorus runs export --resume` continues an export"));
     }
     notes
-}
-
-fn figure_notes(report: &Report) -> Vec<String> {
-    let mut notes = Vec::new();
-    if report.without_counts > 0 {
-        let runs = plural(report.without_counts, "run");
-        notes.push(format!("items, preemptions, repairs and denied steps of {runs} are not counted: a node has an older version"));
-    }
-    if !report.bad_minutes.is_empty() {
-        let workflows = named(report.bad_minutes.iter().map(String::as_str).collect());
-        notes.push(format!("the label {MANUAL_MINUTES} is no number from 0 in runs of {workflows}, so they count as saving no time"));
-    }
-    notes
-}
-
-fn named(workflows: Vec<&str>) -> String {
-    let names = workflows[..workflows.len().min(NAMED_MAX)].join(", ");
-    if workflows.len() > NAMED_MAX { format!("{names} and {} more", workflows.len() - NAMED_MAX) } else { names }
 }

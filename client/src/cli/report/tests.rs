@@ -1,7 +1,10 @@
 //! Tests of the figures and notes of a report, and of exports as its source.
 
 use quorus_client::v1::{EventType, HistoryEvent, Run, RunCounts, RunStatus};
-use quorus_spec::export::{end_line, event_line, run_line};
+use quorus_spec::{
+    export::{end_line, event_line, run_line},
+    report::MANUAL_MINUTES,
+};
 use serde_json::json;
 
 use super::*;
@@ -90,7 +93,8 @@ Note: a note
 fn a_report_says_which_period_lacks_removed_runs() {
     let notes = |first: i64, last: i64| {
         let (first_started_at, last_started_at) = (Some(timestamp(first * DAY)), Some(timestamp(last * DAY)));
-        let notes = removed_notes(&report_of(&[]), &[v1::RemovedRuns { workflow: "etl".to_owned(), first_started_at, last_started_at }]);
+        let notes =
+            removed_notes(&report_of(&[]), &[v1::RemovedRuns { workflow: "etl".to_owned(), first_started_at, last_started_at }], "");
         notes.iter().map(|note| note.split_once(": ").unwrap().0.to_owned()).collect::<Vec<_>>()
     };
     assert!(notes(1, 6).is_empty() && notes(21, 22).is_empty());
@@ -105,7 +109,6 @@ fn a_report_names_what_it_could_not_count() {
     assert!(figure_notes(&report_of(std::slice::from_ref(&run))).is_empty());
     let notes = figure_notes(&report_of(&[Run { counts: None, ..labelled(run, MANUAL_MINUTES, "1h") }]));
     assert!(notes[0].contains("of 1 run are not counted") && notes[1].contains("no number from 0 in runs of train"), "{notes:?}");
-    assert_eq!(named(vec!["a", "b", "c", "d", "e", "f", "g"]), "a, b, c, d, e and 2 more");
 }
 
 /// The export of a run that was repaired so many times.

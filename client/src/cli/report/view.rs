@@ -2,16 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use quorus_spec::report::{By, Compared, Figures, Period, Report, amount, instant, success, timestamp};
 use serde_json::{Map, Value, json};
 
-use super::{
-    figures::{By, Compared, Figures, Report},
-    period::{Period, timestamp},
-};
-use crate::cli::{
-    table::table_with,
-    text::{span, time},
-};
+use crate::cli::{table::table_with, text::span};
 
 /// The tables, and below them the notes. Each cell has the figure of the previous period in brackets.
 pub(super) fn text(report: &Report, notes: &[String]) -> String {
@@ -79,24 +73,8 @@ fn cell(compared: &Compared, figure: impl Fn(&Figures) -> Option<String>) -> Str
     }
 }
 
-/// The percentage is rounded down, so that 100% means all runs.
-fn success(figures: &Figures) -> Option<String> {
-    let tenths = (figures.succeeded() * 1000).checked_div(figures.ended)?;
-    Some(format!("{}%", tenths as f64 / 10.0))
-}
-
-/// A whole amount as it is, any other with two decimals. An amount below 0.1 has two digits after its zeros.
-fn amount(amount: f64) -> String {
-    let decimals = if amount.fract() == 0.0 { 0.0 } else { (1.0 - amount.log10().floor()).clamp(2.0, 9.0) };
-    format!("{amount:.*}", decimals as usize)
-}
-
 fn period_text(period: Period) -> String {
     format!("{} to {}", instant(period.since), instant(period.until))
-}
-
-pub(super) fn instant(millis: i64) -> String {
-    time(Some(&timestamp(millis)))
 }
 
 /// The report for programs. Amounts are not rounded, and a figure that does not exist is null.

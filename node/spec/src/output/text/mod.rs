@@ -7,6 +7,7 @@ mod command;
 mod dry_run;
 mod event;
 mod moves;
+mod policy;
 mod resource;
 pub mod tree;
 
@@ -25,6 +26,7 @@ pub use command::{namespace_option, shell_word};
 pub use dry_run::{Would, would};
 pub use event::{event, violation};
 pub use moves::{move_progress, move_reason};
+pub use policy::{override_scope, policy_mode, policy_point};
 pub use resource::{
     breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,
     slo_state, trigger_auth, trigger_format, trigger_start,

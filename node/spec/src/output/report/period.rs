@@ -3,33 +3,34 @@
 use chrono::{DateTime, Datelike, Months, NaiveTime, Utc};
 use prost_types::Timestamp;
 
-use crate::cli::failure::Failure;
-
 /// A time from `since` to just before `until`, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Period {
-    pub(super) since: i64,
-    pub(super) until: i64,
+pub struct Period {
+    pub since: i64,
+    pub until: i64,
 }
 
 impl Period {
-    /// Reads the flags `--since` and `--until`.
-    pub(super) fn of(since: &str, until: Option<&str>, now: i64) -> Result<Self, Failure> {
-        let read = |flag: &str, text: &str| {
+    /// Reads the begin and the end of a period.
+    ///
+    /// # Errors
+    /// Says what is wrong. There, `prefix` precedes the words `since` and `until`, as `--` does in flags.
+    pub fn of(since: &str, until: Option<&str>, now: i64, prefix: &str) -> Result<Self, String> {
+        let read = |field: &str, text: &str| {
             instant(text, now).filter(|time| *time >= 0).ok_or_else(|| {
-                Failure::usage(format!("--{flag} is `{text}`, expected a duration ago such as 7d, a date, or an RFC 3339 time after 1970"))
+                format!("{prefix}{field} is `{text}`, expected a duration ago such as 7d, a date, or an RFC 3339 time after 1970")
             })
         };
         let period = Self { since: read("since", since)?, until: until.map_or(Ok(now), |until| read("until", until))? };
         if period.since >= period.until {
-            let end = until.map_or_else(|| "now".to_owned(), |until| format!("--until {until}"));
-            return Err(Failure::usage(format!("the period is empty: --since {since} is not before {end}")));
+            let end = until.map_or_else(|| "now".to_owned(), |until| format!("{prefix}until {until}"));
+            return Err(format!("the period is empty: {prefix}since {since} is not before {end}"));
         }
         Ok(period)
     }
 
     /// The period of the same length that ends where this one begins. Whole months are compared with whole months.
-    pub(super) fn previous(self) -> Self {
+    pub fn previous(self) -> Self {
         let by_months = || {
             let (since, until) = (begin_of_month(self.since)?, begin_of_month(self.until)?);
             let number = |time: DateTime<Utc>| i64::from(time.year()) * 12 + i64::from(time.month());
@@ -39,12 +40,12 @@ impl Period {
         Self { since: by_months().unwrap_or(self.since - (self.until - self.since)).max(0), until: self.since }
     }
 
-    pub(super) fn contains(self, time: i64) -> bool {
+    pub fn contains(self, time: i64) -> bool {
         self.overlaps(time, time)
     }
 
     /// True if a part of the time from `first` to `last`, both included, is in the period.
-    pub(super) fn overlaps(self, first: i64, last: i64) -> bool {
+    pub fn overlaps(self, first: i64, last: i64) -> bool {
         last >= self.since && first < self.until
     }
 }
@@ -62,11 +63,11 @@ fn instant(text: &str, now: i64) -> Option<i64> {
     text.parse::<Timestamp>().or_else(|_| format!("{text}T00:00:00Z").parse()).ok().map(millis)
 }
 
-pub(super) fn millis(time: Timestamp) -> i64 {
+pub fn millis(time: Timestamp) -> i64 {
     time.seconds.saturating_mul(1000).saturating_add(i64::from(time.nanos) / 1_000_000)
 }
 
-pub(super) fn timestamp(millis: i64) -> Timestamp {
+pub fn timestamp(millis: i64) -> Timestamp {
     Timestamp { seconds: millis.div_euclid(1000), nanos: i32::try_from(millis.rem_euclid(1000)).unwrap_or(0) * 1_000_000 }
 }
 
@@ -80,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_report_compares_with_a_period_of_the_same_length_or_with_whole_months() {
-        let previous = |since, until| Period::of(since, until, at("2027-04-15")).unwrap().previous();
+        let previous = |since, until| Period::of(since, until, at("2027-04-15"), "--").unwrap().previous();
         let period = |since, until| Period { since: at(since), until: at(until) };
         assert_eq!(previous("7d", None), period("2027-04-01", "2027-04-08"));
         assert_eq!(previous("14d", Some("7d")), period("2027-03-25", "2027-04-01"));
@@ -90,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_wrong_period_of_a_report_is_refused() {
-        let problem = |since, until| Period::of(since, until, at("2027-04-15")).unwrap_err().text();
+        let problem = |since, until| Period::of(since, until, at("2027-04-15"), "--").unwrap_err();
         assert!(problem("last week", None).starts_with("--since is `last week`"));
         assert!(problem("7d", Some("x")).starts_with("--until is `x`"));
         assert!(problem("7d", Some("7d")).contains("--since 7d is not before --until 7d"));

@@ -5,23 +5,23 @@ use std::{
     time::Duration,
 };
 
-use quorus_client::v1::{Run, RunCounts, RunStatus};
+use quorus_proto::v1::{Run, RunCounts, RunStatus};
 
 use super::period::{Period, millis};
-use crate::cli::text::between;
+use crate::text::between;
 
 /// The label that says how many minutes a person would need for the work of one run.
-pub(super) const MANUAL_MINUTES: &str = "manual_minutes";
+pub const MANUAL_MINUTES: &str = "manual_minutes";
 
 /// What the runs of a group have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum By {
+pub enum By {
     Workflow,
     Label(String),
 }
 
 impl By {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         match text.strip_prefix("label.") {
             Some(name) if !name.is_empty() => Ok(Self::Label(name.to_owned())),
             None if text == "workflow" => Ok(Self::Workflow),
@@ -32,17 +32,17 @@ impl By {
 
 /// The sums over some runs.
 #[derive(Debug, Default)]
-pub(super) struct Figures {
-    pub(super) runs: u64,
-    pub(super) ended: u64,
+pub struct Figures {
+    pub runs: u64,
+    pub ended: u64,
     /// The duration of each run that succeeded.
     durations: Vec<Duration>,
-    pub(super) usage: BTreeMap<String, f64>,
+    pub usage: BTreeMap<String, f64>,
     /// The usage of the runs that have items.
     usage_with_items: BTreeMap<String, f64>,
-    pub(super) counts: RunCounts,
+    pub counts: RunCounts,
     /// `None` if no run has the label [`MANUAL_MINUTES`].
-    pub(super) minutes_saved: Option<f64>,
+    pub minutes_saved: Option<f64>,
 }
 
 impl Figures {
@@ -68,65 +68,65 @@ impl Figures {
         }
     }
 
-    pub(super) fn succeeded(&self) -> u64 {
+    pub fn succeeded(&self) -> u64 {
         self.durations.len() as u64
     }
 
     /// The part of the ended runs that succeeded, from 0 to 1.
-    pub(super) fn success(&self) -> Option<f64> {
+    pub fn success(&self) -> Option<f64> {
         (self.ended > 0).then(|| self.succeeded() as f64 / self.ended as f64)
     }
 
     /// The shortest duration that this percentage of the successful runs did not exceed.
-    pub(super) fn duration(&self, percent: usize) -> Option<Duration> {
+    pub fn duration(&self, percent: usize) -> Option<Duration> {
         let place = (self.durations.len() * percent).div_ceil(100).checked_sub(1)?;
         Some(*self.durations.clone().select_nth_unstable(place).1)
     }
 
-    pub(super) fn per_run(&self, unit: &str) -> Option<f64> {
+    pub fn per_run(&self, unit: &str) -> Option<f64> {
         Some(self.usage.get(unit)? / self.runs as f64)
     }
 
-    pub(super) fn per_item(&self, unit: &str) -> Option<f64> {
+    pub fn per_item(&self, unit: &str) -> Option<f64> {
         Some(self.usage_with_items.get(unit)? / self.counts.items as f64)
     }
 }
 
 /// The figures of a period, and those of the period before.
 #[derive(Debug, Default)]
-pub(super) struct Compared {
-    pub(super) current: Figures,
-    pub(super) previous: Figures,
+pub struct Compared {
+    pub current: Figures,
+    pub previous: Figures,
 }
 
 /// The figures of all groups.
 #[derive(Debug)]
-pub(super) struct Report {
-    pub(super) by: By,
-    pub(super) current: Period,
-    pub(super) previous: Period,
+pub struct Report {
+    pub by: By,
+    pub current: Period,
+    pub previous: Period,
     /// The runs without the label are in the group `None`.
-    pub(super) groups: BTreeMap<Option<String>, Compared>,
-    pub(super) total: Compared,
+    pub groups: BTreeMap<Option<String>, Compared>,
+    pub total: Compared,
     /// Runs that have no counts, because a node of an older version listed them.
-    pub(super) without_counts: usize,
+    pub without_counts: usize,
     /// The workflows of the runs whose label [`MANUAL_MINUTES`] is no number.
-    pub(super) bad_minutes: BTreeSet<String>,
+    pub bad_minutes: BTreeSet<String>,
 }
 
 impl Report {
-    pub(super) fn new(by: By, current: Period) -> Self {
+    pub fn new(by: By, current: Period) -> Self {
         let (groups, total, bad_minutes) = Default::default();
         Self { by, current, previous: current.previous(), groups, total, without_counts: 0, bad_minutes }
     }
 
     /// Both periods together.
-    pub(super) fn whole(&self) -> Period {
+    pub fn whole(&self) -> Period {
         Period { since: self.previous.since, until: self.current.until }
     }
 
     /// Adds a run, unless it is a dry run or belongs to neither period.
-    pub(super) fn add(&mut self, run: &Run) {
+    pub fn add(&mut self, run: &Run) {
         let started = millis(run.started_at.unwrap_or_default());
         if run.dry_run || !self.whole().contains(started) {
             return;
