@@ -19,7 +19,7 @@ use quorus_client::{
 use quorus_proto::REASON_CHARS_MAX;
 use quorus_spec::{
     Loaded, Severity,
-    applying::{cluster_warnings, depth},
+    applying::{cluster_warnings, depths},
 };
 use serde_json::{Value, json};
 
@@ -170,7 +170,8 @@ pub(crate) fn in_order(mut resources: Vec<Resource>, globals: &Globals) -> Resul
     let children: BTreeMap<String, Vec<String>> =
         resources.iter().map(|resource| (resource.name().name, resource.children().into_iter().map(str::to_owned).collect())).collect();
     // Child workflows come before their parents. Otherwise the order of the files is kept.
-    resources.sort_by_cached_key(|resource| (resource.rank(), depth(&resource.name().name, &children, 0)));
+    let depths = depths(&children);
+    resources.sort_by_cached_key(|resource| (resource.rank(), depths.get(resource.name().name.as_str()).copied()));
     Ok(resources)
 }
 

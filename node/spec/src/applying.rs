@@ -81,14 +81,19 @@ pub fn children(plan: &Plan) -> Vec<&str> {
     plan.steps.iter().filter_map(child).collect()
 }
 
-/// Number of levels of child workflows below a workflow, among the given definitions. The search
-/// ends if workflows start each other in a circle.
-pub fn depth(name: &str, children: &BTreeMap<String, Vec<String>>, above: usize) -> usize {
-    let below = children.get(name).map(Vec::as_slice).unwrap_or_default();
-    if above > children.len() {
-        return 0;
+/// For each workflow, the number of levels of child workflows below it, among the given ones. The search ends if
+/// workflows start each other in a circle.
+pub fn depths(children: &BTreeMap<String, Vec<String>>) -> BTreeMap<&str, usize> {
+    let mut depths: BTreeMap<&str, usize> = children.keys().map(|name| (name.as_str(), 0)).collect();
+    for _ in 0..children.len() {
+        let above = |below: &[String]| below.iter().filter_map(|child| depths.get(child.as_str())).map(|depth| depth + 1).max();
+        let deeper: BTreeMap<&str, usize> = children.iter().map(|(name, below)| (name.as_str(), above(below).unwrap_or(0))).collect();
+        if deeper == depths {
+            break;
+        }
+        depths = deeper;
     }
-    below.iter().filter(|child| children.contains_key(*child)).map(|child| 1 + depth(child, children, above + 1)).max().unwrap_or_default()
+    depths
 }
 
 /// A workflow as canonical YAML.
@@ -130,4 +135,19 @@ pub fn cluster_warnings(warnings: &[v1::Problem]) -> Vec<String> {
         .iter()
         .filter(|warning| matches!(warning.code.as_str(), "nobody-can-approve" | "starts-itself-indirectly" | "reserved-label" | "policy"));
     of_cluster.map(|warning| format!("{}; {}", warning.message, warning.hint)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn children_are_less_deep_than_their_parents_and_circles_end() {
+        let of = |name: &str, below: &[&str]| (name.to_owned(), below.iter().map(|child| (*child).to_owned()).collect());
+        let chain = [of("a", &["b", "c"]), of("b", &["c", "elsewhere"]), of("c", &[])].into();
+        assert_eq!(depths(&chain), BTreeMap::from([("a", 2), ("b", 1), ("c", 0)]));
+        let names: Vec<String> = (0..50).map(|number| number.to_string()).collect();
+        let circles = names.iter().map(|name| (name.clone(), names.clone())).collect();
+        assert!(depths(&circles).values().all(|depth| *depth == 50));
+    }
 }
