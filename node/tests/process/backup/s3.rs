@@ -5,7 +5,7 @@ use std::{
     path::Path,
     process::{Command, Stdio},
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use quorus_client::Output;
@@ -33,7 +33,20 @@ impl Drop for Storage {
 }
 
 impl Storage {
+    /// Rarely, SeaweedFS starts and never answers. Then another one is started, in an empty folder.
     pub async fn start(dir: &Path) -> Self {
+        for seconds in [20, 30, 50] {
+            let dir = dir.join(format!("storage-{seconds}"));
+            fs::create_dir_all(&dir).unwrap();
+            if let Ok(storage) = tokio::time::timeout(Duration::from_secs(seconds), Self::start_once(&dir)).await {
+                return storage;
+            }
+            eprintln!("SeaweedFS was not ready after {seconds} s:\n{}", fs::read_to_string(dir.join("log")).unwrap());
+        }
+        panic!("SeaweedFS does not start");
+    }
+
+    async fn start_once(dir: &Path) -> Self {
         let ports = [(); 8].map(|()| reserved_port());
         let (id, secret) = KEY;
         let keys = serde_json::json!([{"accessKey": id, "secretKey": secret}]);
@@ -52,14 +65,16 @@ impl Storage {
             command.arg(format!("-{part}.port={}", ports[0])).arg(format!("-{part}.port.grpc={}", ports[1]));
             sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{}.sock", ports[1]));
         }
-        let server = Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("SeaweedFS is installed"));
+        let log = fs::File::create(dir.join("log")).unwrap();
+        let server = Running(command.stdout(Stdio::null()).stderr(log).spawn().expect("SeaweedFS is installed"));
+        let storage = Self { _server: server, endpoint: format!("http://127.0.0.1:{}", ports[6]), sockets };
         eventually("the storage answers", || async { http_get(ports[6], "/status").await?.starts_with("HTTP/1.1 200").then_some(()) })
             .await;
         // A bucket is a folder of the filer.
         let bucket = format!("http://127.0.0.1:{}/buckets/backups/", ports[4]);
         let client = quorus_node_base::net::http_client::builder().no_proxy().build().unwrap();
         eventually("the bucket is made", || async { client.post(&bucket).send().await.ok()?.status().is_success().then_some(()) }).await;
-        Self { _server: server, endpoint: format!("http://127.0.0.1:{}", ports[6]), sockets }
+        storage
     }
 
     /// The environment that gives access to the storage.
