@@ -1,4 +1,4 @@
-"""Lists the crates that are linked into `quorusd` and `quorus`, and collects their licences.
+"""Lists the crates that are linked into `quorusd` and `quorus`, and collects their licences and those of the console's files.
 
 Usage, in a checkout: dependencies.py FOLDER
 """
@@ -11,6 +11,7 @@ from collections import defaultdict
 from pathlib import Path
 
 PROGRAMS = {"quorusd": "quorus-node", "quorus": "quorus-client"}
+CONSOLE_FILES = Path("node/console/src/assets/vendor")
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)", re.IGNORECASE)
 
 Crate = tuple[str, str]
@@ -71,6 +72,9 @@ def main() -> None:
             texts[file.read_text(encoding="utf-8", errors="replace").strip()].append(f"{' '.join(crate)}: {file.relative_to(folder)}")
         if not files:
             texts["These crates name their licence, but have no file with its text."].append(f"{' '.join(crate)}: {licence}")
+
+    for file in sorted(CONSOLE_FILES.glob("*/LICENSE")):
+        texts[file.read_text(encoding="utf-8").strip()].append(f"{file.parent.name}, in the web console: LICENSE")
 
     (out / "DEPENDENCIES.tsv").write_text("\n".join(rows) + "\n", encoding="utf-8")
     parts = ("\n".join(["=" * 80, *sources, "-" * 80, text, ""]) for text, sources in texts.items())

@@ -58,6 +58,7 @@ def test_the_dependencies_are_those_of_the_programs_and_have_their_licences(pref
     texts = (documents / "DEPENDENCY-LICENSES.txt").read_text()
     assert [row["crate"] for row in rows if not row["licence"] or f"\n{row['crate']} {row['version']}: " not in texts] == []
     assert "rocksdb/LICENSE.leveldb" in texts
+    assert "dagre, in the web console" in texts
 
 
 @pytest.mark.parametrize("command", ["quorus", "quorusd", "quorusd serve", "quorusd accept-copy", "quorus start", "quorus auth keys create"])
