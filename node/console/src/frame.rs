@@ -74,7 +74,7 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                     }
                 }
                 p id="lost" role="status" hidden {}
-                main id="main" { (page.body) }
+                main id="main" { (PreEscaped(without_colours(&page.body.0))) }
                 dialog id="keys" aria-label="Keys" {
                     table {
                         @for (key, what) in KEYS { tr { th scope="row" { kbd { (key) } } td { (what) } } }
@@ -86,9 +86,26 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
     }
 }
 
+/// Removes the sequences that set colours in a terminal. The message of a failure often has some, because it is a line
+/// of a command's output. A sequence that was cut off loses only its escape character.
+fn without_colours(text: &str) -> String {
+    let mut pieces = text.split('\x1b');
+    let mut clean = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let after = piece.strip_prefix('[').map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';'));
+        clean.push_str(after.and_then(|rest| rest.strip_prefix(['m', 'K'])).unwrap_or(piece));
+    }
+    clean
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn colours_of_terminals_are_left_out_and_markup_stays() {
+        assert_eq!(without_colours("\x1b[1;31merror\x1b[0m: 503 <b>\x1b[3</b>"), "error: 503 <b>[3</b>");
+    }
 
     #[test]
     fn a_page_loads_nothing_from_elsewhere_and_has_nothing_inline() {
