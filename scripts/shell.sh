@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-scripts=(scripts/cargo scripts/*.sh examples/*/*.sh .ci/run deploy/*.sh deploy/{image,tests,tests/sandbox}/*.sh deploy/deb/DEBIAN/p*)
+scripts=(scripts/cargo scripts/*.sh examples/*/*.sh chaos/demo/showcase/*.sh .ci/run deploy/*.sh deploy/{image,tests,tests/sandbox}/*.sh deploy/deb/DEBIAN/p*)
 for script in "${scripts[@]}"; do
     bash -n "$script"
 done

@@ -4,7 +4,7 @@
 use std::{
     fs::OpenOptions,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{ExitStatus, Stdio},
     time::Duration,
 };
 
@@ -89,6 +89,11 @@ impl Process {
     }
 
     /// The exit status, if the process has ended.
+    pub fn status(&mut self) -> std::io::Result<Option<ExitStatus>> {
+        self.child.try_wait()
+    }
+
+    /// The exit status as a text, if the process has ended.
     pub fn ended(&mut self) -> Option<String> {
         match self.child.try_wait() {
             Ok(None) => None,
@@ -106,6 +111,15 @@ impl Process {
     /// Kills the process with SIGKILL: no signal handler runs, and no buffer is flushed.
     pub async fn kill(mut self) -> anyhow::Result<()> {
         self.child.kill().await.with_context(|| format!("killing {}", self.name))
+    }
+
+    /// Kills the process and all that it has started in its process group, with SIGKILL.
+    #[expect(unsafe_code, reason = "the standard library can only kill its own children")]
+    pub fn kill_group(&self) {
+        if let Ok(group) = i32::try_from(self.pid) {
+            // SAFETY: `killpg` touches no memory of this process. It fails if the group has ended, which is fine.
+            unsafe { libc::killpg(group, libc::SIGKILL) };
+        }
     }
 
     /// Asks the process to stop, and kills it after `patience`. True if it stopped in order.

@@ -29,7 +29,11 @@ await() {
 
 # Waits until a list has a run: approvals|deadletters RUN
 await_in() {
-    until quorus "$1" list --quiet | grep -qF "$2"; do sleep 0.5; done
+    while :; do
+        list=$(quorus "$1" list --quiet)
+        case $list in *"$2"*) return ;; esac
+        sleep 0.5
+    done
 }
 
 releases() {

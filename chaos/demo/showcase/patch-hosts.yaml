@@ -32,11 +32,11 @@ spec:
             limits: [package-mirror]
             retry: {max_attempts: 2, initial_interval: 200ms}
             with:
-              # An item that is redriven runs in a child run, and succeeds there.
-              env: {FAULT: "${item in constants.faults && run.depth == 0 ? constants.faults[item] : ''}"}
+              env: {FAULT: "${item in constants.faults ? constants.faults[item] : ''}"}
               command: |
                 echo "${item}: 3 packages to upgrade"
                 sleep 0.1
+                case $QUORUS_RUN_ID in redrive-*) FAULT= ;; esac # the host was repaired
                 if [ -n "$FAULT" ]; then
                   printf '\033[31merror\033[0m: %s\n' "$FAULT" >&2
                   exit 100

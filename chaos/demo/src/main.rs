@@ -2,20 +2,22 @@
 //! and the proof that nothing was lost, orphaned or executed twice.
 //!
 //! The last line of the output is the verdict, and the exit code is 0 only if the verdict is clean.
+//! With `--open`, a clean verdict is followed by the [`showcase`].
 //! The demo stops its processes and deletes its folder, also after Ctrl-C.
 
 mod replacement;
 mod show;
+mod showcase;
 mod story;
 
-use std::{fs, path::Path, process::ExitCode, time::Duration};
+use std::{fs, path::Path, pin::pin, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::Parser;
 use quorus_chaos_base::{audit::Audit, cluster::Cluster, probe::Report, workers::Workers};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Time limit of the whole demo, which takes about thirty seconds.
+/// Time limit of the demo up to its verdict, which takes about thirty seconds.
 const PATIENCE: Duration = Duration::from_secs(110);
 /// How many lines of each log are shown after an error.
 const LOG_TAIL_LINES: usize = 25;
@@ -29,6 +31,9 @@ struct Options {
     /// Number of small runs besides the big one.
     #[arg(long, default_value_t = 20)]
     small_runs: u32,
+    /// After the proof, fills the cluster with runs to look at, and keeps it open until Ctrl-C.
+    #[arg(long)]
+    open: bool,
     /// Keeps the folder with data, logs and ledgers.
     #[arg(long)]
     keep: bool,
@@ -51,6 +56,18 @@ struct Outcome {
     probe: Report,
 }
 
+/// How the demo has ended.
+#[derive(Debug)]
+enum Ending {
+    /// It has a verdict, which is still to be printed.
+    Measured(Outcome),
+    /// It was stopped before its verdict.
+    Interrupted,
+    /// It was stopped after a clean verdict, while its cluster was open.
+    Closed,
+    Failed(anyhow::Error),
+}
+
 /// Runs the demo and returns its exit code.
 fn main() -> ExitCode {
     let options = &Options::parse();
@@ -67,31 +84,48 @@ fn main() -> ExitCode {
 }
 
 async fn tell(options: &Options) -> anyhow::Result<ExitCode> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut stop = pin!(stop_signal()?);
     let folder = tempfile::Builder::new().prefix("quorus-demo-").tempdir().context("making a folder")?;
     let mut stage = Stage::default();
-    let result = tokio::select! {
-        result = tokio::time::timeout(PATIENCE, story::tell(&mut stage, folder.path(), options)) => {
-            Some(result.unwrap_or_else(|_| Err(anyhow::anyhow!("not at its end after {} s", PATIENCE.as_secs()))))
-        }
-        _ = terminate.recv() => None,
-        _ = interrupt.recv() => None,
+    let mut ending = tokio::select! {
+        result = tokio::time::timeout(PATIENCE, story::tell(&mut stage, folder.path(), options)) => match result {
+            Ok(Ok(outcome)) => Ending::Measured(outcome),
+            Ok(Err(error)) => Ending::Failed(error),
+            Err(_) => Ending::Failed(anyhow::anyhow!("not at its end after {} s", PATIENCE.as_secs())),
+        },
+        () = &mut stop => Ending::Interrupted,
     };
-    if let Some(Err(_)) = &result {
+    if options.open
+        && let Ending::Measured(outcome) = &ending
+        && outcome.audit.is_clean()
+    {
+        show::verdict(outcome);
+        ending = tokio::select! {
+            result = showcase::keep_open(&mut stage, folder.path()) => result.map_or_else(Ending::Failed, |never| match never {}),
+            () = &mut stop => Ending::Closed,
+        };
+    }
+    if let Ending::Failed(_) = &ending {
         // The logs are shown now, because the messages of the shutdown would hide the cause.
         show_logs(folder.path());
     }
     stage.clear().await;
-    let code = match result {
-        None => {
+    let code = match ending {
+        Ending::Interrupted => {
             show::problem("interrupted");
             ExitCode::from(INTERRUPTED)
         }
-        Some(Ok(outcome)) => {
-            let clean = show::verdict(&outcome);
-            if clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        Ending::Measured(outcome) => {
+            if !options.open {
+                show::note("to keep the cluster open, with runs to look at in a browser: make demo OPEN=1");
+            }
+            if show::verdict(&outcome) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Some(Err(error)) => {
+        Ending::Closed => {
+            show::note("the nodes and workers are stopped");
+            ExitCode::SUCCESS
+        }
+        Ending::Failed(error) => {
             show::problem(&format!("{error:#}"));
             ExitCode::FAILURE
         }
@@ -100,6 +134,20 @@ async fn tell(options: &Options) -> anyhow::Result<ExitCode> {
         show::note(&format!("kept {}", folder.keep().display()));
     }
     Ok(code)
+}
+
+/// Completes at Ctrl-C, at SIGTERM, and when the terminal is closed.
+fn stop_signal() -> anyhow::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    })
 }
 
 impl Stage {

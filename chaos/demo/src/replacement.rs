@@ -9,14 +9,14 @@ use quorus_client::Client;
 use quorus_proto::v1::NodeChange;
 use tokio::time::{Instant, sleep};
 
-use crate::{show, story::READY_PATIENCE};
+use crate::{Options, show, showcase, story::READY_PATIENCE};
 
 /// Pause between two checks of the cluster.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Kills a node and deletes its data, lets another node join, and waits until every shard has all of its replicas
 /// again.
-pub(super) async fn replace(cluster: &mut Cluster, client: &Client, lost: u64) -> anyhow::Result<()> {
+pub(super) async fn replace(cluster: &mut Cluster, client: &Client, lost: u64, options: &Options) -> anyhow::Result<()> {
     let begin = Instant::now();
     cluster.kill(lost).await?;
     let data = cluster.data_of(lost);
@@ -25,6 +25,9 @@ pub(super) async fn replace(cluster: &mut Cluster, client: &Client, lost: u64) -
     show::shout(&format!("kill -9 node {lost} again, and delete its data: this time it won't come back"));
 
     let new = cluster.add()?;
+    if options.open {
+        showcase::prepare_successor(cluster, new, lost);
+    }
     cluster.start_node(new)?;
     cluster.wait_ready(READY_PATIENCE).await.context("starting the node that joins")?;
     show::note(&format!("node {new} has joined with an empty folder, and replaces node {lost}"));

@@ -39,6 +39,16 @@ pub(super) fn shout(text: &str) {
     line(RED, &format!("==> {text}"));
 }
 
+/// Prints a heading, and below it things to do, each with its address or command.
+pub(super) fn choices(heading: &str, choices: &[(&str, String)]) {
+    let width = choices.iter().map(|(what, _)| what.len()).max().unwrap_or(0);
+    let mut out = anstream::stdout().lock();
+    let _ = writeln!(out, "{BOLD}{heading}{BOLD:#}");
+    for (what, how) in choices {
+        let _ = writeln!(out, "  {what:width$}  {GREEN}{how}{GREEN:#}");
+    }
+}
+
 /// Prints an error to standard error.
 pub(super) fn problem(text: &str) {
     let _ = writeln!(anstream::stderr().lock(), "{RED}demo: {text}{RED:#}");

@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, interval, sleep, timeout},
 };
 
-use crate::{Options, Outcome, Stage, replacement::replace, show};
+use crate::{Options, Outcome, Stage, replacement::replace, show, showcase};
 
 const FAN: &str = include_str!("../../../examples/fan.yaml");
 const HELLO: &str = include_str!("../../../examples/hello.yaml");
@@ -35,7 +35,11 @@ const SMALL_RUN_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn tell(stage: &mut Stage, folder: &Path, options: &Options) -> anyhow::Result<Outcome> {
     show::begin();
     let programs = Programs::borrow_into(folder)?;
-    let cluster = stage.cluster.insert(Cluster::start(&programs.quorusd, folder, 3, &options.flags)?);
+    let cluster = stage.cluster.insert(Cluster::plan(&programs.quorusd, folder, 3, &options.flags)?);
+    if options.open {
+        showcase::prepare(cluster);
+    }
+    cluster.start_all()?;
     cluster.wait_ready(READY_PATIENCE).await.context("starting the nodes")?;
     let endpoints = cluster.endpoints();
     for (id, pid) in cluster.pids() {
@@ -82,7 +86,7 @@ pub(super) async fn tell(stage: &mut Stage, folder: &Path, options: &Options) ->
     let probe = probe.finish().await?;
     cluster.wait_ready(READY_PATIENCE).await.context("waiting for the node that was killed")?;
     cluster.must_live()?;
-    replace(cluster, &client, leader).await?;
+    replace(cluster, &client, leader, options).await?;
     workers.must_live()?;
 
     // The audit uses the final state as a quorum confirms it, not the state that was streamed.
@@ -99,7 +103,8 @@ async fn apply(client: &Client, name: &str, text: &str) -> anyhow::Result<u64> {
     Ok(client.apply_workflow(request).await.with_context(|| format!("applying {name}"))?.revision)
 }
 
-async fn start(client: &Client, workflow: &str, id: &str, input: &serde_json::Value, min_revision: u64) -> anyhow::Result<Run> {
+/// Starts a run, on a node that knows the definitions up to `min_revision`.
+pub(super) async fn start(client: &Client, workflow: &str, id: &str, input: &serde_json::Value, min_revision: u64) -> anyhow::Result<Run> {
     let request = StartRunRequest {
         workflow: workflow.to_owned(),
         run_id: id.to_owned(),
