@@ -1,87 +1,328 @@
-//! Changes that a page offers: as buttons for visitors who may make them, and as commands for all others.
+//! Changes that a page offers. Each is a button that opens a dialog. The dialog says what will happen, takes the
+//! reason, and shows the command that does the same. Visitors who may not make a change get only the command.
+//!
+//! Dialogs are popovers, so they need no script. `question.rs` has their fields, and `refusal.rs` the page for a
+//! refused change. `subject.rs` has parts of the pages around them. `forms.js` adds comfort: commands follow the fields, and a refusal is shown in the dialog.
+
+mod question;
+mod refusal;
+mod subject;
 
 use maud::{Markup, html};
 use quorus_proto::v1;
 use quorus_spec::text;
+use tonic::Status;
 
-use crate::{params::Params, visitor::Visitor};
+pub(super) use self::{
+    question::{Question, command_line},
+    refusal::refused,
+    subject::{chosen, gauge},
+};
+use crate::{answer::fingerprint, params::Params, parts::icon, visitor::Visitor};
 
 /// A change that a page offers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Offer {
     /// The value of the form's field `change`.
     pub(super) change: &'static str,
     /// The text on the button.
     pub(super) label: String,
-    /// A description of the change.
+    /// The heading of the dialog, such as `Retry release-7`. Empty for the label.
+    pub(super) title: String,
+    /// The text on the button that sends the form. Empty for the label.
+    pub(super) confirm: String,
+    /// What the change does, as one sentence.
     pub(super) about: &'static str,
+    /// What it does to this subject, in detail.
+    pub(super) effects: Markup,
+    /// The fields of the dialog, without the reason.
+    pub(super) questions: Vec<Question>,
+    /// Hidden fields that only this change has.
+    pub(super) fields: Vec<(&'static str, String)>,
     /// True if the visitor has to enter a reason.
     pub(super) needs_reason: bool,
-    /// The command line that makes the same change as the button.
+    /// True if the API records no reason for this change.
+    pub(super) has_no_reason: bool,
+    /// The command line that makes the same change, without the options for the questions and the reason.
     pub(super) command: String,
+    /// The address of a page that asks, in place of the dialog.
+    pub(super) page: Option<String>,
+    /// The address to which the form is sent, if it is not that of the other offers.
+    pub(super) address: Option<String>,
+    /// True if the form changes nothing yet, but leads to a page that asks again.
+    pub(super) asks_again: bool,
+    pub(super) look: Look,
+    /// True if the button is in the menu "More".
+    pub(super) is_rare: bool,
+    /// Why the visitor can't make this change, although they may be able to make others.
+    pub(super) why_not: Option<String>,
+}
+
+/// The look of a button.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Look {
+    #[default]
+    Plain,
+    /// The change that most visitors want.
+    Primary,
+    /// A change that stops or undoes work.
+    Danger,
 }
 
 impl Offer {
     /// Creates an offer whose button is labelled with the name of the change.
     pub(super) fn new(change: &'static str, about: &'static str, command: String) -> Self {
-        Self { change, label: change.to_owned(), about, needs_reason: false, command }
+        Self { change, label: change.to_owned(), about, command, ..Self::default() }
+    }
+
+    pub(super) fn labelled(self, label: impl Into<String>) -> Self {
+        Self { label: label.into(), ..self }
+    }
+
+    pub(super) fn titled(self, title: impl Into<String>) -> Self {
+        Self { title: title.into(), ..self }
+    }
+
+    pub(super) fn primary(self) -> Self {
+        Self { look: Look::Primary, ..self }
+    }
+
+    pub(super) fn danger(self) -> Self {
+        Self { look: Look::Danger, ..self }
+    }
+
+    pub(super) fn without_reason(self) -> Self {
+        Self { has_no_reason: true, ..self }
+    }
+
+    /// Adds a field to the dialog, and its option to the command.
+    pub(super) fn ask(mut self, question: Question) -> Self {
+        self.questions.push(question);
+        self
+    }
+
+    /// All fields, with the reason as the last one.
+    fn asked(&self) -> Vec<Question> {
+        self.questions.iter().cloned().chain((!self.has_no_reason).then(|| Question::reason(self.needs_reason))).collect()
+    }
+
+    /// The text, or the label if it is empty.
+    fn or_label(&self, text: &str) -> String {
+        capital(if text.is_empty() { &self.label } else { text })
+    }
+
+    fn class(&self) -> Option<&'static str> {
+        match self.look {
+            Look::Plain => None,
+            Look::Primary => Some("primary"),
+            Look::Danger => Some("danger"),
+        }
+    }
+
+    /// The button that sends the form.
+    fn submit(&self, skips_checks: bool) -> Markup {
+        html! {
+            button name="change" value=(self.change) class=(if self.look == Look::Danger { "primary danger" } else { "primary" })
+                formnovalidate[skips_checks] { (self.or_label(&self.confirm)) }
+        }
     }
 }
 
-/// Several buttons for changes in one form.
+/// The changes that a page offers for one subject.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
-    /// The address to which the form is sent. Its parameters are those of the page that is shown afterwards.
+    /// The address to which the forms are sent. Its parameters are those of the page that is shown afterwards.
     pub(super) address: String,
-    /// Hidden fields of the form.
+    /// Hidden fields of each form.
     pub(super) fields: Vec<(&'static str, String)>,
-    /// Further fields that the visitor fills in.
+    /// Fields that all changes share. With these, the form is always [in the page](Offers::in_page).
     pub(super) questions: Markup,
     pub(super) offers: Vec<Offer>,
 }
 
 impl Offers {
-    /// Shows the buttons. If `why_not` gives a reason why the visitor can't use them, shows the reason and the
-    /// commands instead.
+    /// Shows the buttons with their dialogs. If `why_not` gives a reason why the visitor can't use them, one button
+    /// leads to the reason and the commands.
     pub(super) fn show(&self, why_not: Option<&str>) -> Markup {
-        match why_not {
-            None => self.form(),
-            Some(why) => self.commands(why),
+        if !self.questions.0.is_empty() {
+            return self.in_page(why_not);
         }
-    }
-
-    fn form(&self) -> Markup {
-        let needs_reason = self.offers.iter().any(|offer| offer.needs_reason);
+        let (denied, allowed): (Vec<_>, Vec<_>) = self.offers.iter().partition(|offer| why_not.is_some() || offer.why_not.is_some());
+        let (mut rare, mut common): (Vec<&Offer>, Vec<&Offer>) = allowed.iter().partition(|offer| offer.is_rare);
+        if rare.len() == 1 {
+            common.append(&mut rare);
+        }
         html! {
-            form class="choose" method="post" action=(self.address) {
-                @for (name, value) in &self.fields { input type="hidden" name=(name) value=(value); }
-                // The Enter key in a field presses the first button. With several buttons, it must not choose one.
-                @if self.offers.len() > 1 { button disabled hidden {} }
-                (self.questions)
-                label for="reason" { "Reason" }
-                input id="reason" class="long" name="reason" maxlength="1000" autocomplete="off" required[needs_reason];
-                @for offer in &self.offers {
-                    // Browsers demand the reason only for buttons without `formnovalidate`.
-                    button name="change" value=(offer.change) title=(offer.about) formnovalidate[needs_reason && !offer.needs_reason] {
-                        (offer.label)
+            @if !self.offers.is_empty() {
+                div class="offers" {
+                    @for offer in &common { (self.button(offer)) }
+                    @if let Some(first) = rare.first() {
+                        (menu(&format!("more-{}", self.id(first)), "More", &html! { @for offer in &rare { (self.button(offer)) } }))
+                    }
+                    @if let Some(first) = denied.first() {
+                        @let id = format!("commands-{}", self.id(first));
+                        button type="button" popovertarget=(id) data-offer="commands" { (icon("code")) "Commands" }
+                        (dialog(&id, "Commands", &commands(why_not.or(first.why_not.as_deref()).unwrap_or_default(), &denied)))
+                    }
+                    @for offer in allowed.iter().filter(|offer| offer.page.is_none()) {
+                        (dialog(&self.id(offer), &offer.or_label(&offer.title), &self.form(offer)))
                     }
                 }
             }
         }
     }
 
-    fn commands(&self, why: &str) -> Markup {
+    /// Shows one form for all changes, without a dialog. This is for pages that exist to ask for the change.
+    pub(super) fn in_page(&self, why_not: Option<&str>) -> Markup {
+        if let Some(why) = why_not {
+            return html! { div class="asking" { (commands(why, &self.offers.iter().collect::<Vec<_>>())) } };
+        }
+        let Some(strictest) = self.offers.iter().max_by_key(|offer| offer.needs_reason) else { return Markup::default() };
         html! {
-            p class="quiet" { (why) }
-            ul class="commands" { @for offer in &self.offers { li { (offer.about) ": " code { (offer.command) } } } }
+            form class="asking" method="post" action=(self.address) {
+                (self.hidden(strictest))
+                // The Enter key in a field presses the first button. With several buttons, it must not choose one.
+                @if self.offers.len() > 1 { button disabled hidden {} }
+                (self.questions)
+                @for question in strictest.asked() { (question.show(false)) }
+                @for offer in self.offers.iter().filter(|offer| !offer.command.is_empty()) { (command_line(&offer.command, &offer.asked())) }
+                div class="buttons" {
+                    // Browsers demand the reason only for buttons without `formnovalidate`.
+                    @for offer in &self.offers { (offer.submit(strictest.needs_reason && !offer.needs_reason)) }
+                }
+            }
+        }
+    }
+
+    /// The id of the dialog. It stays the same when the page is updated.
+    fn id(&self, offer: &Offer) -> String {
+        format!("{}-{}", offer.change, fingerprint(format!("{} {}", self.address, offer.command).as_bytes()))
+    }
+
+    fn button(&self, offer: &Offer) -> Markup {
+        let (label, about) = (capital(&offer.label), sentence(offer.about));
+        html! {
+            @match &offer.page {
+                Some(page) => a class="button" href=(page) title=(about) data-offer=(offer.change) { (label) },
+                None => button type="button" class=[offer.class()] popovertarget=(self.id(offer)) title=(about) data-offer=(offer.change) { (label) },
+            }
+        }
+    }
+
+    fn hidden(&self, offer: &Offer) -> Markup {
+        let typed: Vec<_> = offer.asked().iter().map(Question::name).collect();
+        html! {
+            @for (name, value) in self.fields.iter().chain(&offer.fields) { input type="hidden" name=(name) value=(value); }
+            input type="hidden" name=(refusal::TYPED) value=(typed.join(" "));
+        }
+    }
+
+    fn form(&self, offer: &Offer) -> Markup {
+        let asked = offer.asked();
+        html! {
+            form method="post" action=(offer.address.as_ref().unwrap_or(&self.address)) data-asks-again[offer.asks_again] {
+                (self.hidden(offer))
+                p { (sentence(offer.about)) }
+                (offer.effects)
+                @for (number, question) in asked.iter().enumerate() { (question.show(number == 0)) }
+                (command_line(&offer.command, &asked))
+                p class="refusal" role="alert" hidden {}
+                div class="buttons" {
+                    button type="button" popovertarget=(self.id(offer)) popovertargetaction="hide" { "Back" }
+                    (offer.submit(false))
+                }
+            }
         }
     }
 }
 
-/// Links for changing everything that a filter finds. Each change has a name and a description.
+fn dialog(id: &str, title: &str, content: &Markup) -> Markup {
+    html! {
+        dialog id=(id) class="offer" popover aria-label=(title) {
+            div class="title" {
+                h2 { (title) }
+                button type="button" class="close" popovertarget=(id) popovertargetaction="hide" aria-label="Close" { (icon("close")) }
+            }
+            (content)
+        }
+    }
+}
+
+/// A button that opens a list of buttons or links.
+fn menu(id: &str, label: &str, entries: &Markup) -> Markup {
+    html! {
+        button type="button" class="opens-menu" popovertarget=(id) data-offer="more" { (label) (icon("down")) }
+        div id=(id) class="offer-menu" popover { (entries) }
+    }
+}
+
+fn commands(why: &str, offers: &[&Offer]) -> Markup {
+    html! {
+        p class="quiet" { (why) }
+        ul class="commands" { @for offer in offers { li { (sentence(offer.about)) (command_line(&offer.command, &offer.asked())) } } }
+    }
+}
+
+/// The text with a capital letter at its beginning.
+pub(super) fn capital(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
+}
+
+/// The text with a capital letter and a full stop.
+pub(super) fn sentence(text: &str) -> String {
+    format!("{}.", capital(text.trim_end_matches('.')))
+}
+
+/// A menu for changing all runs that a filter finds. Each change has a name and a description.
 pub(super) fn for_all(params: &Params, filter: &str, changes: impl IntoIterator<Item = (&'static str, &'static str)>) -> Markup {
+    for_all_of("Change all", params, filter, changes)
+}
+
+/// Like [`for_all`], with another text on the button.
+pub(super) fn for_all_of(
+    label: &str,
+    params: &Params,
+    filter: &str,
+    changes: impl IntoIterator<Item = (&'static str, &'static str)>,
+) -> Markup {
     let link = |change: &str| params.elsewhere().with("change", change).with("filter", filter).link("bulk");
-    html! { @for (change, about) in changes { a href=(link(change)) title=(about) { (change) } " " } }
+    let entries = html! { @for (change, about) in changes { a href=(link(change)) { (capital(change)) small { (about) } } } };
+    html! { div class="offers" { (menu(&format!("all-{}", fingerprint(label.as_bytes())), label, &entries)) } }
+}
+
+/// The changes that begin and end an override. `command` is the command without its options, and `subject` is what
+/// is overridden, such as `calendar freeze`. [`lasts`] reads the form.
+pub(super) fn overrides(command: &str, subject: &str, about: &'static str, is_overridden: bool) -> Vec<Offer> {
+    let lasts = Question::text("lasts", "For how long", "--for").required().filled("1h").hint("Such as 30m or 2h, at most 7d.");
+    let begin = Offer::new("override", about, command.to_owned()).titled(format!("Override {subject}")).ask(lasts);
+    let end = Offer::new("end", "end the override before its time", format!("{command} --end")).without_reason();
+    let end = end.labelled("End override").titled(format!("End the override of {subject}"));
+    [Offer { needs_reason: true, ..begin.danger() }].into_iter().chain(is_overridden.then_some(end)).collect()
+}
+
+/// How long the override of a form lasts. `None` if the form ends an override.
+pub(super) fn lasts(fields: &Params) -> Result<Option<prost_types::Duration>, Status> {
+    let wrong = |error: quorus_spec::DurationError| Status::invalid_argument(format!("{error}; {}", error.hint));
+    match fields.get("change") {
+        "override" => quorus_spec::parse_duration(fields.get("lasts").trim()).map(Some).map_err(wrong),
+        "end" => Ok(None),
+        _ => Err(unknown()),
+    }
+}
+
+/// The error for a form with an unknown change.
+pub(super) fn unknown() -> Status {
+    Status::invalid_argument("The form names no change that this version knows. Nothing was changed.")
+}
+
+/// The id of the request for a form. It is the same if the form is sent twice, so a double click makes one change. It
+/// differs if two people send different values from the same page.
+pub(super) fn request_id(fields: &Params) -> String {
+    match fields.get("request") {
+        "" => String::new(),
+        _ => format!("console-{}", fingerprint(fields.text().as_bytes())),
+    }
 }
 
 /// Why the visitor can't call a method of the API from the console, such as `PauseQueue`. `None` if the visitor can.
@@ -107,33 +348,68 @@ pub(super) fn in_namespace(params: &Params) -> String {
     text::namespace_option(params.namespace())
 }
 
+/// The text of markup without its tags, as people read it.
+#[cfg(test)]
+pub(super) fn words(markup: &Markup) -> String {
+    let text: String = markup.0.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text)).collect();
+    text.replace("&quot;", "\"").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn permitted_visitors_get_buttons_and_others_get_commands() {
-        let skip = Offer { needs_reason: true, ..Offer::new("discard", "forget it", "quorus deadletters discard r".to_owned()) };
-        let offers = Offers {
+    fn offers() -> Offers {
+        let discard = Offer { needs_reason: true, ..Offer::new("discard", "forget it", "quorus deadletters discard r".to_owned()) };
+        Offers {
             address: "deadletters?id=r".to_owned(),
             fields: vec![("uid", "a1".to_owned())],
-            offers: vec![Offer::new("redrive", "do it again", "quorus deadletters redrive r".to_owned()), skip],
+            offers: vec![Offer::new("redrive", "do it again", "quorus deadletters redrive r".to_owned()), discard.danger()],
             ..Offers::default()
-        };
-        let form = offers.show(None).into_string();
-        for part in [
-            r#"action="deadletters?id=r""#,
-            r#"name="uid" value="a1""#,
-            "<button disabled hidden>",
-            r#"value="redrive" title="do it again" formnovalidate>redrive<"#,
-            r#"value="discard" title="forget it">discard<"#,
-            " required>",
-        ] {
-            assert!(form.contains(part), "{part} is not in {form}");
         }
-        let commands = offers.show(Some("This console is read-only.")).into_string();
-        assert!(commands.contains("read-only") && commands.contains("<code>quorus deadletters redrive r</code>"), "{commands}");
-        assert!(!commands.contains("<form"), "{commands}");
+    }
+
+    #[test]
+    fn a_button_only_opens_the_dialog_that_asks() {
+        let text = offers().show(None).into_string();
+        let (buttons, dialogs) = text.split_once("<dialog").unwrap();
+        assert!(
+            buttons.contains(r#"<button type="button" class="danger" popovertarget="discard-"#) && !buttons.contains("<form"),
+            "{text}"
+        );
+        for part in [r#"action="deadletters?id=r""#, r#"name="uid" value="a1""#, r#"value="discard" class="primary danger""#, "Forget it."]
+        {
+            assert!(dialogs.contains(part), "{part} is not in {dialogs}");
+        }
+        assert_eq!(dialogs.matches(" required").count(), 1, "only a discard needs a reason");
+    }
+
+    #[test]
+    fn visitors_get_commands_for_the_changes_that_they_may_not_make() {
+        let shown = offers().show(Some("This console is read-only."));
+        assert!(words(&shown).contains("read-only") && words(&shown).contains("quorus deadletters discard r --reason TEXT"), "{}", shown.0);
+        assert!(!shown.0.contains("<form"), "{}", shown.0);
+        let mut some = offers();
+        some.offers[1].why_not = Some("no role".to_owned());
+        let text = some.show(None).into_string();
+        assert!(text.contains(r#"value="redrive""#) && !text.contains(r#"value="discard""#) && text.contains("no role"), "{text}");
+    }
+
+    #[test]
+    fn in_a_shared_form_the_enter_key_chooses_no_change() {
+        let text = offers().in_page(None).into_string();
+        assert!(
+            text.contains("<button disabled hidden>") && text.contains("formnovalidate>Redrive<") && !text.contains("<dialog"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn only_the_same_form_is_the_same_request() {
+        let id = |form: &str| request_id(&Params::parse(form));
+        assert_eq!(id("request=7&change=annotate&text=a"), id("text=a&request=7&change=annotate"));
+        assert_ne!(id("request=7&change=annotate&text=a"), id("request=7&change=annotate&text=b"));
+        assert_eq!(id("change=fire"), "", "without an id of the page, each form is a new request");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
-    change::{Change, unknown},
+    change::{Change, Values, unknown},
     deadletters::{Settle, letters},
     runs::run_table,
 };
@@ -30,9 +30,9 @@ use crate::{
     answer::{Page, Refusal},
     calls::Calls,
     offer,
-    offer::{Offer, Offers, in_namespace},
+    offer::{Look, Offer, Offers, Question, capital, in_namespace, sentence},
     params::Params,
-    parts::{Tone, plain, result, table},
+    parts::{Tone, heading, plain, result, table},
     visitor::{Form, Visitor},
 };
 
@@ -84,8 +84,10 @@ impl Verb {
 
     /// The title of the pages for this change.
     fn title(self) -> String {
-        let (first, rest) = self.name().split_at(1);
-        format!("{}{rest} {}s", first.to_uppercase(), self.noun())
+        match self {
+            Self::Runs(Change::Skip) => "Skip a step of runs".to_owned(),
+            _ => format!("{} {}s", capital(self.name()), self.noun()),
+        }
     }
 
     /// The participle for messages, such as `cancelled`.
@@ -113,15 +115,46 @@ impl Verb {
         }
     }
 
-    /// The command line that makes the same change. No command discards several items, so for that it is the command
-    /// for one.
-    fn command(self, filter: &str, params: &Params) -> String {
-        let rest = format!("--filter {} --reason TEXT --yes{}", text::shell_word(filter), in_namespace(params));
+    /// The method of the API whose permission the change needs.
+    fn method(self) -> &'static str {
         match self {
-            Self::Runs(change) => format!("quorus runs {} {rest}", change.name()),
-            Self::Items(Settle::Redrive) => format!("quorus deadletters redrive --items {rest}"),
-            Self::Items(Settle::Discard) => format!("quorus deadletters discard RUN --item ITEM --reason TEXT{}", in_namespace(params)),
+            Self::Runs(change) => change.method(),
+            Self::Items(_) => "RedriveDeadLetter",
         }
+    }
+
+    fn page(self, body: &Markup) -> Page {
+        let menu = if matches!(self, Self::Runs(_)) { "Runs" } else { "Dead letters" };
+        Page::new(self.title(), html! { (heading(&self.title(), &Markup::default())) (body) }).under(menu)
+    }
+
+    /// The offer of the change for all that the parameter `filter` finds. No command discards several items, so for that
+    /// it has the command for one.
+    fn offer(self, params: &Params) -> Offer {
+        // Commands refuse an empty filter.
+        let filter = [params.get("filter"), self.only(), "status=open,ended"].into_iter().find(|filter| !filter.trim().is_empty());
+        let rest = format!("--filter {} --yes{}", text::shell_word(filter.unwrap_or_default()), in_namespace(params));
+        let change = match self {
+            Self::Runs(change) => change,
+            Self::Items(Settle::Redrive) => {
+                return Offer::new(self.name(), self.about(), format!("quorus deadletters redrive --items {rest}"));
+            }
+            Self::Items(Settle::Discard) => {
+                let command = format!("quorus deadletters discard RUN --item ITEM{}", in_namespace(params));
+                return Offer { needs_reason: true, ..Offer::new(self.name(), self.about(), command).danger() };
+            }
+        };
+        let many = if matches!(change, Change::Skip | Change::Signal | Change::Annotate) { "-many" } else { "" };
+        let mut offer = change.offer(format!("quorus runs {}{many} {rest}", change.name()));
+        let own = match change {
+            Change::Restart => Some(Question::text("step", "From the step", "--from").required()),
+            Change::Skip => Some(Question::text("step", "Step", "").required()),
+            Change::Signal => Some(Question::text("name", "Signal", "").required()),
+            Change::Resume | Change::Retry => Some(Question::text("raise_budget", "Raise each budget by", "--raise-budget")),
+            _ => None,
+        };
+        offer.questions.splice(..0, own);
+        offer
     }
 }
 
@@ -142,10 +175,10 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         Verb::Runs(_) => runs(&visitor, &params, &fixed).await?,
         Verb::Items(_) => items(&visitor, &params, &fixed).await?,
     };
-    let why_not = offer::why_not(&visitor, &params, "CancelRun").await;
+    let why_not = offer::why_not(&visitor, &params, verb.method()).await;
     let request = format!("console-{:032x}", SystemClock.unique());
     let body = question(&params, verb, &preview, vec![("found", fixed), ("request", request)], why_not.as_deref());
-    Ok(visitor.show(&params, Page::new(verb.title(), body)))
+    Ok(visitor.show(&params, verb.page(&body)))
 }
 
 /// Replaces relative times in a filter by absolute ones, and excludes runs that start after `now`.
@@ -195,8 +228,18 @@ fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'stati
     let &Preview { count, more, .. } = preview;
     let several = text::plural(usize::try_from(count).unwrap_or(usize::MAX), verb.noun());
     let at_least = if more { "more than " } else { "" };
-    let change = Offer::new(verb.name(), verb.about(), verb.command(params.get("filter"), params));
-    let change = Offer { label: format!("{} {at_least}{several}", verb.name()), ..change };
+    let label = if verb == Verb::Runs(Change::Skip) { "skip it in" } else { verb.name() };
+    let change = verb.offer(params).labelled(format!("{label} {at_least}{several}"));
+    let tone = match change.look {
+        _ if count == 0 => Tone::Quiet,
+        Look::Danger => Tone::Unsure,
+        Look::Plain | Look::Primary => Tone::Waiting,
+    };
+    let filter = format!("{} {}", params.get("filter"), verb.only());
+    let found_by = html! {
+        @if filter.trim().is_empty() { "All runs" } @else { "Found by " code { (filter.trim()) } }
+        " in the namespace " (params.namespace()) ". Runs that start later are not changed."
+    };
     let offers = Offers { address: params.link("bulk"), fields, offers: vec![change], ..Offers::default() };
     let words = if count == 0 {
         format!("No {} can be {}", verb.noun(), verb.done())
@@ -204,11 +247,9 @@ fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'stati
         format!("{at_least}{several} would be {}", verb.done())
     };
     html! {
-        h1 { (verb.title()) }
-        (result(if count == 0 { Tone::Quiet } else { Tone::Unsure }, &words, &[plain(verb.about())]))
-        p { "Found by " code { (params.get("filter")) " " (verb.only()) } " in the namespace " (params.namespace()) "." }
+        (result(tone, &capital(&words), &[plain(&sentence(verb.about())), found_by]))
         @if count > 0 {
-            (offers.show(why_not))
+            (offers.in_page(why_not))
             h2 { @if count > SHOWN as u64 { "The first " (SHOWN) } @else { "All of them" } }
             (preview.first)
         }
@@ -245,10 +286,11 @@ impl Summary {
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
     let verb = Verb::of(&params)?;
     let (visitor, fields) = (form.visitor, form.fields);
+    let values = Values::read(&fields).map_err(|status| offer::refused(&status, &params.link("bulk"), &fields))?;
     let until = Instant::now() + ANSWER_WITHIN;
     let mut summary = Summary { next: fields.get("page").to_owned(), ..Summary::default() };
     loop {
-        let (changes, next) = match find(&visitor.api, verb, params.namespace(), &fields, &summary.next).await {
+        let (changes, next) = match find(&visitor.api, verb, params.namespace(), (&fields, &values), &summary.next).await {
             Ok(found) => found,
             Err(status) => {
                 summary.fault = Some(status.message().to_owned());
@@ -262,12 +304,18 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
             break;
         }
     }
-    Ok(visitor.show(&params, Page::new(verb.title(), outcome(&params, verb, &fields, &summary))))
+    Ok(visitor.show(&params, verb.page(&outcome(&params, verb, &fields, &summary))))
 }
 
 /// Reads the next runs or items. Returns the changes to make, and the token of the following page.
-async fn find(api: &Calls, verb: Verb, namespace: &str, fields: &Params, token: &str) -> Result<(Vec<Pending>, String), Status> {
-    let (filter, reason) = (fields.get("found"), fields.get("reason"));
+async fn find(
+    api: &Calls,
+    verb: Verb,
+    namespace: &str,
+    (fields, values): (&Params, &Values),
+    token: &str,
+) -> Result<(Vec<Pending>, String), Status> {
+    let (filter, reason) = (fields.get("found"), values.reason.as_str());
     match verb {
         Verb::Runs(change) => {
             let request = v1::ListRunsRequest {
@@ -279,10 +327,10 @@ async fn find(api: &Calls, verb: Verb, namespace: &str, fields: &Params, token: 
             };
             let answer = api.runs().list_runs(request).await?.into_inner();
             let pending = |run: v1::Run| {
-                let (api, namespace, reason) = (api.clone(), namespace.to_owned(), reason.to_owned());
+                let (api, namespace, values) = (api.clone(), namespace.to_owned(), values.clone());
                 // If the form is sent again, the request ids are the same, so nothing is changed twice.
                 let request_id = format!("{}-{}", fields.get("request"), run.run_uid);
-                async move { (run.run_id.clone(), change.carry_out(api, namespace, run.run_id, reason, request_id).await) }.boxed()
+                async move { (run.run_id.clone(), change.carry_out(api, namespace, run.run_id, values, request_id).await) }.boxed()
             };
             Ok((answer.runs.into_iter().map(pending).collect(), answer.next_page_token))
         }
@@ -323,20 +371,24 @@ fn outcome(params: &Params, verb: Verb, fields: &Params, summary: &Summary) -> M
     if let Some(fault) = fault {
         reasons.push(html! { "The rest could not be found: " (fault) });
     }
-    let fields = ["found", "request", "reason"].map(|field| (field, fields.get(field).to_owned()));
+    let asked = verb.offer(params);
+    let names = ["found", "request", "reason"].into_iter().chain(asked.questions.iter().map(Question::name));
+    let offer = Offer { look: asked.look, ..Offer::new(verb.name(), verb.about(), String::new()) };
     let rest = Offers {
         address: params.link("bulk"),
-        fields: fields.into_iter().chain([("page", next.clone())]).collect(),
-        offers: vec![Offer { label: "continue with the rest".to_owned(), ..Offer::new(verb.name(), verb.about(), String::new()) }],
+        fields: names.map(|field| (field, fields.get(field).to_owned())).chain([("page", next.clone())]).collect(),
+        offers: vec![offer.labelled("Continue with the rest").without_reason()],
         ..Offers::default()
     };
     let rows: Vec<_> = failed.iter().take(SHOWN).map(|(what, why)| vec![plain(what), plain(why)]).collect();
     html! {
-        h1 { (verb.title()) }
         (result(tone, &format!("{} {}", text::plural(*done, verb.noun()), verb.done()), &reasons))
-        @if has_rest { p { "There may be more." } (rest.show(None)) }
-        @if !rows.is_empty() { (table("What could not be changed", &["What", "Why"], &rows)) }
-        p { a href=(params.elsewhere().with("filter", params.get("filter")).link("runs")) { "The runs" } }
+        @if has_rest { p { "There may be more." } (rest.in_page(None)) }
+        @if !rows.is_empty() {
+            h2 { @if failed.len() > rows.len() { "The first " (SHOWN) " that were not changed" } @else { "Not changed" } }
+            (table("What could not be changed", &["What", "Why"], &rows))
+        }
+        p { a class="button" href=(params.elsewhere().with("filter", params.get("filter")).link("runs")) { "Show the runs" } }
     }
 }
 
@@ -362,11 +414,11 @@ mod tests {
             question(&params, verb, preview, vec![("found", "workflow=release".into())], why_not).into_string()
         };
         let text = ask(&preview(4213, false), None);
-        assert!(text.contains("4213 runs would be cancelled") && text.contains(">cancel 4213 runs</button>"), "{text}");
-        assert!(ask(&preview(1_000_000, true), None).contains("cancel more than 1000000 runs"));
+        assert!(text.contains("4213 runs would be cancelled") && text.contains(">Cancel 4213 runs</button>"), "{text}");
+        assert!(ask(&preview(1_000_000, true), None).contains("Cancel more than 1000000 runs"));
         assert!(!ask(&preview(0, false), None).contains("<form"));
         let text = ask(&preview(2, false), Some("no role"));
-        assert!(text.contains("quorus runs cancel --filter workflow=release --reason TEXT --yes"), "{text}");
+        assert!(text.contains("quorus runs cancel --filter workflow=release --yes"), "{text}");
         assert!(Verb::of(&Params::parse("change=guess")).is_err());
     }
 

@@ -1,20 +1,21 @@
-//! The changes that a visitor can make to a run: cancel, retry, pause and others.
+//! The changes that a visitor can make to a run: retry, restart, cancel and others.
+//!
+//! This file makes them. `repairs.rs` chooses those that a run's page offers, and `effects.rs` tells what they will do.
 
-use axum::{
-    http::StatusCode,
-    response::{IntoResponse, Redirect, Response},
-};
-use maud::Markup;
-use quorus_proto::v1::{self, RunStatus};
+mod effects;
+mod repairs;
+
+use axum::response::{IntoResponse, Redirect, Response};
+use quorus_proto::v1;
 use tonic::Status;
 
+pub(crate) use self::repairs::Repairs;
 use crate::{
     answer::Refusal,
     calls::Calls,
     offer,
-    offer::{Offer, Offers, in_namespace},
+    offer::{Offer, Question},
     params::Params,
-    parts::block,
     visitor::{Form, Visitor},
 };
 
@@ -24,13 +25,30 @@ pub(crate) enum Change {
     Pause,
     Resume,
     Retry,
+    Restart,
+    Skip,
+    Signal,
+    Migrate,
+    Annotate,
     Compensate,
     Cancel,
     Terminate,
 }
 
 impl Change {
-    pub(crate) const ALL: [Self; 6] = [Self::Pause, Self::Resume, Self::Retry, Self::Compensate, Self::Cancel, Self::Terminate];
+    pub(crate) const ALL: [Self; 11] = [
+        Self::Pause,
+        Self::Resume,
+        Self::Retry,
+        Self::Restart,
+        Self::Skip,
+        Self::Signal,
+        Self::Migrate,
+        Self::Annotate,
+        Self::Compensate,
+        Self::Cancel,
+        Self::Terminate,
+    ];
 
     /// Finds a change by its name.
     pub(crate) fn named(name: &str) -> Option<Self> {
@@ -43,6 +61,11 @@ impl Change {
             Self::Pause => "pause",
             Self::Resume => "resume",
             Self::Retry => "retry",
+            Self::Restart => "restart",
+            Self::Skip => "skip",
+            Self::Signal => "signal",
+            Self::Migrate => "migrate",
+            Self::Annotate => "annotate",
             Self::Compensate => "compensate",
             Self::Cancel => "cancel",
             Self::Terminate => "terminate",
@@ -55,7 +78,12 @@ impl Change {
             Self::Pause => "paused",
             Self::Resume => "resumed",
             Self::Retry => "retried",
-            Self::Compensate => "being undone",
+            Self::Restart => "restarted",
+            Self::Skip => "continued without the step",
+            Self::Signal => "signalled",
+            Self::Migrate => "migrated",
+            Self::Annotate => "annotated",
+            Self::Compensate => "compensated",
             Self::Cancel => "cancelled",
             Self::Terminate => "terminated",
         }
@@ -64,142 +92,201 @@ impl Change {
     /// A filter condition that finds only runs for which the change is possible.
     pub(crate) fn only(self) -> &'static str {
         match self {
-            Self::Pause | Self::Resume | Self::Cancel | Self::Terminate => "status=open",
+            Self::Pause | Self::Resume | Self::Skip | Self::Signal | Self::Migrate | Self::Cancel | Self::Terminate => "status=open",
             Self::Retry | Self::Compensate => "status=failed,cancelled,needs_attention",
+            Self::Restart => "status=ended,needs_attention",
+            Self::Annotate => "",
         }
     }
 
     pub(crate) fn about(self) -> &'static str {
         match self {
             Self::Pause => "begin no new attempts",
-            Self::Resume => "continue",
+            Self::Resume => "let attempts begin again",
             Self::Retry => "continue from the failed steps",
+            Self::Restart => "undo a step and those after it, then execute them again",
+            Self::Skip => "continue without a step",
+            Self::Signal => "send a signal",
+            Self::Migrate => "continue with another version of the workflow",
+            Self::Annotate => "write a note into the history",
             Self::Compensate => "undo what was done",
-            Self::Cancel => "stop the run, and undo what was done",
+            Self::Cancel => "stop in order, and undo what was done",
             Self::Terminate => "stop at once, and undo nothing",
         }
     }
 
-    /// True if the change makes sense in the current status of the run. The API still checks whether it is possible.
-    fn suits(self, run: &v1::Run) -> bool {
-        let status = run.status();
-        let is_active = matches!(status, RunStatus::Running | RunStatus::Queued | RunStatus::Failing | RunStatus::Compensating);
-        let is_held = run.budget.as_ref().is_some_and(|budget| budget.exceeded);
+    /// The method of the API.
+    pub(crate) fn method(self) -> &'static str {
+        // All changes but signals need the same permission.
+        if self == Self::Signal { "SignalRun" } else { "CancelRun" }
+    }
+
+    /// The offer of this change, with the fields that it has for any run.
+    pub(crate) fn offer(self, command: String) -> Offer {
+        let offer = Offer::new(self.name(), self.about(), command);
         match self {
-            Self::Pause => is_active && !run.paused,
-            Self::Resume => run.paused || is_held,
-            Self::Retry | Self::Compensate if run.dry_run => false,
-            Self::Retry => matches!(status, RunStatus::Failed | RunStatus::NeedsAttention),
-            Self::Compensate => status == RunStatus::NeedsAttention || (status == RunStatus::Failed && !run.undone.is_empty()),
-            Self::Cancel => matches!(status, RunStatus::Running | RunStatus::Queued | RunStatus::NeedsAttention),
-            Self::Terminate => is_active || matches!(status, RunStatus::Cancelling | RunStatus::NeedsAttention),
+            Self::Pause => offer,
+            Self::Resume | Self::Retry => offer.primary(),
+            Self::Restart | Self::Compensate | Self::Terminate => offer.danger(),
+            Self::Cancel => offer.danger().ask(Question::check("no_compensate", "Undo nothing", "--no-compensate")),
+            Self::Skip => {
+                let value = Question::lines("value", "Output of the step", "--value").hint("JSON that later steps read. Default: null.");
+                Offer { needs_reason: true, ..offer.ask(value) }
+            }
+            Self::Signal => offer.without_reason().ask(Question::lines("payload", "Payload", "--payload").hint("JSON.")),
+            Self::Migrate => offer.ask(Question::text("version", "Version", "--to-version").hint("Default: the latest.")),
+            Self::Annotate => offer.without_reason().ask(Question::lines("text", "Note", "").required()).ask(Question::check(
+                "incident",
+                "The run caused an incident",
+                "--incident",
+            )),
         }
     }
 
-    /// Changes the newest run with this id.
+    /// Changes the newest run with this id, with the values of a form.
     pub(crate) async fn carry_out(
         self,
         api: Calls,
         namespace: String,
         run_id: String,
-        reason: String,
+        form: Values,
         request_id: String,
     ) -> Result<(), Status> {
-        let principal = offer::principal();
+        let Values { reason, principal, step, name, text, payload, raise_budget, workflow_version, no_compensate, incident } = form;
+        let mut lifecycle = api.lifecycle();
         match self {
-            Self::Pause => {
-                let request = v1::PauseRunRequest { namespace, run_id, reason, principal, request_id };
-                api.lifecycle().pause_run(request).await.map(drop)
-            }
-            Self::Resume => {
-                let request = v1::ResumeRunRequest { namespace, run_id, reason, principal, request_id, raise_budget: 0.0 };
-                api.lifecycle().resume_run(request).await.map(drop)
-            }
+            Self::Pause => lifecycle.pause_run(v1::PauseRunRequest { namespace, run_id, reason, principal, request_id }).await.map(drop),
+            Self::Resume => lifecycle
+                .resume_run(v1::ResumeRunRequest { namespace, run_id, reason, principal, request_id, raise_budget })
+                .await
+                .map(drop),
             Self::Retry => {
-                let request = v1::RetryRunRequest { namespace, run_id, reason, principal, request_id, raise_budget: 0.0 };
-                api.lifecycle().retry_run(request).await.map(drop)
+                lifecycle.retry_run(v1::RetryRunRequest { namespace, run_id, reason, principal, request_id, raise_budget }).await.map(drop)
+            }
+            Self::Restart => {
+                lifecycle.restart_run(v1::RestartRunRequest { namespace, run_id, step, reason, principal, request_id }).await.map(drop)
+            }
+            Self::Skip => {
+                let request = v1::SkipStepRequest { namespace, run_id, step, reason, output: payload, principal, request_id };
+                lifecycle.skip_step(request).await.map(drop)
+            }
+            Self::Signal => {
+                let request = v1::SignalRunRequest { namespace, run_id, name, signal_id: request_id, payload, principal };
+                lifecycle.signal_run(request).await.map(drop)
+            }
+            Self::Migrate => {
+                let request = v1::MigrateRunRequest { namespace, run_id, workflow_version, dry_run: false, reason, principal, request_id };
+                lifecycle.migrate_run(request).await.map(drop)
+            }
+            Self::Annotate => {
+                lifecycle.annotate_run(v1::AnnotateRunRequest { namespace, run_id, text, principal, request_id, incident }).await.map(drop)
             }
             Self::Compensate => {
-                let request = v1::CompensateRunRequest { namespace, run_id, reason, principal, request_id };
-                api.lifecycle().compensate_run(request).await.map(drop)
+                lifecycle.compensate_run(v1::CompensateRunRequest { namespace, run_id, reason, principal, request_id }).await.map(drop)
             }
             Self::Cancel => {
-                let request = v1::CancelRunRequest { namespace, run_id, reason, principal, no_compensate: false };
-                api.runs().cancel_run(request).await.map(drop)
+                api.runs().cancel_run(v1::CancelRunRequest { namespace, run_id, reason, principal, no_compensate }).await.map(drop)
             }
-            Self::Terminate => {
-                let request = v1::TerminateRunRequest { namespace, run_id, reason, principal };
-                api.runs().terminate_run(request).await.map(drop)
-            }
+            Self::Terminate => api.runs().terminate_run(v1::TerminateRunRequest { namespace, run_id, reason, principal }).await.map(drop),
         }
     }
 }
 
-/// Buttons for the changes of a run. If `why_not` gives a reason why the visitor can't use them, commands instead.
-pub(crate) fn offers(params: &Params, run: &v1::Run, why_not: Option<&str>) -> Markup {
-    let command = |change: Change| format!("quorus runs {} {}{}", change.name(), run.run_id, in_namespace(params));
-    let changes = Change::ALL.into_iter().filter(|change| change.suits(run));
-    let offers: Vec<_> = changes.map(|change| Offer::new(change.name(), change.about(), command(change))).collect();
-    if offers.is_empty() {
-        return Markup::default();
+/// The values of a form that changes runs. Each change uses some of them.
+#[derive(Clone, Debug)]
+pub(crate) struct Values {
+    pub(crate) reason: String,
+    principal: Option<v1::Principal>,
+    step: String,
+    /// The name of a signal.
+    name: String,
+    text: String,
+    /// The payload of a signal, or the output of a skipped step.
+    payload: Option<v1::Payload>,
+    raise_budget: f64,
+    workflow_version: u64,
+    no_compensate: bool,
+    incident: bool,
+}
+
+impl Values {
+    /// Fails if a number or a JSON value can't be read.
+    pub(crate) fn read(fields: &Params) -> Result<Self, Status> {
+        let word = |name: &str| fields.get(name).trim().to_owned();
+        let json = |name: &str, what: &str| match word(name) {
+            text if text.is_empty() => Ok(None),
+            text => match serde_json::from_str::<serde_json::Value>(&text) {
+                Ok(_) => Ok(Some(v1::Payload { data: text.into(), encoding: "json".to_owned() })),
+                Err(error) => Err(Status::invalid_argument(format!("{what} is not JSON: {error}. A text needs double quotes"))),
+            },
+        };
+        let roles = Some(word("role")).filter(|role| !role.is_empty()).into_iter().collect();
+        Ok(Self {
+            reason: word("reason"),
+            principal: offer::principal().map(|principal| v1::Principal { roles, ..principal }),
+            step: word("step"),
+            name: word("name"),
+            // Browsers send each line break as CRLF.
+            text: word("text").replace("\r\n", "\n"),
+            payload: json("payload", "the payload")?.or(json("value", "the output")?),
+            raise_budget: number(&word("raise_budget"), "the amount is not a number such as 20 or 2.5")?,
+            workflow_version: number(&word("version"), "the version is not a whole number such as 3")?,
+            no_compensate: !word("no_compensate").is_empty(),
+            incident: !word("incident").is_empty(),
+        })
     }
-    // If the form is sent twice, both requests have the same id, so the change is made once.
-    let fields = vec![("request", format!("console-{}-{}", run.run_uid, run.sequence)), ("uid", run.run_uid.clone())];
-    let offers = Offers { address: params.link("run"), fields, offers, ..Offers::default() };
-    block("changes", "What can be done", &offers.show(why_not))
+}
+
+/// Reads a number. An empty text is 0.
+fn number<N: std::str::FromStr + Default>(text: &str, mistake: &'static str) -> Result<N, Status> {
+    if text.is_empty() { Ok(N::default()) } else { text.parse().map_err(|_| Status::invalid_argument(mistake)) }
+}
+
+/// The buttons for a run whose workflow was not read.
+pub(crate) fn offers(params: &Params, run: &v1::Run, why_not: Option<&str>) -> maud::Markup {
+    Repairs::only(why_not).for_run(params, run)
 }
 
 /// Carries out the change of a form, and redirects to the run.
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
     let (visitor, fields) = (form.visitor, form.fields);
     let change = Change::named(fields.get("change")).ok_or_else(unknown)?;
-    still_newest(&visitor, &params, fields.get("uid")).await?;
-    let (reason, request_id) = (fields.get("reason").to_owned(), fields.get("request").to_owned());
-    change.carry_out(visitor.api, params.namespace().to_owned(), params.get("id").to_owned(), reason, request_id).await?;
-    Ok(Redirect::to(&params.link("run")).into_response())
+    let changed = async {
+        let values = Values::read(&fields)?;
+        still_newest(&visitor, &params, fields.get("uid")).await?;
+        let (namespace, run_id) = (params.namespace().to_owned(), params.get("id").to_owned());
+        change.carry_out(visitor.api.clone(), namespace, run_id, values, offer::request_id(&fields)).await
+    };
+    let address = params.link("run");
+    changed.await.map_err(|status| offer::refused(&status, &address, &fields))?;
+    Ok(Redirect::to(&address).into_response())
 }
 
 /// The error for a form with an unknown change.
 pub(crate) fn unknown() -> Refusal {
-    Refusal::new(StatusCode::BAD_REQUEST, "The form names no change that this version knows. Nothing was changed.")
+    offer::unknown().into()
 }
 
 /// Fails if a newer run has the same id. The API would change that one, and not the run on the visitor's page.
-pub(crate) async fn still_newest(visitor: &Visitor, params: &Params, uid: &str) -> Result<(), Refusal> {
+pub(crate) async fn still_newest(visitor: &Visitor, params: &Params, uid: &str) -> Result<(), Status> {
     let explain =
         v1::ExplainRunRequest { namespace: params.namespace().to_owned(), run_id: params.get("id").to_owned(), ..Default::default() };
     let newest = visitor.api.lifecycle().explain_run(explain).await?.into_inner().run.unwrap_or_default();
-    if newest.run_uid == uid {
-        return Ok(());
-    }
-    Err(Refusal::new(StatusCode::CONFLICT, "A newer run has this id now. Nothing was changed."))
+    if newest.run_uid == uid { Ok(()) } else { Err(Status::failed_precondition("A newer run has this id now. Nothing was changed.")) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn changes(run: &v1::Run) -> Vec<&'static str> {
-        Change::ALL.into_iter().filter(|change| change.suits(run)).map(Change::name).collect()
-    }
-
     #[test]
-    fn only_changes_that_suit_the_status_are_offered() {
-        let run = |status: RunStatus| v1::Run { status: status.into(), ..v1::Run::default() };
-        assert_eq!(changes(&run(RunStatus::Running)), ["pause", "cancel", "terminate"]);
-        assert_eq!(changes(&v1::Run { paused: true, ..run(RunStatus::Running) }), ["resume", "cancel", "terminate"]);
-        assert_eq!(changes(&run(RunStatus::NeedsAttention)), ["retry", "compensate", "cancel", "terminate"]);
-        assert_eq!(changes(&run(RunStatus::Failed)), ["retry"]);
-        assert_eq!(changes(&run(RunStatus::Succeeded)), [""; 0]);
-    }
-
-    #[test]
-    fn the_form_leads_back_to_the_run_and_the_commands_name_it() {
-        let run = v1::Run { run_id: "release-7".into(), status: RunStatus::Failed.into(), ..v1::Run::default() };
-        let params = Params::parse("id=release-7&namespace=shop");
-        let text = offers(&params, &run, Some("This console is read-only.")).into_string();
-        assert!(text.contains("<code>quorus runs retry release-7 -n shop</code>") && !text.contains("<form"), "{text}");
-        let text = offers(&params, &run, None).into_string();
-        assert!(text.contains(r#"action="run?id=release-7&amp;namespace=shop""#) && text.contains(r#"value="retry""#), "{text}");
+    fn values_that_can_not_be_read_are_named() {
+        let read = |form: &str| Values::read(&Params::parse(form));
+        for (form, mistake) in [("value=by+hand", "the output is not JSON"), ("raise_budget=2,5", "amount"), ("version=v2", "version")] {
+            assert!(read(form).unwrap_err().message().contains(mistake), "{form}");
+        }
+        let values = read("raise_budget=+2.5&text=a%0D%0Ab&payload=%5B1%5D%0D%0A&role=managers").unwrap();
+        assert_eq!((values.raise_budget, values.text.as_str(), &values.payload.unwrap().data[..]), (2.5, "a\nb", &b"[1]"[..]));
+        assert_eq!(values.principal.unwrap().roles, ["managers"]);
     }
 }

@@ -1,26 +1,20 @@
 //! The page of dead letters: runs that need attention, and items that failed for good in runs that went on without them.
 
-use axum::{
-    http::StatusCode,
-    response::{IntoResponse, Redirect, Response},
-};
+use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_node_request::wire::room::is_item;
 use quorus_proto::v1::{self, DeadLetter};
 use quorus_spec::text;
 use tonic::{Code, Status};
 
-use super::{
-    change::{Change, unknown},
-    runs::filter,
-};
+use super::change::{Change, unknown};
 use crate::{
     answer::{Page, Refusal},
     calls::Calls,
     offer,
-    offer::{Offer, Offers, in_namespace},
+    offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
-    parts::{block, pairs, plain, run_badge, table, when},
+    parts::{Tone, badge, heading, pairs, plain, run_badge, search, table, when},
     visitor::{Form, Visitor},
 };
 
@@ -54,7 +48,23 @@ impl Settle {
     pub(crate) fn about(self) -> &'static str {
         match self {
             Self::Redrive => "execute the item again, in a new run",
-            Self::Discard => "remove the item from this list; the history keeps the reason",
+            Self::Discard => "give the item up; the history keeps the reason",
+        }
+    }
+
+    /// The offer to settle this item. Afterwards, the visitor sees the new run, or the list with the filter of `params`.
+    pub(crate) fn offer(self, params: &Params, letter: &DeadLetter) -> Offer {
+        let (run, item) = (text::shell_word(&letter.run_id), text::shell_word(&letter.step));
+        let command = format!("quorus deadletters {} {run} --item {item}{}", self.name(), in_namespace(params));
+        let title = format!("{} {}", self.name(), text::named(&letter.step, &letter.item_name));
+        let offer = Offer { address: Some(of_item(params, letter)), ..Offer::new(self.name(), self.about(), command).titled(title) };
+        let note = |text: &str| html! { p class="quiet" { (text) } };
+        match self {
+            Self::Redrive => {
+                let child = format!("The new run is a child of {}, which keeps its result.", letter.run_id);
+                Offer { effects: note(&format!("{child} The item stays a dead letter until the new run has succeeded.")), ..offer }
+            }
+            Self::Discard => Offer { needs_reason: true, effects: note("The item can't be redriven after that."), ..offer.danger() },
         }
     }
 
@@ -90,9 +100,9 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         Err(status) if status.code() == Code::InvalidArgument => Err(status),
         Err(status) => return Err(status.into()),
     };
-    let chosen = if params.get("item").is_empty() { None } else { item(&visitor, &params).await? };
+    let item = if params.get("item").is_empty() { None } else { item(&visitor, &params).await? };
     let why_not = offer::why_not(&visitor, &params, "RedriveDeadLetter").await;
-    Ok(visitor.show(&params, Page::new("Dead letters", body(&params, &found, chosen.as_ref(), why_not.as_deref()))))
+    Ok(visitor.show(&params, Page::new("Dead letters", body(&params, &found, item.as_ref(), why_not.as_deref()))))
 }
 
 /// Finds the item that the parameters name. `None` if it was settled.
@@ -118,64 +128,108 @@ async fn item(visitor: &Visitor, params: &Params) -> Result<Option<DeadLetter>, 
     }
 }
 
+fn of_item(params: &Params, letter: &DeadLetter) -> String {
+    params.with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters")
+}
+
 fn body(params: &Params, found: &Result<v1::ListDeadLettersResponse, Status>, item: Option<&DeadLetter>, why_not: Option<&str>) -> Markup {
     html! {
-        h1 { "Dead letters" }
-        @if let Some(letter) = item { (block("item", &format!("Item {} of {}", text::named(&letter.step, &letter.item_name), letter.run_id), &detail(params, letter, why_not))) }
+        (heading("Dead letters", &Markup::default()))
+        @if let Some(letter) = item { (detail(params, letter, why_not)) }
         @if item.is_none() && !params.get("item").is_empty() { p { "The item " (params.get("item")) " is settled." } }
-        (filter(params, "deadletters"))
+        (search(params, "deadletters", "filter", ("Filter", "workflow=release label.team=payments started>2h"), &Markup::default()))
         @match found {
-            Ok(answer) => { (block("deadletters", "Runs and items", &list(params, answer))) }
-            Err(status) => { p class="bad" role="alert" { (status.message()) } }
+            Ok(answer) => section id="deadletters" data-live { (list(params, answer, why_not)) },
+            Err(status) => p class="refusal" role="alert" { (status.message()) },
         }
     }
 }
 
-fn list(params: &Params, answer: &v1::ListDeadLettersResponse) -> Markup {
-    let next = answer.next_page_token.as_str();
+fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&str>) -> Markup {
+    let (next, filter) = (answer.next_page_token.as_str(), params.get("filter"));
+    let (items, runs): (Vec<&DeadLetter>, Vec<&DeadLetter>) = answer.dead_letters.iter().partition(|letter| is_item(letter));
+    let held = format!("{filter} status=needs_attention");
+    let of_runs = [Change::Retry, Change::Compensate, Change::Terminate].map(|change| (change.name(), change.about()));
+    let of_items = Settle::ALL.map(|settle| (settle.name(), settle.about()));
+    let run_row = |letter: &&DeadLetter| {
+        let link = params.to_run(&letter.run_id, &letter.run_uid).link("run");
+        vec![
+            html! { a href=(link) { (letter.run_id) } },
+            plain(&letter.workflow),
+            badge(Tone::Unsure, cause(letter)),
+            when(letter.since.as_ref()),
+            failure(letter),
+        ]
+    };
+    let item_row = |letter: &&DeadLetter| {
+        // The chosen item has its buttons above the list.
+        let is_chosen = letter.run_id == params.get("id") && letter.step == params.get("item");
+        vec![
+            html! { a href=(of_item(params, letter)) { (text::named(&letter.step, &letter.item_name)) } },
+            html! { a href=(params.to_run(&letter.run_id, &letter.run_uid).link("run")) { (letter.run_id) } },
+            plain(&letter.workflow),
+            when(letter.since.as_ref()),
+            failure(letter),
+            if is_chosen { Markup::default() } else { offers(params, letter).show(why_not) },
+        ]
+    };
     html! {
         @if answer.dead_letters.is_empty() && next.is_empty() {
-            p { "There are none in the namespace " (params.namespace()) "." }
-        } @else {
-            (letters(params, &answer.dead_letters))
-            (all(params))
+            p class="empty" {
+                @if filter.is_empty() { "No run needs attention, and no item has failed for good" } @else { "No dead letter matches the filter" }
+                " in the namespace " (params.namespace()) "."
+            }
         }
-        p class="pages" {
-            @if !params.get("page").is_empty() { a href=(params.with("page", "").link("deadletters")) { "First page" } " " }
-            @if !next.is_empty() { a href=(params.with("page", next).link("deadletters")) rel="next" { "Next page" } }
+        @if !runs.is_empty() {
+            div class="list-head" { h2 { "Runs that need attention" } (offer::for_all_of("Change all runs", params, held.trim(), of_runs)) }
+            (table("Runs that need attention", &["Run", "Workflow", "Cause", "Since", "Failure"], &runs.iter().map(run_row).collect::<Vec<_>>()))
+        }
+        @if !items.is_empty() {
+            div class="list-head" { h2 { "Items that failed for good" } (offer::for_all_of("Change all items", params, filter, of_items)) }
+            (table("Items that failed", &["Item", "Run", "Workflow", "Since", "Failure", "Change"], &items.iter().map(item_row).collect::<Vec<_>>()))
+        }
+        div class="pages" {
+            @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("deadletters")) { "First page" } }
+            @if !next.is_empty() { a class="button" href=(params.with("page", next).link("deadletters")) rel="next" { "Next page" } }
         }
     }
 }
 
-/// Links for changing all dead letters that the filter finds.
-fn all(params: &Params) -> Markup {
-    let held = format!("{} status=needs_attention", params.get("filter"));
-    let of_runs = [Change::Retry, Change::Compensate, Change::Terminate];
-    html! {
-        p { "All runs that need attention: " (offer::for_all(params, held.trim(), of_runs.map(|change| (change.name(), change.about())))) }
-        p { "All items: " (offer::for_all(params, params.get("filter"), Settle::ALL.map(|settle| (settle.name(), settle.about())))) }
+fn cause(letter: &DeadLetter) -> &str {
+    match letter.cause.as_str() {
+        "hold" => "held after a failure",
+        "no_return" => "past a point of no return",
+        "compensation_failed" => "compensation failed",
+        "compensation_timeout" => "compensation timed out",
+        "item_failed" => "item failed",
+        other => other,
     }
 }
 
-/// A table of dead letters. Other pages use it, too.
+fn failure(letter: &DeadLetter) -> Markup {
+    plain(&text::cut(&text::failure(letter.failure.as_ref()), FAILURE_MAX))
+}
+
+/// A table of dead letters, without buttons, for other pages.
 pub(crate) fn letters(params: &Params, letters: &[DeadLetter]) -> Markup {
     let row = |letter: &DeadLetter| {
-        let of_item = || params.with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters");
-        let link = if is_item(letter) { of_item() } else { params.to_run(&letter.run_id, &letter.run_uid).link("run") };
+        let link = if is_item(letter) { of_item(params, letter) } else { params.to_run(&letter.run_id, &letter.run_uid).link("run") };
         vec![
             html! { a href=(link) { (letter.run_id) @if !letter.step.is_empty() { ", " (text::named(&letter.step, &letter.item_name)) } } },
             plain(&letter.workflow),
             run_badge(letter.run_status()),
-            plain(&letter.cause.replace('_', " ")),
+            plain(cause(letter)),
             when(letter.since.as_ref()),
-            plain(&text::cut(&text::failure(letter.failure.as_ref()), FAILURE_MAX)),
+            failure(letter),
         ]
     };
-    table(
-        "Dead letters",
-        &["Run or item", "Workflow", "Status of the run", "Cause", "Since", "Failure"],
-        &letters.iter().map(row).collect::<Vec<_>>(),
-    )
+    let headers = ["Run or item", "Workflow", "Status of the run", "Cause", "Since", "Failure"];
+    table("Dead letters", &headers, &letters.iter().map(row).collect::<Vec<_>>())
+}
+
+fn offers(params: &Params, letter: &DeadLetter) -> Offers {
+    let offers = Settle::ALL.map(|settle| settle.offer(params, letter)).into();
+    Offers { address: of_item(params, letter), offers, ..Offers::default() }
 }
 
 fn detail(params: &Params, letter: &DeadLetter, why_not: Option<&str>) -> Markup {
@@ -184,25 +238,22 @@ fn detail(params: &Params, letter: &DeadLetter, why_not: Option<&str>) -> Markup
         ("Run", html! { a href=(to_run.link("run")) { (letter.run_id) } " of " (letter.workflow) " " (run_badge(letter.run_status())) }),
         ("Failed", when(letter.since.as_ref())),
         ("Failure", plain(&text::failure(letter.failure.as_ref()))),
-        ("Steps", html! { a href=(to_run.with("step", &letter.step).link("run")) { "what the item did" } }),
+        ("Steps", html! { a href=(to_run.with("step", &letter.step).link("run")) { "What the item did" } }),
     ];
-    let offer = |settle: Settle| {
-        let reason = if settle == Settle::Discard { " --reason TEXT" } else { "" };
-        let (run, item) = (&letter.run_id, text::shell_word(&letter.step));
-        let command = format!("quorus deadletters {} {run} --item {item}{reason}{}", settle.name(), in_namespace(params));
-        Offer { needs_reason: settle == Settle::Discard, ..Offer::new(settle.name(), settle.about(), command) }
-    };
-    let offers = Offers { address: params.link("deadletters"), offers: Settle::ALL.map(offer).to_vec(), ..Offers::default() };
-    html! { (pairs("About the item", about)) (offers.show(why_not)) }
+    let title = format!("Item {} of {}", text::named(&letter.step, &letter.item_name), letter.run_id);
+    chosen("item", &title, &badge(Tone::Bad, "failed"), &offers(params, letter).show(why_not), &pairs("About the item", about))
 }
 
 /// Settles the item that the parameters name. Redirects to the new run if there is one, otherwise to the list.
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
     let (visitor, fields) = (form.visitor, form.fields);
     let settle = Settle::named(fields.get("change")).ok_or_else(unknown)?;
-    let letter = item(&visitor, &params).await?;
-    let letter = letter.ok_or_else(|| Refusal::new(StatusCode::CONFLICT, "The item is already settled. Nothing was changed."))?;
-    let next = match settle.carry_out(visitor.api, letter, fields.get("reason").to_owned()).await? {
+    let settled = async {
+        let letter = item(&visitor, &params).await?;
+        let letter = letter.ok_or_else(|| Status::failed_precondition("The item is already settled. Nothing was changed."))?;
+        settle.carry_out(visitor.api.clone(), letter, fields.get("reason").to_owned()).await
+    };
+    let next = match settled.await.map_err(|status| offer::refused(&status, &params.link("deadletters"), &fields))? {
         Some(run) => params.to_run(&run.run_id, &run.run_uid).link("run"),
         None => params.with("id", "").with("uid", "").with("item", "").link("deadletters"),
     };
@@ -238,8 +289,9 @@ mod tests {
     fn an_item_is_discarded_only_with_a_reason() {
         let item = letter("hosts[12]", "item_failed");
         let text = detail(&Params::parse("id=scan-3&uid=a1&item=hosts%5B12%5D"), &item, None).into_string();
-        assert!(text.contains(" required>") && text.contains(r#"value="redrive""#), "{text}");
-        let text = detail(&Params::default(), &item, Some("no role")).into_string();
+        assert!(text.contains(" required") && text.contains(r#"value="redrive""#), "{text}");
+        let text = detail(&Params::default(), &item, Some("no role"));
+        let text = offer::words(&text);
         assert!(text.contains("quorus deadletters discard scan-3 --item 'hosts[12]' --reason TEXT"), "{text}");
     }
 }

@@ -2,21 +2,17 @@
 //!
 //! The parameter `slo` chooses an objective to show in detail.
 
-use axum::{
-    http::StatusCode,
-    response::{IntoResponse, Redirect, Response},
-};
+use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, MaintenanceStatus, Metadata, SloStatus};
 use quorus_spec::text;
 
-use super::change::unknown;
 use crate::{
     answer::{Page, Refusal},
     offer,
-    offer::{Offer, Offers, in_namespace},
+    offer::{Offers, chosen, gauge, in_namespace},
     params::Params,
-    parts::{Tone, badge, block, pairs, plain, table, web_link, when},
+    parts::{Tone, badge, block, heading, pairs, plain, table, web_link, when},
     visitor::{Form, Visitor},
 };
 
@@ -34,10 +30,10 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 }
 
 fn body(params: &Params, objectives: &[SloStatus], maintenances: &[MaintenanceStatus], why_not: Option<&str>) -> Markup {
-    let chosen = objectives.iter().find(|status| !params.get("slo").is_empty() && metadata(status).name == params.get("slo"));
+    let objective = objectives.iter().find(|status| !params.get("slo").is_empty() && metadata(status).name == params.get("slo"));
     html! {
-        h1 { "Objectives" }
-        @if let Some(status) = chosen { (block("slo", &format!("Objective {}", params.get("slo")), &detail(params, status, why_not))) }
+        (heading("Objectives", &Markup::default()))
+        @if let Some(status) = objective { (detail(params, status, why_not)) }
         (block("slos", "Error budgets", &list(params, objectives)))
         (block("maintenance", "Maintenance", &maintenance(params, maintenances)))
     }
@@ -56,7 +52,7 @@ const HEADERS: [&str; 6] = ["Objective", "Workflows", "Target", "Runs", "Budget 
 fn list(params: &Params, objectives: &[SloStatus]) -> Markup {
     html! {
         @if objectives.is_empty() {
-            p { "There are no objectives in the namespace " (params.namespace()) ". " code { "quorus slo --help" } " has an example." }
+            p class="empty" { "There are no objectives in the namespace " (params.namespace()) ". " code { "quorus slo --help" } " has an example." }
         } @else {
             (table("Objectives", &HEADERS, &objectives.iter().map(|status| row(params, status)).collect::<Vec<_>>()))
         }
@@ -70,9 +66,21 @@ fn row(params: &Params, status: &SloStatus) -> Vec<Markup> {
         plain(&spec.workflows.join(", ")),
         plain(&text::slo_demand(&spec)),
         html! { (status.good) " good, " (status.bad) " bad" },
-        plain(&text::slo_left(status)),
+        left(status, &text::slo_left(status)),
         state(status),
     ]
+}
+
+/// The part of the error budget that is left.
+fn left(status: &SloStatus, words: &str) -> Markup {
+    let left = status.budget.saturating_sub(status.bad);
+    gauge(if left * 4 < status.budget { Tone::Unsure } else { Tone::Good }, left, status.budget, words)
+}
+
+/// Who made an override, until when and why.
+pub(crate) fn overridden(made: &v1::Override) -> Markup {
+    let by = made.by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+    html! { "by " (by) " " (when(made.since.as_ref())) ", ends " (when(made.until.as_ref())) ": " (made.reason) }
 }
 
 fn state(status: &SloStatus) -> Markup {
@@ -94,38 +102,22 @@ fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup 
     let window = spec.window.as_ref().map_or_else(|| "30d".to_owned(), quorus_spec::format_duration);
     let of_workflows = format!("workflow={} parent=\"\"", spec.workflows.join(","));
     let failures = params.elsewhere().with("filter", &of_workflows).with("since", &window).link("failures");
-    let overridden = |made: &v1::Override| {
-        let by = made.by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
-        html! { "by " (by) " " (when(made.since.as_ref())) ", until " (when(made.until.as_ref())) ": " (made.reason) }
-    };
     let about = vec![
         ("Description", plain(&metadata.description)),
         ("Target", plain(&text::slo_demand(&spec))),
         ("Runs", html! { (status.good) " good, " (status.bad) " bad. " a href=(failures) { "Which steps failed" } }),
-        ("Budget", html! { (text::slo_left(status)) " left; it is spent with " (status.budget) " bad runs" }),
-        ("State", state(status)),
+        ("Budget", html! { (left(status, &text::slo_left(status))) " left; it is spent with " (status.budget) " bad runs" }),
         ("Overridden", status.overridden.as_ref().map(overridden).unwrap_or_default()),
         ("Owner", plain(&metadata.owner)),
         ("Runbook", web_link(&metadata.runbook)),
         ("Link", web_link(&spec.link)),
     ];
-    html! {
-        (pairs("The objective", about))
-        @if spec.when_spent() == v1::WhenSpent::HoldChanges { (offers(params, status).show(why_not)) }
-    }
-}
-
-fn offers(params: &Params, status: &SloStatus) -> Offers {
-    let command = |rest: &str| format!("quorus slo override {} {rest}{}", metadata(status).name, in_namespace(params));
-    let begin = Offer::new("override", "let changes begin although the budget is spent", command("--for 1h --reason TEXT"));
-    let begin = Offer { label: "let changes begin".to_owned(), needs_reason: true, ..begin };
-    let end = Offer { label: "end the override".to_owned(), ..Offer::new("end", "hold back changes again", command("--end")) };
-    let questions = html! {
-        label for="lasts" { "For" }
-        input id="lasts" name="lasts" value="1h" size="5" autocomplete="off";
-    };
-    let offers = if status.overridden.is_some() { vec![begin, end] } else { vec![begin] };
-    Offers { address: params.link("objectives"), questions, offers, ..Offers::default() }
+    let command = format!("quorus slo override {}{}", text::shell_word(&metadata.name), in_namespace(params));
+    let subject = format!("objective {}", metadata.name);
+    let offers = offer::overrides(&command, &subject, "let changes begin although the budget is spent", status.overridden.is_some());
+    let offers = Offers { address: params.link("objectives"), offers, ..Offers::default() };
+    let offers = if spec.when_spent() == v1::WhenSpent::HoldChanges { offers.show(why_not) } else { Markup::default() };
+    chosen("slo", &format!("Objective {}", metadata.name), &state(status), &offers, &pairs("The objective", about))
 }
 
 fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
@@ -135,7 +127,7 @@ fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
         vec![
             plain(&metadata.name),
             html! { @if spec.workflows.is_empty() { "all" } @else { (spec.workflows.join(", ")) } },
-            html! { @if status.until.is_some() { (badge(Tone::Busy, "under way")) " until " (when(status.until.as_ref())) } },
+            html! { @if status.until.is_some() { (badge(Tone::Busy, "under way")) ", ends " (when(status.until.as_ref())) } },
             when(status.next.as_ref()),
             plain(&spec.lasts.as_ref().map(quorus_spec::format_duration).unwrap_or_default()),
             plain(&metadata.description),
@@ -144,7 +136,7 @@ fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
     let headers = ["Maintenance", "Workflows", "Now", "Next", "Lasts", "Description"];
     html! {
         @if maintenances.is_empty() {
-            p { "There is no maintenance in the namespace " (params.namespace()) ". " code { "quorus maintenance start" } " begins maintenance." }
+            p class="empty" { "There is no maintenance in the namespace " (params.namespace()) ". " code { "quorus maintenance start" } " begins maintenance." }
         } @else {
             (table("Maintenance", &headers, &maintenances.iter().map(row).collect::<Vec<_>>()))
         }
@@ -154,17 +146,15 @@ fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
 /// Begins or ends an override of an objective, and redirects to the objective.
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
     let (api, fields) = (form.visitor.api, form.fields);
-    let lasts = match fields.get("change") {
-        "override" => Some(quorus_spec::parse_duration(fields.get("lasts")).map_err(|error| {
-            let message = format!("{error}; {}. Nothing was changed.", error.hint);
-            Refusal::new(StatusCode::BAD_REQUEST, message)
-        })?),
-        "end" => None,
-        _ => return Err(unknown()),
-    };
     let (namespace, name, reason) = (params.namespace().to_owned(), params.get("slo").to_owned(), fields.get("reason").to_owned());
-    api.slos().override_slo(v1::OverrideSloRequest { namespace, name, lasts, reason, principal: offer::principal() }).await?;
-    Ok(Redirect::to(&params.link("objectives")).into_response())
+    let address = params.link("objectives");
+    let refused = |status| offer::refused(&status, &address, &fields);
+    let lasts = offer::lasts(&fields).map_err(refused)?;
+    api.slos()
+        .override_slo(v1::OverrideSloRequest { namespace, name, lasts, reason, principal: offer::principal() })
+        .await
+        .map_err(refused)?;
+    Ok(Redirect::to(&address).into_response())
 }
 
 #[cfg(test)]
@@ -187,7 +177,7 @@ mod tests {
     #[test]
     fn held_back_changes_can_be_released_with_a_reason() {
         let text = body(&Params::parse("slo=release-success"), &[spent_budget()], &[], None).into_string();
-        for part in ["spent, holds changes", "99.5% in 30d", "90 good, 5 bad", r#"value="override""#, " required>", "since=30d"] {
+        for part in ["spent, holds changes", "99.5% in 30d", "90 good, 5 bad", r#"value="override""#, " required", "since=30d"] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
         assert!(!text.contains("href=\"javascript"), "{text}");

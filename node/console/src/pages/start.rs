@@ -1,9 +1,12 @@
 //! The page that starts a run: a form made from the schema of the workflow's input.
 //!
 //! Parameters of the address fill in fields, such as `start?workflow=failover&input.region=eu`. So a runbook can link
-//! to a form that is already filled in.
+//! to a form that is already filled in. With `again` and `uid`, it is filled in with the input of that run.
 
+mod again;
 mod fields;
+
+use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
@@ -14,11 +17,16 @@ use serde_json::Value;
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
-use self::fields::{Field, Mistakes};
+use self::{
+    again::{Earlier, has_hidden},
+    fields::{Field, Mistakes},
+};
 use crate::{
     answer::{Page, Refusal, http_status},
+    offer,
+    offer::{Question, command_line},
     params::Params,
-    parts::web_link,
+    parts::{Tone, heading, icon, plain, result, web_link},
     visitor::{Form, Visitor},
 };
 
@@ -35,13 +43,22 @@ struct Filled {
     /// True if the form was sent, and is shown again because of mistakes.
     sent: bool,
     mistakes: Mistakes,
+    /// What differs from the run that is started again.
+    differences: Vec<String>,
 }
+
+/// The parameter that makes the form take the input as one JSON text.
+const AS_JSON: &str = "json";
 
 /// Shows the form for the workflow that the parameter `workflow` names.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let subject = Subject::find(&visitor, &params).await?;
-    let filled = Filled { given: params.clone(), ..Filled::default() };
-    Ok(visitor.show(&params, subject.page(&params, visitor.read_only, &new_request(), &filled)))
+    let mut subject = Subject::find(&visitor, &params).await?;
+    let (params, filled) = match params.get("again") {
+        "" => (params.clone(), Filled { given: params, ..Filled::default() }),
+        _ => subject.like(&params, &Earlier::read(&visitor, &params).await?),
+    };
+    let why_not = offer::why_not(&visitor, &params, "StartRun").await;
+    Ok(visitor.show(&params, subject.page(&params, why_not.as_deref(), &new_request(), &filled)))
 }
 
 /// Starts a run with the input from a form, and redirects to it. If that fails, shows the form again with its values.
@@ -49,8 +66,8 @@ pub(crate) async fn start(params: Params, form: Form) -> Result<Response, Refusa
     let Form { visitor, fields: given } = form;
     let subject = Subject::find(&visitor, &params).await?;
     let mut request = given.get("request").to_owned();
-    let (status, mistakes) = match fields::read(&subject.fields, &given) {
-        Ok(input) => match visitor.api.runs().start_run(start_request(&params, &given, &request, input.as_ref())).await {
+    let (status, mistakes) = match subject.start_request(&params, &given) {
+        Ok(start) => match visitor.api.runs().start_run(start).await {
             Ok(answer) => {
                 let run = answer.into_inner().run.unwrap_or_default();
                 let next = params.elsewhere().with("id", &run.run_id).with("uid", &run.run_uid);
@@ -65,7 +82,7 @@ pub(crate) async fn start(params: Params, form: Form) -> Result<Response, Refusa
         },
         Err(mistakes) => (http_status(tonic::Code::InvalidArgument), mistakes),
     };
-    let filled = Filled { given, sent: true, mistakes };
+    let filled = Filled { given, sent: true, mistakes, differences: Vec::new() };
     let mut response = visitor.show(&params, subject.page(&params, None, &request, &filled));
     *response.status_mut() = status;
     Ok(response)
@@ -76,25 +93,52 @@ fn new_request() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-fn start_request(params: &Params, given: &Params, request: &str, input: Option<&Value>) -> v1::StartRunRequest {
-    v1::StartRunRequest {
-        namespace: params.namespace().to_owned(),
-        workflow: params.get("workflow").to_owned(),
-        run_id: given.get(fields::RUN_ID).to_owned(),
-        request_id: format!("console-{request}"),
-        input: input.map(|input| v1::Payload { data: input.to_string().into(), encoding: "json".to_owned() }),
-        // An open cluster records this name. A secure cluster ignores it, and records the verified caller.
-        principal: Some(v1::Principal { subject: "console".to_owned(), ..v1::Principal::default() }),
-        ..v1::StartRunRequest::default()
-    }
-}
-
 impl Subject {
+    /// The request for the values of a form.
+    fn start_request(&self, params: &Params, given: &Params) -> Result<v1::StartRunRequest, Mistakes> {
+        let (input, labels): (Option<Value>, BTreeMap<_, _>) = match (fields::read(&self.fields, given), fields::read_labels(given)) {
+            (Ok(input), Ok(labels)) => (input, labels),
+            (input, labels) => return Err(input.err().into_iter().chain(labels.err()).flatten().collect()),
+        };
+        if !params.get("again").is_empty() && input.as_ref().is_some_and(has_hidden) {
+            let why = "Nothing was started: the input still has \"[redacted]\" in place of a hidden value. Enter the real one.";
+            return Err([(String::new(), why.to_owned())].into());
+        }
+        Ok(v1::StartRunRequest {
+            namespace: params.namespace().to_owned(),
+            workflow: params.get("workflow").to_owned(),
+            run_id: given.get(fields::RUN_ID).trim().to_owned(),
+            request_id: format!("console-{}", given.get("request")),
+            input: input.map(|input| v1::Payload { data: input.to_string().into(), encoding: "json".to_owned() }),
+            labels,
+            principal: offer::principal(),
+            ..v1::StartRunRequest::default()
+        })
+    }
+
+    /// Fills in the form like an earlier run. If the fields can't hold its input exactly, one field for JSON replaces
+    /// them. Returns the parameters for the form, too.
+    fn like(&mut self, params: &Params, earlier: &Earlier) -> (Params, Filled) {
+        let (input, mut params) = (earlier.input.as_ref(), params.clone());
+        let given = fields::fill(&self.fields, input).unwrap_or_else(|| {
+            (self.fields, params) = (fields::as_json(), params.with(AS_JSON, "1"));
+            fields::fill(&self.fields, input).unwrap_or_default()
+        });
+        let labels: Vec<_> = earlier.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let (own, latest) = (earlier.version, self.workflow.version);
+        let differences = [
+            (own != latest).then(|| format!("That run had version {own} of the workflow. The new one gets version {latest}.")),
+            input.is_some_and(has_hidden).then(|| "Some of its values are secret, or you may not see them. Enter them again.".to_owned()),
+        ];
+        let (given, differences) = (given.with(fields::LABELS, &labels.join("\n")), differences.into_iter().flatten().collect());
+        (params, Filled { given, sent: true, differences, ..Filled::default() })
+    }
+
     async fn find(visitor: &Visitor, params: &Params) -> Result<Self, Refusal> {
         let request =
             v1::GetWorkflowRequest { namespace: params.namespace().to_owned(), name: params.get("workflow").to_owned(), version: 0 };
         let workflow = visitor.api.workflows().get_workflow(request).await?.into_inner().workflow.unwrap_or_default();
-        Ok(Self::new(workflow))
+        Ok(if params.get(AS_JSON).is_empty() { Self::new(workflow) } else { Self { workflow, fields: fields::as_json() } })
     }
 
     fn new(workflow: v1::WorkflowVersion) -> Self {
@@ -109,58 +153,68 @@ impl Subject {
         if violations.is_empty() {
             return [(String::new(), status.message().to_owned())].into();
         }
-        let fields: Vec<_> = self.fields.iter().cloned().chain([fields::run_id()]).collect();
+        let fields: Vec<_> = self.fields.iter().cloned().chain([fields::run_id(), fields::labels()]).collect();
         fields::beside(&fields, violations.into_iter().map(|violation| (violation.field, violation.description)))
     }
 
-    fn page(&self, params: &Params, read_only: Option<&str>, request: &str, filled: &Filled) -> Page {
+    fn page(&self, params: &Params, why_not: Option<&str>, request: &str, filled: &Filled) -> Page {
         let metadata = self.workflow.workflow.clone().unwrap_or_default().metadata.unwrap_or_default();
-        let title = format!("Start {}", metadata.name);
+        let again = params.get("again");
+        let title = format!("Start {}{}", metadata.name, if again.is_empty() { "" } else { " again" });
+        let definition = params.elsewhere().with("name", &metadata.name).link("workflow");
+        let command = self.command(params, &metadata.name, filled);
         let body = html! {
-            h1 { (title) }
-            @if !metadata.description.is_empty() { p { (metadata.description) } }
-            @if !metadata.runbook.is_empty() { p { "Runbook: " (web_link(&metadata.runbook)) } }
-            @if let Some(paused) = &self.workflow.paused {
-                p class="unsure" {
-                    "This workflow is paused since " (text::time(paused.since.as_ref())) ", so the run waits until somebody resumes it."
-                    @if !paused.reason.is_empty() { " Reason: " (paused.reason) }
+            div class="start" {
+                (heading(&title, &html! { a class="button" href=(definition) { (icon("workflow")) "Version " (self.workflow.version) } }))
+                @if !metadata.description.is_empty() { p { (metadata.description) } }
+                @if !metadata.runbook.is_empty() { p class="quiet" { "Runbook: " (web_link(&metadata.runbook)) } }
+                @if !again.is_empty() {
+                    p { "A new run with the input and the labels of " a href=(params.to_run(again, params.get("uid")).link("run")) { (again) } "." }
+                    @for difference in &filled.differences { p class="unsure" { (Tone::Unsure.icon()) " " (difference) } }
                 }
-            }
-            @match read_only {
-                None => { (self.form(params, request, filled)) }
-                Some(why) => {
-                    p class="quiet" { (why) " Use this command instead:" }
-                    p { code { (self.command(params, &metadata.name)) } }
+                @if let Some(paused) = &self.workflow.paused {
+                    @let since = format!("Since {}. The run waits until somebody resumes the workflow.", text::time(paused.since.as_ref()));
+                    @let reasons: Vec<_> = [since.as_str(), paused.reason.as_str()].into_iter().filter(|text| !text.is_empty()).map(plain).collect();
+                    (result(Tone::Paused, "This workflow is paused", &reasons))
+                }
+                @match why_not {
+                    None => (self.form(params, request, filled, &command)),
+                    Some(why) => div class="asking" { p class="quiet" { (why) } (command) },
                 }
             }
         };
-        Page::new(title, body)
+        Page::new(title, body).under("Workflows")
     }
 
-    fn form(&self, params: &Params, request: &str, filled: &Filled) -> Markup {
-        let address = params.elsewhere().with("workflow", params.get("workflow")).link("start");
-        let fields = self.fields.iter().cloned().chain([fields::run_id()]);
+    fn form(&self, params: &Params, request: &str, filled: &Filled, command: &Markup) -> Markup {
+        let kept = ["workflow", "again", "uid", AS_JSON].iter().fold(params.elsewhere(), |kept, name| kept.with(name, params.get(name)));
+        let show = |number: usize, field: &Field| field.show(number, &filled.given, filled.sent, &filled.mistakes);
         html! {
-            @if let Some(mistake) = filled.mistakes.get("") { p class="bad" role="alert" { (mistake) } }
-            @if filled.mistakes.keys().any(|name| !name.is_empty()) {
-                p class="bad" role="alert" { "Nothing was started. The mistakes are shown beside the fields." }
-            }
-            form method="post" action=(address) {
+            form class="asking" method="post" action=(kept.link("start")) {
+                @if let Some(mistake) = filled.mistakes.get("") { p class="refusal" role="alert" { (mistake) } }
+                @if filled.mistakes.keys().any(|name| !name.is_empty()) {
+                    p class="refusal" role="alert" { "Nothing was started. The mistakes are shown beside the fields." }
+                }
                 input id="request" type="hidden" name="request" value=(request);
-                @for (number, field) in fields.enumerate() { (field.show(number, &filled.given, filled.sent, &filled.mistakes)) }
-                button { "Start" }
+                @for (number, field) in self.fields.iter().enumerate() { (show(number, field)) }
+                hr;
+                (show(self.fields.len(), &fields::run_id()))
+                (show(self.fields.len() + 1, &fields::labels()))
+                (command)
+                div class="buttons" { button class="primary" { (icon("play")) "Start" } }
             }
         }
     }
 
     /// The command line that starts the same run as the form.
-    fn command(&self, params: &Params, name: &str) -> String {
-        let namespace = text::namespace_option(params.namespace());
-        let input = match fields::sample(&self.fields) {
-            properties @ Value::Object(_) => text::shell_word(&properties.to_string()),
-            _ => "JSON".to_owned(),
-        };
-        format!("quorus start {name}{namespace} --input {input}")
+    fn command(&self, params: &Params, name: &str, filled: &Filled) -> Markup {
+        let input = fields::sample(&self.fields, &filled.given, filled.sent).map(|input| input.to_string()).unwrap_or_default();
+        let options = [
+            Question::text("input", "", "--input").filled(input),
+            Question::text(fields::RUN_ID, "", "--id").filled(filled.given.get(fields::RUN_ID)),
+            Question::repeated(fields::LABELS, "--label").filled(filled.given.get(fields::LABELS)),
+        ];
+        command_line(&format!("quorus start {name}{}", offer::in_namespace(params)), &options)
     }
 }
 
@@ -193,7 +247,7 @@ mod tests {
         let violations = vec![("input.region".to_owned(), "it is <wrong>".to_owned()), ("run_id".to_owned(), "it has spaces".to_owned())];
         let mistakes = subject().mistakes(&errors::invalid(violations));
         assert_eq!(mistakes.keys().collect::<Vec<_>>(), ["input.region", "run_id"]);
-        let filled = Filled { given: Params::parse("input.region=eu&run_id=a+b"), sent: true, mistakes };
+        let filled = Filled { given: Params::parse("input.region=eu&run_id=a+b"), sent: true, mistakes, ..Filled::default() };
         let text = subject().page(&Params::parse("workflow=failover"), None, "r1", &filled).body.into_string();
         for part in [r#"value="eu""#, r#"value="a b""#, "it is &lt;wrong&gt;", "Nothing was started."] {
             assert!(text.contains(part), "{part} is not in {text}");
@@ -204,7 +258,28 @@ mod tests {
 
     #[test]
     fn a_read_only_visitor_gets_a_command() {
-        let text = subject().page(&Params::parse("namespace=shop"), Some("It is read-only."), "", &Filled::default()).body.into_string();
-        assert!(text.contains("quorus start failover -n shop --input '{&quot;region&quot;:") && !text.contains("<form"), "{text}");
+        let text = subject().page(&Params::parse("namespace=shop"), Some("It is read-only."), "", &Filled::default()).body;
+        assert!(offer::words(&text).contains(r#"quorus start failover -n shop --input '{"region":"..."}'"#), "{}", text.0);
+        assert!(!text.0.contains("<form"), "{}", text.0);
+    }
+
+    #[test]
+    fn a_run_is_started_again_with_exactly_its_input_and_never_with_a_hidden_value() {
+        let again = |input: Value| {
+            let earlier = Earlier { input: Some(input), labels: [("team".to_owned(), "a=b".to_owned())].into(), ..Earlier::default() };
+            let mut subject = subject();
+            let (params, filled) = subject.like(&Params::parse("workflow=failover&again=r"), &earlier);
+            (subject.start_request(&params, &filled.given), params.get(AS_JSON).is_empty(), filled.differences)
+        };
+        for (input, has_fields) in [(r#"{"region":"eu"}"#, true), (r#"{"region":"eu","more":[null]}"#, false)] {
+            let (request, shows_fields, _) = again(serde_json::from_str(input).unwrap());
+            let request = request.unwrap();
+            assert_eq!(
+                (&request.input.unwrap().data[..], &request.labels["team"][..], shows_fields),
+                (input.as_bytes(), "a=b", has_fields)
+            );
+        }
+        let (request, _, differences) = again(serde_json::json!({"region": "[redacted]"}));
+        assert!(request.unwrap_err()[""].contains("hidden value") && differences[0].contains("Enter them again"));
     }
 }

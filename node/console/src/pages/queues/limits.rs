@@ -4,9 +4,9 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, BreakerState, LimitStatus, LimitUse};
 use quorus_spec::text;
 
-use super::missing;
+use super::{in_use, missing};
 use crate::{
-    offer::{Offer, Offers},
+    offer::{Offer, Offers, Question, chosen},
     params::Params,
     parts::{Tone, badge, pairs, plain, table, when},
 };
@@ -14,7 +14,7 @@ use crate::{
 /// The largest number of keys of a limit that a page lists.
 const KEYS: usize = 500;
 
-pub(super) fn name(status: &LimitStatus) -> &str {
+fn name(status: &LimitStatus) -> &str {
     status.limit.as_ref().and_then(|limit| limit.metadata.as_ref()).map(|metadata| metadata.name.as_str()).unwrap_or_default()
 }
 
@@ -30,7 +30,11 @@ pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
             html! { a href=(params.elsewhere().with("limit", name(status)).link("queues")) { (name(status)) } },
             plain(&text::limit_target(&spec)),
             plain(&spec.rate.as_ref().map(text::rate).unwrap_or_default()),
-            html! { (sum(|used| used.in_use)) @if spec.concurrency > 0 { " of " (spec.concurrency) @if !spec.key.is_empty() { " each" } } },
+            match (sum(|used| used.in_use), spec.concurrency) {
+                (used, 0) => html! { (used) },
+                (used, places) if spec.key.is_empty() => in_use(used, places.into()),
+                (used, places) => html! { (used) " of " (places) " each" },
+            },
             html! { (sum(|used| used.waiting)) },
             breaker(text::breaker(status)),
             plain(&text::budget_use(status)),
@@ -38,7 +42,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
     };
     html! {
         @if answer.limits.is_empty() {
-            p { "There are no limits. " code { "quorus limits apply" } " makes some." }
+            p class="empty" { "There are no limits. " code { "quorus limits apply" } " makes some." }
         } @else {
             (table("Limits", &["Limit", "Applies to", "Rate", "In use", "Waiting tasks", "Breaker", "Budget"], &answer.limits.iter().map(row).collect::<Vec<_>>()))
         }
@@ -82,14 +86,23 @@ pub(super) fn detail(params: &Params, status: &LimitStatus, why_not: Option<&str
     };
     let rows: Vec<_> = status.uses.iter().take(KEYS).map(key).collect();
     let left_out = status.uses_left_out.saturating_add(u32::try_from(status.uses.len() - rows.len()).unwrap_or(u32::MAX));
-    let reset = Offer::new("reset", "close its breakers by hand", format!("quorus breakers reset {}", text::shell_word(name(status))));
-    let offers = Offers { address: params.link("queues"), offers: vec![reset], ..Offers::default() };
-    html! {
+    let command = format!("quorus breakers reset {}", text::shell_word(name(status)));
+    let reset = Offer::new("reset", "let attempts begin again at once, and forget the failures so far", command);
+    let mut reset = reset.labelled("Close breakers").titled(format!("Close the breakers of {}", name(status))).without_reason();
+    if !spec.key.is_empty() {
+        reset = reset.ask(Question::text("key", "Only for the key", "--key"));
+    }
+    let offers = Offers {
+        address: params.link("queues"),
+        offers: spec.breaker.is_some().then_some(reset).into_iter().collect(),
+        ..Offers::default()
+    };
+    let details = html! {
         (pairs("The limit", about))
         @if !rows.is_empty() { (table("Use by key", &["Key", "In use", "Waiting tasks", "Can begin at once", "Breaker", "Used"], &rows)) }
         (missing(&[], left_out))
-        @if spec.breaker.is_some() { (offers.show(why_not)) }
-    }
+    };
+    chosen("limit", &format!("Limit {}", name(status)), &breaker(text::breaker(status)), &offers.show(why_not), &details)
 }
 
 #[cfg(test)]
@@ -108,7 +121,7 @@ mod tests {
         assert!(text.contains("5 of 6 failed") && text.contains(r#"value="reset""#), "{text}");
         let answer = v1::ListLimitsResponse { limits: vec![status], left_out: 2, ..Default::default() };
         let text = list(&Params::default(), &answer).into_string();
-        for part in ["queues?limit=payments", "0 of 10", "✗ </span>open", "2 more"] {
+        for part in ["queues?limit=payments", "0 of 10", "</svg>open", "2 more"] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
     }

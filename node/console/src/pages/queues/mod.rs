@@ -10,14 +10,15 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, QueueStatus, SelectorDemand, Switched};
 use quorus_spec::text;
+use tonic::Status;
 
-use super::change::unknown;
 use crate::{
     answer::{Page, Refusal},
+    calls::Calls,
     offer,
-    offer::{Offer, Offers},
+    offer::{Offer, Offers, chosen, gauge},
     params::Params,
-    parts::{Tone, badge, block, pairs, plain, table, when},
+    parts::{Tone, badge, block, heading, pairs, plain, table, when},
     visitor::{Form, Visitor},
 };
 
@@ -53,16 +54,15 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 
 fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Markup {
     let Answers { queues, workers, limits, limit } = answers;
-    let chosen = queues.queues.iter().find(|queue| !queue.queue.is_empty() && queue.queue == params.get("queue"));
+    let queue = queues.queues.iter().find(|queue| !queue.queue.is_empty() && queue.queue == params.get("queue"));
     let worker = workers.workers.iter().find(|worker| !worker.name.is_empty() && worker.name == params.get("worker"));
     html! {
-        h1 { "Queues" }
-        // A page has one form at most, so only one subject is shown in detail.
-        @if let Some(queue) = chosen.filter(|_| worker.is_none()) { (block("queue", &format!("Queue {}", queue.queue), &detail(params, queue, why_not))) }
-        @if let Some(worker) = worker { (block("worker", &format!("Worker {}", worker.name), &workers::detail(params, worker, why_not))) }
-        @if let Some(limit) = limit { (block("limit", &format!("Limit {}", limits::name(limit)), &limits::detail(params, limit, why_not))) }
-        (block("queues", "Queues", &list(params, queues)))
-        (block("workers", &chosen.map_or_else(|| "Workers".to_owned(), |queue| format!("Workers of {}", queue.queue)), &workers::list(params, workers)))
+        (heading("Queues", &Markup::default()))
+        @if let Some(queue) = queue.filter(|_| worker.is_none()) { (detail(params, queue, why_not)) }
+        @if let Some(worker) = worker { (workers::detail(params, worker, why_not)) }
+        @if let Some(limit) = limit { (limits::detail(params, limit, why_not)) }
+        (block("queues", "Tasks by queue", &list(params, queues)))
+        (block("workers", &queue.map_or_else(|| "Workers".to_owned(), |queue| format!("Workers of {}", queue.queue)), &workers::list(params, workers)))
         (block("limits", "Limits, breakers and budgets", &limits::list(params, limits)))
     }
 }
@@ -74,13 +74,13 @@ fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
             html! { (queue.waiting) },
             when(queue.oldest_since.as_ref()),
             html! { (queue.workers) },
-            html! { (queue.in_use) " of " (queue.capacity) },
+            in_use(queue.in_use.into(), queue.capacity.into()),
             state(queue),
         ]
     };
     html! {
         @if answer.queues.is_empty() {
-            p { "No task waits, and no worker is connected." }
+            p class="empty" { "No task waits, and no worker is connected." }
         } @else {
             (table("Queues", &["Queue", "Waiting tasks", "Oldest", "Workers", "In use", "State"], &answer.queues.iter().map(row).collect::<Vec<_>>()))
         }
@@ -88,11 +88,16 @@ fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
     }
 }
 
+/// How many places for tasks are in use.
+fn in_use(used: u64, capacity: u64) -> Markup {
+    gauge(if used < capacity { Tone::Busy } else { Tone::Unsure }, used, capacity, &format!("{used} of {capacity}"))
+}
+
 fn state(queue: &QueueStatus) -> Markup {
     match &queue.paused {
-        Some(_) => badge(Tone::Unsure, "paused"),
+        Some(_) => badge(Tone::Paused, "paused"),
         None if queue.waiting > 0 && queue.workers == 0 => badge(Tone::Bad, "no worker serves it"),
-        None if queue.waiting > 0 && queue.limited == queue.waiting => badge(Tone::Unsure, "waits for limits"),
+        None if queue.waiting > 0 && queue.limited == queue.waiting => badge(Tone::Waiting, "waits for limits"),
         None => badge(Tone::Good, "open"),
     }
 }
@@ -112,20 +117,20 @@ fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup
         let labels: Vec<_> = demand.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
         vec![plain(&labels.join(", ")), html! { (demand.waiting) }, html! { (demand.workers) }]
     };
+    let command = |change: &str| format!("quorus queues {change} {}", text::shell_word(&queue.queue));
     let offer = match &queue.paused {
-        Some(_) => Offer::new("resume", "hand out tasks again", format!("quorus queues resume {}", text::shell_word(&queue.queue))),
-        None => {
-            Offer::new("pause", "hand out no more tasks", format!("quorus queues pause {} --reason TEXT", text::shell_word(&queue.queue)))
-        }
+        Some(_) => Offer::new("resume", "hand out tasks again", command("resume")).without_reason().primary(),
+        None => Offer::new("pause", "hand out no more tasks, in any namespace; running attempts continue", command("pause")),
     };
-    let offers = Offers { address: params.link("queues"), offers: vec![offer], ..Offers::default() };
-    html! {
+    let title = format!("{} queue {}", offer.change, queue.queue);
+    let offers = Offers { address: params.link("queues"), offers: vec![offer.titled(title)], ..Offers::default() };
+    let details = html! {
         (pairs("The queue", about))
         @if !queue.demands.is_empty() {
             (table("Labels that tasks demand", &["Workers with", "Waiting tasks", "Workers"], &queue.demands.iter().map(demand).collect::<Vec<_>>()))
         }
-        (offers.show(why_not))
-    }
+    };
+    chosen("queue", &format!("Queue {}", queue.queue), &state(queue), &offers.show(why_not), &details)
 }
 
 /// Who paused a queue or drained a worker, when and why.
@@ -144,7 +149,12 @@ fn missing(nodes: &[u64], left_out: u32) -> Markup {
 
 /// Carries out the change of a form, and redirects to the queue, worker or limit.
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
-    let (api, fields) = (form.visitor.api, form.fields);
+    let address = params.link("queues");
+    carry_out(&form.visitor.api, &params, &form.fields).await.map_err(|status| offer::refused(&status, &address, &form.fields))?;
+    Ok(Redirect::to(&address).into_response())
+}
+
+async fn carry_out(api: &Calls, params: &Params, fields: &Params) -> Result<(), Status> {
     let (reason, principal) = (fields.get("reason").to_owned(), offer::principal());
     let (queue, name) = (params.get("queue").to_owned(), params.get("worker").to_owned());
     match fields.get("change") {
@@ -153,12 +163,12 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
         "drain" => drop(api.workers().drain_worker(v1::DrainWorkerRequest { name, reason, principal }).await?),
         "undrain" => drop(api.workers().undrain_worker(v1::UndrainWorkerRequest { name, principal }).await?),
         "reset" => {
-            let request = v1::ResetBreakerRequest { name: params.get("limit").to_owned(), key: String::new(), principal };
+            let request = v1::ResetBreakerRequest { name: params.get("limit").to_owned(), key: fields.get("key").to_owned(), principal };
             api.limits().reset_breaker(request).await?;
         }
-        _ => return Err(unknown()),
+        _ => return Err(offer::unknown()),
     }
-    Ok(Redirect::to(&params.link("queues")).into_response())
+    Ok(())
 }
 
 #[cfg(test)]
@@ -183,7 +193,7 @@ mod tests {
         for part in ["broken &lt;disk&gt;", "7 of priority 2", r#"value="resume""#, "Workers of images"] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
-        let text = body(&Params::parse("queue=gpu"), &answers, Some("no role")).into_string();
-        assert!(text.contains("no role") && text.contains("quorus queues pause gpu --reason TEXT"), "{text}");
+        let text = offer::words(&body(&Params::parse("queue=gpu"), &answers, Some("no role")));
+        assert!(text.contains("no role") && text.contains("quorus queues pause gpu"), "{text}");
     }
 }

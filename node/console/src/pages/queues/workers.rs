@@ -4,9 +4,9 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, WorkerInfo};
 use quorus_spec::text;
 
-use super::{missing, switched};
+use super::{in_use, missing, switched};
 use crate::{
-    offer::{Offer, Offers},
+    offer::{Offer, Offers, chosen},
     params::Params,
     parts::{Tone, badge, pairs, plain, table, when},
 };
@@ -27,14 +27,14 @@ pub(super) fn list(params: &Params, answer: &v1::ListWorkersResponse) -> Markup 
     let rows: Vec<_> = answer.workers.iter().take(WORKERS).map(row).collect();
     let left_out = answer.left_out.saturating_add(u32::try_from(answer.workers.len() - rows.len()).unwrap_or(u32::MAX));
     html! {
-        @if rows.is_empty() { p { "No worker is connected." } } @else { (table("Workers", &["Worker", "Queues", "Tasks", "Connected", "State"], &rows)) }
+        @if rows.is_empty() { p class="empty" { "No worker is connected." } } @else { (table("Workers", &["Worker", "Queues", "Tasks", "Connected", "State"], &rows)) }
         (missing(&answer.missing_nodes, left_out))
     }
 }
 
 /// How many tasks the worker has, and its capacity. Empty if it is not connected.
 fn held(worker: &WorkerInfo) -> Markup {
-    html! { @if is_here(worker) { (worker.in_use) " of " (worker.capacity) } }
+    html! { @if is_here(worker) { (in_use(worker.in_use.into(), worker.capacity.into())) } }
 }
 
 /// True if the worker is connected. A drained worker is also listed while it is not.
@@ -44,7 +44,7 @@ fn is_here(worker: &WorkerInfo) -> bool {
 
 fn state(worker: &WorkerInfo) -> Markup {
     match (&worker.drained, is_here(worker)) {
-        (Some(_), true) => badge(Tone::Unsure, "drained"),
+        (Some(_), true) => badge(Tone::Paused, "drained"),
         (Some(_), false) => badge(Tone::Quiet, "drained, away"),
         (None, _) => badge(Tone::Good, "open"),
     }
@@ -63,13 +63,12 @@ pub(super) fn detail(params: &Params, worker: &WorkerInfo, why_not: Option<&str>
     ];
     let name = text::shell_word(&worker.name);
     let offer = match &worker.drained {
-        Some(_) => Offer::new("undrain", "give it tasks again", format!("quorus workers undrain {name}")),
-        None => {
-            Offer::new("drain", "give it no more tasks; it ends those that it has", format!("quorus workers drain {name} --reason TEXT"))
-        }
+        Some(_) => Offer::new("undrain", "give it tasks again", format!("quorus workers undrain {name}")).without_reason().primary(),
+        None => Offer::new("drain", "give it no more tasks; it ends those that it has", format!("quorus workers drain {name}")),
     };
-    let offers = Offers { address: params.link("queues"), offers: vec![offer], ..Offers::default() };
-    html! { (pairs("The worker", about)) (offers.show(why_not)) }
+    let title = format!("{} worker {}", offer.change, worker.name);
+    let offers = Offers { address: params.link("queues"), offers: vec![offer.titled(title)], ..Offers::default() };
+    chosen("worker", &format!("Worker {}", worker.name), &state(worker), &offers.show(why_not), &pairs("The worker", about))
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! The page of schedules and triggers, which start runs automatically.
 //!
-//! The parameters `schedule` and `trigger` each choose one to show in detail.
+//! The parameters `schedule` and `trigger` each choose one to show in detail. With `from`, the page asks for a backfill.
 
+mod backfill;
+mod calendar;
+mod outcomes;
 mod schedule;
 mod trigger;
 
@@ -9,33 +12,51 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Principal, Problem};
 use quorus_spec::text;
+use tonic::Status;
 
+pub(crate) use self::outcomes::Outcomes;
 use self::schedule::Chosen;
-use super::change::unknown;
 use crate::{
     answer::{Page, Refusal},
+    calls::Calls,
     offer,
     params::Params,
-    parts::{Tone, badge, block, plain, when},
+    parts::{Tone, badge, block, heading, plain, when},
     visitor::{Form, Visitor},
 };
 
-/// The number of schedules, triggers or firings on a page.
+/// The number of schedules or triggers on a page.
 const LISTED: u32 = 100;
+/// The number of firings on a page.
+const FIRINGS: u32 = 20;
 /// The number of future times that are shown for a schedule.
-const TIMES: u32 = 10;
+const TIMES: u32 = 8;
 
 /// The API's response for each subject.
-#[derive(Default)]
 struct Answers {
     schedules: v1::ListSchedulesResponse,
     triggers: v1::ListTriggersResponse,
+    calendars: Result<v1::ListCalendarsResponse, Status>,
+    outcomes: Outcomes,
     schedule: Option<Chosen>,
     trigger: Option<v1::TriggerState>,
 }
 
-/// Shows the schedules and triggers of a namespace.
+/// Why the visitor can't make each kind of change.
+#[derive(Default)]
+struct Denials {
+    /// Pausing and resuming, and cancelling a backfill.
+    repair: Option<String>,
+    /// Firing, and starting a backfill.
+    start: Option<String>,
+    calendars: Option<String>,
+}
+
+/// Shows the schedules and triggers of a namespace, and the calendars.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    if !params.get("from").is_empty() {
+        return Ok(visitor.show(&params, backfill::page(&visitor, &params).await?));
+    }
     let namespace = || params.namespace().to_owned();
     let (mut schedules, mut triggers) = (visitor.api.schedules(), visitor.api.triggers());
     let schedule = match params.get("schedule") {
@@ -45,7 +66,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
             let list = v1::ListFiringsRequest {
                 namespace: namespace(),
                 name: name.to_owned(),
-                page_size: LISTED,
+                page_size: FIRINGS,
                 page_token: params.get("firings").to_owned(),
                 ..v1::ListFiringsRequest::default()
             };
@@ -62,28 +83,42 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     };
     let of_schedules = v1::ListSchedulesRequest { namespace: namespace(), page_size: LISTED, page_token: params.get("page").to_owned() };
     let of_triggers = v1::ListTriggersRequest { namespace: namespace(), page_size: LISTED, page_token: params.get("triggers").to_owned() };
-    let (schedules, triggers) = tokio::join!(schedules.list_schedules(of_schedules), triggers.list_triggers(of_triggers));
-    let answers = Answers { schedules: schedules?.into_inner(), triggers: triggers?.into_inner(), schedule, trigger };
-    // One check is enough for all buttons: everybody who may pause schedules may also pause triggers and start runs.
-    let why_not = offer::why_not(&visitor, &params, "PauseSchedule").await;
-    Ok(visitor.show(&params, Page::new("Schedules", body(&params, &answers, why_not.as_deref()))))
+    let mut calendars = visitor.api.schedules();
+    let why_not = |method| offer::why_not(&visitor, &params, method);
+    let (schedules, triggers, calendars, repair, start, of_calendars) = tokio::join!(
+        schedules.list_schedules(of_schedules),
+        triggers.list_triggers(of_triggers),
+        calendars.list_calendars(v1::ListCalendarsRequest::default()),
+        why_not("PauseSchedule"),
+        why_not("TriggerSchedule"),
+        why_not("OverrideCalendar"),
+    );
+    let (schedules, triggers, calendars) = (schedules?.into_inner(), triggers?.into_inner(), calendars.map(tonic::Response::into_inner));
+    let mut firings: Vec<_> = schedules.schedules.iter().filter_map(|state| state.recent.first()).collect();
+    if let Some(chosen) = &schedule {
+        firings.extend(&chosen.firings.firings);
+    }
+    let outcomes = Outcomes::read(&visitor.api, params.namespace(), firings).await;
+    let answers = Answers { schedules, triggers, calendars, outcomes, schedule, trigger };
+    Ok(visitor.show(&params, Page::new("Schedules", body(&params, &answers, &Denials { repair, start, calendars: of_calendars }))))
 }
 
-fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Markup {
-    let Answers { schedules, triggers, schedule, trigger } = answers;
+fn body(params: &Params, answers: &Answers, denials: &Denials) -> Markup {
+    let Answers { schedules, triggers, calendars, outcomes, schedule, trigger } = answers;
     html! {
-        h1 { "Schedules and triggers" }
-        @if let Some(chosen) = schedule { (schedule::detail(params, chosen, why_not)) }
-        @if let Some(state) = trigger { (trigger::detail(params, state, why_not)) }
-        (block("schedules", "Schedules", &schedule::list(params, schedules)))
+        (heading("Schedules and triggers", &Markup::default()))
+        @if let Some(chosen) = schedule { (schedule::detail(params, chosen, outcomes, denials)) }
+        @if let Some(state) = trigger { (trigger::detail(params, state, denials.repair.as_deref())) }
+        (block("schedules", "Schedules", &schedule::list(params, schedules, outcomes)))
         (block("triggers", "Triggers", &trigger::list(params, triggers)))
+        (block("calendars", "Calendars", &calendar::list(params, calendars, denials.calendars.as_deref())))
     }
 }
 
 /// Shows whether a schedule or trigger is paused, with its warnings.
 fn state(is_paused: bool, warnings: &[Problem]) -> Markup {
     html! {
-        @if is_paused { (badge(Tone::Unsure, "paused")) } @else { (badge(Tone::Good, "on")) }
+        @if is_paused { (badge(Tone::Paused, "paused")) } @else { (badge(Tone::Good, "on")) }
         @for warning in warnings { " " span class="unsure" { (warning.message) "; " (warning.hint) } }
     }
 }
@@ -104,42 +139,49 @@ fn paused(since: Option<&prost_types::Timestamp>, by: Option<&Principal>, reason
 /// Links to the first and the next page of a list. `field` is the parameter with the page token.
 fn pages(params: &Params, field: &str, next: &str, (first, more): (&str, &str)) -> Markup {
     html! {
-        p class="pages" {
-            @if !params.get(field).is_empty() { a href=(params.with(field, "").link("schedules")) { (first) } " " }
-            @if !next.is_empty() { a href=(params.with(field, next).link("schedules")) rel="next" { (more) } }
+        div class="pages" {
+            @if !params.get(field).is_empty() { a class="button" href=(params.with(field, "").link("schedules")) { (first) } }
+            @if !next.is_empty() { a class="button" href=(params.with(field, next).link("schedules")) rel="next" { (more) } }
         }
     }
 }
 
-/// Carries out the change of a form, and redirects to the schedule or trigger.
+/// Carries out the change of a form, and redirects to its subject.
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
     let (api, fields) = (form.visitor.api, form.fields);
+    carry_out(&api, &params, &fields).await.map_err(|status| offer::refused(&status, &params.link("schedules"), &fields))?;
+    let next = match fields.get("change") {
+        "preview" => backfill::RANGE.iter().fold(params, |next, name| next.with(name, fields.get(name))),
+        _ => params.with("calendar", ""),
+    };
+    Ok(Redirect::to(&next.link("schedules")).into_response())
+}
+
+async fn carry_out(api: &Calls, params: &Params, fields: &Params) -> Result<(), Status> {
     let (namespace, reason, principal) = (params.namespace().to_owned(), fields.get("reason").to_owned(), offer::principal());
-    match (fields.get("change"), params.get("schedule"), params.get("trigger")) {
-        (change, "", trigger) if !trigger.is_empty() => {
-            let name = trigger.to_owned();
-            match change {
-                "pause" => drop(api.triggers().pause_trigger(v1::PauseTriggerRequest { namespace, name, reason, principal }).await?),
-                "resume" => drop(api.triggers().resume_trigger(v1::ResumeTriggerRequest { namespace, name, principal }).await?),
-                _ => return Err(unknown()),
-            }
+    let is_trigger = params.get("schedule").is_empty() && !params.get("trigger").is_empty();
+    let name = params.get(if is_trigger { "trigger" } else { "schedule" }).to_owned();
+    let (mut schedules, mut triggers) = (api.schedules(), api.triggers());
+    match fields.get("change") {
+        "pause" if is_trigger => triggers.pause_trigger(v1::PauseTriggerRequest { namespace, name, reason, principal }).await.map(drop),
+        "resume" if is_trigger => triggers.resume_trigger(v1::ResumeTriggerRequest { namespace, name, principal }).await.map(drop),
+        "pause" => schedules.pause_schedule(v1::PauseScheduleRequest { namespace, name, reason, principal }).await.map(drop),
+        "resume" => schedules.resume_schedule(v1::ResumeScheduleRequest { namespace, name, principal }).await.map(drop),
+        "fire" => {
+            let request_id = offer::request_id(fields);
+            schedules.trigger_schedule(v1::TriggerScheduleRequest { namespace, name, request_id, principal, overlap: 0 }).await.map(drop)
         }
-        (change, schedule, _) => {
-            let name = schedule.to_owned();
-            match change {
-                "pause" => drop(api.schedules().pause_schedule(v1::PauseScheduleRequest { namespace, name, reason, principal }).await?),
-                "resume" => drop(api.schedules().resume_schedule(v1::ResumeScheduleRequest { namespace, name, principal }).await?),
-                "fire" => {
-                    let request_id = fields.get("request").to_owned();
-                    let request =
-                        v1::TriggerScheduleRequest { namespace, name, request_id, principal, ..v1::TriggerScheduleRequest::default() };
-                    api.schedules().trigger_schedule(request).await?;
-                }
-                _ => return Err(unknown()),
-            }
+        change @ ("preview" | "backfill") => backfill::start(api, params, fields, change == "preview").await.map(drop),
+        "cancel_backfill" => {
+            let id = fields.get("backfill").to_owned();
+            schedules.cancel_backfill(v1::CancelBackfillRequest { namespace, name, id, dry_run: false, principal }).await.map(drop)
         }
+        "override" | "end" => {
+            let (name, lasts) = (params.get("calendar").to_owned(), offer::lasts(fields)?);
+            schedules.override_calendar(v1::OverrideCalendarRequest { name, lasts, reason, principal }).await.map(drop)
+        }
+        _ => Err(offer::unknown()),
     }
-    Ok(Redirect::to(&params.link("schedules")).into_response())
 }
 
 #[cfg(test)]
@@ -157,7 +199,15 @@ mod tests {
 
     #[test]
     fn an_empty_namespace_shows_how_to_add_something() {
-        let text = body(&Params::default(), &Answers::default(), None).into_string();
+        let answers = Answers {
+            schedules: v1::ListSchedulesResponse::default(),
+            triggers: v1::ListTriggersResponse::default(),
+            calendars: Ok(v1::ListCalendarsResponse::default()),
+            outcomes: Outcomes::default(),
+            schedule: None,
+            trigger: None,
+        };
+        let text = body(&Params::default(), &answers, &Denials::default()).into_string();
         assert!(text.contains("There are no schedules") && text.contains("There are no triggers"), "{text}");
     }
 }

@@ -1,14 +1,14 @@
 //! Schedules: their next times, and the results of their firings.
 
 use maud::{Markup, html};
-use quorus_proto::v1::{self, Firing, FiringStatus, Metadata, ScheduleState};
+use quorus_proto::v1::{self, Firing, Metadata, ScheduleState};
 use quorus_spec::text;
 
-use super::{owner, pages, paused, state};
+use super::{Denials, Outcomes, backfill, owner, pages, paused, state};
 use crate::{
-    offer::{Offer, Offers, in_namespace},
+    offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
-    parts::{Tone, badge, block, duration, pairs, plain, table, when},
+    parts::{block, duration, pairs, plain, table, when},
 };
 
 /// Longest reason of a firing in a list, in characters.
@@ -24,56 +24,55 @@ fn metadata(state: &ScheduleState) -> Metadata {
     state.schedule.as_ref().and_then(|schedule| schedule.metadata.clone()).unwrap_or_default()
 }
 
-fn spec(state: &ScheduleState) -> v1::ScheduleSpec {
+pub(super) fn spec(state: &ScheduleState) -> v1::ScheduleSpec {
     state.schedule.as_ref().and_then(|schedule| schedule.spec.clone()).unwrap_or_default()
 }
 
-pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse) -> Markup {
+pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes: &Outcomes) -> Markup {
     let row = |schedule: &ScheduleState| {
         let (name, spec) = (metadata(schedule).name, spec(schedule));
         let next = schedule.next.first().filter(|_| schedule.pause.is_none());
         vec![
             html! { a href=(params.elsewhere().with("schedule", &name).link("schedules")) { (name) } },
-            plain(&text::schedule_timing(&spec)),
-            plain(&spec.run.unwrap_or_default().workflow),
+            html! { code { (text::schedule_timing(&spec)) } },
+            workflow(params, &spec.run.unwrap_or_default().workflow),
             when(next.and_then(|next| next.due_at.as_ref())),
-            schedule.recent.first().map(last).unwrap_or_default(),
+            schedule.recent.first().map(|firing| last(params, firing, outcomes)).unwrap_or_default(),
             owner(schedule.applied_by.as_ref()),
             state(schedule.pause.is_some(), &schedule.warnings),
         ]
     };
     html! {
         @if answer.schedules.is_empty() {
-            p { "There are no schedules in the namespace " (params.namespace()) ". " code { "quorus schedules create" } " makes one." }
+            p class="empty" { "There are no schedules in the namespace " (params.namespace()) ". " code { "quorus schedules create" } " makes one." }
         } @else {
-            (table("Schedules", &["Schedule", "When", "Starts", "Next", "Last", "Owner", "State"], &answer.schedules.iter().map(row).collect::<Vec<_>>()))
+            (table("Schedules", &["Schedule", "When", "Starts", "Next", "Last result", "Owner", "State"], &answer.schedules.iter().map(row).collect::<Vec<_>>()))
         }
         (pages(params, "page", &answer.next_page_token, ("First schedules", "More schedules")))
     }
 }
 
-/// The result of the last firing.
-fn last(firing: &Firing) -> Markup {
-    html! { (when(firing.scheduled_at.as_ref())) " " (status(firing)) " " (text::cut(&text::firing_reason(firing), 80)) }
+fn workflow(params: &Params, name: &str) -> Markup {
+    html! { a href=(params.elsewhere().with("name", name).link("workflow")) { (name) } }
 }
 
-fn status(firing: &Firing) -> Markup {
-    match firing.status() {
-        FiringStatus::Started => badge(Tone::Good, "started"),
-        FiringStatus::Failed => badge(Tone::Bad, "refused"),
-        FiringStatus::Skipped => badge(Tone::Unsure, "skipped"),
-        FiringStatus::Starting => badge(Tone::Busy, "starting"),
-        FiringStatus::Waiting => badge(Tone::Busy, "waits for an earlier run"),
-        FiringStatus::Unspecified => Markup::default(),
+/// The result of the last firing.
+fn last(params: &Params, firing: &Firing, outcomes: &Outcomes) -> Markup {
+    html! {
+        (outcomes.show(params, firing)) " "
+        span class="quiet" { (when(firing.scheduled_at.as_ref())) " " (text::cut(&text::firing_reason(firing), 80)) }
     }
 }
 
-pub(super) fn detail(params: &Params, Chosen { state, firings }: &Chosen, why_not: Option<&str>) -> Markup {
-    let name = metadata(state).name;
+pub(super) fn detail(params: &Params, Chosen { state: schedule, firings }: &Chosen, outcomes: &Outcomes, denials: &Denials) -> Markup {
+    let details = html! {
+        div class="columns" { (about(params, schedule)) div { h3 { "Next times" } (next(schedule)) } }
+        (backfill::list(params, schedule, denials.repair.as_deref()))
+    };
+    let (title, state) = (format!("Schedule {}", metadata(schedule).name), state(schedule.pause.is_some(), &[]));
     html! {
-        (block("schedule", &format!("Schedule {name}"), &html! { (about(params, state)) (offers(params, state).show(why_not)) }))
-        (block("next", "Next times", &next(state)))
-        (block("firings", "Firings", &firing_list(params, firings)))
+        (chosen("schedule", &title, &state, &offers(params, schedule, denials).show(None), &details))
+        (block("firings", "Firings", &firing_list(params, firings, outcomes)))
     }
 }
 
@@ -85,10 +84,11 @@ fn about(params: &Params, state: &ScheduleState) -> Markup {
     let lasting = |duration: Option<&prost_types::Duration>| duration.map(quorus_spec::format_duration).unwrap_or_default();
     let rows = vec![
         ("Description", plain(&metadata(state).description)),
-        ("When", plain(&text::schedule_timing(&spec))),
+        ("When", html! { code { (text::schedule_timing(&spec)) } }),
+        ("Not on", plain(&spec.not_on.join(", "))),
         ("Not before", plain(&spec.not_before)),
         ("Not after", plain(&spec.not_after)),
-        ("Starts", html! { (run.workflow) @if run.workflow_version > 0 { ", version " (run.workflow_version) } }),
+        ("Starts", html! { (workflow(params, &run.workflow)) @if run.workflow_version > 0 { ", version " (run.workflow_version) } }),
         ("If an earlier run is active", plain(&text::overlap(spec.overlap()).replace('_', " "))),
         ("Catch-up window", plain(&lasting(spec.catch_up_window.as_ref()))),
         ("Jitter", plain(&lasting(spec.jitter.as_ref()))),
@@ -108,47 +108,69 @@ fn about(params: &Params, state: &ScheduleState) -> Markup {
     pairs("About the schedule", rows)
 }
 
-fn offers(params: &Params, state: &ScheduleState) -> Offers {
-    let command =
-        |change: &str, reason: &str| format!("quorus schedules {change} {}{reason}{}", metadata(state).name, in_namespace(params));
+/// The command for a change of the schedule that the parameters name.
+pub(super) fn command(params: &Params, change: &str) -> String {
+    format!("quorus schedules {change} {}{}", text::shell_word(params.get("schedule")), in_namespace(params))
+}
+
+fn offers(params: &Params, state: &ScheduleState, denials: &Denials) -> Offers {
+    let (name, spec) = (metadata(state).name, spec(state));
     let switch = match &state.pause {
-        Some(_) => Offer::new("resume", "fire again", command("resume", "")),
-        None => Offer::new("pause", "skip all times until it is resumed", command("pause", " --reason TEXT")),
+        Some(_) => Offer::new("resume", "fire again, from the next time on", command(params, "resume")).without_reason().primary(),
+        None => Offer::new("pause", "skip all times until it is resumed", command(params, "pause")),
     };
+    let switch = Offer { title: format!("{} schedule {name}", switch.change), why_not: denials.repair.clone(), ..switch };
+    let fire =
+        Offer::new("fire", "start a run at once", command(params, "trigger")).labelled("Fire now").titled(format!("Fire {name} now"));
+    let overlap = match spec.overlap() {
+        v1::OverlapPolicy::Unspecified | v1::OverlapPolicy::Skip => "the firing is skipped",
+        v1::OverlapPolicy::BufferOne => "the firing waits for its end",
+        v1::OverlapPolicy::Allow => "both are executed",
+        v1::OverlapPolicy::CancelOther => "that run is cancelled",
+        v1::OverlapPolicy::TerminateOther => "that run is terminated",
+    };
+    let effects = html! { p class="quiet" { "If an earlier run of the schedule is active, " (overlap) "." } };
+    let fire = Offer { effects, why_not: denials.start.clone(), ..fire.without_reason() };
+    let backfill = Offer { why_not: denials.start.clone(), ..backfill::offer(params, state) };
     // The request id is the same if the form is sent twice, so only one run is started. The creation time is part of
     // it, because a schedule that was deleted and created again counts its firings from 1 again.
     let created = state.created_at.map_or(0, |time| time.seconds);
     let request = format!("console-{created}-{}", state.recent.first().map_or(0, |firing| firing.number));
-    let fire = Offer { label: "fire now".to_owned(), ..Offer::new("fire", "start a run at once", command("trigger", "")) };
-    Offers { address: params.link("schedules"), fields: vec![("request", request)], offers: vec![switch, fire], ..Offers::default() }
+    Offers {
+        address: params.link("schedules"),
+        fields: vec![("request", request)],
+        offers: vec![switch, fire, backfill],
+        ..Offers::default()
+    }
 }
 
 fn next(state: &ScheduleState) -> Markup {
     html! {
-        @if state.pause.is_some() { p { "None, because it is paused. These would be next:" } }
-        @if state.next.is_empty() { p { "It never fires again." } }
-        ul { @for time in &state.next { li { (time.local) ", " (when(time.due_at.as_ref())) } } }
+        @if state.pause.is_some() { p class="quiet" { "None, because it is paused. These would be next:" } }
+        @if state.next.is_empty() { p class="quiet" { "It never fires again." } }
+        ul class="times" { @for time in &state.next { li { code { (time.local) } " " (when(time.due_at.as_ref())) } } }
     }
 }
 
-fn firing_list(params: &Params, answer: &v1::ListFiringsResponse) -> Markup {
+fn firing_list(params: &Params, answer: &v1::ListFiringsResponse, outcomes: &Outcomes) -> Markup {
     let row = |firing: &Firing| {
         let by = firing.requested_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
         let cause = text::lower(firing.cause().as_str_name(), "FIRING_CAUSE_");
         vec![
             html! { (when(firing.scheduled_at.as_ref())) @if firing.skipped_until.is_some() { " to " (when(firing.skipped_until.as_ref())) } },
-            status(firing),
+            outcomes.show(params, firing),
             html! { @if !firing.run_id.is_empty() { a href=(params.elsewhere().with("id", &firing.run_id).link("run")) { (firing.run_id) } } },
-            plain(&text::cut(&text::firing_reason(firing), REASON_MAX)),
+            outcomes.run(firing).map(|run| duration(run.started_at.as_ref(), run.ended_at.as_ref())).unwrap_or_default(),
             html! { (cause) @if !by.is_empty() { ", by " (by) } },
             if firing.started_at.is_some() { duration(firing.due_at.as_ref(), firing.started_at.as_ref()) } else { Markup::default() },
+            plain(&text::cut(&text::firing_reason(firing), REASON_MAX)),
         ]
     };
     html! {
         @if answer.firings.is_empty() {
-            p { "It has not fired yet." }
+            p class="empty" { "It has not fired yet." }
         } @else {
-            (table("Firings, newest first", &["Time", "Result", "Run", "Reason", "Cause", "Delay"], &answer.firings.iter().map(row).collect::<Vec<_>>()))
+            (table("Firings, newest first", &["Time", "Result", "Run", "Took", "Cause", "Delay", "Reason"], &answer.firings.iter().map(row).collect::<Vec<_>>()))
         }
         (pages(params, "firings", &answer.next_page_token, ("Newest firings", "Older firings")))
     }
@@ -156,6 +178,8 @@ fn firing_list(params: &Params, answer: &v1::ListFiringsResponse) -> Markup {
 
 #[cfg(test)]
 mod tests {
+    use quorus_proto::v1::FiringStatus;
+
     use super::*;
 
     fn nightly() -> ScheduleState {
@@ -174,7 +198,7 @@ mod tests {
     #[test]
     fn a_refused_firing_says_why() {
         let answer = v1::ListSchedulesResponse { schedules: vec![nightly()], next_page_token: "nightly".into() };
-        let text = list(&Params::parse("namespace=shop"), &answer).into_string();
+        let text = list(&Params::parse("namespace=shop"), &answer, &Outcomes::default()).into_string();
         for part in
             ["schedules?namespace=shop&amp;schedule=nightly", "0 2 * * *", "report", "refused", "WORKFLOW_NOT_FOUND", "page=nightly"]
         {
@@ -183,14 +207,25 @@ mod tests {
     }
 
     #[test]
+    fn the_last_result_is_that_of_the_run() {
+        let firing = Firing { status: FiringStatus::Started.into(), run_id: "n-1".into(), ..Firing::default() };
+        let run = v1::Run { run_id: "n-1".into(), status: v1::RunStatus::Failed.into(), ..v1::Run::default() };
+        let text = last(&Params::default(), &firing, &Outcomes([("n-1".to_owned(), run)].into())).into_string();
+        assert!(text.contains("run?id=n-1") && text.contains("failed") && !text.contains("started"), "{text}");
+        let text = last(&Params::default(), &firing, &Outcomes::default()).into_string();
+        assert!(text.contains("result not known") && !text.contains("good"), "{text}");
+    }
+
+    #[test]
     fn a_paused_schedule_can_be_resumed_and_fires_once_for_two_clicks() {
         let pause = v1::SchedulePause { reason: "freeze".into(), ..v1::SchedulePause::default() };
         let chosen = Chosen { state: ScheduleState { pause: Some(pause), ..nightly() }, firings: v1::ListFiringsResponse::default() };
-        let text = detail(&Params::parse("schedule=nightly"), &chosen, None).into_string();
+        let text = detail(&Params::parse("schedule=nightly"), &chosen, &Outcomes::default(), &Denials::default()).into_string();
         for part in [r#"value="resume""#, r#"value="fire""#, r#"value="console-0-4""#, "freeze", "It never fires again."] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
-        let text = detail(&Params::parse("schedule=nightly"), &chosen, Some("no role")).into_string();
+        let denials = Denials { repair: Some("no role".into()), start: Some("no role".into()), calendars: None };
+        let text = detail(&Params::parse("schedule=nightly"), &chosen, &Outcomes::default(), &denials).into_string();
         assert!(text.contains("quorus schedules trigger nightly") && !text.contains("<form"), "{text}");
     }
 }

@@ -6,9 +6,9 @@ use quorus_spec::text;
 
 use super::{owner, pages, paused, state};
 use crate::{
-    offer::{Offer, Offers, in_namespace},
+    offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
-    parts::{block, pairs, plain, table, when},
+    parts::{pairs, plain, table, when},
 };
 
 fn metadata(state: &TriggerState) -> Metadata {
@@ -33,7 +33,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Markup
     };
     html! {
         @if answer.triggers.is_empty() {
-            p { "There are no triggers in the namespace " (params.namespace()) ". " code { "quorus triggers apply" } " makes some." }
+            p class="empty" { "There are no triggers in the namespace " (params.namespace()) ". " code { "quorus triggers apply" } " makes some." }
         } @else {
             (table("Triggers", &["Trigger", "Takes", "Format", "Starts", "Owner", "State"], &answer.triggers.iter().map(row).collect::<Vec<_>>()))
         }
@@ -71,13 +71,15 @@ pub(super) fn detail(params: &Params, trigger: &TriggerState, why_not: Option<&s
         ("Refused", html! { a href=(refused) { "events without the owner's permission" } }),
         ("Warnings", html! { @for warning in &trigger.warnings { p class="unsure" { (warning.message) "; " (warning.hint) } } }),
     ];
-    let command = |change: &str, reason: &str| format!("quorus triggers {change} {name}{reason}{}", in_namespace(params));
+    let command = |change: &str| format!("quorus triggers {change} {name}{}", in_namespace(params));
     let offer = match &trigger.pause {
-        Some(_) => Offer::new("resume", "accept events again", command("resume", "")),
-        None => Offer::new("pause", "refuse events; senders can repeat them later", command("pause", " --reason TEXT")),
+        Some(_) => Offer::new("resume", "accept events again", command("resume")).without_reason().primary(),
+        None => Offer::new("pause", "refuse events; senders can repeat them later", command("pause")),
     };
-    let offers = Offers { address: params.link("schedules"), offers: vec![offer], ..Offers::default() };
-    block("trigger", &format!("Trigger {name}"), &html! { (pairs("About the trigger", rows)) (offers.show(why_not)) })
+    let title = format!("{} trigger {name}", offer.change);
+    let offers = Offers { address: params.with("schedule", "").link("schedules"), offers: vec![offer.titled(title)], ..Offers::default() };
+    let state = state(trigger.pause.is_some(), &[]);
+    chosen("trigger", &format!("Trigger {name}"), &state, &offers.show(why_not), &pairs("About the trigger", rows))
 }
 
 #[cfg(test)]

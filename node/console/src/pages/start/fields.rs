@@ -14,6 +14,8 @@ use crate::params::Params;
 const INPUT: &str = "input";
 /// The name of the field for the id of the run.
 pub(super) const RUN_ID: &str = "run_id";
+/// The name of the field for the labels of the run.
+pub(super) const LABELS: &str = "labels";
 
 /// Mistakes by the name of the field. The name is empty for a mistake that belongs to no field.
 pub(super) type Mistakes = BTreeMap<String, String>;
@@ -67,6 +69,41 @@ pub(super) fn of(schema: Option<&Value>) -> Vec<Field> {
     required.iter().copied().chain(others).map(field).collect()
 }
 
+/// A single field for the whole input, whatever its schema.
+pub(super) fn as_json() -> Vec<Field> {
+    vec![Field { name: INPUT.to_owned(), title: "Input".to_owned(), about: "JSON.".to_owned(), kind: Kind::Json, ..Field::default() }]
+}
+
+/// The field for the labels of the run.
+pub(super) fn labels() -> Field {
+    let about = "Such as team=payments. They are added to those of the workflow.".to_owned();
+    Field { name: LABELS.to_owned(), title: "Labels".to_owned(), about, kind: Kind::Lines, ..Field::default() }
+}
+
+/// The labels in the values of a form.
+pub(super) fn read_labels(given: &Params) -> Result<BTreeMap<String, String>, Mistakes> {
+    let label = |line: &str| match line.split_once('=') {
+        Some((name, value)) => Ok((name.trim().to_owned(), value.trim().to_owned())),
+        None => Err([(LABELS.to_owned(), format!("{line:?} is not of the form NAME=VALUE."))].into()),
+    };
+    given.get(LABELS).lines().map(str::trim).filter(|line| !line.is_empty()).map(label).collect()
+}
+
+/// The values of a form for which [`read`] returns exactly this input. `None` if the fields can't hold it.
+pub(super) fn fill(fields: &[Field], input: Option<&Value>) -> Option<Params> {
+    let mut given = Params::default();
+    for field in fields {
+        let value = input.and_then(|input| field.property().map_or(Some(input), |name| input.get(name)));
+        let text = value.map(|value| field.text(value)).unwrap_or_default();
+        // Browsers remove line breaks from a field for one line.
+        if text.contains(['\n', '\r']) && !matches!(field.kind, Kind::Lines | Kind::Json) {
+            return None;
+        }
+        given = given.with(&field.name, &text);
+    }
+    (read(fields, &given).ok()?.as_ref() == input).then_some(given)
+}
+
 /// The field for the id of the run.
 pub(super) fn run_id() -> Field {
     let about = "Letters, digits, and the characters ._-: are allowed. If empty, the cluster chooses an id.".to_owned();
@@ -102,11 +139,17 @@ pub(super) fn beside(fields: &[Field], found: impl IntoIterator<Item = (String, 
     mistakes
 }
 
-/// An example of an input, for the suggested command line.
-pub(super) fn sample(fields: &[Field]) -> Value {
-    let value = |field: &Field| field.default.clone().unwrap_or_else(|| "...".into());
-    let properties: Map<_, _> = fields.iter().filter_map(|field| Some((field.property()?.to_owned(), value(field)))).collect();
-    if properties.is_empty() { fields.first().map(value).unwrap_or_default() } else { Value::Object(properties) }
+/// The input that the fields show, for the command line. Secrets and missing values are `"..."`. `forms.js` has the
+/// same rules.
+pub(super) fn sample(fields: &[Field], given: &Params, sent: bool) -> Option<Value> {
+    let value = |field: &Field| match field.read(&field.shown(given, sent)) {
+        Ok(value) if field.kind != Kind::Secret || value.is_none() => value,
+        _ => Some("...".into()),
+    };
+    match fields {
+        [whole] if whole.property().is_none() => value(whole),
+        _ => Some(Value::Object(fields.iter().filter_map(|field| Some((field.property()?.to_owned(), value(field)?))).collect())),
+    }
 }
 
 impl Field {
@@ -165,12 +208,19 @@ impl Field {
         }
     }
 
+    /// The text in the field. A secret is never sent to the browser.
+    fn shown(&self, given: &Params, sent: bool) -> String {
+        match given.get(&self.name) {
+            _ if self.kind == Kind::Secret => String::new(),
+            "" if !sent => self.default.as_ref().map(|value| self.text(value)).unwrap_or_default(),
+            typed => typed.to_owned(),
+        }
+    }
+
     /// Shows the field. `given` has the values of all fields. `sent` is true if they come from a sent form: then an
     /// empty field is not filled with its default. `number` is the position of the field on the page.
     pub(super) fn show(&self, number: usize, given: &Params, sent: bool, mistakes: &Mistakes) -> Markup {
-        let typed = given.get(&self.name);
-        let has_default = typed.is_empty() && !sent;
-        let text = if has_default { self.default.as_ref().map(|value| self.text(value)).unwrap_or_default() } else { typed.to_owned() };
+        let (text, kind) = (self.shown(given, sent), self.kind.name());
         let (id, mistake) = (format!("field-{number}"), mistakes.get(&self.name));
         let (about, wrong) = (format!("{id}-about"), format!("{id}-wrong"));
         let described = [(!self.about.is_empty(), &about), (mistake.is_some(), &wrong)];
@@ -178,31 +228,30 @@ impl Field {
         let described = Some(described.join(" ")).filter(|described| !described.is_empty());
         let invalid = mistake.map(|_| "true");
         html! {
-            div class="field" {
-                label for=(id) { (self.title) @if self.required && self.kind != Kind::Check { " " span class="quiet" { "required" } } }
+            div class={ "field" @if self.kind == Kind::Check { " check" } } {
+                label for=(id) { (self.title) @if self.required && self.kind != Kind::Check { " " span class="quiet" { "required" } } @if self.kind == Kind::Lines { " " span class="quiet" { "one in each line" } } }
                 @match &self.kind {
                     Kind::Text | Kind::Secret | Kind::Number => {
                         input id=(id) name=(self.name) type=(if self.kind == Kind::Secret { "password" } else { "text" })
-                            value=(if self.kind == Kind::Secret { "" } else { text.as_str() })
+                            value=(text) data-type=(kind)
                             inputmode=[(self.kind == Kind::Number).then_some("decimal")] required[self.required]
                             aria-describedby=[&described] aria-invalid=[invalid] autocomplete="off" spellcheck="false";
                     }
                     Kind::Check => {
-                        input id=(id) name=(self.name) type="checkbox" value="true" checked[!matches!(text.as_str(), "" | "false")]
+                        input id=(id) name=(self.name) type="checkbox" value="true" checked[!matches!(text.as_str(), "" | "false")] data-type=(kind)
                             aria-describedby=[&described] aria-invalid=[invalid];
                     }
                     Kind::Choice(values) => {
                         select id=(id) name=(self.name) required[self.required] aria-describedby=[&described] aria-invalid=[invalid] {
                             @if !self.required || text.is_empty() { option value="" { "–" } }
-                            @for value in values { option value=(plain(value)) selected[plain(value) == text] { (plain(value)) } }
+                            @for value in values { option value=(plain(value)) selected[plain(value) == text] data-json=(value) { (plain(value)) } }
                         }
                     }
                     Kind::Lines | Kind::Json => {
-                        textarea id=(id) name=(self.name) rows="4" required[self.required] aria-describedby=[&described]
+                        textarea id=(id) name=(self.name) rows=(text.lines().count().clamp(if self.kind == Kind::Json { 4 } else { 2 }, 20)) data-type=(kind) required[self.required] aria-describedby=[&described]
                             aria-invalid=[invalid] spellcheck="false" { (text) }
                     }
                 }
-                @if self.kind == Kind::Lines { span class="quiet" { "One in each line." } }
                 @if !self.about.is_empty() { p id=(about) class="quiet" { (self.about) } }
                 @if let Some(mistake) = mistake { p id=(wrong) class="bad" { (mistake) } }
             }
@@ -211,6 +260,17 @@ impl Field {
 }
 
 impl Kind {
+    /// The name by which the script knows how to read the field.
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Text => "text",
+            Self::Secret => "secret",
+            Self::Check => "check",
+            Self::Lines => "lines",
+            Self::Number | Self::Choice(_) | Self::Json => "json",
+        }
+    }
+
     fn of(schema: &Value) -> Self {
         if let Some(values) = schema["enum"].as_array() {
             return Self::Choice(values.clone());
@@ -270,6 +330,22 @@ mod tests {
         let expected = json!({"service": "api", "replicas": 3, "dry_run": false, "hosts": ["a", "b"], "options": {"x": 1}, "region": 3});
         assert_eq!(input, expected);
         assert!(quorus_spec::Schema::compile(&schema()).unwrap().violations(&input).is_empty());
+    }
+
+    #[test]
+    fn fields_are_filled_in_only_if_they_give_the_same_input_again() {
+        let fields = of(Some(&schema()));
+        let with = |name: &str, value: Value| {
+            let mut input = json!({"service": "api", "replicas": 3, "dry_run": false, "hosts": ["a", "b"], "region": 3});
+            input[name] = value;
+            input
+        };
+        assert_eq!(fill(&fields, Some(&with("options", json!({"x": 1})))).unwrap().get("input.hosts"), "a\nb");
+        for input in [with("unknown", json!(1)), with("service", json!("a\nb")), with("hosts", json!([" a"])), with("password", json!(""))]
+        {
+            assert_eq!(fill(&fields, Some(&input)), None, "{input}");
+            assert!(fill(&as_json(), Some(&input)).is_some(), "{input}");
+        }
     }
 
     #[test]

@@ -1,0 +1,389 @@
+//! The changes that the page of a run offers: for the whole run, and for one of its steps.
+
+use maud::{Markup, html};
+use quorus_engine::StepId;
+use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
+use quorus_spec::text;
+
+use super::{
+    Change,
+    effects::{Continuation, Outline, has_begun},
+};
+use crate::{
+    offer,
+    offer::{Offer, Offers, Question, in_namespace},
+    pages::deadletters::Settle,
+    params::Params,
+    parts::Tone,
+    visitor::Visitor,
+};
+
+/// The largest number of steps that a line of a dialog names. The others are counted.
+const NAMED: usize = 12;
+
+/// What is needed, besides the run, to offer its changes.
+#[derive(Debug, Default)]
+pub(crate) struct Repairs {
+    /// The run's version of the workflow. Without it, dialogs name no steps.
+    spec: v1::WorkflowSpec,
+    /// The latest version of the workflow. 0 if it can't be read.
+    latest: u64,
+    why_no_repair: Option<String>,
+    why_no_start: Option<String>,
+    /// True in a secure cluster, which knows the visitor's roles.
+    knows_roles: bool,
+}
+
+impl Repairs {
+    /// Reads the workflow of the run, and the visitor's permissions.
+    pub(crate) async fn read(visitor: &Visitor, params: &Params, run: &v1::Run) -> Self {
+        let workflow = async |version| {
+            let request = v1::GetWorkflowRequest { namespace: params.namespace().to_owned(), name: run.workflow.clone(), version };
+            visitor.api.workflows().get_workflow(request).await.ok().and_then(|answer| answer.into_inner().workflow).unwrap_or_default()
+        };
+        let (latest, why_no_repair, why_no_start) =
+            tokio::join!(workflow(0), offer::why_not(visitor, params, "CancelRun"), offer::why_not(visitor, params, "StartRun"));
+        let (latest, own) =
+            (latest.version, if latest.version == run.workflow_version { latest } else { workflow(run.workflow_version).await });
+        let spec = own.workflow.and_then(|workflow| workflow.spec).unwrap_or_default();
+        Self { spec, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
+    }
+
+    pub(super) fn only(why_not: Option<&str>) -> Self {
+        Self { why_no_repair: why_not.map(str::to_owned), why_no_start: why_not.map(str::to_owned), ..Self::default() }
+    }
+
+    /// The buttons for the whole run. `run` is the newest run with its id, and has its steps.
+    pub(crate) fn for_run(&self, params: &Params, run: &v1::Run) -> Markup {
+        let subject = Subject { repairs: self, params, run, outline: Outline::new(&self.spec, run) };
+        subject.show(subject.of_run())
+    }
+
+    /// The buttons for a step or an item of the run.
+    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState) -> Markup {
+        let subject = Subject { repairs: self, params, run, outline: Outline::new(&self.spec, run) };
+        subject.show(subject.of_step(step))
+    }
+}
+
+/// A run with all that is known about it.
+struct Subject<'r> {
+    repairs: &'r Repairs,
+    params: &'r Params,
+    run: &'r v1::Run,
+    outline: Outline<'r>,
+}
+
+impl Subject<'_> {
+    fn show(&self, offers: Vec<Offer>) -> Markup {
+        let Self { params, run, .. } = self;
+        let fields = vec![("request", format!("console-{}-{}", run.run_uid, run.sequence)), ("uid", run.run_uid.clone())];
+        Offers { address: params.link("run"), fields, offers, ..Offers::default() }.show(None)
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.run.status(), RunStatus::Succeeded | RunStatus::Failed | RunStatus::Cancelled | RunStatus::Terminated)
+    }
+
+    fn needs_attention(&self) -> bool {
+        self.run.status() == RunStatus::NeedsAttention
+    }
+
+    /// The compensations that keep a run from going back further.
+    fn failed_compensations(&self) -> Vec<String> {
+        let has_failed = |step: &&StepState| step.compensation() == CompensationState::Incomplete && self.needs_attention();
+        self.run.steps.iter().filter(has_failed).map(|step| text::named(&step.step, &step.item_name)).collect()
+    }
+
+    /// True if the run needs attention, and has not begun to undo its work.
+    fn is_held(&self) -> bool {
+        self.needs_attention() && self.failed_compensations().is_empty()
+    }
+
+    /// The changes that make sense in the status of the run. The API still checks whether they are possible.
+    fn of_run(&self) -> Vec<Offer> {
+        let (run, status, latest) = (self.run, self.run.status(), self.repairs.latest);
+        let is_active = matches!(status, RunStatus::Running | RunStatus::Queued | RunStatus::Failing | RunStatus::Compensating);
+        let is_out_of_budget = run.budget.as_ref().is_some_and(|budget| budget.exceeded);
+        let (is_open, is_real) = (!self.has_ended(), !run.dry_run);
+        let can_retry = is_real && (self.needs_attention() || self.has_ended() && status != RunStatus::Succeeded);
+        let has_work_to_undo = self.is_held() || self.has_ended() && !self.outline.undoable().is_empty();
+        let is_rare = |offer: Offer, is_rare: bool| Offer { is_rare, ..offer };
+        let offers = [
+            (is_open && (run.paused || is_out_of_budget)).then(|| self.resume()),
+            can_retry.then(|| self.retry()),
+            (is_active && !run.paused).then(|| self.pause()),
+            (is_real && latest > 0).then(|| is_rare(self.start_again(), is_open)),
+            (is_real && is_open).then(|| self.signal(None)).flatten().map(|offer| is_rare(offer, true)),
+            (is_real && is_open && latest > 1).then(|| is_rare(self.migrate(), !self.needs_attention() || latest == run.workflow_version)),
+            Some(is_rare(self.offer(Change::Annotate, "").labelled("Add note").titled(format!("Add a note to {}", run.run_id)), true)),
+            (is_real && has_work_to_undo && self.outline.no_return().is_none()).then(|| is_rare(self.compensate(), !is_open)),
+            (matches!(status, RunStatus::Running | RunStatus::Queued) || self.is_held()).then(|| is_rare(self.cancel(), self.is_held())),
+            is_open.then(|| is_rare(self.terminate(), status == RunStatus::Running || self.is_held())),
+        ];
+        offers.into_iter().flatten().collect()
+    }
+
+    fn of_step(&self, step: &StepState) -> Vec<Offer> {
+        if self.run.dry_run {
+            return Vec::new();
+        }
+        let (id, status) = (StepId::from(step.step.as_str()), step.status());
+        let is_item = id.as_item().is_some();
+        let waits = matches!(status, StepStatus::Queued | StepStatus::Waiting | StepStatus::BackingOff | StepStatus::Awaiting);
+        let has_failed = status == StepStatus::Failed;
+        let holds_up = has_failed
+            && if id.undoes().is_some() { self.needs_attention() } else { self.is_held() && !self.outline.is_handled(&step.step) };
+        let is_own_work = step.role.is_empty() && id.undoes().is_none() && (has_begun(step) || step.skip_cause == "operator");
+        let loop_succeeded = || self.run.steps.iter().any(|state| state.step == step.parent && state.status() == StepStatus::Succeeded);
+        // The page of a step stands for its compensation, too.
+        let stuck = (step.compensation() == CompensationState::Incomplete && self.needs_attention()).then(|| id.compensation());
+        let stuck = stuck.and_then(|id| self.run.steps.iter().find(|state| state.step == id.as_str()));
+        let offers = [
+            (status == StepStatus::Awaiting && !step.signal.is_empty()).then(|| self.signal(Some(step))).flatten(),
+            (is_item && has_failed && self.has_ended() && loop_succeeded()).then(|| self.redrive(step)),
+            (!self.has_ended() && !is_item && step.role != "guard" && (waits || holds_up)).then(|| self.skip(step)),
+            stuck.map(|compensation| self.skip(compensation)),
+            (is_own_work && (self.has_ended() || self.is_held())).then(|| self.restart(step)),
+        ];
+        offers.into_iter().flatten().collect()
+    }
+
+    /// The offer of a change of this run. `arguments` follow the id of the run in the command.
+    fn offer(&self, change: Change, arguments: &str) -> Offer {
+        let (id, repairs) = (&self.run.run_id, self.repairs);
+        let command = format!("quorus runs {} {}{arguments}{}", change.name(), text::shell_word(id), in_namespace(self.params));
+        let why_not = if change == Change::Signal { &repairs.why_no_start } else { &repairs.why_no_repair };
+        Offer { why_not: why_not.clone(), ..change.offer(command).titled(format!("{} {id}", change.name())) }
+    }
+
+    fn pause(&self) -> Offer {
+        let effects = html! {
+            (lines(&[(Tone::Busy, "Active now", &self.outline.active())]))
+            (note("Running attempts and child runs continue. Timeouts are not paused."))
+        };
+        Offer { effects, ..self.offer(Change::Pause, "") }
+    }
+
+    fn resume(&self) -> Offer {
+        self.with_budget(self.offer(Change::Resume, ""), true)
+    }
+
+    /// Adds the field that raises the budget, if the run has one.
+    fn with_budget(&self, offer: Offer, is_needed: bool) -> Offer {
+        let Some(budget) = &self.run.budget else { return offer };
+        let raise =
+            Question::text("raise_budget", "Raise the budget by", "--raise-budget").hint(format!("Used: {}.", text::budget(budget)));
+        offer.ask(if is_needed && budget.exceeded && !self.run.paused { raise.required() } else { raise })
+    }
+
+    fn retry(&self) -> Offer {
+        let (offer, stuck) = (self.with_budget(self.offer(Change::Retry, ""), false), self.failed_compensations());
+        if !stuck.is_empty() {
+            let rest: Vec<_> = self.outline.undoable().into_iter().filter(|step| !stuck.contains(step)).collect();
+            let effects = lines(&[(Tone::Undone, "Undone now", &stuck), (Tone::Pending, "Still to undo", &rest)]);
+            return Offer { about: "try the compensation that failed again", effects, ..offer };
+        }
+        Offer { effects: self.continuation(&self.outline.continuation(None)), ..offer }
+    }
+
+    fn restart(&self, step: &StepState) -> Offer {
+        let offer = self.offer(Change::Restart, &format!(" --from {}", text::shell_word(&step.step)));
+        let title = format!("Restart {} from {}", self.run.run_id, text::named(&step.step, &step.item_name));
+        let effects = self.continuation(&self.outline.continuation(Some(&step.step)));
+        let offer = offer.labelled("Restart from here").titled(title);
+        Offer { effects, fields: vec![("step", step.step.clone())], confirm: "Restart".to_owned(), ..offer }
+    }
+
+    fn continuation(&self, Continuation { undone, again, then, kept }: &Continuation) -> Markup {
+        let (own, latest) = (self.run.workflow_version, self.repairs.latest);
+        let remedy = if self.has_ended() { "start it again" } else { "migrate it first" };
+        html! {
+            (lines(&[(Tone::Undone, "Undone first", undone), (Tone::Retrying, "Executed again", again), (Tone::Pending, "Then", then), (Tone::Good, "Results kept", kept)]))
+            @if latest > own { (note(&format!("The run keeps version {own} of its workflow. To use version {latest}, {remedy}."))) }
+        }
+    }
+
+    fn skip(&self, step: &StepState) -> Offer {
+        let name = text::named(&step.step, &step.item_name);
+        let offer = self.offer(Change::Skip, &format!(" {}", text::shell_word(&step.step))).titled(format!("Skip {name}"));
+        let mut offer = Offer { fields: vec![("step", step.step.clone())], ..offer };
+        if StepId::from(step.step.as_str()).undoes().is_some() {
+            let about = "leave the effect of this step as it is, and continue to undo the others";
+            return Offer { about, questions: Vec::new(), ..offer.labelled("Skip compensation") };
+        }
+        if let Some(approval) = step.approval.as_ref().filter(|_| !self.repairs.knows_roles) {
+            offer = offer.ask(Question::choice("role", "Your role", "--role", choices(&approval.approvers)));
+        }
+        let effects = html! {
+            (lines(&[(Tone::Skipped, "Skipped", &[name]), (Tone::Pending, "Can then begin", &self.outline.after(&step.step))]))
+            @if step.approval.is_some() { (note("This passes an approval that was not given. It needs a role that could give it.")) }
+            @if step.in_doubt { (note("An attempt of the step may have had an effect. Skipping does not undo it.")) }
+        };
+        Offer { effects, ..offer }
+    }
+
+    /// The offer of the signal that a step waits for, or of any signal. `None` if the workflow takes none.
+    fn signal(&self, step: Option<&StepState>) -> Option<Offer> {
+        let offer = |arguments: &str| self.offer(Change::Signal, arguments).labelled("Send signal");
+        if let Some(StepState { signal, .. }) = step {
+            let offer = offer(&format!(" {}", text::shell_word(signal))).titled(format!("Send {signal} to {}", self.run.run_id));
+            let about = "the first step that waits for this signal and accepts it continues";
+            return Some(Offer { about, fields: vec![("name", signal.clone())], ..offer.primary() });
+        }
+        let awaited = self.run.steps.iter().map(|step| &step.signal).filter(|name| !name.is_empty());
+        let names: std::collections::BTreeSet<_> = self.repairs.spec.signals.keys().chain(awaited).cloned().collect();
+        let names = Some(Vec::from_iter(names)).filter(|names| !names.is_empty())?;
+        let about = "send a signal; the run keeps it until a step takes it";
+        let mut offer = Offer { about, ..offer("").titled(format!("Send a signal to {}", self.run.run_id)) };
+        offer.questions.insert(0, Question::choice("name", "Signal", "", choices(&names)));
+        Some(offer)
+    }
+
+    fn migrate(&self) -> Offer {
+        let (own, latest) = (self.run.workflow_version, self.repairs.latest);
+        let version = Question::text("version", "Version", "--to-version").required().filled(latest.to_string());
+        let effects = html! {
+            (note("Steps that have begun keep their results. If the other version does not fit them, nothing is changed."))
+            @if self.needs_attention() { (note("The run still needs attention afterwards: retry it then.")) }
+        };
+        let questions = vec![version.hint(format!("The run has version {own}. The latest is {latest}."))];
+        Offer { effects, questions, ..self.offer(Change::Migrate, "") }
+    }
+
+    fn compensate(&self) -> Offer {
+        let end = match self.run.status() {
+            RunStatus::Succeeded => "The run then counts as cancelled, and no longer as succeeded.",
+            _ => "No step is executed again. The run ends without success.",
+        };
+        let effects = html! { (lines(&[(Tone::Undone, "Undone", &self.outline.undoable()), (Tone::Unsure, "Can't be undone", &self.outline.lasting())])) (note(end)) };
+        Offer { effects, ..self.offer(Change::Compensate, "") }
+    }
+
+    fn finally(&self) -> Vec<String> {
+        self.repairs.spec.finally.iter().map(|step| step.id.clone()).collect()
+    }
+
+    fn cancel(&self) -> Offer {
+        let outline = &self.outline;
+        let effects = html! {
+            @if let Some(step) = outline.no_return() {
+                (lines(&[(Tone::Quiet, "Stopped", &outline.active())]))
+                (note(&format!("The run has passed {step}, a point of no return. It ends only with “Undo nothing”. Otherwise it needs attention.")))
+            } @else {
+                (lines(&[
+                    (Tone::Quiet, "Stopped", &outline.active()),
+                    (Tone::Undone, "Undone", &outline.undoable()),
+                    (Tone::Unsure, "Can't be undone", &outline.lasting()),
+                    (Tone::Pending, "Executed last", &self.finally()),
+                ]))
+                (note("Running attempts get time to stop. Terminate, in contrast, stops at once and undoes nothing."))
+            }
+        };
+        Offer { effects, confirm: "Cancel the run".to_owned(), ..self.offer(Change::Cancel, "") }
+    }
+
+    fn terminate(&self) -> Offer {
+        let remaining = [self.outline.undoable(), self.outline.lasting()].concat();
+        let effects = html! {
+            (lines(&[(Tone::Bad, "Stopped at once", &self.outline.active()), (Tone::Unsure, "Effects remain", &remaining), (Tone::Skipped, "Not executed", &self.finally())]))
+            (note("Cancel, in contrast, gives attempts time to stop and undoes what was done."))
+        };
+        Offer { effects, ..self.offer(Change::Terminate, "") }
+    }
+
+    fn start_again(&self) -> Offer {
+        let Self { params, run, .. } = self;
+        let page = params.elsewhere().with("workflow", &run.workflow).with("again", &run.run_id).with("uid", &run.run_uid).link("start");
+        let (id, namespace) = (text::shell_word(&run.run_id), in_namespace(params));
+        let command = format!("quorus runs get {id}{namespace} -o json | jq .input | quorus start {}{namespace} --input -", run.workflow);
+        let offer = Offer::new("again", "start a new run with the same input", command).labelled("Start again").without_reason();
+        Offer { page: Some(page), why_not: self.repairs.why_no_start.clone(), ..offer }
+    }
+
+    fn redrive(&self, item: &StepState) -> Offer {
+        let letter = v1::DeadLetter {
+            run_id: self.run.run_id.clone(),
+            run_uid: self.run.run_uid.clone(),
+            step: item.step.clone(),
+            item_name: item.item_name.clone(),
+            ..v1::DeadLetter::default()
+        };
+        Offer { why_not: self.repairs.why_no_repair.clone(), ..Settle::Redrive.offer(&self.params.elsewhere(), &letter) }
+    }
+}
+
+fn choices(values: &[String]) -> Vec<(String, String)> {
+    values.iter().map(|value| (value.clone(), value.clone())).collect()
+}
+
+/// Lines that each say what happens to some steps. Lines without steps are left out.
+fn lines(lines: &[(Tone, &str, &[String])]) -> Markup {
+    let lines: Vec<_> = lines.iter().filter(|(_, _, steps)| !steps.is_empty()).collect();
+    html! {
+        @if !lines.is_empty() {
+            dl class="effects" {
+                @for (tone, what, steps) in lines {
+                    dt class=(tone.class()) { (tone.icon()) (what) " " }
+                    dd {
+                        @for step in steps.iter().take(NAMED) { code { (step) } " " }
+                        @if steps.len() > NAMED { "and " (steps.len() - NAMED) " more " }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn note(text: &str) -> Markup {
+    html! { p class="quiet" { (text) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::effects::tests::held, *};
+    use crate::offer::words;
+
+    fn changes(shown: &Markup) -> String {
+        let names = shown.0.split("data-offer=\"").skip(1).filter_map(|rest| rest.split('"').next());
+        names.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn only_changes_that_suit_the_status_are_offered() {
+        let (spec, held) = held();
+        let repairs = Repairs { spec, latest: 1, ..Repairs::default() };
+        let of = |run: v1::Run| changes(&repairs.for_run(&Params::default(), &run));
+        let run = |status: RunStatus| v1::Run { status: status.into(), ..v1::Run::default() };
+        assert_eq!(of(run(RunStatus::Running)), "pause cancel more again annotate terminate");
+        assert_eq!(of(v1::Run { paused: true, ..run(RunStatus::Running) }), "resume cancel more again annotate terminate");
+        assert_eq!(of(held), "retry compensate more again annotate cancel terminate");
+        assert_eq!(of(run(RunStatus::Failed)), "retry again annotate");
+        assert_eq!(of(v1::Run { dry_run: true, ..run(RunStatus::Failed) }), "annotate");
+    }
+
+    #[test]
+    fn only_the_step_that_holds_up_the_run_can_be_skipped() {
+        let (spec, run) = held();
+        let repairs = Repairs { spec, ..Repairs::default() };
+        let of = |id: &str| changes(&repairs.for_step(&Params::default(), &run, run.steps.iter().find(|step| step.step == id).unwrap()));
+        assert_eq!(["deploy", "lint", "build", "announce"].map(of), ["skip restart", "restart", "restart", ""]);
+    }
+
+    #[test]
+    fn dialogs_name_the_steps_and_commands_name_the_run() {
+        let (spec, run) = held();
+        let shown = Repairs { spec, latest: 2, ..Repairs::default() }.for_run(&Params::parse("id=r&namespace=shop"), &run);
+        assert!(shown.0.contains(r#"action="run?id=r&amp;namespace=shop""#), "{}", shown.0);
+        let text = words(&shown);
+        for part in [
+            "Executed again deploy Then announce Results kept build migrate hosts",
+            "To use version 2, migrate it first.",
+            "Undone deploy hosts migrate Can't be undone build Executed last tidy",
+            "Effects remain deploy hosts migrate build Not executed tidy",
+            "quorus runs retry r -n shop",
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+    }
+}
