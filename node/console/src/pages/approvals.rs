@@ -10,12 +10,14 @@ use crate::{
     answer::{Page, Refusal},
     approver::Approver,
     params::Params,
-    parts::{Tone, badge, block, plain, search, table, when},
+    parts::{Tone, badge, heading, plain, search, table, when},
     visitor::Visitor,
 };
 
 /// The number of approvals on a page.
 const APPROVALS: u32 = 100;
+/// The largest number of approvals that other pages know of. A condition of a filter can't name more runs.
+const KNOWN_MAX: usize = 1000;
 /// The largest number of API calls for one page. The API may return empty pages before the last one.
 const READS: usize = 20;
 
@@ -25,8 +27,24 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     Ok(visitor.show(&params, Page::new("Approvals", body(&params, &answer?, &approver?))))
 }
 
+/// Returns the pending approvals of the namespace. The answer has a page token if there may be more.
+pub(crate) async fn all(visitor: &Visitor, params: &Params) -> Result<v1::ListApprovalsResponse, Status> {
+    let mut all = v1::ListApprovalsResponse::default();
+    for _ in 0..READS {
+        let (page_size, page_token) = ((KNOWN_MAX - all.approvals.len()) as u32, all.next_page_token);
+        let request = v1::ListApprovalsRequest { namespace: params.namespace().to_owned(), role: String::new(), page_size, page_token };
+        let answer = visitor.api.lifecycle().list_approvals(request).await?.into_inner();
+        all.approvals.extend(answer.approvals);
+        all.next_page_token = answer.next_page_token;
+        if all.next_page_token.is_empty() || all.approvals.len() >= KNOWN_MAX {
+            break;
+        }
+    }
+    Ok(all)
+}
+
 /// Returns a page of pending approvals.
-pub(crate) async fn list(visitor: &Visitor, params: &Params) -> Result<v1::ListApprovalsResponse, Status> {
+async fn list(visitor: &Visitor, params: &Params) -> Result<v1::ListApprovalsResponse, Status> {
     let mut request = v1::ListApprovalsRequest {
         namespace: params.namespace().to_owned(),
         role: params.get("role").to_owned(),
@@ -46,52 +64,73 @@ pub(crate) async fn list(visitor: &Visitor, params: &Params) -> Result<v1::ListA
 
 fn body(params: &Params, answer: &v1::ListApprovalsResponse, approver: &Approver) -> Markup {
     let next = answer.next_page_token.as_str();
-    let list = html! {
-        @if answer.approvals.is_empty() && next.is_empty() {
-            p { "No run of the namespace " (params.namespace()) " waits for an approval." }
-        } @else {
-            (table("Pending approvals", &HEADERS, &answer.approvals.iter().map(|pending| row(params, pending, approver)).collect::<Vec<_>>()))
-        }
-        p class="pages" {
-            @if !params.get("page").is_empty() { a href=(params.with("page", "").link("approvals")) { "First page" } " " }
-            @if !next.is_empty() { a href=(params.with("page", next).link("approvals")) rel="next" { "Next page" } }
-        }
-    };
+    let mut approvals: Vec<_> = answer.approvals.iter().collect();
+    approvals.sort_by_key(|pending| since(pending));
+    let role = params.get("role");
     html! {
-        h1 { "Approvals" }
-        (search(params, "approvals", "role", ("Role", "release_managers"), &Markup::default()))
-        (block("approvals", "Pending approvals", &list))
+        (heading("Approvals", &search(params, "approvals", "role", ("Role", "any role"), &Markup::default())))
+        section id="approvals" class="approval-list" aria-label="Pending approvals" data-live {
+            @if approvals.is_empty() && next.is_empty() {
+                p class="empty" {
+                    "No run of the namespace " (params.namespace()) " waits for an approval" @if !role.is_empty() { " by " (role) } "."
+                }
+            } @else {
+                (table("Pending approvals", &HEADERS, &approvals.iter().map(|pending| row(params, pending, approver)).collect::<Vec<_>>()))
+            }
+            div class="pages" {
+                @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("approvals")) { "First page" } }
+                @if !next.is_empty() { a class="button" href=(params.with("page", next).link("approvals")) rel="next" { "Next page" } }
+            }
+        }
     }
+}
+
+/// The second in which an approval was asked for. The API lists approvals in no useful order.
+pub(crate) fn since(pending: &v1::PendingApproval) -> Option<i64> {
+    Some(pending.step.as_ref()?.ready_at?.seconds)
 }
 
 /// Longest description of an approval in a list, in characters.
 const DESCRIPTION_MAX: usize = 200;
-const HEADERS: [&str; 7] = ["Approval", "Workflow", "Started by", "Who may approve", "So far", "Since", "Until"];
+const HEADERS: [&str; 7] = ["Approval", "Started by", "Who may approve", "So far", "Since", "Until", "Decision"];
 
-/// A link to the page about an approval.
-pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Markup {
+fn address(params: &Params, pending: &v1::PendingApproval) -> String {
     let step = pending.step.as_ref().map(|step| step.step.as_str()).unwrap_or_default();
-    let link = params.to_run(&pending.run_id, &pending.run_uid).with("step", step).link("approval");
-    let item_name = pending.step.as_ref().map(|step| step.item_name.as_str()).unwrap_or_default();
-    let description = pending.step.as_ref().and_then(|step| step.approval.as_ref()).map_or("", |approval| &approval.description);
+    params.to_run(&pending.run_id, &pending.run_uid).with("step", step).link("approval")
+}
+
+/// A link to the page about an approval, and its question.
+pub(crate) fn link(params: &Params, pending: &v1::PendingApproval) -> Markup {
+    let step = pending.step.clone().unwrap_or_default();
+    let description = step.approval.map(|approval| approval.description).unwrap_or_default();
     html! {
-        a href=(link) { (pending.run_id) ", " (text::named(step, item_name)) }
-        @if !description.is_empty() { br; (text::brief(description, DESCRIPTION_MAX)) }
+        a href=(address(params, pending)) { (pending.run_id) ", " (text::named(&step.step, &step.item_name)) }
+        " " span class="quiet" { (pending.workflow) }
+        @if !description.is_empty() { div { (text::brief(&description, DESCRIPTION_MAX)) } }
     }
+}
+
+/// A button that leads to the page about an approval.
+pub(crate) fn review(params: &Params, pending: &v1::PendingApproval) -> Markup {
+    html! { div class="actions" { a class="button small" href=(address(params, pending)) { "Review" } } }
 }
 
 fn row(params: &Params, pending: &v1::PendingApproval, approver: &Approver) -> Vec<Markup> {
     let step = pending.step.clone().unwrap_or_default();
     let approval = step.approval.clone().unwrap_or_default();
     let is_for_visitor = approver.why_not(&approval, pending.started_by.as_ref()).is_none();
+    let of_role = |role: &str| params.with("role", role).with("page", "").link("approvals");
     vec![
         link(params, pending),
-        plain(&pending.workflow),
         plain(pending.started_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default()),
-        html! { (approval.approvers.join(", ")) @if is_for_visitor { " " (badge(Tone::Good, "you can")) } },
+        html! {
+            @for role in &approval.approvers { a class="chip" href=(of_role(role)) { (role) } " " }
+            @if is_for_visitor { (badge(Tone::Approval, "you can")) }
+        },
         so_far(&approval),
         when(step.ready_at.as_ref()),
         when(step.due_at.as_ref()),
+        review(params, pending),
     ]
 }
 

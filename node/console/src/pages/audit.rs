@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, badge, plain, table, when},
+    parts::{Tone, badge, heading, plain, table, when},
     visitor::Visitor,
 };
 
@@ -136,11 +136,11 @@ impl Found {
 
 fn body(params: &Params, found: &Result<Found, Status>) -> Markup {
     html! {
-        h1 { "Who did what" }
+        (heading("Who did what", &Markup::default()))
         (form(params))
         @match found {
             Ok(found) => { (list(params, found)) }
-            Err(status) => { p class="bad" role="alert" { (status.message()) } }
+            Err(status) => { p class="mistake bad" role="alert" { (status.message()) } }
         }
     }
 }
@@ -148,14 +148,14 @@ fn body(params: &Params, found: &Result<Found, Status>) -> Markup {
 fn form(params: &Params) -> Markup {
     let since = Some(params.get("since")).filter(|since| !since.is_empty()).unwrap_or(SINCE);
     html! {
-        form class="choose" action="audit" {
+        form class="choose audit-filter" action="audit" {
             @for (name, value) in params.except(&["who", "object", "verdict", "since", "until", "changes"]) {
                 input type="hidden" name=(name) value=(value);
             }
             label for="filter" { "Who" }
-            input id="filter" type="search" name="who" value=(params.get("who")) autocomplete="off" spellcheck="false" placeholder="ada";
+            input id="filter" type="search" name="who" value=(params.get("who")) autocomplete="off" spellcheck="false" placeholder="anybody";
             label for="object" { "Object" }
-            input id="object" type="search" name="object" value=(params.get("object")) autocomplete="off" spellcheck="false" placeholder="release-7";
+            input id="object" type="search" name="object" value=(params.get("object")) autocomplete="off" spellcheck="false" placeholder="any run, workflow or key";
             label for="verdict" { "Result" }
             select id="verdict" name="verdict" {
                 @for verdict in VERDICTS {
@@ -181,13 +181,13 @@ fn list(params: &Params, found: &Found) -> Markup {
             }
         }
         @if rows.is_empty() {
-            p { "There are no such entries in this time." }
+            p class="empty" { "There are no such entries in this time." }
         } @else {
-            (table("Entries, newest first", &["Time", "Node", "Who", "What", "About", "Result", "Reason"], &rows))
+            div class="audit-list" { (table("Entries, newest first", &["Time", "Who", "What", "About", "Result", "Reason", "Node"], &rows)) }
         }
-        p class="pages" {
-            @if !params.get("until").is_empty() { a href=(params.with("until", "").link("audit")) { "Newest" } " " }
-            @if let Some(older) = found.older_ms { a href=(params.with("until", &older.to_string()).link("audit")) rel="next" { "Older" } }
+        div class="pages" {
+            @if !params.get("until").is_empty() { a class="button" href=(params.with("until", "").link("audit")) { "Newest" } }
+            @if let Some(older) = found.older_ms { a class="button" href=(params.with("until", &older.to_string()).link("audit")) rel="next" { "Older" } }
         }
     }
 }
@@ -201,18 +201,21 @@ fn row(entry: &AuditEntry) -> Vec<Markup> {
     };
     let part = |name: &str| entry.object.get(name).map(String::as_str).unwrap_or_default();
     let of_run = Params::default().with("namespace", part("namespace")).with("id", part("run_id")).with("uid", part("run_uid"));
-    let others = entry.object.iter().filter(|(name, _)| *name != "run_id").map(|(name, text)| format!("{name}={text}"));
+    let is_in_link = |name: &str| matches!(name, "run_id" | "run_uid") && !part("run_id").is_empty();
+    let method = entry.method.rsplit('/').next().unwrap_or_default();
     vec![
         when(entry.time.as_ref()),
-        html! { @if entry.node_id > 0 { (entry.node_id) } },
-        html! { (entry.subject) @if entry.claimed && !entry.subject.is_empty() { " (claimed)" } },
-        plain(&entry.method),
+        html! { bdi { (entry.subject) } @if entry.claimed && !entry.subject.is_empty() { span class="quiet" { " (claimed)" } } },
+        html! { span title=(entry.method) { (method) } },
         html! {
-            @if !part("run_id").is_empty() { "run " a href=(of_run.link("run")) { (part("run_id")) } " " }
-            (others.collect::<Vec<_>>().join(" "))
+            @if !part("run_id").is_empty() { a href=(of_run.link("run")) title=(part("run_uid")) { (part("run_id")) } " " }
+            @for (name, text) in entry.object.iter().filter(|(name, _)| !is_in_link(name)) {
+                span class="pair" { span class="quiet" { (name) "=" } bdi { (text) } } " "
+            }
         },
-        html! { (badge(tone, &entry.verdict)) " " (entry.error) },
+        html! { (badge(tone, &entry.verdict)) @if !entry.error.is_empty() { " " code { (entry.error) } } },
         plain(&entry.reason),
+        html! { @if entry.node_id > 0 { (entry.node_id) } },
     ]
 }
 
@@ -243,7 +246,8 @@ mod tests {
         let found = Found { entries: vec![entry(5, "<ada>")], older_ms: Some(5), ..Found::default() };
         let text = body(&Params::parse("who=ada&verdict=denied"), &Ok(found)).into_string();
         for part in [
-            "&lt;ada&gt; (claimed)",
+            "&lt;ada&gt;",
+            "(claimed)",
             "run?id=release-7&amp;namespace=shop",
             r#"value="denied" selected>"#,
             "until=5&amp;verdict=denied&amp;who=ada",

@@ -9,11 +9,11 @@ use quorus_proto::v1;
 use quorus_spec::text;
 use tonic::{Code, Status};
 
-use super::runs::{filter, times, wanted};
+use super::runs::choices::{Options, choices, quoted, wanted};
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, plain, result, table, when},
+    parts::{Tone, heading, plain, result, table, when},
     visitor::Visitor,
 };
 
@@ -24,6 +24,8 @@ const READS: usize = 10;
 const GROUPS: usize = 100;
 /// Longest message of a failure, in characters.
 const MESSAGE_MAX: usize = 200;
+/// Longest id of a run, in characters.
+const ID_MAX: usize = 28;
 
 /// The group that a failed run belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,12 +67,13 @@ impl Groups {
 
 /// Shows the steps that made runs fail, the most frequent first.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let found = match read(&visitor, &params).await {
+    let (found, options) = tokio::join!(read(&visitor, &params), Options::read(&visitor.api, &params));
+    let found = match found {
         Err(status) if status.code() != Code::InvalidArgument => return Err(status.into()),
         // A mistake in the filter is shown beside it.
         found => found,
     };
-    Ok(visitor.show(&params, Page::new("Failures", body(&params, &found))))
+    Ok(visitor.show(&params, Page::new("Failures", body(&params, &options, &found)).under("Runs")))
 }
 
 async fn read(visitor: &Visitor, params: &Params) -> Result<Groups, Status> {
@@ -93,14 +96,13 @@ async fn read(visitor: &Visitor, params: &Params) -> Result<Groups, Status> {
     Ok(groups)
 }
 
-fn body(params: &Params, found: &Result<Groups, Status>) -> Markup {
+fn body(params: &Params, options: &Options, found: &Result<Groups, Status>) -> Markup {
     html! {
-        h1 { "Which steps failed" }
-        (filter(params, "failures"))
-        (times(params, "failures"))
+        (heading("Which steps failed", &html! { a class="button" href=(params.link("runs")) { "Show the runs" } }))
+        (choices(params, "failures", options))
         @match found {
             Ok(groups) => { (list(params, groups)) }
-            Err(status) => { p class="bad" role="alert" { (status.message()) } }
+            Err(status) => { p class="mistake bad" role="alert" { (status.message()) } }
         }
     }
 }
@@ -115,17 +117,18 @@ fn list(params: &Params, groups: &Groups) -> Markup {
     let Some((worst, count, _)) = sorted.first() else {
         return result(Tone::Good, "No run failed", &[]);
     };
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
+    let most = *count;
     let row = |(key, count, newest): &(&Key, usize, &v1::Run)| {
         let filter = format!("{} workflow={} error={}", params.get("filter"), quoted(&key.workflow), quoted(&key.kind));
         let failure = newest.failure.clone().unwrap_or_default();
         let message = failed_step(&failure.message).map_or(failure.message.as_str(), |(_, message)| message);
         vec![
-            plain(name(key)),
-            plain(&key.workflow),
-            html! { a href=(params.with("filter", filter.trim()).link("runs")) { (count) } },
-            plain(&key.kind),
-            html! { a href=(params.to_run(&newest.run_id, &newest.run_uid).link("run")) { (newest.run_id) } " " (when(newest.started_at.as_ref())) },
+            html! { a href=(params.with("filter", filter.trim()).link("runs")) { (name(key)) } },
+            html! { a href=(params.elsewhere().with("name", &key.workflow).link("workflow")) { (key.workflow) } },
+            html! { span class="share bad" { b { (count) } svg aria-hidden="true" { rect width={ ((count * 100 / most).max(2)) "%" } height="100%" rx="2" {} } } },
+            html! { code { (key.kind) } },
+            html! { a href=(params.to_run(&newest.run_id, &newest.run_uid).link("run")) title=(newest.run_id) { (text::cut(&newest.run_id, ID_MAX)) } },
+            when(newest.started_at.as_ref()),
             plain(&text::cut(message, MESSAGE_MAX)),
         ]
     };
@@ -137,7 +140,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
     html! {
         (result(Tone::Bad, &words, &[]))
         @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
-        (table("Failures by step", &["Step", "Workflow", "Runs", "Type", "Newest", "Its message"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>()))
+        div class="failure-list" { (table("Failures by step", &["Step", "Workflow", "Runs", "Type", "Newest", "Started", "Its message"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>())) }
         @if sorted.len() > GROUPS { p class="quiet" { (quorus_spec::text::plural(sorted.len() - GROUPS, "more step")) "." } }
     }
 }
@@ -158,13 +161,13 @@ mod tests {
         groups.add(failed("r-4", "QuorusRunTimeout", "it took longer than 1h"));
         groups.add(failed("r-3", "ExitCode", "step hosts failed: step hosts[7] failed: step hosts[7].deploy failed: exit code <1>"));
         groups.add(failed("r-2", "ExitCode", "step hosts failed: step hosts[2] failed: step hosts[2].deploy failed: exit code 2"));
-        let text = body(&Params::parse("since=12h"), &Ok(groups)).into_string();
+        let text = body(&Params::parse("since=12h"), &Options::default(), &Ok(groups)).into_string();
         for part in [
             "deploy of release failed most: 2 of 3 failed runs",
             "runs?filter=workflow%3D%22release%22+error%3D%22ExitCode%22&amp;since=12h",
             "exit code &lt;1&gt;",
             "the run as a whole",
-            r#"aria-current="true">last 12 hours<"#,
+            r#"aria-current="true">12h<"#,
         ] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
@@ -177,8 +180,8 @@ mod tests {
 
     #[test]
     fn no_failure_is_a_good_result_and_a_mistake_is_shown() {
-        assert!(body(&Params::default(), &Ok(Groups::default())).into_string().contains("No run failed"));
+        assert!(body(&Params::default(), &Options::default(), &Ok(Groups::default())).into_string().contains("No run failed"));
         let mistake = Err(Status::invalid_argument("filter: column 1: <it>"));
-        assert!(body(&Params::default(), &mistake).into_string().contains("column 1: &lt;it&gt;"));
+        assert!(body(&Params::default(), &Options::default(), &mistake).into_string().contains("column 1: &lt;it&gt;"));
     }
 }

@@ -1,4 +1,6 @@
-//! The first page: everything that needs a person's attention.
+//! The first page: everything that needs a person's attention. `overview.rs` adds what the cluster does.
+
+mod overview;
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -6,16 +8,27 @@ use quorus_proto::v1::{self, BreakerState, FiringStatus, RunStatus};
 use quorus_spec::text;
 use tonic::{Code, Status};
 
-use super::{approvals, cluster, objectives, runs::run_table};
+use super::{
+    approvals, cluster, objectives,
+    runs::{
+        counts::{self, Axis, Counts},
+        run_table,
+        table::Waits,
+    },
+};
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, block, facts, missing, plain, run_words, table, verdict, when},
+    parts::{Tone, block, heading, icon, missing, plain, table, verdict, when},
     visitor::Visitor,
 };
 
 /// The largest number of rows in a list. Their own pages list all of them.
-const LISTED: usize = 20;
+const LISTED: usize = 5;
+/// The number of the latest runs that are shown.
+const LATEST: u32 = 8;
+/// The time of the chart, as a value of the parameter `since`.
+const SINCE: &str = "1d";
 
 /// The API's response for each subject. A visitor may have the permission for some subjects only.
 struct Answers {
@@ -27,6 +40,10 @@ struct Answers {
     limits: Result<v1::ListLimitsResponse, Status>,
     schedules: Result<v1::ListSchedulesResponse, Status>,
     objectives: Result<v1::ListSlosResponse, Status>,
+    /// The runs that started since [`SINCE`].
+    day: Result<Counts, Status>,
+    latest: Result<v1::ListRunsResponse, Status>,
+    waits: Waits,
 }
 
 /// Shows all problems of the cluster and the namespace.
@@ -45,7 +62,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let (mut cluster, mut limits, mut firing, mut slos) = (api.cluster(), api.limits(), api.schedules(), api.slos());
     let (attention, approvals, open, queues, cluster, limits, schedules, objectives) = tokio::join!(
         runs.list_runs(attention),
-        approvals::list(&visitor, &params),
+        approvals::all(&visitor, &params),
         index.count_runs(open),
         queues.list_queues(v1::ListQueuesRequest::default()),
         cluster.get_cluster_status(v1::GetClusterStatusRequest {}),
@@ -53,7 +70,14 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         firing.list_schedules(schedules),
         slos.list_slos(v1::ListSlosRequest { namespace: namespace(), name: String::new() }),
     );
+    let latest = v1::ListRunsRequest { namespace: namespace(), filter: "parent=\"\"".to_owned(), page_size: LATEST, ..Default::default() };
+    let latest = runs.list_runs(latest).await.map(tonic::Response::into_inner);
+    let shown: Vec<_> = latest.iter().flat_map(|latest| &latest.runs).collect();
+    let waits = Waits::read(api, &shown, approvals.clone().unwrap_or_default()).await;
     let answers = Answers {
+        day: counts::read(api, (params.namespace(), &format!("started>{SINCE}")), &waits.approvals, Axis::OfRuns).await,
+        latest,
+        waits,
         attention: attention.map(tonic::Response::into_inner),
         approvals,
         open: open.map(tonic::Response::into_inner),
@@ -70,6 +94,9 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 struct Subject {
     id: &'static str,
     title: &'static str,
+    tone: Tone,
+    /// The page that lists all such things.
+    page: &'static str,
     headers: &'static [&'static str],
     rows: Vec<Vec<Markup>>,
 }
@@ -84,15 +111,18 @@ fn body(params: &Params, answers: &Answers) -> Markup {
         answers.objectives.as_ref().map(|answer| spent_budgets(params, answer)),
     ];
     let held = answers.attention.as_ref().map(|answer| answer.runs.as_slice()).unwrap_or_default();
-    let open = held.len() + subjects.iter().flatten().map(|subject| subject.rows.len()).sum::<usize>();
+    let needing = overview::open(answers, RunStatus::NeedsAttention).max(held.len() as u64) as usize;
+    let open = needing + subjects.iter().flatten().map(|subject| subject.rows.len()).sum::<usize>();
     // A pending approval needs a person, but nothing is wrong.
     let pending = subjects[0].as_ref().map_or(0, |subject| subject.rows.len());
-    let tone = if open > pending { Tone::Bad } else { Tone::Unsure };
-    let refused: Vec<&Status> = [answers.attention.as_ref().err(), answers.open.as_ref().err()]
-        .into_iter()
-        .chain(subjects.iter().map(|subject| subject.as_ref().err().copied()))
-        .flatten()
-        .collect();
+    let tone = if open > pending { Tone::Unsure } else { Tone::Approval };
+    let tone = if open > pending + needing { Tone::Bad } else { tone };
+    let refused: Vec<&Status> =
+        [answers.attention.as_ref().err(), answers.open.as_ref().err(), answers.day.as_ref().err(), answers.latest.as_ref().err()]
+            .into_iter()
+            .chain(subjects.iter().map(|subject| subject.as_ref().err().copied()))
+            .flatten()
+            .collect();
     // A missing permission does not make the result uncertain: a visitor without it is not responsible for the
     // subject.
     let unknown = refused.iter().any(|status| status.code() != Code::PermissionDenied);
@@ -102,21 +132,28 @@ fn body(params: &Params, answers: &Answers) -> Markup {
         (1, _) => (tone, "One thing needs your attention".to_owned()),
         (open, _) => (tone, format!("{open} things need your attention")),
     };
+    let start = html! { a class="button primary" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" } };
+    let attention = params.elsewhere().with("state", "needs_attention").link("runs");
     html! {
-        h1 { "Now" }
+        (heading("Now", &start))
         (verdict(tone, &words, &[]))
-        (block("open", "Open runs", &open_runs(params, &answers.open)))
-        @if !held.is_empty() {
-            (block("attention", "Runs that need attention", &html! {
-                (run_table(params, held))
-                @if held.len() == LISTED { p { a href=(of_status(params, "needs_attention")) { "All of them" } } }
-            }))
-        }
-        @for subject in subjects.iter().flatten().filter(|subject| !subject.rows.is_empty()) {
-            (block(subject.id, subject.title, &html! {
-                (table(subject.title, subject.headers, &subject.rows[..subject.rows.len().min(LISTED)]))
-                @if subject.rows.len() > LISTED { p class="quiet" { "Only the first " (LISTED) " are listed here." } }
-            }))
+        div class="now" {
+            (overview::figures(params, answers))
+            div id="problems" class="now-problems" data-live {
+                @if !held.is_empty() {
+                    section id="attention" {
+                        (title(Tone::Unsure, "Runs that need attention", needing, &attention))
+                        (run_table(params, held))
+                    }
+                }
+                @for subject in subjects.iter().flatten().filter(|subject| !subject.rows.is_empty()) {
+                    section id=(subject.id) class=[(subject.id == "approvals").then_some("approval-list")] {
+                        (title(subject.tone, subject.title, subject.rows.len(), &params.elsewhere().link(subject.page)))
+                        (table(subject.title, subject.headers, &subject.rows[..subject.rows.len().min(LISTED)]))
+                    }
+                }
+            }
+            (overview::activity(params, answers))
         }
         @if !refused.is_empty() {
             (block("refused", "What can't be seen", &html! { @for status in &refused { (missing(status)) } }))
@@ -124,19 +161,10 @@ fn body(params: &Params, answers: &Answers) -> Markup {
     }
 }
 
-/// The address of the list of runs with this status.
-fn of_status(params: &Params, status: &str) -> String {
-    params.elsewhere().with("filter", &format!("status={status}")).link("runs")
-}
-
-fn open_runs(params: &Params, open: &Result<v1::CountRunsResponse, Status>) -> Markup {
-    let Ok(counts) = open else { return Markup::default() };
-    if counts.count == 0 {
-        return html! { p { "The namespace " (params.namespace()) " has no open runs. " a href=(params.elsewhere().link("runs")) { "All runs" } } };
-    }
-    let link = |part: &v1::RunStatusCount| of_status(params, &text::run_status(part.status()));
-    let figure = |part: &v1::RunStatusCount| (html! { a href=(link(part)) { (part.count) } }, run_words(part.status()));
-    facts(&counts.by_status.iter().map(figure).collect::<Vec<_>>())
+/// The title of a list of problems, with their number and a link to all of them.
+fn title(tone: Tone, words: &str, count: usize, address: &str) -> Markup {
+    let name = html! { span class=(tone.class()) { (tone.icon()) } (words) span class="quiet" { (count) } };
+    overview::title(&name, address, &if count > LISTED { format!("Show all {count}") } else { "Show".to_owned() })
 }
 
 fn pending_approvals(params: &Params, answer: &v1::ListApprovalsResponse) -> Subject {
@@ -145,17 +173,21 @@ fn pending_approvals(params: &Params, answer: &v1::ListApprovalsResponse) -> Sub
         let approvers = step.approval.map(|approval| approval.approvers.join(", ")).unwrap_or_default();
         vec![
             approvals::link(params, pending),
-            plain(&pending.workflow),
             plain(&approvers),
             when(step.ready_at.as_ref()),
             when(step.due_at.as_ref()),
+            approvals::review(params, pending),
         ]
     };
+    let mut pending: Vec<_> = answer.approvals.iter().collect();
+    pending.sort_by_key(|pending| approvals::since(pending));
     Subject {
         id: "approvals",
+        tone: Tone::Approval,
+        page: "approvals",
         title: "Approvals",
-        headers: &["Approval", "Workflow", "Who may approve", "Since", "Until"],
-        rows: answer.approvals.iter().map(row).collect(),
+        headers: &["Approval", "Who may approve", "Since", "Until", "Decision"],
+        rows: pending.into_iter().map(row).collect(),
     }
 }
 
@@ -174,6 +206,8 @@ fn unserved_queues(params: &Params, answer: &v1::ListQueuesResponse) -> Subject 
     };
     Subject {
         id: "queues",
+        tone: Tone::Bad,
+        page: "queues",
         title: "Queues that are paused or have no workers",
         headers: &["Queue", "Waiting tasks", "Oldest", "Why"],
         rows: answer.queues.iter().filter(is_stuck).map(row).collect(),
@@ -182,7 +216,7 @@ fn unserved_queues(params: &Params, answer: &v1::ListQueuesResponse) -> Subject 
 
 fn ill_cluster(answer: &v1::GetClusterStatusResponse) -> Subject {
     let rows = cluster::problems(answer).into_iter().map(|problem| vec![problem]).collect();
-    Subject { id: "cluster", title: "Nodes and shards", headers: &["What is wrong"], rows }
+    Subject { id: "cluster", tone: Tone::Bad, page: "cluster", title: "Nodes and shards", headers: &["What is wrong"], rows }
 }
 
 fn open_breakers(answer: &v1::ListLimitsResponse) -> Subject {
@@ -195,7 +229,14 @@ fn open_breakers(answer: &v1::ListLimitsResponse) -> Subject {
             rows.push(vec![plain(name), plain(&part.key), failures, html! { (part.waiting) }, when(part.opens_until.as_ref())]);
         }
     }
-    Subject { id: "breakers", title: "Open breakers", headers: &["Limit", "Key", "Failed attempts", "Waiting tasks", "Next try"], rows }
+    Subject {
+        id: "breakers",
+        tone: Tone::Bad,
+        page: "queues",
+        title: "Open breakers",
+        headers: &["Limit", "Key", "Failed attempts", "Waiting tasks", "Next try"],
+        rows,
+    }
 }
 
 /// Schedules whose last firing started no run because that was refused.
@@ -209,6 +250,8 @@ fn failed_firings(params: &Params, answer: &v1::ListSchedulesResponse) -> Subjec
     };
     Subject {
         id: "firings",
+        tone: Tone::Bad,
+        page: "schedules",
         title: "Schedules that could not start their run",
         headers: &["Schedule", "Due", "Reason", "Message"],
         rows: answer.schedules.iter().filter_map(row).collect(),
@@ -217,14 +260,14 @@ fn failed_firings(params: &Params, answer: &v1::ListSchedulesResponse) -> Subjec
 
 fn spent_budgets(params: &Params, answer: &v1::ListSlosResponse) -> Subject {
     let (headers, rows) = objectives::spent(params, answer);
-    Subject { id: "objectives", title: "Objectives whose budget is spent", headers, rows }
+    Subject { id: "objectives", tone: Tone::Bad, page: "objectives", title: "Objectives whose budget is spent", headers, rows }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn quiet() -> Answers {
+    pub(super) fn quiet() -> Answers {
         Answers {
             attention: Ok(v1::ListRunsResponse::default()),
             approvals: Ok(v1::ListApprovalsResponse::default()),
@@ -234,6 +277,9 @@ mod tests {
             limits: Ok(v1::ListLimitsResponse::default()),
             schedules: Ok(v1::ListSchedulesResponse::default()),
             objectives: Ok(v1::ListSlosResponse::default()),
+            day: Ok(Counts::default()),
+            latest: Ok(v1::ListRunsResponse::default()),
+            waits: Waits::default(),
         }
     }
 
@@ -271,13 +317,21 @@ mod tests {
     }
 
     #[test]
+    fn runs_that_are_not_listed_are_counted() {
+        let by_status = vec![v1::RunStatusCount { status: RunStatus::NeedsAttention.into(), count: 40 }];
+        let attention = Ok(v1::ListRunsResponse { runs: vec![v1::Run::default(); LISTED], ..Default::default() });
+        let text = text(&Answers { attention, open: Ok(v1::CountRunsResponse { by_status, ..Default::default() }), ..quiet() });
+        assert!(text.contains("40 things need your attention") && text.contains("Show all 40"), "{text}");
+    }
+
+    #[test]
     fn a_pending_approval_is_no_problem() {
         let step = Some(v1::StepState { step: "sign_off".into(), ..v1::StepState::default() });
         let pending = v1::PendingApproval { run_id: "release-7".into(), step, ..v1::PendingApproval::default() };
         let approvals = Ok(v1::ListApprovalsResponse { approvals: vec![pending], ..Default::default() });
         let text = text(&Answers { approvals, ..quiet() });
         assert!(text.contains("One thing needs your attention") && text.contains("approval?id=release-7&amp;step=sign_off"), "{text}");
-        assert!(text.contains("verdict unsure"), "{text}");
+        assert!(text.contains("verdict approval"), "{text}");
     }
 
     #[test]

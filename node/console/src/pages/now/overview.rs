@@ -1,0 +1,170 @@
+//! The part of the first page that shows what the cluster does: figures, a chart, the latest runs, and what comes next.
+
+use maud::{Markup, html};
+use quorus_proto::v1::{self, RunStatus};
+use quorus_spec::text;
+
+use super::{Answers, LISTED, SINCE};
+use crate::{
+    pages::runs::{
+        chart::{self, number},
+        counts::Counts,
+        state::State,
+        table::table,
+        tree::Row,
+    },
+    params::Params,
+    parts::{Tone, icon, when},
+};
+
+/// The number of open runs with a status.
+pub(super) fn open(answers: &Answers, status: RunStatus) -> u64 {
+    answers.open.iter().flat_map(|open| &open.by_status).filter(|part| part.status() == status).map(|part| part.count).sum()
+}
+
+/// The title of a section, and a link at its right.
+pub(super) fn title(name: &Markup, address: &str, words: &str) -> Markup {
+    html! { div class="now-title" { h2 { (name) } a href=(address) { (words) (icon("right")) } } }
+}
+
+/// The share of the runs that succeeded among those that succeeded or failed. It is 100% only if none failed.
+fn success(counts: &Counts) -> String {
+    let [good, failed, terminated] =
+        [RunStatus::Succeeded, RunStatus::Failed, RunStatus::Terminated].map(|status| counts.runs(Some(State::Status(status))));
+    match (good * 1000).checked_div(good + failed + terminated) {
+        None => "–".to_owned(),
+        Some(permille) if permille % 10 == 0 => format!("{}%", permille / 10),
+        Some(permille) => format!("{}.{}%", permille / 10, permille % 10),
+    }
+}
+
+/// A row of figures. Each is a link to its page. Those that the visitor can't see are left out.
+pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
+    let (elsewhere, of_day) = (params.elsewhere(), params.elsewhere().with("since", SINCE));
+    let figure = |address: String, name: &str, value: String, note: &str| {
+        html! { li { a href=(address) { (name) b { (value) } span { (note) } } } }
+    };
+    html! {
+        ul id="open" class="facts" data-live {
+            @if let Ok(counts) = &answers.open {
+                @let value = format!("{}{}", if counts.more { "≥ " } else { "" }, number(counts.count));
+                @let note = format!("{} queued", number(open(answers, RunStatus::Queued)));
+                (figure(elsewhere.with("filter", "status=open").link("runs"), "Open runs", value, &note))
+            }
+            @if let Ok(day) = &answers.day {
+                @let time = if day.is_whole() { "in 24 hours" } else { "of the counted runs" };
+                (figure(of_day.link("runs"), "Started", chart::runs(day, None), "in 24 hours"))
+                (figure(of_day.with("state", "succeeded").link("runs"), "Success rate", success(day), time))
+                (figure(of_day.link("failures"), "Failed", chart::runs(day, Some(State::Status(RunStatus::Failed))), "in 24 hours"))
+            }
+            @if let Ok(queues) = &answers.queues {
+                @let waiting = number(queues.queues.iter().map(|queue| queue.waiting).sum());
+                (figure(elsewhere.link("queues"), "Waiting tasks", waiting, &format!("in {}", text::plural(queues.queues.len(), "queue"))))
+            }
+            @if let Ok(cluster) = &answers.cluster {
+                @let up = format!("{} of {}", cluster.nodes.iter().filter(|node| node.reachable).count(), cluster.nodes.len());
+                @let workers = cluster.nodes.iter().map(|node| node.workers as usize).sum();
+                (figure(elsewhere.link("cluster"), "Nodes that answer", up, &format!("with {}", text::plural(workers, "worker"))))
+            }
+        }
+    }
+}
+
+/// The chart of the last day, the latest runs, the next firings of schedules, and the budgets of objectives.
+pub(super) fn activity(params: &Params, answers: &Answers) -> Markup {
+    let (elsewhere, of_day) = (params.elsewhere(), params.elsewhere().with("since", SINCE));
+    let (schedules, objectives) = (next_firings(params, answers), budgets(params, answers));
+    let day = answers.day.as_ref().ok();
+    html! {
+        div id="day" data-live data-every=[day.and_then(Counts::every)] {
+            @if let Some(day) = day.filter(|day| day.runs(None) > 0 || !day.is_whole()) {
+                (title(&html! { "Runs of the last 24 hours" }, &of_day.link("failures"), "Which steps failed"))
+                div class="card run-counts" { (chart::states(&of_day, day)) (chart::chart(&of_day, day)) }
+            }
+        }
+        div id="latest" class="now-columns" data-live {
+            @if let Ok(latest) = &answers.latest {
+                section {
+                    (title(&html! { "Latest runs" }, &elsewhere.link("runs"), "All runs"))
+                    @if latest.runs.is_empty() && latest.next_page_token.is_empty() {
+                        div class="empty" {
+                            p { "The namespace " (params.namespace()) " has no runs yet." }
+                            a class="button" href=(elsewhere.link("try")) { (icon("code")) "Write a workflow" }
+                        }
+                    } @else {
+                        (table(&elsewhere, &latest.runs.iter().map(|run| Row::Run(0, run)).collect::<Vec<_>>(), &answers.waits))
+                    }
+                }
+            }
+            @if !schedules.is_empty() || !objectives.is_empty() {
+                div class="now-side" {
+                    @for (name, page, all, lines) in [("Next starts", "schedules", "All schedules", &schedules), ("Error budgets left", "objectives", "All objectives", &objectives)] {
+                        @if !lines.is_empty() {
+                            section { (title(&html! { (name) }, &elsewhere.link(page), all)) ul class="card" { @for line in lines { li { (line) } } } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The schedules that fire next.
+fn next_firings(params: &Params, answers: &Answers) -> Vec<Markup> {
+    fn next(state: &v1::ScheduleState) -> Option<(prost_types::Timestamp, &str)> {
+        Some((state.next.first().filter(|_| state.pause.is_none())?.due_at?, &state.schedule.as_ref()?.metadata.as_ref()?.name))
+    }
+    let mut firings: Vec<_> = answers.schedules.iter().flat_map(|answer| &answer.schedules).filter_map(next).collect();
+    firings.sort_by_key(|(due, _)| due.seconds);
+    let line = |(due, name): &(_, &str)| html! { a href=(params.elsewhere().with("schedule", name).link("schedules")) { (name) } (when(Some(due))) };
+    firings.iter().take(LISTED).map(line).collect()
+}
+
+/// The objectives of whose budgets least is left.
+fn budgets(params: &Params, answers: &Answers) -> Vec<Markup> {
+    let left = |status: &v1::SloStatus| (status.budget.saturating_sub(status.bad) * 100).checked_div(status.budget).unwrap_or(100);
+    let mut objectives: Vec<_> = answers.objectives.iter().flat_map(|answer| &answer.slos).collect();
+    objectives.sort_by_key(|status| left(status));
+    let line = |status: &v1::SloStatus| {
+        let name = status.slo.as_ref().and_then(|slo| slo.metadata.as_ref()).map_or("", |metadata| &metadata.name);
+        let tone = if status.spent { Tone::Bad } else { Tone::Good };
+        html! {
+            a href=(params.elsewhere().with("slo", name).link("objectives")) { (name) }
+            span class={ "share " (tone.class()) } {
+                b { (text::slo_left(status)) }
+                svg aria-hidden="true" { rect width={ (left(status)) "%" } height="100%" rx="2" {} }
+            }
+        }
+    };
+    objectives.into_iter().take(LISTED).map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::tests::quiet, *};
+    use crate::pages::runs::counts::Bar;
+
+    #[test]
+    fn the_success_rate_is_not_rounded_up_to_all() {
+        let rate = |succeeded, failed| {
+            let by_state = [(RunStatus::Succeeded, succeeded), (RunStatus::Failed, failed), (RunStatus::Running, 9)];
+            let by_state = by_state.map(|(status, runs)| (State::Status(status), runs)).into();
+            success(&Counts { bars: vec![Bar { by_state, ..Bar::default() }], ..Counts::default() })
+        };
+        assert_eq!([rate(99_999, 1), rate(3, 1), rate(5, 0), rate(0, 0)], ["99.9%", "75%", "100%", "–"]);
+    }
+
+    #[test]
+    fn the_next_starts_are_in_order_and_without_paused_schedules() {
+        let schedule = |name: &str, seconds, is_paused: bool| v1::ScheduleState {
+            schedule: Some(v1::Schedule { metadata: Some(v1::Metadata { name: name.into(), ..Default::default() }), ..Default::default() }),
+            next: vec![v1::ScheduleTime { due_at: Some(prost_types::Timestamp { seconds, nanos: 0 }), ..Default::default() }],
+            pause: is_paused.then(Default::default),
+            ..Default::default()
+        };
+        let schedules = vec![schedule("weekly", 9, false), schedule("paused", 1, true), schedule("hourly", 5, false)];
+        let answers = Answers { schedules: Ok(v1::ListSchedulesResponse { schedules, ..Default::default() }), ..quiet() };
+        let lines: Vec<_> = next_firings(&Params::default(), &answers).into_iter().map(Markup::into_string).collect();
+        assert!(lines.len() == 2 && lines[0].contains("hourly") && lines[1].contains("weekly"), "{lines:?}");
+    }
+}

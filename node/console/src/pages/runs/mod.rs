@@ -1,0 +1,198 @@
+//! The page of runs that match a filter, newest first, with a chart of their start times.
+//!
+//! - `choices.rs`: the form and the filter. `find.rs`: a pasted id. `state.rs`: the states of runs.
+//! - `counts.rs` counts the runs, and `chart.rs` draws them.
+//! - `tree.rs` reads the runs of a page, and `table.rs` shows them.
+
+pub(crate) mod chart;
+pub(crate) mod choices;
+pub(crate) mod counts;
+mod find;
+pub(crate) mod state;
+pub(crate) mod table;
+pub(crate) mod tree;
+
+use axum::response::{IntoResponse as _, Redirect, Response};
+use maud::{Markup, html};
+use quorus_proto::v1;
+use tonic::{Code, Status};
+
+pub(crate) use self::{choices::filter, table::run_table};
+use self::{
+    choices::{Options, choices, wanted},
+    counts::{Axis, Counts},
+    state::State,
+    table::Waits,
+    tree::{Listed, Row},
+};
+use super::{approvals, change::Change};
+use crate::{
+    answer::{Page, Refusal},
+    offer::for_all,
+    params::Params,
+    parts::{heading, icon},
+    visitor::Visitor,
+};
+
+/// The longest filter in a link that changes all its runs, in bytes. Proxies refuse much longer addresses.
+const LINKED_FILTER_MAX: usize = 4000;
+
+/// All that the page shows about the runs of a filter.
+#[derive(Debug, Default)]
+struct Found {
+    /// The whole filter, with the chosen state.
+    filter: String,
+    listed: Listed,
+    /// The runs in all states, whichever is chosen.
+    counts: Counts,
+    waits: Waits,
+}
+
+/// Shows the runs that match the parameter `filter` and the choices. If `filter` is a single word, leads to what it names.
+pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    if let Some(address) = find::address(&visitor.api, &params).await {
+        return Ok(Redirect::to(&address).into_response());
+    }
+    let (found, mut options) = tokio::join!(read(&visitor, &params), Options::read(&visitor.api, &params));
+    let found = match found {
+        Err(status) if status.code() != Code::InvalidArgument => return Err(status.into()),
+        // A mistake in the filter is shown beside it.
+        found => found,
+    };
+    found.iter().flat_map(|found| &found.listed.runs).for_each(|run| options.add(&run.workflow, &run.labels));
+    Ok(visitor.show(&params, Page::new("Runs", body(&params, &options, &found))))
+}
+
+async fn read(visitor: &Visitor, params: &Params) -> Result<Found, Status> {
+    let (api, namespace, wanted) = (&visitor.api, params.namespace(), wanted(params));
+    let approvals = approvals::all(visitor, params).await?;
+    let filter = match (params.get("state"), State::named(params.get("state"))) {
+        ("", _) => wanted.clone(),
+        (_, Some(state)) => format!("{wanted} {}", state.conditions(&approvals)).trim_start().to_owned(),
+        (name, None) => {
+            return Err(Status::invalid_argument(format!("`{name}` is not a state; there are {}", State::ALL.map(State::name).join(", "))));
+        }
+    };
+    let page_token = params.get("page").to_owned();
+    let first = v1::ListRunsRequest { namespace: namespace.to_owned(), filter: filter.clone(), page_token, ..Default::default() };
+    let list = |request: v1::ListRunsRequest| async move { api.runs().list_runs(request).await.map(tonic::Response::into_inner) };
+    let listed = tree::read(list, first, children(params)).await?;
+    let shown: Vec<_> = tree::rows(&listed.runs, children(params)).iter().filter_map(Row::run).collect();
+    let waits = Waits::read(api, &shown, approvals).await;
+    let counts = counts::read(api, (namespace, &wanted), &waits.approvals, Axis::OfFilter).await?;
+    Ok(Found { filter, listed, counts, waits })
+}
+
+/// How many children of a run are shown. A filter that asks for children gets all of them.
+fn children(params: &Params) -> usize {
+    if params.get("filter").split_whitespace().any(|condition| condition.starts_with("parent=")) { usize::MAX } else { tree::CHILDREN }
+}
+
+fn body(params: &Params, options: &Options, found: &Result<Found, Status>) -> Markup {
+    let is_live = found.as_ref().is_ok_and(|found| !found.listed.is_long_search);
+    let actions = html! {
+        @if let Ok(found) = found { div id="all" class="actions" data-live[is_live] { (all(params, found)) } }
+        a class="button primary" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" }
+    };
+    html! {
+        (heading("Runs", &actions))
+        (choices(params, "runs", options))
+        @match found {
+            Ok(found) => {
+                section id="counts" class="card run-counts" aria-label="How many" data-live[is_live] data-every=[found.counts.every()] {
+                    (chart::states(params, &found.counts))
+                    (chart::chart(params, &found.counts))
+                    @if !found.waits.approvals.next_page_token.is_empty() {
+                        p class="quiet" { "Not all pending approvals could be read, so some of their runs may count as running." }
+                    }
+                }
+                section id="runs" aria-label="Newest first" data-live[is_live] { (list(params, found)) }
+            }
+            Err(status) => p class="mistake bad" role="alert" { (status.message()) },
+        }
+    }
+}
+
+/// Links to the failures of all runs that match, and to changes of all of them.
+fn all(params: &Params, found: &Found) -> Markup {
+    html! {
+        a class="button" href=(params.with("state", "").with("page", "").link("failures")) { "Which steps failed" }
+        @if found.filter.len() > LINKED_FILTER_MAX {
+            button disabled title="To change all runs, write status=running into the filter, and choose no state." { "Change all" }
+        } @else if !found.listed.runs.is_empty() {
+            (for_all(params, &found.filter, Change::ALL.map(|change| (change.name(), change.about()))))
+        }
+    }
+}
+
+fn list(params: &Params, found: &Found) -> Markup {
+    let Listed { runs, next, is_long_search } = &found.listed;
+    html! {
+        @if !runs.is_empty() {
+            (table::table(params, &tree::rows(runs, children(params)), &found.waits))
+        } @else if !next.is_empty() {
+            p class="empty" { "No match yet. The button below searches older runs." }
+        } @else if found.filter.is_empty() {
+            p class="empty" { "The namespace " (params.namespace()) " has no runs yet." }
+        } @else {
+            p class="empty" {
+                "There are no such runs in the namespace " (params.namespace()) ". " a href=(params.elsewhere().link("runs")) { "Show all runs" }
+            }
+        }
+        div class="pages" {
+            @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("runs")) { "Newest" } }
+            @if !next.is_empty() { a class="button" href=(params.with("page", next).link("runs")) rel="next" { "Older" (icon("right")) } }
+            @if *is_long_search {
+                span class="quiet" { "This search reads many runs, so the page is not updated automatically." }
+            } @else if let Some(seconds) = found.counts.every() {
+                span class="quiet" { "This page counts many runs, so it is updated every " (seconds) " seconds. A shorter time is updated more often." }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(params: &str, found: Found) -> String {
+        body(&Params::parse(params), &Options::default(), &Ok(found)).into_string()
+    }
+
+    fn listed(runs: usize) -> Listed {
+        let run = v1::Run { run_id: "r".into(), labels: [("team".into(), "web".into())].into(), ..v1::Run::default() };
+        Listed { runs: vec![run; runs], next: "7.a".to_owned(), is_long_search: false }
+    }
+
+    #[test]
+    fn the_filter_goes_along_with_every_link() {
+        let filter = "late=true status=failed".to_owned();
+        let text = shown("filter=late%3Dtrue&namespace=shop&state=failed", Found { filter, listed: listed(1), ..Found::default() });
+        for link in [
+            "runs?filter=late%3Dtrue&amp;namespace=shop",
+            "runs?filter=late%3Dtrue&amp;namespace=shop&amp;page=7.a&amp;state=failed",
+            "runs?filter=late%3Dtrue&amp;label=team%3Dweb&amp;namespace=shop&amp;state=failed",
+            "failures?filter=late%3Dtrue&amp;namespace=shop",
+            "bulk?change=retry&amp;filter=late%3Dtrue+status%3Dfailed&amp;namespace=shop",
+        ] {
+            assert!(text.contains(&format!("href=\"{link}\"")), "{link} is not in {text}");
+        }
+    }
+
+    #[test]
+    fn a_costly_page_is_updated_less_often_or_never() {
+        let small = shown("", Found::default());
+        assert!(small.contains("data-live") && !small.contains("data-every"), "{small}");
+        let large = shown("", Found { counts: Counts { is_large: true, ..Counts::default() }, ..Found::default() });
+        assert!(large.contains("data-every=\"15\"") && large.contains("every 15 seconds"), "{large}");
+        let long = shown("", Found { listed: Listed { is_long_search: true, ..listed(0) }, ..Found::default() });
+        assert!(!long.contains("data-live") && long.contains("No match yet") && long.contains("page=7.a"), "{long}");
+    }
+
+    #[test]
+    fn a_mistake_in_the_filter_is_shown_beside_it() {
+        let mistake = Err(Status::invalid_argument("filter: column 1: <unknown>"));
+        let text = body(&Params::parse("filter=%3Cunknown%3E"), &Options::default(), &mistake).into_string();
+        assert!(text.contains(r#"value="&lt;unknown&gt;""#) && text.contains("column 1: &lt;unknown&gt;"), "{text}");
+    }
+}
