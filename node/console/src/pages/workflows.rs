@@ -1,21 +1,33 @@
-//! The page of workflows, from which runs are started.
+//! The list of workflows, each with the results of its last runs.
 
 use axum::response::Response;
+use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
 use quorus_proto::v1;
 use quorus_spec::text;
+use tonic::Status;
 
+use super::workflow::{
+    metadata,
+    runs::{self, Summary},
+};
 use crate::{
     answer::{Page, Refusal},
+    chart::span,
     params::Params,
-    parts::{Tone, badge, block, plain, table, when},
+    parts::{Tone, badge, heading, icon, missing, plain, run_badge, table, when},
     visitor::Visitor,
 };
 
-/// The number of workflows on a page.
-const WORKFLOWS: u32 = 100;
+/// The number of workflows on a page, and of the runs that are read for each.
+const WORKFLOWS: u32 = 50;
+const RUNS: u32 = 20;
+/// The number of requests for runs at a time.
+const AT_A_TIME: usize = 4;
+/// The page is requested again after this many seconds.
+const UPDATE_SECONDS: u32 = 5;
 /// Longest description of a workflow in the list, in characters.
-const TEXT_MAX: usize = 120;
+const TEXT_MAX: usize = 100;
 
 /// Shows the latest version of each workflow.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
@@ -25,54 +37,90 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         page_token: params.get("page").to_owned(),
     };
     let answer = visitor.api.workflows().list_workflows(request).await?.into_inner();
-    Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer))))
+    let names: Vec<_> = answer.workflows.iter().map(|version| metadata(version).name).collect();
+    let requests: Vec<_> = names.iter().map(|name| runs::last(&visitor, &params, name, RUNS)).collect();
+    let runs: Vec<_> = stream::iter(requests).buffered(AT_A_TIME).collect().await;
+    Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer, &runs))))
 }
 
-fn body(params: &Params, answer: &v1::ListWorkflowsResponse) -> Markup {
+/// `runs` has the last runs of each workflow.
+fn body(params: &Params, answer: &v1::ListWorkflowsResponse, runs: &[Result<Vec<v1::Run>, Status>]) -> Markup {
     let next = answer.next_page_token.as_str();
-    let rows: Vec<_> = answer.workflows.iter().map(|workflow| row(params, workflow)).collect();
-    let list = html! {
-        @if rows.is_empty() {
-            p { "There are no workflows in the namespace " (params.namespace()) ". " code { "quorus apply -f FILE" } " adds one." }
-        } @else {
-            (table("Workflows", &["Workflow", "What it is for", "Version", "Applied", "State", "Runs"], &rows))
-        }
-        p class="pages" { @if !next.is_empty() { a href=(params.with("page", next).link("workflows")) rel="next" { "More" } } }
-    };
+    let rows: Vec<_> = answer.workflows.iter().zip(runs).map(|(workflow, runs)| row(params, workflow, runs)).collect();
     html! {
-        h1 { "Workflows" }
-        p { "Choose one to start a run of it." }
-        (block("workflows", "By name", &list))
+        (heading("Workflows", &html! { a class="button" href=(params.elsewhere().link("try")) { (icon("plus")) "New workflow" } }))
+        div id="workflows" data-live data-every=(UPDATE_SECONDS) {
+            @if rows.is_empty() {
+                p class="empty" { "There are no workflows in the namespace " (params.namespace()) ". " code { "quorus apply -f FILE" } " adds one." }
+            } @else {
+                (table("Workflows", &["Workflow", "Last run", &format!("Last {RUNS} runs"), "Succeeded", "Median", "Version", "Actions"], &rows))
+            }
+            p class="pages" {
+                @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("workflows")) { "First" } }
+                @if !next.is_empty() { a class="button" href=(params.with("page", next).link("workflows")) rel="next" { "More" } }
+            }
+        }
     }
 }
 
-fn row(params: &Params, version: &v1::WorkflowVersion) -> Vec<Markup> {
-    let metadata = version.workflow.clone().unwrap_or_default().metadata.unwrap_or_default();
-    let (start, runs) = (params.elsewhere().with("workflow", &metadata.name), format!("workflow={}", metadata.name));
+fn row(params: &Params, version: &v1::WorkflowVersion, runs: &Result<Vec<v1::Run>, Status>) -> Vec<Markup> {
+    let (metadata, known) = (metadata(version), runs.as_deref().unwrap_or_default());
+    let (name, summary) = (&metadata.name, Summary::of(known));
+    let last = match runs.as_deref() {
+        Ok([]) => html! { span class="quiet" { "none" } },
+        Ok([run, ..]) => html! {
+            a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) { (run_badge(run.status())) }
+            " " span class="quiet" { (when(run.started_at.as_ref())) }
+        },
+        Err(status) => missing(status),
+    };
     vec![
-        html! { a href=(start.link("start")) { (metadata.name) } },
-        plain(&text::cut(&metadata.description, TEXT_MAX)),
+        html! {
+            a href=(params.elsewhere().with("name", name).link("workflow")) { (name) }
+            @if version.paused.is_some() { " " (badge(Tone::Paused, "paused")) }
+            bdi class="quiet" { (text::brief(&metadata.description, TEXT_MAX)) }
+        },
+        last,
+        runs::strip(params, known),
+        html! { @if !known.is_empty() { (summary.success()) } },
+        plain(&summary.median_ms.map(span).unwrap_or_default()),
         html! { (version.version) },
-        when(version.applied_at.as_ref()),
-        if version.paused.is_some() { badge(Tone::Unsure, "paused") } else { Markup::default() },
-        html! { a href=(params.elsewhere().with("filter", &runs).link("runs")) { "find" } },
+        html! {
+            span class="actions" {
+                a class="button small" href=(runs::link(params, name, "")) aria-label={ "Runs of " (name) } { "Runs" }
+                a class="button small" href=(params.elsewhere().with("workflow", name).link("start")) aria-label={ "Start " (name) } {
+                    (icon("play")) "Start"
+                }
+            }
+        },
     ]
 }
 
 #[cfg(test)]
 mod tests {
+    use quorus_proto::v1::RunStatus;
+
     use super::*;
 
     #[test]
-    fn each_workflow_leads_to_its_form() {
+    fn each_workflow_has_its_last_results_and_leads_to_its_page() {
         let metadata = v1::Metadata { name: "failover".into(), description: "<b>".into(), ..v1::Metadata::default() };
         let workflow = Some(v1::Workflow { metadata: Some(metadata), ..v1::Workflow::default() });
         let version = v1::WorkflowVersion { workflow, version: 3, ..v1::WorkflowVersion::default() };
-        let answer = v1::ListWorkflowsResponse { workflows: vec![version], next_page_token: "g".into() };
-        let text = body(&Params::parse("namespace=shop"), &answer).into_string();
-        for part in
-            ["start?namespace=shop&amp;workflow=failover", "workflows?namespace=shop&amp;page=g", "&lt;b&gt;", "filter=workflow%3Dfailover"]
-        {
+        let answer = v1::ListWorkflowsResponse { workflows: vec![version; 2], next_page_token: "g".into() };
+        let last = vec![runs::example(2, RunStatus::Failed, Some(1)), runs::example(1, RunStatus::Succeeded, Some(4))];
+        let text = body(&Params::parse("namespace=shop"), &answer, &[Ok(last), Err(Status::unavailable("no leader"))]).into_string();
+        for part in [
+            "workflow?name=failover&amp;namespace=shop",
+            "start?namespace=shop&amp;workflow=failover",
+            "workflows?namespace=shop&amp;page=g",
+            "filter=workflow%3Dfailover",
+            "&lt;b&gt;",
+            "r-2: failed in 1.0s",
+            ">50%<",
+            ">4.0s<",
+            "no leader",
+        ] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
     }

@@ -1,14 +1,180 @@
 //! The page of a workflow.
+//!
+//! - `runs.rs`: reads its last runs. `trend.rs`: their durations and results over time. `grid.rs`: their steps.
+//! - `related.rs`: its schedules, triggers and objectives.
+//! - `definition.rs`: the definition as YAML. `versions.rs`: the versions and their differences.
+//!
+//! The parameter `name` names the workflow, and `version` one of its versions. Without it, the latest one is shown.
 
-use axum::response::Response;
-use maud::html;
+mod definition;
+mod grid;
+mod related;
+pub(super) mod runs;
+mod trend;
+mod versions;
 
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Redirect, Response},
+};
+use maud::{Markup, html};
+use quorus_node_base::clock::{Clock as _, SystemClock};
+use quorus_proto::v1::{self, Metadata, WorkflowVersion};
+use tonic::Status;
+
+use self::runs::Summary;
 use crate::{
-    answer::{Page, Refusal},
+    answer::{Page, Refusal, fingerprint},
+    chart::span,
+    graph,
     params::Params,
+    parts::{Tone, badge, facts, icon, missing, plain, run_badge, web_link, when},
     visitor::Visitor,
 };
 
+/// The tabs: values of the parameter `tab`, and titles.
+const TABS: [(&str, &str); 3] = [("", "Overview"), ("definition", "Definition"), ("versions", "Versions")];
+/// The number of runs in the figures and charts.
+const RUNS_MAX: u32 = 500;
+/// The overview is requested again after this many seconds. It reads many runs, and each is an entry in the audit log.
+const UPDATE_SECONDS: u32 = 10;
+/// An overview is built again after this time even if no run has changed.
+const OUTDATED_MS: i64 = 60_000;
+
+/// Shows a workflow.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    Ok(visitor.show(&params, Page::new("", html! {})))
+    if params.get("name").is_empty() {
+        return Ok(Redirect::to(&params.elsewhere().link("workflows")).into_response());
+    }
+    let shown = read(&visitor, &params, number(&params, "version")?).await?;
+    let (view, version) = match params.get("tab") {
+        "definition" if params.get("format") == "yaml" => return Ok(definition::download(&shown)),
+        "definition" => (definition::view(&params, &shown), None),
+        "versions" => (versions::view(&visitor, &params, &shown).await?, None),
+        _ => {
+            let (runs, related) =
+                tokio::join!(runs::last(&visitor, &params, params.get("name"), RUNS_MAX), related::view(&visitor, &params));
+            let runs = runs?;
+            let version = version_of(&visitor, &(head(&params, &shown).0 + &related.0), &runs);
+            if visitor.has == version {
+                return Ok(visitor.unchanged());
+            }
+            (overview(&visitor, &params, &shown, &runs, &related).await, Some(version))
+        }
+    };
+    let page = Page::new(params.get("name"), html! { (head(&params, &shown)) (view) }).under("Workflows");
+    Ok(visitor.show(&params, Page { version, ..page }))
+}
+
+/// The number of a version in a parameter. 0 if it is not given.
+fn number(params: &Params, name: &str) -> Result<u64, Refusal> {
+    let wrong = || Refusal::new(StatusCode::BAD_REQUEST, format!("`{name}` must be the number of a version, such as 3."));
+    if params.get(name).is_empty() { Ok(0) } else { params.number(name).ok_or_else(wrong) }
+}
+
+/// Reads a version of the workflow. 0 is the latest.
+async fn read(visitor: &Visitor, params: &Params, version: u64) -> Result<WorkflowVersion, Status> {
+    let request = v1::GetWorkflowRequest { namespace: params.namespace().to_owned(), name: params.get("name").to_owned(), version };
+    Ok(visitor.api.workflows().get_workflow(request).await?.into_inner().workflow.unwrap_or_default())
+}
+
+/// The plan of a definition.
+pub(super) async fn plan(visitor: &Visitor, workflow: Option<v1::Workflow>) -> Result<v1::PlanWorkflowResponse, Status> {
+    let definition = workflow.map(v1::plan_workflow_request::Definition::Workflow);
+    let plan = visitor.api.workflows().plan_workflow(v1::PlanWorkflowRequest { definition, input: None }).await?.into_inner();
+    match plan.problems.iter().find(|problem| !problem.warning) {
+        Some(problem) => Err(Status::failed_precondition(format!("{}: {}", problem.path, problem.message))),
+        None => Ok(plan),
+    }
+}
+
+pub(super) fn metadata(version: &WorkflowVersion) -> Metadata {
+    version.workflow.as_ref().and_then(|workflow| workflow.metadata.clone()).unwrap_or_default()
+}
+
+/// The parameters that name the workflow, without those of a tab.
+fn of_workflow(params: &Params) -> Params {
+    params.elsewhere().with("name", params.get("name"))
+}
+
+/// The ETag of an overview. It is known before the steps of runs are read.
+fn version_of(visitor: &Visitor, other_parts: &str, runs: &[v1::Run]) -> String {
+    let runs: Vec<_> = runs.iter().map(|run| (&run.run_uid, run.sequence)).collect();
+    let period = SystemClock.now().0 / OUTDATED_MS;
+    format!("\"{}\"", fingerprint(format!("{} {period} {other_parts} {runs:?}", visitor.name).as_bytes()))
+}
+
+fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
+    let metadata = metadata(shown);
+    let named = params.elsewhere().with("workflow", &metadata.name);
+    let to_tab = |tab: &str| of_workflow(params).with("version", params.get("version")).with("tab", tab).link("workflow");
+    html! {
+        div id="workflow-head" data-live data-every=(UPDATE_SECONDS) {
+            div class="heading" {
+                h1 { (metadata.name) }
+                a class="chip" href=(to_tab("versions")) { "version " (shown.version) }
+                @if shown.paused.is_some() { (badge(Tone::Paused, "paused")) }
+                div class="actions" {
+                    a class="button" href=(runs::link(params, &metadata.name, "")) { (icon("list")) "Runs" }
+                    a class="button" href=(named.link("try")) { (icon("code")) "Edit" }
+                    a class="button primary" href=(named.link("start")) { (icon("play")) "Start a run" }
+                }
+            }
+            p class="workflow-about" {
+                @if !metadata.description.is_empty() { bdi { (metadata.description) } }
+                @if !metadata.owner.is_empty() { span class="quiet" { "Owner: " bdi { (metadata.owner) } } }
+                @if !metadata.runbook.is_empty() { span class="quiet" { "Runbook: " (web_link(&metadata.runbook)) } }
+                @for (name, value) in &metadata.labels { bdi class="chip" { (name) "=" (value) } }
+            }
+            @if let Some(pause) = &shown.paused {
+                p class="unsure" {
+                    "Paused" @if !pause.reason.is_empty() { ": " bdi { (pause.reason) } } ". Runs that wait: " (shown.parked_runs) ". "
+                    code { "quorus workflows resume " (metadata.name) (quorus_spec::text::namespace_option(params.namespace())) } " lets them begin."
+                }
+            }
+            nav class="tabs" aria-label="Views" {
+                @for (tab, title) in TABS { a href=(to_tab(tab)) aria-current=[(params.get("tab") == tab).then_some("page")] { (title) } }
+            }
+        }
+    }
+}
+
+/// `runs` are the last runs, the newest first.
+async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, runs: &[v1::Run], related: &Markup) -> Markup {
+    let (plan, columns) = tokio::join!(plan(visitor, shown.workflow.clone()), grid::read(visitor, runs));
+    let steps = plan.as_ref().map(|plan| plan.steps.as_slice()).unwrap_or_default();
+    html! {
+        div class="workflow-overview" {
+            @if !runs.is_empty() { div id="workflow-facts" data-live { (figures(params, runs)) } }
+            section id="workflow-graph" class="card" aria-label="Graph" {
+                @match &plan {
+                    Ok(plan) => {
+                        (graph::plan(params, &plan.steps))
+                        @if plan.steps_left_out > 0 { p class="unsure" { "The last " (plan.steps_left_out) " steps are not drawn." } }
+                    }
+                    Err(status) => (missing(status)),
+                }
+            }
+            section id="workflow-grid" class="card" data-live { (grid::view(params, steps, &columns, runs.len())) }
+            section id="workflow-related" class="card" data-live { (related) }
+            @if !runs.is_empty() { div id="workflow-trend" class="columns" data-live { (trend::view(params, runs)) } }
+        }
+    }
+}
+
+fn figures(params: &Params, runs: &[v1::Run]) -> Markup {
+    let (summary, newest) = (Summary::of(runs), &runs[0]);
+    let took = |ms: Option<i64>| plain(&ms.map_or_else(|| "–".to_owned(), span));
+    let to_newest = params.to_run(&newest.run_id, &newest.run_uid).link("run");
+    let to_active = runs::link(params, params.get("name"), "status=open");
+    facts(&[
+        (
+            html! { a href=(to_newest) { (run_badge(newest.status())) } " " small { (when(newest.started_at.as_ref())) } },
+            "last run".to_owned(),
+        ),
+        (plain(&summary.success()), format!("succeeded: {} of the last {}", summary.succeeded, summary.decided)),
+        (took(summary.median_ms), "median of successful runs".to_owned()),
+        (took(summary.p95_ms), "95th percentile".to_owned()),
+        (html! { a href=(to_active) { (summary.active) } }, format!("active, of the last {}", runs.len())),
+    ])
 }

@@ -1,0 +1,226 @@
+//! The last runs of a workflow by step: a column for each run, and a row for each step.
+
+use std::collections::{HashMap, HashSet};
+
+use futures::{StreamExt as _, stream};
+use maud::{Markup, html};
+use quorus_proto::v1::{self, CompensationState, PlannedStep, Run, StepState, StepStatus};
+use quorus_spec::text;
+use tonic::{Request, Status, metadata::MetadataValue};
+
+use super::runs::{bar, describe, took_ms};
+use crate::{
+    chart::{ms, percentile, span},
+    params::Params,
+    parts::{Tone, missing, step_tone},
+    visitor::Visitor,
+};
+
+/// The largest number of runs and of steps in the grid.
+const COLUMNS_MAX: usize = 30;
+const ROWS_MAX: usize = 60;
+/// No further run is read once those before it have this many events. A node reads all items of a run for its steps.
+const EVENTS_MAX: u64 = 100_000;
+/// The number of requests at a time.
+const AT_A_TIME: usize = 4;
+/// The size limit of a response. The API leaves out large values, which the grid does not need.
+const RESPONSE_BYTES: u32 = 1 << 20;
+
+/// A run, and its steps by id.
+pub(super) type Column<'r> = (&'r Run, Result<HashMap<String, StepState>, Status>);
+
+/// Reads the steps of the newest of `runs`. The oldest is the first column.
+pub(super) async fn read<'r>(visitor: &Visitor, runs: &'r [Run]) -> Vec<Column<'r>> {
+    let runs = &runs[..readable(runs)];
+    let requests: Vec<_> = runs.iter().rev().map(|run| steps(visitor, run)).collect();
+    runs.iter().rev().zip(stream::iter(requests).buffered(AT_A_TIME).collect::<Vec<_>>().await).collect()
+}
+
+/// How many of the newest runs are read.
+fn readable(runs: &[Run]) -> usize {
+    let before = runs.iter().scan(0, |events, run| Some(std::mem::replace(events, *events + run.sequence)));
+    before.take(COLUMNS_MAX).take_while(|events| *events < EVENTS_MAX).count()
+}
+
+async fn steps(visitor: &Visitor, run: &Run) -> Result<HashMap<String, StepState>, Status> {
+    let mut request = Request::new(v1::GetRunRequest {
+        namespace: run.namespace.clone(),
+        run_id: run.run_id.clone(),
+        run_uid: run.run_uid.clone(),
+        consistency: v1::Consistency::Stale.into(),
+        ..v1::GetRunRequest::default()
+    });
+    request.metadata_mut().insert(quorus_proto::MAX_MESSAGE_METADATA, MetadataValue::from(RESPONSE_BYTES));
+    let steps = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default().steps;
+    Ok(steps.into_iter().map(|step| (step.step.clone(), step)).collect())
+}
+
+/// `all` is the number of runs from which the columns were taken.
+pub(super) fn view(params: &Params, plan: &[PlannedStep], columns: &[Column<'_>], all: usize) -> Markup {
+    if columns.is_empty() {
+        return html! { h2 { "Last runs" } p class="empty" { "This workflow has no runs yet." } };
+    }
+    let (rows, left_out) = rows(plan, columns);
+    let longest_ms = columns.iter().filter_map(|(run, _)| took_ms(run)).max().unwrap_or_default();
+    let to_run = |run: &Run| params.to_run(&run.run_id, &run.run_uid);
+    html! {
+        h2 { "Last runs by step" span class="quiet" { "the newest at the right" } }
+        table class="step-grid" {
+            caption { "The state of each step in each of the last runs" }
+            thead {
+                tr {
+                    th scope="col" { "Step" }
+                    @for (run, _) in columns {
+                        th scope="col" class="run" { a href=(to_run(run).link("run")) title=(describe(run)) { (bar(run, longest_ms)) } }
+                    }
+                    th scope="col" { "Failed" }
+                    th scope="col" { "Median" }
+                }
+            }
+            tbody {
+                @for step in rows {
+                    @let states = || columns.iter().filter_map(|column| state(column, step));
+                    @let failed = states().filter(|state| has_failure(state)).count();
+                    @let succeeded = states().filter(|state| state.status() == StepStatus::Succeeded);
+                    tr {
+                        th.inner[!step.parent.is_empty()] scope="row" title=(step.step) { (step.step) }
+                        @for column in columns {
+                            td class="run" { @if let Some(state) = state(column, step) { (cell(&to_run(column.0), state)) } }
+                        }
+                        td class="bad" { @if failed > 0 { (failed) } }
+                        td { (percentile(succeeded.filter_map(step_ms), 50).map(span).unwrap_or_default()) }
+                    }
+                }
+            }
+        }
+        ul class="chart-legend" aria-label="Legend" {
+            @for (tone, words) in [(Tone::Good, "succeeded"), (Tone::Retrying, "retried"), (Tone::Unsure, "items failed"), (Tone::Bad, "failed"),
+                (Tone::Undone, "undone"), (Tone::Pending, "not executed")] {
+                li { span class={ "step-cell " (look(tone)) } { (mark(tone)) } (words) }
+            }
+        }
+        @if left_out > 0 { p class="quiet" { (text::plural(left_out, "more step")) " are left out. Steps that failed come first." } }
+        @if columns.len() < all.min(COLUMNS_MAX) { p class="quiet" { "These runs are very large, so older ones are left out." } }
+        @if let Some(status) = columns.iter().find_map(|(_, steps)| steps.as_ref().err()) { (missing(status)) }
+    }
+}
+
+fn state<'c>(column: &'c Column<'_>, step: &PlannedStep) -> Option<&'c StepState> {
+    column.1.as_ref().ok()?.get(&step.step)
+}
+
+/// The steps that have a row, and how many more there are. The row of a loop stands for the steps in it.
+fn rows<'p>(plan: &'p [PlannedStep], columns: &[Column<'_>]) -> (Vec<&'p PlannedStep>, usize) {
+    let is_own = |step: &&PlannedStep| matches!(step.role.as_str(), "body" | "finally");
+    let mut rows: Vec<_> = plan.iter().filter(is_own).filter(|step| columns.iter().any(|column| state(column, step).is_some())).collect();
+    let left_out = rows.len().saturating_sub(ROWS_MAX);
+    let mut by_failure = rows.clone();
+    by_failure.sort_by_cached_key(|step| !columns.iter().filter_map(|column| state(column, step)).any(has_failure));
+    let kept: HashSet<_> = by_failure.iter().take(ROWS_MAX).map(|step| &step.step).collect();
+    rows.retain(|step| kept.contains(&step.step));
+    (rows, left_out)
+}
+
+fn failed_items(state: &StepState) -> u32 {
+    state.scope.as_ref().filter(|_| state.kind != "group").map_or(0, |scope| scope.failed)
+}
+
+fn has_failure(state: &StepState) -> bool {
+    state.status() == StepStatus::Failed || failed_items(state) > 0
+}
+
+/// The time from when a step was ready until its end.
+fn step_ms(state: &StepState) -> Option<i64> {
+    Some(ms(state.ended_at.as_ref()?) - ms(state.ready_at.as_ref()?))
+}
+
+/// The tone and the words for the state of a step.
+fn outcome(state: &StepState) -> (Tone, String) {
+    match state.status() {
+        StepStatus::Succeeded if state.compensation() == CompensationState::Completed => (Tone::Undone, "undone".to_owned()),
+        StepStatus::Succeeded if failed_items(state) > 0 => {
+            (Tone::Unsure, format!("{} failed", text::plural(failed_items(state) as usize, "item")))
+        }
+        StepStatus::Succeeded if state.attempt > 1 => (Tone::Retrying, format!("succeeded in attempt {}", state.attempt)),
+        StepStatus::Awaiting if state.kind == "approval" => (Tone::Approval, "waits for approval".to_owned()),
+        StepStatus::Cancelled if state.ready_at.is_none() => (Tone::Pending, "not executed".to_owned()),
+        status => (step_tone(status), text::step_status(status).replace('_', " ")),
+    }
+}
+
+/// The classes of a cell.
+fn look(tone: Tone) -> &'static str {
+    if matches!(tone, Tone::Pending | Tone::Skipped) { "soft hollow" } else { tone.class() }
+}
+
+/// The usual states have no icon, so that the others stand out.
+fn mark(tone: Tone) -> Markup {
+    html! { @if !matches!(tone, Tone::Good | Tone::Pending | Tone::Skipped) { (tone.icon()) } }
+}
+
+/// The keyboard skips cells. It reaches a run through the head of its column.
+fn cell(run: &Params, state: &StepState) -> Markup {
+    let (tone, words) = outcome(state);
+    let took = step_ms(state).filter(|_| state.status() != StepStatus::Skipped).map(|ms| format!(", {}", span(ms))).unwrap_or_default();
+    html! {
+        a class={ "step-cell " (look(tone)) } href=(run.with("step", &state.step).link("run")) tabindex="-1"
+            title={ (state.step) " in " (run.get("id")) ": " (words) (took) } { (mark(tone)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::runs::example, *};
+
+    fn planned(step: &str) -> PlannedStep {
+        PlannedStep { step: step.into(), role: "body".into(), ..PlannedStep::default() }
+    }
+
+    fn done(step: &str, status: StepStatus) -> StepState {
+        StepState { step: step.into(), status: status.into(), ..StepState::default() }
+    }
+
+    fn column(run: &Run, states: impl IntoIterator<Item = StepState>) -> Column<'_> {
+        (run, Ok(states.into_iter().map(|state| (state.step.clone(), state)).collect()))
+    }
+
+    #[test]
+    fn a_success_that_was_undone_retried_or_partial_is_not_green() {
+        let good = |step| done(step, StepStatus::Succeeded);
+        let states = [
+            StepState { compensation: CompensationState::Completed.into(), ..good("migrate") },
+            StepState { attempt: 3, ..good("test") },
+            StepState { scope: Some(v1::ScopeCounts { failed: 3, ..Default::default() }), ..good("hosts") },
+            done("promote", StepStatus::Cancelled),
+        ];
+        let (run, plan) = (example(1, v1::RunStatus::Failed, Some(5)), ["migrate", "test", "hosts", "scan", "promote"].map(planned));
+        let columns = [column(&run, states), (&run, Err(Status::unavailable("no leader")))];
+        let text = view(&Params::default(), &plan, &columns, 2).into_string();
+        for part in [
+            "migrate in r-1: undone",
+            "test in r-1: succeeded in attempt 3",
+            "hosts in r-1: 3 items failed",
+            "promote in r-1: not executed",
+            "run?id=r-1&amp;step=hosts",
+            "no leader",
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert!(!text.contains("<a class=\"step-cell good") && !text.contains("scan"), "{text}");
+    }
+
+    #[test]
+    fn a_large_plan_keeps_the_steps_that_failed() {
+        let plan: Vec<_> = (0..1000).map(|index| planned(&format!("s{index}"))).collect();
+        let status = |step: &str| if step == "s900" { StepStatus::Failed } else { StepStatus::Succeeded };
+        let run = Run::default();
+        let (rows, left_out) = rows(&plan, &[column(&run, plan.iter().map(|step| done(&step.step, status(&step.step))))]);
+        assert_eq!((rows.len(), rows[0].step.as_str(), rows[ROWS_MAX - 1].step.as_str(), left_out), (ROWS_MAX, "s0", "s900", 940));
+    }
+
+    #[test]
+    fn fewer_runs_are_read_if_they_are_large() {
+        let of = |sequence| readable(&vec![Run { sequence, ..Run::default() }; 500]);
+        assert_eq!([of(50), of(60_000), of(1_000_000)], [COLUMNS_MAX, 2, 1]);
+    }
+}
