@@ -1,19 +1,23 @@
-//! The page about the cluster: nodes, shards and their leaders.
+//! The page about the cluster: a map of its nodes, and the shards with their leaders.
+
+mod map;
 
 use axum::response::Response;
 use maud::{Markup, html};
-use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, NodeStatus, ReplicaMove, ShardState, ShardStatus};
+use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, ReplicaMove, ShardState, ShardStatus};
 use quorus_spec::text::{move_progress, move_reason, plural, shard_problem, time};
 
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, badge, block, facts, pairs, plain, table, verdict},
+    parts::{Tone, badge, heading, pairs, plain, result, table},
     visitor::Visitor,
 };
 
 /// The largest number of replicas to move that are listed.
 const MOVES: usize = 20;
+/// With more shards than this, their table is closed at first.
+const SHARDS_OPEN: usize = 17;
 
 /// Shows the cluster from the view of this node. Also works without a majority.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
@@ -29,25 +33,38 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
         (Tone::Bad, "Some nodes or shards are not healthy")
     };
     let led = status.shards.iter().filter(|shard| shard.leader_node > 0).count();
-    let figures = [
-        (html! { (status.nodes.len()) }, "nodes"),
-        (html! { (status.shards.len()) }, "shards, including group 0"),
-        (html! { (led) }, "shards with a leader"),
-        (html! { (status.moves.len()) }, "replicas to move"),
-    ];
+    let answering = status.nodes.iter().filter(|node| node.reachable).count();
     let about = vec![
-        ("Cluster", plain(&status.cluster_id)),
-        ("Answered by", html! { "node " (status.answered_by) }),
+        ("Nodes", html! { (answering) " of " (status.nodes.len()) " answer" }),
+        ("Shards", html! { (led) " of " (status.shards.len()) " have a leader, including group 0" }),
+        ("Replicas to move", html! { (status.moves.len()) }),
         ("Leaders in", plain(&status.leader_regions.join(", else "))),
         ("Format of stored data", status.format.as_ref().map(|format| html! { (format.active) }).unwrap_or_default()),
+        ("Cluster", html! { code { (status.cluster_id) } }),
+        ("Answered by", html! { "node " (status.answered_by) }),
     ];
+    // The map comes first, so that it does not move when problems appear.
     html! {
-        h1 { "Cluster" }
-        (verdict(tone, words, &reasons))
-        (block("figures", "In figures", &html! { (facts(&figures)) (pairs("The cluster", about)) }))
-        (block("nodes", "Nodes", &table("Nodes", &NODE_HEADERS, &status.nodes.iter().map(node_row).collect::<Vec<_>>())))
-        @if !status.moves.is_empty() { (block("moves", "Replicas to move", &moves(&status.moves))) }
-        (block("shards", "Shards", &table("Shards", &SHARD_HEADERS, &status.shards.iter().map(shard_row).collect::<Vec<_>>())))
+        div class="cluster" {
+            (heading("Cluster", &html! { span id="health" data-live { span class={ "badge pill " (tone.class()) } { (tone.icon()) (words) } } }))
+            (map::map(status))
+            div id="problems" data-live { @if !reasons.is_empty() { (result(tone, "Problems", &reasons)) } }
+            div class="columns" {
+                section id="seen" class="card" hidden {
+                    h2 { "Since you opened this page" }
+                    ol aria-live="polite" aria-label="Changes of nodes and leaders" tabindex="0" {}
+                    p class="quiet" { "Nothing has changed. If a node fails, you see here who takes over." }
+                }
+                section id="figures" class="card" data-live { h2 { "In figures" } (pairs("The cluster", about)) }
+            }
+            div id="moves" data-live { @if !status.moves.is_empty() { h2 { "Replicas to move" } (moves(&status.moves)) } }
+            section id="shards" data-live {
+                details open[status.shards.len() <= SHARDS_OPEN] {
+                    summary { h2 { (plural(status.shards.len(), "shard")) } }
+                    (table("Shards", &SHARD_HEADERS, &status.shards.iter().map(shard_row).collect::<Vec<_>>()))
+                }
+            }
+        }
     }
 }
 
@@ -79,31 +96,6 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
         problems.push(html! { "Node " (nodes.join(", ")) " can't lead shard " (shard.shard) ". Its log says why" });
     }
     problems
-}
-
-const NODE_HEADERS: [&str; 7] = ["Node", "Address", "Answers", "State", "Leads", "Replicas", "Version"];
-
-fn node_row(node: &NodeStatus) -> Vec<Markup> {
-    let answers = if node.reachable {
-        badge(Tone::Good, "yes")
-    } else {
-        html! { (badge(Tone::Bad, "no")) " since " (time(node.silent_since.as_ref())) }
-    };
-    let state = match node.state() {
-        NodeState::Active => "active",
-        NodeState::Drained => "drained",
-        NodeState::Removing => "leaves the cluster",
-        NodeState::Unspecified => "",
-    };
-    vec![
-        html! { (node.node_id) },
-        plain(&node.address),
-        answers,
-        plain(state),
-        html! { (node.shards_led) },
-        html! { (node.replicas) },
-        plain(&node.version),
-    ]
 }
 
 fn moves(moves: &[ReplicaMove]) -> Markup {
@@ -139,10 +131,12 @@ fn shard_row(shard: &ShardStatus) -> Vec<Markup> {
 
 #[cfg(test)]
 mod tests {
+    use quorus_proto::v1::NodeStatus;
+
     use super::*;
 
     #[test]
-    fn problems_are_shown_first() {
+    fn problems_and_moves_are_listed() {
         let shard = |shard, state: ShardState| ShardStatus {
             shard,
             healthy: state == ShardState::Led,
@@ -162,7 +156,7 @@ mod tests {
         status.nodes[1].reachable = false;
         status.shards.extend([shard(1, ShardState::NoMajority), shard(2, ShardState::NoMajority)]);
         let text = body(&status).into_string();
-        assert!(!text.contains("Replicas to move"), "{text}");
+        assert!(!text.contains("<h2>Replicas to move"), "{text}");
         status.moves = vec![ReplicaMove { shard: 1, from_node: 2, waits_for: "another node".into(), ..ReplicaMove::default() }; 21];
         let text = body(&status).into_string();
         assert!(text.contains("waits for another node") && text.contains("1 more replica."), "{text}");

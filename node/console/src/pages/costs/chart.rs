@@ -1,0 +1,133 @@
+//! The chart of usage over time. Each bar is divided by the groups that use most.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use quorus_spec::report::{amount, instant};
+
+use super::{
+    name,
+    sums::{Group, Sums},
+};
+
+/// The number of groups that have a colour of their own.
+pub(super) const SERIES: usize = 6;
+/// The largest number of times at the axis.
+const TIMES: i64 = 7;
+const DAY_MS: i64 = 86_400_000;
+
+/// The class with the colour of the group at a place of the ranking.
+pub(super) fn colour(place: usize) -> String {
+    if place < SERIES { format!("series-{}", place + 1) } else { "series-rest".to_owned() }
+}
+
+/// The distance between the lines of the scale: 1, 2 or 5 times a power of ten, so that at most five reach `most`.
+fn scale_step(most: f64) -> f64 {
+    let power = 10_f64.powf((most / 5.0).log10().floor());
+    [1.0, 2.0, 5.0].map(|factor| factor * power).into_iter().find(|step| step * 5.0 >= most).unwrap_or(10.0 * power)
+}
+
+fn percent(part: f64) -> String {
+    format!("{:.3}%", part * 100.0)
+}
+
+/// Draws the usage of one unit. `ranking` has the groups, that with the most usage first. `link` is the address of the
+/// runs that started in a span of time.
+pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], link: impl Fn(i64, i64) -> String) -> Markup {
+    let totals = |bars: &BTreeMap<i64, BTreeMap<Group, f64>>| bars.values().map(|bar| bar.values().sum()).fold(0.0, f64::max);
+    let Some((bars, most)) = sums.bars.get(unit).map(|bars| (bars, totals(bars))).filter(|(_, most)| most.is_normal()) else {
+        return html! { p class="empty" { "No run of this period has used " (unit) "." } };
+    };
+    let (period, length) = (sums.report.current, sums.bar_ms);
+    let begin = period.since - period.since % length;
+    let count = (period.until - begin - 1) / length + 1;
+    let across = |time: i64| (time - begin) as f64 / (count * length) as f64;
+    let (width, step) = (1.0 / count as f64, scale_step(most));
+    let lines = (most / step).ceil();
+    let top = lines * step;
+    let bar = |time: i64, groups: &BTreeMap<Group, f64>| {
+        let ranked = &ranking[..ranking.len().min(SERIES)];
+        let mut parts: Vec<(&str, f64)> = ranked.iter().map(|group| (name(group), groups.get(*group).copied().unwrap_or(0.0))).collect();
+        parts.push(("others", groups.iter().filter(|(group, _)| !ranked.contains(group)).map(|(_, used)| used).sum()));
+        let shown = || parts.iter().enumerate().filter(|(_, (_, used))| *used > 0.0);
+        let lines: Vec<_> = shown().map(|(_, (name, used))| format!("{name}: {}", amount(*used))).collect();
+        let title = format!("{} {unit} from {}\n{}", amount(groups.values().sum()), instant(time), lines.join("\n"));
+        html! {
+            a href=(link(time.max(period.since), (time + length).min(period.until))) {
+                title { (title) }
+                rect class="column" x=(percent(across(time))) width=(percent(width)) height="100%" {}
+                @for (place, (_, used)) in shown() {
+                    @let up_to: f64 = parts[..=place].iter().map(|(_, used)| used).sum();
+                    rect class=(colour(place)) x=(percent(across(time) + width * 0.12)) width=(percent(width * 0.76))
+                        y=(percent(1.0 - up_to / top)) height=(percent(used / top)) {}
+                }
+            }
+        }
+    };
+    html! {
+        div class="usage-chart" {
+            svg width="100%" height="100%" role="group" aria-label={ "Usage of " (unit) " over time" } {
+                @if let Some(cut) = sums.cut_at() {
+                    rect class="unread" width=(percent(across(cut))) height="100%" {}
+                    @if across(cut) > 0.3 { text x=(percent(across(cut) / 2.0)) y="47%" text-anchor="middle" { "not counted" } }
+                }
+                @for line in 0..=lines as u32 {
+                    @let y = percent(1.0 - f64::from(line) / lines);
+                    line x2="100%" y1=(y) y2=(y) {}
+                    text x="-8" y=(y) dy="4" text-anchor="end" { (short(f64::from(line) * step)) }
+                }
+                g class="times" {
+                    @for (time, words) in times(begin, count * length, length) {
+                        text x=(percent(across(time) + width / 2.0)) y="100%" dy="18" text-anchor="middle" { (words) }
+                    }
+                }
+                @for (time, groups) in bars { (bar(*time, groups)) }
+            }
+        }
+    }
+}
+
+/// A number of the scale, such as `0.2` or `40k`.
+fn short(number: f64) -> String {
+    let (size, letter) =
+        [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e4, "k")].into_iter().find(|(size, _)| number >= *size).unwrap_or((1.0, ""));
+    format!("{}{letter}", quorus_spec::text::amount(number / if letter == "k" { 1e3 } else { size }))
+}
+
+/// Round times for the axis, with their texts in UTC.
+fn times(begin: i64, span: i64, bar_ms: i64) -> Vec<(i64, String)> {
+    let round = [10, 30, 60, 240, 720, 1440].map(|minutes| minutes * 60_000).into_iter().chain((2..).map(|days| days * DAY_MS));
+    let step = round.take(4000).find(|step| step % bar_ms == 0 && span / step <= TIMES).unwrap_or(span);
+    let words = |time: i64| {
+        let place = if bar_ms > 7 * DAY_MS {
+            0..10
+        } else if time % DAY_MS == 0 {
+            5..10
+        } else {
+            11..16
+        };
+        instant(time).get(place).unwrap_or_default().to_owned()
+    };
+    (0..=TIMES + 1)
+        .map(|number| (begin / step + number) * step)
+        .filter(|time| (begin..begin + span).contains(time))
+        .map(|time| (time, words(time)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scale_has_round_numbers() {
+        assert_eq!([0.07, 1.0, 4.2, 11.0, 260_000.0].map(|most| short(scale_step(most))), ["0.02", "0.2", "1", "5", "100k"]);
+    }
+
+    #[test]
+    fn the_axis_has_days_or_times_of_the_day() {
+        let words = |begin, span, bar_ms| times(begin, span, bar_ms).into_iter().map(|(_, words)| words).collect::<Vec<_>>().join(" ");
+        assert_eq!(words(DAY_MS / 2, 3 * DAY_MS, DAY_MS / 4), "12:00 01-02 12:00 01-03 12:00 01-04");
+        assert_eq!(words(0, 31 * DAY_MS, DAY_MS), "01-01 01-05 01-09 01-13 01-17 01-21 01-25 01-29");
+    }
+}

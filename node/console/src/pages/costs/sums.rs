@@ -1,0 +1,124 @@
+//! Reads the runs of a period and of the one before it, and adds them up. The reading is bounded.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use quorus_proto::v1;
+use quorus_spec::report::{By, Period, Report, figure_notes, millis, removed_notes, timestamp};
+use tonic::Status;
+
+use crate::calls::Calls;
+
+/// No further page of runs is read after this time.
+const READ_TIME: Duration = Duration::from_millis(500);
+/// The same, if the visitor has asked to count everything.
+const WHOLE_READ_TIME: Duration = Duration::from_secs(30);
+/// The number of runs in a page. Nodes return no more.
+const PAGE: u32 = 1000;
+/// The largest number of bars in the chart.
+const BARS_MAX: i64 = 62;
+/// The lengths of time that a bar can stand for, in minutes.
+const BAR_MINUTES: [i64; 7] = [1, 5, 15, 60, 360, 1440, 7 * 1440];
+
+/// The name of a group of runs. `None` for the runs without the label.
+pub(super) type Group = Option<String>;
+
+/// The figures of the page.
+#[derive(Debug)]
+pub(super) struct Sums {
+    pub(super) report: Report,
+    /// The length of time of a bar, in milliseconds.
+    pub(super) bar_ms: i64,
+    /// The usage by unit, begin of the bar, and group.
+    pub(super) bars: BTreeMap<String, BTreeMap<i64, BTreeMap<Group, f64>>>,
+    /// The names of the labels that the runs have.
+    pub(super) labels: BTreeSet<String>,
+    /// If the reading was stopped: the start of the oldest run that was read. Older runs are not counted.
+    pub(super) read_since: Option<i64>,
+    /// True if histories were read. Only they have items, preemptions, repairs and denied steps.
+    pub(super) has_counts: bool,
+    /// What else the figures lack.
+    pub(super) notes: Vec<String>,
+}
+
+impl Sums {
+    pub(super) fn new(by: By, period: Period, has_counts: bool) -> Self {
+        let least = (period.until - period.since) / (BARS_MAX - 1);
+        let fitting = BAR_MINUTES.iter().map(|minutes| minutes * 60_000).find(|length| *length >= least);
+        let bar_ms = fitting.unwrap_or((least / 86_400_000 + 1) * 86_400_000);
+        let (bars, labels, notes) = Default::default();
+        Self { report: Report::new(by, period), bar_ms, bars, labels, read_since: None, has_counts, notes }
+    }
+
+    pub(super) fn add(&mut self, mut run: v1::Run) {
+        if !self.has_counts {
+            // Otherwise the report would say that a node is too old to count.
+            run.counts = Some(v1::RunCounts::default());
+        }
+        self.report.add(&run);
+        let started = millis(run.started_at.unwrap_or_default());
+        if run.dry_run || !self.report.current.contains(started) {
+            return;
+        }
+        let group = match &self.report.by {
+            By::Workflow => Some(run.workflow),
+            By::Label(name) => run.labels.get(name).cloned(),
+        };
+        for (unit, used) in run.usage {
+            *self.bars.entry(unit).or_default().entry(started - started % self.bar_ms).or_default().entry(group.clone()).or_default() +=
+                used;
+        }
+        self.labels.extend(run.labels.into_keys());
+    }
+
+    /// True if all runs of the period before were read, so that it can be compared.
+    pub(super) fn is_comparable(&self) -> bool {
+        self.read_since.is_none()
+    }
+
+    /// The time before which the runs of this period are not counted. `None` if all are.
+    pub(super) fn cut_at(&self) -> Option<i64> {
+        self.read_since.filter(|since| *since >= self.report.current.since)
+    }
+
+    /// Reads the runs that a filter finds, the newest first, until all are read or the time is over.
+    pub(super) async fn read(&mut self, api: &Calls, namespace: &str, filter: &str) -> Result<(), Status> {
+        let deadline = Instant::now() + if self.has_counts { WHOLE_READ_TIME } else { READ_TIME };
+        let whole = self.report.whole();
+        let first = v1::ListRunsRequest {
+            namespace: namespace.to_owned(),
+            filter: filter.to_owned(),
+            started_after: Some(timestamp(whole.since)),
+            started_before: Some(timestamp(whole.until)),
+            page_size: PAGE,
+            for_report: self.has_counts,
+            ..v1::ListRunsRequest::default()
+        };
+        let (mut request, mut oldest) = (first.clone(), whole.until);
+        loop {
+            let page = api.runs().list_runs(request.clone()).await?.into_inner();
+            oldest = page.runs.last().and_then(|run| run.started_at).map_or(oldest, millis);
+            page.runs.into_iter().for_each(|run| self.add(run));
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            if Instant::now() >= deadline {
+                self.read_since = Some(oldest);
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+        // Only a list for a report says which runs were removed. It says so for all workflows. With this filter, it
+        // has no run, so that no history is read.
+        let request = v1::ListRunsRequest { filter: "id=\"\"".to_owned(), page_size: 1, for_report: true, ..first };
+        let removed = api.runs().list_runs(request).await?.into_inner();
+        self.notes = removed_notes(&self.report, &removed.removed, "`quorus report -f` adds up exported runs");
+        if removed.removed_left_out > 0 {
+            self.notes.push(format!("runs of up to {} more workflows were removed", removed.removed_left_out));
+        }
+        self.notes.extend(figure_notes(&self.report));
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Finds out what applying a text would change, and applies it.
+
+use quorus_node_request::wire::errors::{reason::POLICY_DENIED, reason_of};
+use quorus_spec::applying::SET_LABEL;
+use tonic::Status;
+
+use super::kinds::{Applied, Definition};
+use crate::{answer::fingerprint, offer, params::Params, visitor::Visitor};
+
+/// What applying one definition would change.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) definition: Definition,
+    /// The cluster's definition as canonical YAML, with its version. `None` if the cluster has none.
+    pub(super) before: Option<(String, u64)>,
+    pub(super) after: String,
+    pub(super) warnings: Vec<String>,
+    /// Why the cluster would refuse the definition, or could not be asked.
+    pub(super) refusal: Option<Status>,
+}
+
+impl Change {
+    fn new(mut definition: Definition, stored: Option<(Definition, u64)>) -> Self {
+        // A definition that names no set remains in the set that it has on the cluster.
+        if let Some(set) = stored.as_ref().and_then(|(stored, _)| stored.metadata().labels.remove(SET_LABEL)) {
+            definition.metadata_mut().labels.entry(SET_LABEL.to_owned()).or_insert(set);
+        }
+        let (before, after) = (stored.map(|(stored, version)| (stored.yaml(), version)), definition.yaml());
+        Self { definition, before, after, warnings: Vec::new(), refusal: None }
+    }
+
+    pub(super) fn differs(&self) -> bool {
+        self.before.as_ref().is_none_or(|(before, _)| *before != self.after)
+    }
+}
+
+/// What applying a text would change.
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    /// In the order in which the definitions are applied.
+    pub(super) changes: Vec<Change>,
+    /// Why the visitor can't apply the text in the console.
+    pub(super) why_not: Option<String>,
+}
+
+impl Review {
+    /// Compares definitions with those of the cluster. If the visitor may apply them, the cluster also checks them.
+    pub(super) async fn of(visitor: &Visitor, definitions: Vec<Definition>) -> Self {
+        let mut review = Self::default();
+        for definition in definitions {
+            let place = Params::default().with("namespace", &definition.namespace().unwrap_or_default());
+            let why_not = offer::why_not(visitor, &place, &format!("Apply{}", definition.kind())).await;
+            let mut change = match definition.stored(&visitor.api).await {
+                Ok(stored) => Change::new(definition, stored),
+                Err(status) => Change { refusal: Some(status), ..Change::new(definition, None) },
+            };
+            if why_not.is_none() && change.refusal.is_none() {
+                match change.definition.apply(&visitor.api, true, "").await {
+                    Ok(applied) => change.warnings = applied.warnings,
+                    Err(status) => change.refusal = Some(status),
+                }
+            }
+            review.why_not = review.why_not.or(why_not);
+            review.changes.push(change);
+        }
+        review.doubt_denials();
+        review
+    }
+
+    /// The old policies have judged. They must not stop the change of a policy that would allow the workflows.
+    fn doubt_denials(&mut self) {
+        if !self.changes.iter().any(|change| change.definition.kind() == "Policy" && change.before.is_some() && change.differs()) {
+            return;
+        }
+        for change in &mut self.changes {
+            let denial = change.refusal.take_if(|status| reason_of(status).as_deref() == Some(POLICY_DENIED));
+            change.warnings.extend(denial.map(|denial| format!("unless the changes of policies allow it, {}", denial.message())));
+        }
+    }
+
+    pub(super) fn differing(&self) -> usize {
+        self.changes.iter().filter(|change| change.differs()).count()
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.changes.iter().any(|change| change.refusal.is_some())
+    }
+
+    /// Identifies what the visitor has seen. Only that may be applied.
+    pub(super) fn fingerprint(&self) -> String {
+        let sides: Vec<_> = self.changes.iter().map(|change| (&change.before, &change.after)).collect();
+        fingerprint(format!("{sides:?}").as_bytes())
+    }
+
+    /// Applies the definitions until one is refused.
+    pub(super) async fn apply(self, visitor: &Visitor, reason: &str) -> Outcome {
+        let mut outcome = Outcome::default();
+        for Change { definition, .. } in self.changes {
+            if outcome.failed.is_some() {
+                outcome.left += 1;
+                continue;
+            }
+            match definition.apply(&visitor.api, false, reason).await {
+                Ok(applied) => outcome.applied.push((definition, applied)),
+                Err(status) => outcome.failed = Some((definition, status)),
+            }
+        }
+        outcome
+    }
+}
+
+/// What applying a text has changed.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    pub(super) applied: Vec<(Definition, Applied)>,
+    pub(super) failed: Option<(Definition, Status)>,
+    /// The number of definitions after the one that failed.
+    pub(super) left: usize,
+}
+
+#[cfg(test)]
+mod tests {
+    use quorus_node_request::wire::errors;
+    use tonic::Code;
+
+    use super::{super::check::check, *};
+
+    fn definition(kind: &str, metadata: &str, spec: &str) -> Definition {
+        check(&format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{{metadata}}}\nspec: {{{spec}}}\n"), "").definitions.remove(0)
+    }
+
+    #[test]
+    fn a_definition_stays_in_its_set_and_its_spelling_is_no_change() {
+        let stored = definition("Workflow", "name: a, labels: {quorus.dev/set: shop}", "timeout: 60m, steps: [{id: a, set: 1}]");
+        let change = |spec| Change::new(definition("Workflow", "name: a", spec), Some((stored.clone(), 3)));
+        assert!(!change("steps: [{set: 1, id: a}], timeout: 1h").differs());
+        let other = change("steps: [{id: a, set: 2}]");
+        assert!(other.differs() && other.after.contains("shop"), "{}", other.after);
+    }
+
+    #[test]
+    fn a_denial_stops_the_text_unless_it_changes_a_policy() {
+        let policy = |mode| definition("Policy", "name: p", &format!("at: apply, require: 'false', mode: {mode}"));
+        let is_refused = |mode| {
+            let refusal = Some(errors::status(Code::FailedPrecondition, POLICY_DENIED, "denied".to_owned()));
+            let denied = Change { refusal, ..Change::new(definition("Workflow", "name: a", "steps: [{id: a, set: 1}]"), None) };
+            let mut review = Review { changes: vec![Change::new(policy(mode), Some((policy("enforce"), 0))), denied], why_not: None };
+            review.doubt_denials();
+            (review.is_refused(), review.changes[1].warnings.len())
+        };
+        assert_eq!((is_refused("enforce"), is_refused("warn")), ((true, 0), (false, 1)));
+    }
+}
