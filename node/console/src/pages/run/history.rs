@@ -4,11 +4,11 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, HistoryEvent};
 use quorus_spec::text;
 
-use super::{Subject, of_run};
+use super::{Subject, ansi, to_step};
 use crate::{
     answer::Refusal,
     params::Params,
-    parts::{block, plain, table},
+    parts::table,
     visitor::Visitor,
 };
 
@@ -29,26 +29,25 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
         max_staleness: None,
     };
     let answer = visitor.api.runs().get_run_history(request).await?.into_inner();
-    Ok(block("history", "History", &list(params, from, run.sequence, &answer)))
+    Ok(list(params, from, run.sequence, &answer))
 }
 
 fn list(params: &Params, from: u64, last: u64, answer: &v1::GetRunHistoryResponse) -> Markup {
     let row = |event: &HistoryEvent| {
-        let step = of_run(params).with("step", &event.step).link("run");
         vec![
             html! { (event.sequence) },
             html! { span title=(text::time(event.time.as_ref())) { (text::clock(event.time.as_ref())) } },
-            html! { @if event.step.is_empty() { "run" } @else { a href=(step) { (text::named(&event.step, &event.item_name)) } } },
-            plain(&text::cut(&text::event(event), TEXT_MAX)),
+            html! { @if event.step.is_empty() { "run" } @else { a data-swap href=(to_step(params, &event.step)) { (text::named(&event.step, &event.item_name)) } } },
+            html! { bdi { (text::brief(&ansi::plain(&text::event(event)), TEXT_MAX)) } },
         ]
     };
     let link = |from: u64| params.with("from", &from.to_string()).link("run");
     html! {
-        (table("Events", &["Number", "Time (UTC)", "Step", "What happened"], &answer.events.iter().map(row).collect::<Vec<_>>()))
-        p class="pages" {
-            @if from > 1 { a href=(link(from.saturating_sub(EVENTS).max(1))) rel="prev" { "Earlier" } " " }
-            @if !answer.next_page_token.is_empty() { a href=(params.with("from", &answer.next_page_token).link("run")) rel="next" { "Later" } " " }
-            @if !params.get("from").is_empty() { a href=(params.with("from", "").link("run")) { "Last events" } " " }
+        (table("Events", &["#", "Time (UTC)", "Step", "What happened"], &answer.events.iter().map(row).collect::<Vec<_>>()))
+        p class="pages quiet" {
+            @if from > 1 { a class="button small" href=(link(from.saturating_sub(EVENTS).max(1))) rel="prev" { "Earlier" } " " }
+            @if !answer.next_page_token.is_empty() { a class="button small" href=(params.with("from", &answer.next_page_token).link("run")) rel="next" { "Later" } " " }
+            @if !params.get("from").is_empty() { a class="button small" href=(params.with("from", "").link("run")) { "Last events" } " " }
             "The run has " (last) " events. " code { "quorus runs history" } " prints them."
         }
     }
@@ -63,7 +62,7 @@ mod tests {
         let event = HistoryEvent { sequence: 101, step: "build".into(), r#type: v1::EventType::StepQueued.into(), ..Default::default() };
         let answer = v1::GetRunHistoryResponse { events: vec![event], next_page_token: "201".into(), as_of: None };
         let text = list(&Params::parse("id=r&tab=history&from=101"), 101, 300, &answer).into_string();
-        for link in ["run?id=r&amp;step=build", "run?from=1&amp;id=r&amp;tab=history", "run?from=201&amp;id=r&amp;tab=history"] {
+        for link in ["run?from=101&amp;id=r&amp;step=build&amp;tab=history", "run?from=1&amp;id=r&amp;tab=history", "run?from=201&amp;id=r&amp;tab=history"] {
             assert!(text.contains(&format!("href=\"{link}\"")), "{link} is not in {text}");
         }
         assert!(text.contains("queued") && text.contains("300 events"), "{text}");

@@ -1,7 +1,7 @@
 //! The ETags of pages about a run. They make the updates of a page cheap.
 //!
 //! The script in the browser requests the page every two seconds. If nothing has changed, the node reads only the
-//! head of the run and responds with 304. It does not read the steps, and it does not write a line into the audit
+//! head of the run and responds with 304. It does not read the steps, and it does not write lines into the audit
 //! log, as it does whenever the data of a run is shown.
 
 use prost_types::Timestamp;
@@ -10,34 +10,38 @@ use quorus_proto::v1;
 
 use crate::{answer::fingerprint, params::Params, visitor::Visitor};
 
-/// An ETag expires after this time even if the run has no new event. What the run waits for can change without an
-/// event, and so can its log lines.
-const OUTDATED_MS: i64 = 30_000;
-const LOGS_OUTDATED_MS: i64 = 5_000;
+/// The page of an active run expires after this time even if the run has no new event. What the run waits for can change
+/// without one.
+const ACTIVE_MS: u64 = 30_000;
+/// The page of a run that has ended, or that needs attention, expires after this time.
+const AT_REST_MS: u64 = 600_000;
+/// A page of a run with more than [`MANY_EVENTS`] stays valid for this time, unless the run's status changes. Such a run
+/// often has new events, and its page needs many reads.
+const LARGE_MS: u64 = 5_000;
+const MANY_EVENTS: u64 = 1_000;
 
-/// The parts of an ETag: the run, its last event on the page, and the time at which the page was made.
+/// The parts of an ETag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Version {
     run_uid: String,
     started_ms: i64,
+    /// The last event on the page.
     sequence: u64,
-    /// The time at which the page was made, divided by the time after which its ETag expires.
-    period: i64,
-    /// A hash of the visitor's name. The next visitor with the same browser may have fewer permissions.
-    reader: String,
+    made_ms: i64,
+    /// A hash of [`state`].
+    state: String,
+    /// A hash of [`view`].
+    view: String,
 }
 
 /// The ETag of a page that is made now.
 pub(super) fn of(visitor: &Visitor, params: &Params, run: &v1::Run) -> String {
-    let started_ms = run.started_at.map_or(0, |time| time.seconds * 1000 + i64::from(time.nanos) / 1_000_000);
-    let (run_uid, reader) = (run.run_uid.clone(), fingerprint(visitor.name.as_bytes()));
-    Version { run_uid, started_ms, sequence: run.sequence, period: period(params), reader }.to_text()
+    Version::of(run, SystemClock.now().0, view(visitor, params)).to_text()
 }
 
 /// True if the browser's version of the page is still valid.
 pub(super) async fn is_current(visitor: &Visitor, params: &Params) -> bool {
-    let is_of_now = |version: &Version| version.period == period(params) && version.reader == fingerprint(visitor.name.as_bytes());
-    let Some(version) = Version::parse(&visitor.has).filter(is_of_now) else { return false };
+    let Some(version) = Version::parse(&visitor.has).filter(|version| version.view == view(visitor, params)) else { return false };
     let time = |ms: i64| Some(Timestamp { seconds: ms.div_euclid(1000), nanos: (ms.rem_euclid(1000) * 1_000_000) as i32 });
     // This call reads a single entry of an index: the id determines the shard, and the start time the position in its
     // list.
@@ -45,28 +49,55 @@ pub(super) async fn is_current(visitor: &Visitor, params: &Params) -> bool {
         namespace: params.namespace().to_owned(),
         filter: format!("id={}", params.get("id")),
         started_after: time(version.started_ms),
-        started_before: time(version.started_ms + 1),
+        started_before: time(version.started_ms.saturating_add(1)),
         ..v1::ListRunsRequest::default()
     };
     let Ok(answer) = visitor.api.runs().list_runs(request).await else { return false };
-    answer.into_inner().runs.iter().any(|run| run.run_uid == version.run_uid && run.sequence == version.sequence)
+    answer.into_inner().runs.iter().any(|run| version.is_valid(run, SystemClock.now().0))
 }
 
-fn period(params: &Params) -> i64 {
-    SystemClock.now().0 / if params.get("tab") == "logs" { LOGS_OUTDATED_MS } else { OUTDATED_MS }
+/// What a page depends on beside the run. The next visitor with the same browser may have fewer permissions.
+fn view(visitor: &Visitor, params: &Params) -> String {
+    fingerprint(format!("{} {:?} {} {}", env!("CARGO_PKG_VERSION"), visitor.read_only, params.text(), visitor.name).as_bytes())
+}
+
+/// What a page must show at once when it changes.
+fn state(run: &v1::Run) -> String {
+    fingerprint(format!("{} {}", run.status, run.paused).as_bytes())
+}
+
+fn millis(time: Timestamp) -> i64 {
+    time.seconds * 1000 + i64::from(time.nanos) / 1_000_000
 }
 
 impl Version {
+    fn of(run: &v1::Run, made_ms: i64, view: String) -> Self {
+        let started_ms = run.started_at.map_or(0, millis);
+        Self { run_uid: run.run_uid.clone(), started_ms, sequence: run.sequence, made_ms, state: state(run), view }
+    }
+
+    fn is_valid(&self, run: &v1::Run, now_ms: i64) -> bool {
+        // The last log lines can arrive after the end of a run.
+        let has_ended = run.ended_at.is_some_and(|end| millis(end).saturating_add_unsigned(ACTIVE_MS) < self.made_ms);
+        let valid_ms = match run.sequence == self.sequence {
+            true if has_ended || run.status() == v1::RunStatus::NeedsAttention => AT_REST_MS,
+            true => ACTIVE_MS,
+            false if self.sequence > MANY_EVENTS => LARGE_MS,
+            false => 0,
+        };
+        run.run_uid == self.run_uid && state(run) == self.state && now_ms.abs_diff(self.made_ms) < valid_ms
+    }
+
     fn to_text(&self) -> String {
-        format!("\"{}.{}.{}.{}.{}\"", self.run_uid, self.started_ms, self.sequence, self.period, self.reader)
+        format!("\"{}.{}.{}.{}.{}.{}\"", self.run_uid, self.started_ms, self.sequence, self.made_ms, self.state, self.view)
     }
 
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.trim_matches('"').split('.');
         let run_uid = parts.next()?.to_owned();
         let mut number = || parts.next()?.parse::<i64>().ok();
-        let (started_ms, sequence, period) = (number()?, number()?, number()?);
-        Some(Self { run_uid, started_ms, sequence: u64::try_from(sequence).ok()?, period, reader: parts.next()?.to_owned() })
+        let (started_ms, sequence, made_ms) = (number()?, u64::try_from(number()?).ok()?, number()?);
+        Some(Self { run_uid, started_ms, sequence, made_ms, state: parts.next()?.to_owned(), view: parts.next()?.to_owned() })
     }
 }
 
@@ -74,12 +105,40 @@ impl Version {
 mod tests {
     use super::*;
 
+    fn run(sequence: u64, status: v1::RunStatus) -> v1::Run {
+        v1::Run { run_uid: "0a".into(), sequence, status: status.into(), ..v1::Run::default() }
+    }
+
     #[test]
     fn the_version_of_a_page_survives_the_browser() {
-        let version =
-            Version { run_uid: "0a".to_owned(), started_ms: 1_764_014_401_250, sequence: 7, period: 58_800_480, reader: "b1".to_owned() };
+        let version = Version::of(&run(7, v1::RunStatus::Running), 1_764_014_401_250, "b1".to_owned());
         assert_eq!(Version::parse(&version.to_text()), Some(version));
         assert_eq!(Version::parse("\"0123456789abcdef\""), None, "the fingerprint of another page");
         assert_eq!(Version::parse(""), None);
+    }
+
+    /// How often a page is made in an hour if the browser asks every two seconds.
+    fn pages_in_an_hour(run_at: impl Fn(u64) -> v1::Run) -> usize {
+        let mut has: Option<Version> = None;
+        let is_made = |second: &u64| {
+            let (run, now_ms) = (run_at(*second), *second as i64 * 1000);
+            let is_made = !has.as_ref().is_some_and(|has| has.is_valid(&run, now_ms));
+            if is_made {
+                has = Some(Version::of(&run, now_ms, String::new()));
+            }
+            is_made
+        };
+        (0..3600).step_by(2).filter(is_made).count()
+    }
+
+    #[test]
+    fn an_open_page_rarely_reads_a_run_that_does_not_change_or_is_large() {
+        use v1::RunStatus::{Failed, Running};
+        assert_eq!(pages_in_an_hour(|_| v1::Run { ended_at: Some(Timestamp::default()), ..run(7, Failed) }), 8);
+        assert_eq!(pages_in_an_hour(|_| run(7, Running)), 120);
+        assert_eq!(pages_in_an_hour(|second| run(5000 + second * 100, Running)), 600);
+        let version = Version::of(&run(5000, Running), 0, String::new());
+        assert!(!version.is_valid(&run(5001, Failed), 1), "another status is shown at once");
+        assert!(!Version::of(&run(7, Running), 0, String::new()).is_valid(&run(8, Running), 1), "and each event of a small run");
     }
 }

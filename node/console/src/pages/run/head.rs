@@ -1,0 +1,174 @@
+//! The upper part of the page: the run's name, facts and buttons, what has happened, and what the run waits for.
+
+use maud::{Markup, html};
+use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
+use quorus_spec::text;
+
+use super::{
+    ansi, of_run,
+    story::{Story, asks_people},
+    to_step,
+};
+use crate::{
+    params::Params,
+    parts::{Tone, duration, run_tone, run_words, table, when},
+};
+
+/// The largest number of waiting steps that are listed.
+const WAITING: usize = 20;
+
+/// The tone and the words of the run's state.
+fn state(run: &v1::Run) -> (Tone, String) {
+    let (tone, words) = match run.status() {
+        status if run.paused => (Tone::Paused, format!("{}, paused", run_words(status))),
+        RunStatus::Running if run.steps.iter().any(asks_people) => (Tone::Approval, "waits for approval".to_owned()),
+        status => (run_tone(status), run_words(status)),
+    };
+    (tone, if run.dry_run { format!("{words}, dry run") } else { words })
+}
+
+pub(super) fn title(params: &Params, run: &v1::Run, buttons: &Markup) -> Markup {
+    let (tone, words) = state(run);
+    html! {
+        div id="run-head" data-live {
+            div class="heading" {
+                h1 { (run.run_id) }
+                span class={ "badge " (tone.class()) } { (tone.icon()) (words) }
+                div class="actions" { (buttons) }
+            }
+            ul class="about" { @for fact in facts(params, run) { li { (fact) } } }
+        }
+    }
+}
+
+fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
+    let workflow = params.elsewhere().with("name", &run.workflow).link("workflow");
+    let runs = |filter: String| params.elsewhere().with("filter", &filter).link("runs");
+    let by = run.started_by.as_ref().filter(|by| !by.subject.is_empty());
+    let facts = [
+        html! { a href=(workflow) { (run.workflow) } " v" (run.workflow_version) },
+        html! {
+            @if let Some(parent) = &run.parent {
+                "child of " a href=(params.to_run(&parent.run_id, &parent.run_uid).with("step", &parent.step).link("run")) { (parent.run_id) }
+            }
+        },
+        html! {
+            "started " (when(run.started_at.as_ref()))
+            @if let Some(by) = by { " by " bdi { (by.subject) } @if !by.verified { " (unverified)" } }
+        },
+        html! { @if run.ended_at.is_some() { "took " (duration(run.started_at.as_ref(), run.ended_at.as_ref())) } },
+        html! { @if run.ended_at.is_none() { "steps: " (text::steps_ended(run)) } },
+        html! {
+            @if run.late_since.is_some() { span class="unsure" { "became late " (when(run.late_since.as_ref())) } }
+            @else if run.expected_by.is_some() && run.ended_at.is_none() { "due " (when(run.expected_by.as_ref())) }
+        },
+        html! {
+            @if let Some(budget) = &run.budget { "used " (text::budget(budget)) } @else if !run.usage.is_empty() { "used " (text::usage(&run.usage)) }
+        },
+        html! { @if run.unread_signals > 0 { (text::plural(run.unread_signals as usize, "unread signal")) } },
+        html! { @if run.steps.iter().any(|step| step.child.is_some()) { a href=(runs(format!("parent={}", run.run_id))) { "child runs" } } },
+        html! { @for (name, value) in &run.labels { span class="chip" { bdi { (name) "=" (value) } } } },
+    ];
+    facts.into_iter().filter(|fact| !fact.0.is_empty()).collect()
+}
+
+/// The sentence about the run, and beside it the comparison with earlier runs.
+pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> Markup {
+    let (tone, _) = state(story.run);
+    let notes = story.notes();
+    let is_link = runbook.starts_with("https://") || runbook.starts_with("http://");
+    html! {
+        div class="summary" {
+            section id="story" class=(tone.class()) aria-label="What happened" data-live {
+                (tone.icon())
+                div {
+                    p {
+                        (story.sentence())
+                        @if is_link { " " a href=(runbook) rel="noreferrer" { "Runbook" } } @else if !runbook.is_empty() { " Runbook: " (runbook) }
+                    }
+                    @if !notes.is_empty() { ul class="notes" tabindex="0" { @for note in &notes { li { (note) } } } }
+                }
+            }
+            section id="earlier" aria-label="Earlier runs" data-live { (comparison) }
+        }
+    }
+}
+
+/// What each step waits for. Steps that only wait for other steps are left out, because the graph shows that.
+pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse) -> Markup {
+    let row = |waiting: &v1::WaitingReason| {
+        let asks_people = waiting.kind == "approval" && waiting.status() == StepStatus::Awaiting;
+        let approval = of_run(params).with("step", &waiting.step).link("approval");
+        vec![
+            html! { a data-swap href=(to_step(params, &waiting.step)) { (text::named(&waiting.step, &waiting.item_name)) } },
+            html! {
+                (with_code(&waiting.reason))
+                @if !waiting.description.is_empty() { ": " q { bdi { (text::brief(&waiting.description, 200)) } } }
+                @if asks_people { " " a class="button small primary" href=(approval) { "Approve or reject" } }
+            },
+            when(waiting.since.as_ref()),
+            when(waiting.until.as_ref()),
+        ]
+    };
+    let begun: Vec<_> = explained.waiting.iter().filter(|waiting| waiting.status() != StepStatus::Pending).collect();
+    let rows: Vec<_> = begun.iter().take(WAITING).map(|waiting| row(waiting)).collect();
+    // The API lists the steps that have begun first. So those that it has left out count only if it lists no others.
+    let more = begun.len() - rows.len() + if begun.len() == explained.waiting.len() { explained.waiting_left_out as usize } else { 0 };
+    html! {
+        section id="waiting" aria-label="What it waits for" data-live {
+            @if !rows.is_empty() {
+                @let first = if more > 0 { format!("Step ({} more wait)", more) } else { "Step".to_owned() };
+                (table("Waiting steps", &[&first, "What it waits for", "Since", "Until"], &rows))
+            }
+        }
+    }
+}
+
+/// A text of the API, whose commands are in backticks.
+pub(super) fn with_code(said: &str) -> Markup {
+    let said = text::brief(&ansi::plain(said), 500);
+    html! { @for (position, part) in said.split('`').enumerate() { @if position % 2 == 1 { code { (part) } } @else { bdi { (part) } } } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::testing::{failed_at, step, words},
+        *,
+    };
+
+    #[test]
+    fn a_waiting_approval_has_its_button_and_steps_that_have_not_begun_are_left_out() {
+        let waits = |step: &str, kind: &str, status: StepStatus, reason: &str| v1::WaitingReason {
+            step: step.into(),
+            kind: kind.into(),
+            status: status.into(),
+            reason: reason.into(),
+            ..Default::default()
+        };
+        let steps = vec![
+            waits("sign_off", "approval", StepStatus::Awaiting, "1 approval by <managers>"),
+            waits("deploy", "task", StepStatus::Pending, "the end of sign_off"),
+        ];
+        let text = waiting(&Params::parse("id=r"), &ExplainRunResponse { waiting: steps, ..Default::default() }).into_string();
+        assert!(text.contains("1 approval by &lt;managers&gt;") && text.contains("approval?id=r&amp;step=sign_off"), "{text}");
+        assert!(!text.contains("deploy"), "{text}");
+    }
+
+    #[test]
+    fn only_a_run_with_children_links_to_them() {
+        let mut run = v1::Run { workflow: "release".into(), steps: vec![step("a", StepStatus::Running)], ..v1::Run::default() };
+        let head = |run: &v1::Run| title(&Params::default(), run, &Markup::default());
+        assert!(head(&run).0.contains(r#"href="workflow?name=release""#) && !words(&head(&run)).contains("child"));
+        run.steps[0].child = Some(v1::ChildState::default());
+        assert!(words(&head(&run)).contains("child runs"));
+    }
+
+    #[test]
+    fn only_a_runbook_on_the_web_is_a_link() {
+        let story = Story { params: &Params::default(), run: &failed_at("a", Vec::new()), reasons: &[] };
+        let shown = |runbook| summary(&story, runbook, &Markup::default()).into_string();
+        assert!(shown("https://example.org/a").contains(r#"href="https://example.org/a""#));
+        assert!(!shown("javascript:alert(1)").contains("href=\"javascript"));
+    }
+}

@@ -1,0 +1,224 @@
+//! The sections of a step's panel: input, output, attempts, files and details. `logs.rs` has the log.
+
+use maud::{Markup, html};
+use quorus_proto::v1::{self, Payload, StepState};
+use quorus_spec::text;
+use serde_json::Value;
+
+use super::{
+    ansi,
+    data::{json, parsed, readable_input, value, value_or_none},
+    panel::is_executed,
+    selection::Selected,
+    steps::is_described,
+    trace::Attempt,
+};
+use crate::{
+    offer::in_namespace,
+    params::Params,
+    parts::{Tone, badge, duration, icon, pairs, plain, step_tone, when},
+};
+
+/// A value of the parameter `show`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Section {
+    Log,
+    Input,
+    Output,
+    Attempts,
+    Files,
+    Details,
+}
+
+impl Section {
+    const ALL: [Self; 6] = [Self::Log, Self::Input, Self::Output, Self::Attempts, Self::Files, Self::Details];
+
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|section| section.name() == name)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Log => "log",
+            Self::Input => "input",
+            Self::Output => "output",
+            Self::Attempts => "attempts",
+            Self::Files => "files",
+            Self::Details => "details",
+        }
+    }
+
+    /// The sections that a step has.
+    pub(super) fn of(selected: &Selected) -> Vec<Self> {
+        let has = |section: &Self| match section {
+            Self::Log | Self::Attempts => is_executed(selected.worker_step()),
+            Self::Input | Self::Output => selected.step.ready_at.is_some() || result(&selected.step).is_some(),
+            Self::Files => !files(selected.worker_step()).is_empty(),
+            Self::Details => true,
+        };
+        Self::ALL.into_iter().filter(has).collect()
+    }
+
+    /// True if a visitor needs the permission to see the data of runs.
+    pub(super) fn is_data(self) -> bool {
+        !matches!(self, Self::Attempts | Self::Details)
+    }
+
+    pub(super) fn title(self, selected: &Selected) -> Markup {
+        let count = match self {
+            Self::Attempts => selected.worker_step().attempt as usize,
+            Self::Files => files(selected.worker_step()).len(),
+            _ => 0,
+        };
+        html! { (super::story::capitalised(self.name())) @if count > 1 { " " span class="count" { (count) } } }
+    }
+
+    pub(super) fn show(self, params: &Params, run: &v1::Run, selected: &Selected) -> Markup {
+        let Selected { step, trace, .. } = selected;
+        let executed = selected.worker_step();
+        html! {
+            @match self {
+                Self::Log => {}
+                Self::Input => {
+                    @let input = trace.input(&step.step).or(trace.input(&executed.step));
+                    (input.and_then(readable_input).map_or_else(|| value_or_none(input), json))
+                }
+                Self::Output => (output(if result(step).is_some() { step } else { executed })),
+                Self::Attempts => ol class="entries" { @for one in trace.attempts(&executed.step) { li { (attempt(&one)) } } },
+                Self::Files => (file_list(params, run, executed)),
+                Self::Details => (details(step)),
+            }
+            @if trace.is_partial && matches!(self, Self::Input | Self::Attempts) {
+                p class="quiet" { "The history is long, so only its part after the step's begin was searched. Later attempts are in History." }
+            }
+        }
+    }
+}
+
+/// The output of a step, or else the details of its failure.
+pub(super) fn result(step: &StepState) -> Option<&Payload> {
+    step.output.as_ref().or(step.failure.as_ref().and_then(|failure| failure.details.as_ref())).filter(|payload| !payload.data.is_empty())
+}
+
+fn output(step: &StepState) -> Markup {
+    html! {
+        @if is_described(step) { h3 { "Would have done" } } @else if step.output.is_none() && result(step).is_some() { h3 { "Details of the failure" } }
+        (value_or_none(result(step)))
+        @if let Some(checkpoint) = &step.checkpoint { h3 { "Checkpoint" } (value(checkpoint)) }
+    }
+}
+
+fn attempt(Attempt { leased, ended }: &Attempt<'_>) -> Markup {
+    let state = ended.map_or_else(
+        || badge(Tone::Busy, "running"),
+        |end| {
+            let outcome = if end.outcome.is_empty() { text::step_status(end.step_status()) } else { end.outcome.replace('_', " ") };
+            badge(step_tone(end.step_status()), &outcome)
+        },
+    );
+    let why = ended.map(|end| if end.failure.is_some() { text::failure(end.failure.as_ref()) } else { end.reason.clone() }).unwrap_or_default();
+    html! {
+        div class="actions" { strong { "Attempt " (leased.attempt) } (state) }
+        ul class="about" {
+            li { (when(leased.time.as_ref())) }
+            li { (duration(leased.time.as_ref(), ended.and_then(|end| end.time.as_ref()))) }
+            li { "on " bdi { (leased.worker) } }
+            @if let Some(pause) = ended.and_then(|end| text::between(end.time.as_ref(), end.due_at.as_ref())) { li { "next after " (text::span(pause)) } }
+        }
+        @if !why.is_empty() { p { bdi { (text::brief(&ansi::plain(&why), 500)) } } }
+    }
+}
+
+/// The files that a step has stored, by name: the members of `files` in its result, and its `log`.
+fn files(step: &StepState) -> Vec<(String, Value)> {
+    let result = result(step).and_then(parsed).unwrap_or_default();
+    let named = result["files"].as_object().into_iter().flatten().map(|(name, file)| (name.as_str(), file));
+    let is_file = |file: &Value| file["url"].is_string() && file["sha256"].is_string();
+    named.chain([("log", &result["log"])]).filter(|(_, file)| is_file(file)).map(|(name, file)| (name.to_owned(), file.clone())).collect()
+}
+
+fn file_list(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
+    html! {
+        ul class="entries" {
+            @for (name, file) in files(step) {
+                li {
+                    div class="actions" {
+                        (icon("file")) strong { bdi { (name) } @if file["folder"] == true { "/" } }
+                        span class="quiet" { (size(file["bytes"].as_u64().unwrap_or_default())) }
+                    }
+                    p class="quiet" { samp { (file["url"].as_str().unwrap_or_default()) } }
+                    p class="quiet" { "SHA-256 " samp { (file["sha256"].as_str().unwrap_or_default()) } }
+                }
+            }
+        }
+        p class="quiet" { "Files stay in the storage of the workers. This command fetches them:" }
+        pre { "quorus runs files " (text::shell_word(&run.run_id)) " " (text::shell_word(&step.step)) (in_namespace(params)) " --to ." }
+    }
+}
+
+/// For example `12 B` or `1.5 MiB`.
+fn size(bytes: u64) -> String {
+    match bytes.max(1).ilog(1024).min(4) {
+        0 => format!("{bytes} B"),
+        power => format!("{:.1} {}iB", bytes as f64 / 1024_f64.powi(power as i32), ["K", "M", "G", "T"][power as usize - 1]),
+    }
+}
+
+fn details(step: &StepState) -> Markup {
+    let decision = |decision: &v1::Decision| {
+        let by = decision.principal.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+        let what = if decision.approved { "approved by " } else { "rejected by " };
+        html! { li { (what) bdi { (by) } @if !decision.reason.is_empty() { ": " bdi { (decision.reason) } } } }
+    };
+    let approval = step.approval.as_ref().map(|approval| {
+        html! {
+            (approval.required) " of " (approval.approvers.join(", "))
+            @if !approval.decisions.is_empty() { ul { @for one in &approval.decisions { (decision(one)) } } }
+        }
+    });
+    let times = |count: u32| html! { @if count > 0 { (text::plural(count as usize, "time")) } };
+    let time = |time: Option<&prost_types::Timestamp>| html! { @if time.is_some() { (text::time(time)) " " span class="quiet" { (when(time)) } } };
+    let rows = vec![
+        ("Approvals", approval.unwrap_or_default()),
+        ("Signal", plain(&step.signal)),
+        ("Child run", html! { @if let Some(child) = &step.child { (child.run_id) } }),
+        ("Ready", time(step.ready_at.as_ref())),
+        ("Started", time(step.started_at.as_ref())),
+        ("Ended", time(step.ended_at.as_ref())),
+        ("Due", time(step.due_at.as_ref())),
+        ("Queued for", html! { @if is_executed(step) && step.started_at.is_some() { (duration(step.ready_at.as_ref(), step.started_at.as_ref())) } }),
+        ("Begun again", times(step.generation)),
+        ("Given back by workers", times(step.preemptions)),
+        ("In doubt", html! { @if step.in_doubt { "an attempt may have changed something outside" } }),
+        ("Used", plain(&text::usage(&step.usage))),
+    ];
+    if rows.iter().all(|(_, value)| value.0.is_empty()) {
+        return html! { p class="quiet" { "The step has not begun." } };
+    }
+    pairs("Details of the step", rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorus_proto::v1::StepStatus;
+    use serde_json::json;
+
+    use super::{
+        super::testing::{self, step, words},
+        *,
+    };
+
+    #[test]
+    fn only_a_step_with_files_has_their_section() {
+        let file = json!({"url": "s3://b/n/r/build/app", "bytes": 1_572_864, "sha256": "9f86"});
+        let output = Some(testing::json(&json!({"files": {"app": file, "no file": 7}, "log": "a text"})));
+        let selected = Selected { step: StepState { output, ..step("build", StepStatus::Succeeded) }, ..Selected::default() };
+        assert!(Section::of(&selected).contains(&Section::Files));
+        let run = v1::Run { run_id: "r".into(), ..v1::Run::default() };
+        let text = words(&Section::Files.show(&Params::default(), &run, &selected));
+        assert!(text.starts_with("app1.5 MiBs3://b/n/r/build/app") && text.ends_with("quorus runs files r build --to ."), "{text}");
+        assert!(!text.contains("no file"), "{text}");
+        let pending = Selected { step: step("build", StepStatus::Pending), ..Selected::default() };
+        assert_eq!(Section::of(&pending), [Section::Details]);
+    }
+}

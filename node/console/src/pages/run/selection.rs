@@ -1,0 +1,135 @@
+//! Decides which step the panel shows, and reads it.
+
+use quorus_engine::StepId;
+use quorus_proto::v1::{self, RunStatus, StepState, StepStatus};
+use tonic::{Code, Status};
+
+use super::{
+    Subject,
+    story::{active, asks_people, cause, tolerant_loops},
+    trace::{Trace, order},
+};
+use crate::visitor::Visitor;
+
+/// The step that a visitor most likely wants to see: one that has failed, else one that waits or is executed, else the
+/// last one.
+pub(super) fn default(run: &v1::Run) -> Option<&StepState> {
+    let is_stuck = |step: &&StepState| step.role == "compensation" && step.status() == StepStatus::Failed;
+    let stuck = run.steps.iter().filter(|_| run.status() == RunStatus::NeedsAttention).find(is_stuck);
+    let urgency = |step: &&StepState| match step.status() {
+        _ if asks_people(step) => 0,
+        StepStatus::BackingOff => 1,
+        StepStatus::Leased => 2,
+        _ => 3,
+    };
+    let last = |is_wanted: fn(&StepState) -> bool| {
+        let own = run.steps.iter().filter(|step| step.role.is_empty() && step.kind != "group" && !step.step.contains('['));
+        own.filter(|step| is_wanted(step)).max_by_key(|step| order(step.ended_at))
+    };
+    stuck
+        .or_else(|| cause(run))
+        .or_else(|| active(run).min_by_key(urgency))
+        .or_else(|| tolerant_loops(run).next())
+        .or_else(|| last(|step| step.status() == StepStatus::Failed))
+        .or_else(|| last(|step| step.ready_at.is_some() && step.status() != StepStatus::Skipped))
+        .or(run.steps.first())
+}
+
+/// The step of the panel.
+#[derive(Debug, Default)]
+pub(super) struct Selected {
+    pub(super) step: StepState,
+    /// Empty unless the panel needs it.
+    pub(super) trace: Trace,
+    /// The steps of the item that the step is, or is in.
+    pub(super) in_item: Vec<StepState>,
+}
+
+impl Selected {
+    /// Reads a step. `needs_trace` says whether the events of a step that the run lists are needed. Returns `None` if the
+    /// run has no such step.
+    pub(super) async fn read(
+        visitor: &Visitor,
+        subject: &Subject<'_>,
+        run: &v1::Run,
+        id: &str,
+        needs_trace: impl FnOnce(&StepState) -> bool,
+    ) -> Result<Option<Self>, Status> {
+        let listed = |id: &str| run.steps.iter().find(|step| step.step == id).cloned();
+        let path = StepId::from(id);
+        let Some(item) = path.as_item().map(|_| path.clone()).or_else(|| path.within()) else {
+            let Some(step) = listed(id) else { return Ok(None) };
+            let trace = if needs_trace(&step) { Trace::read(visitor, subject, run, &step).await? } else { Trace::default() };
+            return Ok(Some(Self { step, trace, in_item: Vec::new() }));
+        };
+        let item = match listed(item.as_str()) {
+            Some(item) => item,
+            None => match read_item(visitor, subject, &item).await? {
+                Some(item) => item,
+                None => return Ok(None),
+            },
+        };
+        // A compensation can begin long after the end of its item.
+        let ended_at = item.ended_at.filter(|_| path.undoes().is_none());
+        let trace = Trace::read(visitor, subject, run, &StepState { ended_at, ..item.clone() }).await?;
+        let in_item: Vec<_> = trace.steps_in(&item).into_iter().map(|step| listed(&step.step).unwrap_or(step)).collect();
+        let step = listed(id).or_else(|| in_item.iter().chain([&item]).find(|step| step.step == id).cloned());
+        Ok(step.map(|step| Self { step, trace, in_item }))
+    }
+
+    /// The step whose command, attempts and log are shown. An item has none itself, so one of its steps stands for it.
+    pub(super) fn worker_step(&self) -> &StepState {
+        let executed = || self.in_item.iter().rev().filter(|step| self.step.kind == "item" && step.attempt > 0);
+        executed().find(|step| step.status() != StepStatus::Succeeded).or(executed().next()).unwrap_or(&self.step)
+    }
+}
+
+/// Reads an item that the run does not list, for example because it has succeeded.
+async fn read_item(visitor: &Visitor, subject: &Subject<'_>, id: &StepId) -> Result<Option<StepState>, Status> {
+    let Some((container, position)) = id.as_item() else { return Ok(None) };
+    let request = v1::ListItemsRequest {
+        namespace: subject.namespace.to_owned(),
+        run_id: subject.run_id.to_owned(),
+        run_uid: subject.run_uid.clone(),
+        step: container.to_string(),
+        page_size: 1,
+        page_token: position.to_string(),
+    };
+    match visitor.api.runs().list_items(request).await {
+        Ok(answer) => Ok(answer.into_inner().items.into_iter().find(|item| item.step == id.as_str())),
+        Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => Ok(None),
+        Err(status) => Err(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::testing::{failed_at, step},
+        *,
+    };
+
+    fn chosen(run: &v1::Run) -> &str {
+        &default(run).unwrap().step
+    }
+
+    #[test]
+    fn the_cause_of_a_failure_is_selected_and_not_a_tolerated_failure() {
+        let steps = vec![step("lint", StepStatus::Failed), step("healthy", StepStatus::Failed), step("notify", StepStatus::Leased)];
+        assert_eq!(chosen(&failed_at("healthy", steps)), "healthy");
+        assert_eq!(chosen(&failed_at("hosts[5000].scan", vec![step("a", StepStatus::Failed), step("hosts", StepStatus::Failed)])), "hosts");
+    }
+
+    #[test]
+    fn a_failed_compensation_is_selected_while_it_needs_attention() {
+        let undo = StepState { role: "compensation".into(), ..step("migrate:compensate", StepStatus::Failed) };
+        let run = failed_at("healthy", vec![step("healthy", StepStatus::Failed), undo]);
+        assert_eq!(chosen(&v1::Run { status: RunStatus::NeedsAttention.into(), ..run }), "migrate:compensate");
+    }
+
+    #[test]
+    fn an_active_run_selects_what_is_executed() {
+        let steps = vec![step("a", StepStatus::Succeeded), step("b", StepStatus::Queued), step("c", StepStatus::Leased)];
+        assert_eq!(chosen(&v1::Run { steps, ..v1::Run::default() }), "c");
+    }
+}
