@@ -21,7 +21,8 @@ function matches(element, pattern) {
   /** The text node at a position. Colours split a line into several nodes. @param {number} offset @returns {[Node, number]} */
   const place = (offset) => {
     const nodes = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
-    while (nodes.nextNode() && offset > (nodes.currentNode.nodeValue?.length ?? 0)) offset -= nodes.currentNode.nodeValue?.length ?? 0;
+    while (nodes.nextNode() && offset > (nodes.currentNode.nodeValue?.length ?? 0))
+      offset -= nodes.currentNode.nodeValue?.length ?? 0;
     return [nodes.currentNode, offset];
   };
   return found.map((match) => {
@@ -86,7 +87,7 @@ const scrollFromTop = (log, top) => log.scrollTo({ top: typeof top === "number" 
 /** Requests the new lines of a log, as long as it is on the page. @param {Element} log */
 async function follow(log) {
   const source = log.getAttribute("data-source");
-  for (let pause = FOLLOW_MS; source; ) {
+  for (let pause = FOLLOW_MS; source;) {
     // oxlint-disable-next-line no-await-in-loop
     await new Promise((resolve) => setTimeout(resolve, pause));
     if (!log.isConnected) return;

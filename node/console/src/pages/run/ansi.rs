@@ -68,7 +68,7 @@ fn nearest(channels: [u16; 3]) -> Option<usize> {
 }
 
 /// A text without control sequences. The message of a failure often ends with a coloured line of its command.
-pub(crate) fn plain(text: &str) -> String {
+pub(super) fn plain(text: &str) -> String {
     if !text.contains(|character: char| character.is_control() && character != '\n') {
         return text.to_owned();
     }

@@ -117,9 +117,8 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
 fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver: &Approver) -> Markup {
     let Shown { run, step, .. } = shown;
     let role = if approver.is_asked() { " --role ROLE" } else { "" };
-    let command = |change: &str| {
-        format!("quorus runs {change} {} {}{role}{}", run.run_id, text::shell_word(&step.step), in_namespace(params))
-    };
+    let command =
+        |change: &str| format!("quorus runs {change} {} {}{role}{}", run.run_id, text::shell_word(&step.step), in_namespace(params));
     let reject = Offer { needs_reason: true, ..Offer::new("reject", "the step fails", command("reject")) };
     let questions = html! {
         @if approver.is_asked() {

@@ -110,7 +110,8 @@ mod tests {
         let usual = Some(UsualDuration { median: seconds(40), p95: seconds(55), runs: 50 });
         let load = v1::StepBaseline { step: "load".into(), usual, elapsed: seconds(540), unusually_long: true, ended: true };
         let last = Some(v1::RunRepair { reason: "disk <freed>".into(), ..Default::default() });
-        let retry = Remedy { repair: "retry".into(), tried: 6, helped: 5, last, command: "quorus runs retry r".into(), ..Remedy::default() };
+        let retry =
+            Remedy { repair: "retry".into(), tried: 6, helped: 5, last, command: "quorus runs retry r".into(), ..Remedy::default() };
         let explained = ExplainRunResponse {
             baseline: Some(Baseline { usual, steps: vec![load], ..Baseline::default() }),
             precedents: Some(Precedents { other_runs: 7, remedies: vec![retry], ..Precedents::default() }),

@@ -5,12 +5,7 @@ use quorus_proto::v1::{self, HistoryEvent};
 use quorus_spec::text;
 
 use super::{Subject, ansi, to_step};
-use crate::{
-    answer::Refusal,
-    params::Params,
-    parts::table,
-    visitor::Visitor,
-};
+use crate::{answer::Refusal, params::Params, parts::table, visitor::Visitor};
 
 /// The number of events on a page.
 const EVENTS: u64 = 100;
@@ -62,7 +57,11 @@ mod tests {
         let event = HistoryEvent { sequence: 101, step: "build".into(), r#type: v1::EventType::StepQueued.into(), ..Default::default() };
         let answer = v1::GetRunHistoryResponse { events: vec![event], next_page_token: "201".into(), as_of: None };
         let text = list(&Params::parse("id=r&tab=history&from=101"), 101, 300, &answer).into_string();
-        for link in ["run?from=101&amp;id=r&amp;step=build&amp;tab=history", "run?from=1&amp;id=r&amp;tab=history", "run?from=201&amp;id=r&amp;tab=history"] {
+        for link in [
+            "run?from=101&amp;id=r&amp;step=build&amp;tab=history",
+            "run?from=1&amp;id=r&amp;tab=history",
+            "run?from=201&amp;id=r&amp;tab=history",
+        ] {
             assert!(text.contains(&format!("href=\"{link}\"")), "{link} is not in {text}");
         }
         assert!(text.contains("queued") && text.contains("300 events"), "{text}");

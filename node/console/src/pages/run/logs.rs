@@ -78,7 +78,8 @@ impl Log {
         if let Some(last) = kept.iter().find(is_lost) {
             let note = ["The log is not available. These are its last lines.".to_owned()];
             for (stream, texts) in [("gap", &note[..]), ("stdout", &last.stdout), ("stderr", &last.stderr)] {
-                let line = |text: &String| StepLogLine { attempt: last.attempt, stream: stream.into(), text: text.clone(), ..Default::default() };
+                let line =
+                    |text: &String| StepLogLine { attempt: last.attempt, stream: stream.into(), text: text.clone(), ..Default::default() };
                 self.answer.lines.extend(texts.iter().map(line));
             }
         }
@@ -158,7 +159,8 @@ impl Log {
 
     /// Says which lines the API has not returned.
     fn gaps(&self) -> Vec<String> {
-        let nodes = self.answer.missing_nodes.iter().map(|node| format!("Node {node} does not answer: the lines that it keeps are missing."));
+        let nodes =
+            self.answer.missing_nodes.iter().map(|node| format!("Node {node} does not answer: the lines that it keeps are missing."));
         let remedy = if self.step.is_empty() { "The log of a single step has more" } else { "`quorus runs logs --attempt` prints more" };
         nodes.chain(self.answer.truncated.then(|| format!("There are more lines than fit into one answer. {remedy}."))).collect()
     }
@@ -182,7 +184,9 @@ fn origin(line: &StepLogLine) -> String {
 
 fn time(line: &StepLogLine) -> Option<Timestamp> {
     // The time comes from a worker. The last year that can be printed is 9999.
-    (1..253_402_300_800_000).contains(&line.time_ms).then(|| Timestamp { seconds: line.time_ms / 1000, nanos: (line.time_ms % 1000) as i32 * 1_000_000 })
+    (1..253_402_300_800_000)
+        .contains(&line.time_ms)
+        .then(|| Timestamp { seconds: line.time_ms / 1000, nanos: (line.time_ms % 1000) as i32 * 1_000_000 })
 }
 
 /// How many of these lines fit into both limits.

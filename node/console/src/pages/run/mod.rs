@@ -9,9 +9,8 @@
 //!
 //! Invariant: the run is read once for a page, because each read of its data is an entry of the audit log.
 
-pub(crate) mod ansi;
+mod ansi;
 pub(crate) mod approval;
-mod axis;
 mod comparison;
 mod data;
 mod graph;
@@ -26,9 +25,9 @@ mod steps;
 pub(crate) mod story;
 #[cfg(test)]
 mod testing;
+mod timeline;
 mod trace;
 mod version;
-mod waterfall;
 
 use axum::response::Response;
 use futures::FutureExt as _;
@@ -90,7 +89,9 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         async { if is_newest { Some(Repairs::read(&visitor, &params, &run).await) } else { None } }.boxed(),
     );
     let panel = match panel {
-        Ok(Some(panel)) => panel.show(&context, &html! { @if let Some(repairs) = &repairs { (repairs.for_step(&params, &run, panel.step())) } }),
+        Ok(Some(panel)) => {
+            panel.show(&context, &html! { @if let Some(repairs) = &repairs { (repairs.for_step(&params, &run, panel.step())) } })
+        }
         Ok(None) => panel::without_step(&html! { p class="empty" { "The run has no step " code { (selected) } ", or it has not begun." } }),
         Err(status) => panel::without_step(&missing(&status)),
     };
@@ -120,7 +121,7 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
     let mut tools = Markup::default();
     let content = match (tab, hidden) {
         ("" | "steps", _) if !params.get("items").is_empty() => items::view(visitor, &marked, subject).await?,
-        ("timeline", _) => waterfall::view(visitor, &marked, subject, run).await?,
+        ("timeline", _) => timeline::view(visitor, &marked, subject, run).await?,
         ("steps", _) => live(steps::view(params, run, selected)),
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),
@@ -170,7 +171,8 @@ async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Refu
 }
 
 async fn explain(visitor: &Visitor, subject: &Subject<'_>) -> Result<ExplainRunResponse, Status> {
-    let request = v1::ExplainRunRequest { namespace: subject.namespace.to_owned(), run_id: subject.run_id.to_owned(), ..Default::default() };
+    let request =
+        v1::ExplainRunRequest { namespace: subject.namespace.to_owned(), run_id: subject.run_id.to_owned(), ..Default::default() };
     Ok(visitor.api.lifecycle().explain_run(request).await?.into_inner())
 }
 

@@ -49,7 +49,8 @@ impl Panel {
     pub(super) async fn read(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, id: &str) -> Result<Option<Self>, Status> {
         let asked = Section::named(context.params.get("show"));
         let may_see = context.hidden.is_none();
-        let needs_trace = |step: &StepState| asked == Some(Section::Attempts) || may_see && (is_executed(step) || asked == Some(Section::Input));
+        let needs_trace =
+            |step: &StepState| asked == Some(Section::Attempts) || may_see && (is_executed(step) || asked == Some(Section::Input));
         let Some(mut selected) = Selected::read(visitor, subject, context.run, id, needs_trace).await? else { return Ok(None) };
         if selected.step.output.is_some() {
             selected.step.output = data::resolved(visitor, selected.step.output.as_ref()).await;
@@ -249,7 +250,8 @@ mod tests {
     #[test]
     fn an_output_with_markup_is_text_and_needs_the_permission() {
         let output = Some(testing::json(&json!({"html": "<script>alert(1)</script>"})));
-        let selected = || Selected { step: StepState { output: output.clone(), ..step("a", StepStatus::Succeeded) }, ..Selected::default() };
+        let selected =
+            || Selected { step: StepState { output: output.clone(), ..step("a", StepStatus::Succeeded) }, ..Selected::default() };
         let text = shown(selected(), Section::Output, None).into_string();
         assert!(text.contains("&lt;script&gt;alert(1)&lt;/script&gt;") && !text.contains("<script"), "{text}");
         let text = words(&shown(selected(), Section::Output, Some("no role")));

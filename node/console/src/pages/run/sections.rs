@@ -116,7 +116,8 @@ fn attempt(Attempt { leased, ended }: &Attempt<'_>) -> Markup {
             badge(step_tone(end.step_status()), &outcome)
         },
     );
-    let why = ended.map(|end| if end.failure.is_some() { text::failure(end.failure.as_ref()) } else { end.reason.clone() }).unwrap_or_default();
+    let why =
+        ended.map(|end| if end.failure.is_some() { text::failure(end.failure.as_ref()) } else { end.reason.clone() }).unwrap_or_default();
     html! {
         div class="actions" { strong { "Attempt " (leased.attempt) } (state) }
         ul class="about" {
@@ -177,7 +178,8 @@ fn details(step: &StepState) -> Markup {
         }
     });
     let times = |count: u32| html! { @if count > 0 { (text::plural(count as usize, "time")) } };
-    let time = |time: Option<&prost_types::Timestamp>| html! { @if time.is_some() { (text::time(time)) " " span class="quiet" { (when(time)) } } };
+    let time =
+        |time: Option<&prost_types::Timestamp>| html! { @if time.is_some() { (text::time(time)) " " span class="quiet" { (when(time)) } } };
     let rows = vec![
         ("Approvals", approval.unwrap_or_default()),
         ("Signal", plain(&step.signal)),
@@ -186,7 +188,10 @@ fn details(step: &StepState) -> Markup {
         ("Started", time(step.started_at.as_ref())),
         ("Ended", time(step.ended_at.as_ref())),
         ("Due", time(step.due_at.as_ref())),
-        ("Queued for", html! { @if is_executed(step) && step.started_at.is_some() { (duration(step.ready_at.as_ref(), step.started_at.as_ref())) } }),
+        (
+            "Queued for",
+            html! { @if is_executed(step) && step.started_at.is_some() { (duration(step.ready_at.as_ref(), step.started_at.as_ref())) } },
+        ),
         ("Begun again", times(step.generation)),
         ("Given back by workers", times(step.preemptions)),
         ("In doubt", html! { @if step.in_doubt { "an attempt may have changed something outside" } }),

@@ -142,8 +142,11 @@ mod tests {
     #[test]
     fn ten_thousand_items_fit_into_a_small_page() {
         let failure = Some(v1::Failure { r#type: "ExitCode".into(), message: "x".repeat(10_000), ..v1::Failure::default() });
-        let item =
-            |number| StepState { failure: failure.clone(), parent: "hosts".into(), ..step(&format!("hosts[{number}]"), StepStatus::Failed) };
+        let item = |number| StepState {
+            failure: failure.clone(),
+            parent: "hosts".into(),
+            ..step(&format!("hosts[{number}]"), StepStatus::Failed)
+        };
         let steps = std::iter::once(step("hosts", StepStatus::Running)).chain((0..10_000).map(item)).collect();
         let run = v1::Run { steps, ..v1::Run::default() };
         let params = Params::parse(&format!("id={}&uid={}&namespace=shop", "r".repeat(200), "0".repeat(32)));

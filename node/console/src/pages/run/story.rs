@@ -336,7 +336,8 @@ mod tests {
     #[test]
     fn an_approval_is_named_before_other_active_steps() {
         let approval = StepState { approval: Some(v1::ApprovalState::default()), ..step("sign_off", StepStatus::Awaiting) };
-        let run = v1::Run { status: RunStatus::Running.into(), steps: vec![step("docs", StepStatus::Leased), approval], ..Default::default() };
+        let run =
+            v1::Run { status: RunStatus::Running.into(), steps: vec![step("docs", StepStatus::Leased), approval], ..Default::default() };
         assert_eq!(told(&run, &[]).0, "Waits for approval at sign_off.");
     }
 }
