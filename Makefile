@@ -30,7 +30,7 @@ dist: setup ## Archive, .deb, wheel, image and chart in dist/, from a release bu
 
 .PHONY: demo
 demo: setup ## Three nodes, one is killed and replaced by a fourth, and the proof that nothing was lost (OPEN=1: then it stays open, with runs to look at)
-	@scripts/demo.sh $(if $(filter-out 0,$(OPEN)),--open)
+	@scripts/demo.sh $(if $(filter-out 0 no false,$(OPEN)),--open)
 
 .PHONY: sim
 sim: setup ## Simulated clusters under faults, a few dozen seeds (SIM="--seeds 500" PROFILE=measure for many)

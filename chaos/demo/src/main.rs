@@ -102,7 +102,10 @@ async fn tell(options: &Options) -> anyhow::Result<ExitCode> {
         show::verdict(outcome);
         ending = tokio::select! {
             result = showcase::keep_open(&mut stage, folder.path()) => result.map_or_else(Ending::Failed, |never| match never {}),
-            () = &mut stop => Ending::Closed,
+            () = &mut stop => {
+                show::note("stopping the nodes and workers");
+                Ending::Closed
+            }
         };
     }
     if let Ending::Failed(_) = &ending {
@@ -121,10 +124,7 @@ async fn tell(options: &Options) -> anyhow::Result<ExitCode> {
             }
             if show::verdict(&outcome) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
-        Ending::Closed => {
-            show::note("the nodes and workers are stopped");
-            ExitCode::SUCCESS
-        }
+        Ending::Closed => ExitCode::SUCCESS,
         Ending::Failed(error) => {
             show::problem(&format!("{error:#}"));
             ExitCode::FAILURE

@@ -31,7 +31,7 @@ const FILES: [(&str, &str); 7] = [
 ];
 /// The regions of the first three nodes, by node id.
 const REGIONS: [(u64, &str); 3] = [(1, "eu-west"), (2, "eu-central"), (3, "us-east")];
-/// Time limit of the script, which takes about a minute.
+/// Time limit of the script, which takes a minute or two.
 const FILL_PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two checks of the processes.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
@@ -69,7 +69,7 @@ pub(super) async fn keep_open(stage: &mut Stage, folder: &Path) -> anyhow::Resul
     }
     let workers = stage.workers.insert(start_workers(folder, &endpoints)?);
     let console = format!("http://{}/ui/", cluster.http_addresses().first().context("there is no node")?);
-    show::note(&format!("starting about 60 typical runs, which takes about a minute: {console}runs"));
+    show::note(&format!("starting typical runs, which takes a minute or two: {console}runs"));
     fill(folder, &endpoints).await?;
     suggest(cluster, folder, &console);
 
@@ -193,5 +193,18 @@ async fn restart_killed(cluster: &mut Cluster, workers: &mut Workers) -> anyhow:
             show::shout(&format!("worker {number} has ended ({status}), and starts again (pid {pid})"));
         }
         sleep(LOOK_AGAIN).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_program_contains_every_file_of_the_showcase() {
+        let folder = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/showcase")).unwrap();
+        let mut names: Vec<String> = folder.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        assert_eq!(names, FILES.map(|(name, _)| name));
     }
 }

@@ -4,6 +4,7 @@
 
 use std::{
     io::{BufRead as _, BufReader},
+    path::Path,
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -23,6 +24,15 @@ impl Drop for Demo {
         // This fails if the demo has ended already, which is fine.
         let _ = Command::new("kill").args(["-INT", &self.0.id().to_string()]).status().and_then(|_| self.0.wait());
     }
+}
+
+#[test]
+fn the_definitions_of_the_open_demo_have_no_error_and_no_warning() {
+    let quorus = Path::new(env!("CARGO_BIN_EXE_quorus-demo")).with_file_name("quorus");
+    let output = Command::new(quorus).args(["validate", "-f", concat!(env!("CARGO_MANIFEST_DIR"), "/showcase")]).output().unwrap();
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && !stderr.contains("warning"), "{stderr}");
+    assert!(stdout.starts_with("7 workflows valid"), "{stdout}");
 }
 
 #[tokio::test]
