@@ -242,11 +242,6 @@ fn number<N: std::str::FromStr + Default>(text: &str, mistake: &'static str) -> 
     if text.is_empty() { Ok(N::default()) } else { text.parse().map_err(|_| Status::invalid_argument(mistake)) }
 }
 
-/// The buttons for a run whose workflow was not read.
-pub(crate) fn offers(params: &Params, run: &v1::Run, why_not: Option<&str>) -> maud::Markup {
-    Repairs::only(why_not).for_run(params, run)
-}
-
 /// Carries out the change of a form, and redirects to the run.
 pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refusal> {
     let (visitor, fields) = (form.visitor, form.fields);

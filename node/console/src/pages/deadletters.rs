@@ -154,8 +154,8 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&
     let run_row = |letter: &&DeadLetter| {
         let link = params.to_run(&letter.run_id, &letter.run_uid).link("run");
         vec![
-            html! { a href=(link) { (letter.run_id) } },
-            plain(&letter.workflow),
+            html! { a class="unbroken" href=(link) { (letter.run_id) } },
+            html! { span class="unbroken" { (letter.workflow) } },
             badge(Tone::Unsure, cause(letter)),
             when(letter.since.as_ref()),
             failure(letter),
@@ -165,9 +165,12 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&
         // The chosen item has its buttons above the list.
         let is_chosen = letter.run_id == params.get("id") && letter.step == params.get("item");
         vec![
-            html! { a href=(of_item(params, letter)) { (text::named(&letter.step, &letter.item_name)) } },
-            html! { a href=(params.to_run(&letter.run_id, &letter.run_uid).link("run")) { (letter.run_id) } },
-            plain(&letter.workflow),
+            html! {
+                a class="unbroken" href=(of_item(params, letter)) {
+                    @if letter.item_name.is_empty() { (letter.step) } @else { (letter.item_name) " " span class="quiet" { (letter.step) } }
+                }
+            },
+            html! { a class="unbroken" href=(params.to_run(&letter.run_id, &letter.run_uid).link("run")) { (letter.run_id) } },
             when(letter.since.as_ref()),
             failure(letter),
             if is_chosen { Markup::default() } else { offers(params, letter).show(why_not) },
@@ -186,7 +189,7 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&
         }
         @if !items.is_empty() {
             div class="list-head" { h2 { "Items that failed for good" } (offer::for_all_of("Change all items", params, filter, of_items)) }
-            (table("Items that failed", &["Item", "Run", "Workflow", "Since", "Failure", "Change"], &items.iter().map(item_row).collect::<Vec<_>>()))
+            (table("Items that failed", &["Item", "Run", "Since", "Failure", "Change"], &items.iter().map(item_row).collect::<Vec<_>>()))
         }
         div class="pages" {
             @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("deadletters")) { "First page" } }

@@ -12,7 +12,7 @@ use crate::{
     offer,
     offer::{Offers, chosen, gauge, in_namespace},
     params::Params,
-    parts::{Tone, badge, block, heading, pairs, plain, table, web_link, when},
+    parts::{Tone, badge, block, facts, heading, pairs, plain, table, web_link, when},
     visitor::{Form, Visitor},
 };
 
@@ -63,18 +63,33 @@ fn row(params: &Params, status: &SloStatus) -> Vec<Markup> {
     let (name, spec) = (metadata(status).name, spec(status));
     vec![
         html! { a href=(params.elsewhere().with("slo", &name).link("objectives")) { (name) } },
-        plain(&spec.workflows.join(", ")),
+        workflows(params, &spec.workflows),
         plain(&text::slo_demand(&spec)),
-        html! { (status.good) " good, " (status.bad) " bad" },
-        left(status, &text::slo_left(status)),
+        html! { (reached(status)) " " span class="quiet" { (status.good) " good, " (status.bad) " bad" } },
+        left(status),
         state(status),
     ]
 }
 
+/// Links to workflows. A pattern such as `etl-*` leads to its runs.
+fn workflows(params: &Params, names: &[String]) -> Markup {
+    let link = |name: &str| match name.contains('*') {
+        true => params.elsewhere().with("filter", &format!("workflow={name}")).link("runs"),
+        false => params.elsewhere().with("name", name).link("workflow"),
+    };
+    html! { @for (number, name) in names.iter().enumerate() { @if number > 0 { ", " } a href=(link(name)) { (name) } } }
+}
+
+/// The share of good runs. It is rounded down, so a missed target never looks reached.
+fn reached(status: &SloStatus) -> String {
+    let share = (status.good * 10_000).checked_div(status.good + status.bad);
+    share.map_or_else(|| "–".to_owned(), |share| format!("{}%", share as f64 / 100.0))
+}
+
 /// The part of the error budget that is left.
-fn left(status: &SloStatus, words: &str) -> Markup {
+fn left(status: &SloStatus) -> Markup {
     let left = status.budget.saturating_sub(status.bad);
-    gauge(if left * 4 < status.budget { Tone::Unsure } else { Tone::Good }, left, status.budget, words)
+    gauge(if left * 4 < status.budget { Tone::Unsure } else { Tone::Good }, left, status.budget, &text::slo_left(status))
 }
 
 /// Who made an override, until when and why.
@@ -102,11 +117,16 @@ fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup 
     let window = spec.window.as_ref().map_or_else(|| "30d".to_owned(), quorus_spec::format_duration);
     let of_workflows = format!("workflow={} parent=\"\"", spec.workflows.join(","));
     let failures = params.elsewhere().with("filter", &of_workflows).with("since", &window).link("failures");
+    let figures = [
+        (plain(&reached(status)), format!("of {} runs were good", status.good + status.bad)),
+        (plain(&text::slo_demand(&spec)), "target".to_owned()),
+        (left(status), "of the budget left".to_owned()),
+        (html! { (status.bad) " of " (status.budget) }, "bad runs, until the budget is spent".to_owned()),
+    ];
     let about = vec![
         ("Description", plain(&metadata.description)),
-        ("Target", plain(&text::slo_demand(&spec))),
-        ("Runs", html! { (status.good) " good, " (status.bad) " bad. " a href=(failures) { "Which steps failed" } }),
-        ("Budget", html! { (left(status, &text::slo_left(status))) " left; it is spent with " (status.budget) " bad runs" }),
+        ("Workflows", workflows(params, &spec.workflows)),
+        ("Bad runs", html! { @if status.bad > 0 { a href=(failures) { "Which steps failed" } } }),
         ("Overridden", status.overridden.as_ref().map(overridden).unwrap_or_default()),
         ("Owner", plain(&metadata.owner)),
         ("Runbook", web_link(&metadata.runbook)),
@@ -117,7 +137,13 @@ fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup 
     let offers = offer::overrides(&command, &subject, "let changes begin although the budget is spent", status.overridden.is_some());
     let offers = Offers { address: params.link("objectives"), offers, ..Offers::default() };
     let offers = if spec.when_spent() == v1::WhenSpent::HoldChanges { offers.show(why_not) } else { Markup::default() };
-    chosen("slo", &format!("Objective {}", metadata.name), &state(status), &offers, &pairs("The objective", about))
+    chosen(
+        "slo",
+        &format!("Objective {}", metadata.name),
+        &state(status),
+        &offers,
+        &html! { (facts(&figures)) (pairs("The objective", about)) },
+    )
 }
 
 fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {

@@ -49,10 +49,6 @@ impl Repairs {
         Self { spec, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
     }
 
-    pub(super) fn only(why_not: Option<&str>) -> Self {
-        Self { why_no_repair: why_not.map(str::to_owned), why_no_start: why_not.map(str::to_owned), ..Self::default() }
-    }
-
     /// The buttons for the whole run. `run` is the newest run with its id, and has its steps.
     pub(crate) fn for_run(&self, params: &Params, run: &v1::Run) -> Markup {
         let subject = Subject { repairs: self, params, run, outline: Outline::new(&self.spec, run) };

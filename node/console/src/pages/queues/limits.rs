@@ -6,7 +6,7 @@ use quorus_spec::text;
 
 use super::{in_use, missing};
 use crate::{
-    offer::{Offer, Offers, Question, chosen},
+    offer::{Offer, Offers, Question, chosen, gauge},
     params::Params,
     parts::{Tone, badge, pairs, plain, table, when},
 };
@@ -37,7 +37,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
             },
             html! { (sum(|used| used.waiting)) },
             breaker(text::breaker(status)),
-            plain(&text::budget_use(status)),
+            budget(&spec, status.uses.iter().map(|used| used.used).fold(0.0, f64::max)),
         ]
     };
     html! {
@@ -48,6 +48,13 @@ pub(super) fn list(params: &Params, answer: &v1::ListLimitsResponse) -> Markup {
         }
         (missing(&[], answer.left_out))
     }
+}
+
+/// How much of a limit's budget is used. Empty if it has none.
+fn budget(spec: &v1::LimitSpec, used: f64) -> Markup {
+    let Some(budget) = &spec.budget else { return Markup::default() };
+    let words = format!("{} of {} {}", text::amount((used * 100.0).ceil() / 100.0), text::amount(budget.limit), budget.unit);
+    gauge(if used < budget.limit { Tone::Busy } else { Tone::Bad }, (used / budget.limit * 1000.0) as u64, 1000, &words)
 }
 
 fn breaker(state: BreakerState) -> Markup {
@@ -81,7 +88,7 @@ pub(super) fn detail(params: &Params, status: &LimitStatus, why_not: Option<&str
                 @if used.outcomes > 0 { " " (used.failures) " of " (used.outcomes) " failed" }
                 @if used.opens_until.is_some() { ", next try " (when(used.opens_until.as_ref())) }
             },
-            html! { @if spec.budget.is_some() { (text::amount(used.used)) " until " (when(used.used_until.as_ref())) } },
+            html! { @if spec.budget.is_some() { (budget(&spec, used.used)) ", renewed " (when(used.used_until.as_ref())) } },
         ]
     };
     let rows: Vec<_> = status.uses.iter().take(KEYS).map(key).collect();

@@ -18,7 +18,7 @@ use crate::{
     offer,
     offer::{Offer, Offers, chosen, gauge},
     params::Params,
-    parts::{Tone, badge, block, heading, pairs, plain, table, when},
+    parts::{Tone, badge, block, facts, heading, pairs, plain, table, when},
     visitor::{Form, Visitor},
 };
 
@@ -61,10 +61,24 @@ fn body(params: &Params, answers: &Answers, why_not: Option<&str>) -> Markup {
         @if let Some(queue) = queue.filter(|_| worker.is_none()) { (detail(params, queue, why_not)) }
         @if let Some(worker) = worker { (workers::detail(params, worker, why_not)) }
         @if let Some(limit) = limit { (limits::detail(params, limit, why_not)) }
+        @if queue.is_none() && worker.is_none() && limit.is_none() { section id="totals" data-live { (totals(answers)) } }
         (block("queues", "Tasks by queue", &list(params, queues)))
         (block("workers", &queue.map_or_else(|| "Workers".to_owned(), |queue| format!("Workers of {}", queue.queue)), &workers::list(params, workers)))
         (block("limits", "Limits, breakers and budgets", &limits::list(params, limits)))
     }
+}
+
+/// The figures of all queues, workers and limits that the page lists.
+fn totals(Answers { queues, workers, limits, .. }: &Answers) -> Markup {
+    let problems = |count: usize| html! { span class=[(count > 0).then_some("bad")] { (count) } };
+    let unserved = queues.queues.iter().filter(|queue| queue.waiting > 0 && queue.workers == 0).count();
+    let open = limits.limits.iter().filter(|limit| text::breaker(limit) == v1::BreakerState::Open).count();
+    facts(&[
+        (html! { (queues.queues.iter().map(|queue| queue.waiting).sum::<u64>()) }, "waiting tasks"),
+        (html! { (workers.workers.iter().map(|worker| u64::from(worker.in_use)).sum::<u64>()) }, "tasks being executed"),
+        (problems(unserved), "queues without a worker"),
+        (problems(open), "open breakers"),
+    ])
 }
 
 fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
@@ -90,6 +104,9 @@ fn list(params: &Params, answer: &v1::ListQueuesResponse) -> Markup {
 
 /// How many places for tasks are in use.
 fn in_use(used: u64, capacity: u64) -> Markup {
+    if capacity == 0 {
+        return Markup::default();
+    }
     gauge(if used < capacity { Tone::Busy } else { Tone::Unsure }, used, capacity, &format!("{used} of {capacity}"))
 }
 
@@ -111,7 +128,8 @@ fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup
         ("By priority", plain(&by_priority.join(", "))),
         ("Wait for limits", html! { @if queue.limited > 0 { (queue.limited) " of them" } }),
         ("Oldest", when(queue.oldest_since.as_ref())),
-        ("Workers", html! { (queue.workers) " with room for " (queue.capacity) ", " (queue.in_use) " in use" }),
+        ("Workers", html! { (queue.workers) }),
+        ("In use", in_use(queue.in_use.into(), queue.capacity.into())),
     ];
     let demand = |demand: &SelectorDemand| {
         let labels: Vec<_> = demand.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -37,7 +37,11 @@ pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes
             html! { code { (text::schedule_timing(&spec)) } },
             workflow(params, &spec.run.unwrap_or_default().workflow),
             when(next.and_then(|next| next.due_at.as_ref())),
-            schedule.recent.first().map(|firing| last(params, firing, outcomes)).unwrap_or_default(),
+            schedule
+                .recent
+                .first()
+                .map(|firing| last(params, firing, outcomes))
+                .unwrap_or_else(|| html! { span class="quiet" { "has not fired yet" } }),
             owner(schedule.applied_by.as_ref()),
             state(schedule.pause.is_some(), &schedule.warnings),
         ]
