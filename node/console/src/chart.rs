@@ -59,6 +59,12 @@ pub(crate) fn time_label(at_ms: i64, step_ms: i64) -> String {
     whole.get(part).unwrap_or(&whole).to_owned()
 }
 
+/// A time in UTC on an axis that covers `covered_ms`. It has its date if the axis is longer than a few hours.
+pub(crate) fn moment(at_ms: i64, covered_ms: i64) -> String {
+    let whole = text::time(Some(&timestamp(at_ms)));
+    whole.get(if covered_ms > 6 * HOUR { 5..16 } else { 11..19 }).unwrap_or(&whole).to_owned()
+}
+
 /// A position or a width as the value of an SVG attribute.
 pub(crate) fn percent(place: f64) -> String {
     format!("{place:.2}%")
@@ -86,6 +92,7 @@ mod tests {
         assert_eq!([0, 250, 1500, 90_000, DAY + 10_000].map(exact_span), ["0", "250ms", "1.5s", "1m30s", "1d10s"]);
         let labels = [(DAY, HOUR), (DAY + HOUR, HOUR), (DAY + 15 * SECOND, 15 * SECOND)].map(|(at, step)| time_label(at, step));
         assert_eq!(labels, ["01-02", "01:00", "00:00:15"]);
+        assert_eq!([HOUR, DAY].map(|covered| moment(DAY + HOUR, covered)), ["01:00:00", "01-02 01:00"]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::{
     answer::{Page, Refusal},
     chart::span,
     params::Params,
-    parts::{Tone, badge, heading, icon, missing, plain, run_badge, table, when},
+    parts::{Tone, badge, heading, icon, missing, plain, table, when},
     visitor::Visitor,
 };
 
@@ -40,13 +40,19 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let names: Vec<_> = answer.workflows.iter().map(|version| metadata(version).name).collect();
     let requests: Vec<_> = names.iter().map(|name| runs::last(&visitor, &params, name, RUNS)).collect();
     let runs: Vec<_> = stream::iter(requests).buffered(AT_A_TIME).collect().await;
-    Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer, &runs))))
+    let pending = runs::pending(&visitor, &params, &runs.iter().flatten().flatten().collect::<Vec<_>>()).await;
+    Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer, &runs, &pending))))
 }
 
 /// `runs` has the last runs of each workflow.
-fn body(params: &Params, answer: &v1::ListWorkflowsResponse, runs: &[Result<Vec<v1::Run>, Status>]) -> Markup {
+fn body(
+    params: &Params,
+    answer: &v1::ListWorkflowsResponse,
+    runs: &[Result<Vec<v1::Run>, Status>],
+    pending: &v1::ListApprovalsResponse,
+) -> Markup {
     let next = answer.next_page_token.as_str();
-    let rows: Vec<_> = answer.workflows.iter().zip(runs).map(|(workflow, runs)| row(params, workflow, runs)).collect();
+    let rows: Vec<_> = answer.workflows.iter().zip(runs).map(|(workflow, runs)| row(params, workflow, runs, pending)).collect();
     html! {
         (heading("Workflows", &html! { a class="button" href=(params.elsewhere().link("try")) { (icon("plus")) "New workflow" } }))
         div id="workflows" data-live data-every=(UPDATE_SECONDS) {
@@ -63,15 +69,17 @@ fn body(params: &Params, answer: &v1::ListWorkflowsResponse, runs: &[Result<Vec<
     }
 }
 
-fn row(params: &Params, version: &v1::WorkflowVersion, runs: &Result<Vec<v1::Run>, Status>) -> Vec<Markup> {
+fn row(
+    params: &Params,
+    version: &v1::WorkflowVersion,
+    runs: &Result<Vec<v1::Run>, Status>,
+    pending: &v1::ListApprovalsResponse,
+) -> Vec<Markup> {
     let (metadata, known) = (metadata(version), runs.as_deref().unwrap_or_default());
     let (name, summary) = (&metadata.name, Summary::of(known));
     let last = match runs.as_deref() {
         Ok([]) => html! { span class="quiet" { "none" } },
-        Ok([run, ..]) => html! {
-            a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) { (run_badge(run.status())) }
-            " " span class="quiet" { (when(run.started_at.as_ref())) }
-        },
+        Ok([run, ..]) => html! { (runs::state_link(params, run, pending)) " " span class="quiet" { (when(run.started_at.as_ref())) } },
         Err(status) => missing(status),
     };
     vec![
@@ -81,7 +89,7 @@ fn row(params: &Params, version: &v1::WorkflowVersion, runs: &Result<Vec<v1::Run
             bdi class="quiet" { (text::brief(&metadata.description, TEXT_MAX)) }
         },
         last,
-        runs::strip(params, known),
+        runs::strip(params, known, pending),
         html! { @if !known.is_empty() { (summary.success()) } },
         plain(&summary.median_ms.map(span).unwrap_or_default()),
         html! { (version.version) },
@@ -109,7 +117,8 @@ mod tests {
         let version = v1::WorkflowVersion { workflow, version: 3, ..v1::WorkflowVersion::default() };
         let answer = v1::ListWorkflowsResponse { workflows: vec![version; 2], next_page_token: "g".into() };
         let last = vec![runs::example(2, RunStatus::Failed, Some(1)), runs::example(1, RunStatus::Succeeded, Some(4))];
-        let text = body(&Params::parse("namespace=shop"), &answer, &[Ok(last), Err(Status::unavailable("no leader"))]).into_string();
+        let runs = [Ok(last), Err(Status::unavailable("no leader"))];
+        let text = body(&Params::parse("namespace=shop"), &answer, &runs, &v1::ListApprovalsResponse::default()).into_string();
         for part in [
             "workflow?name=failover&amp;namespace=shop",
             "start?namespace=shop&amp;workflow=failover",

@@ -8,9 +8,10 @@ use quorus_proto::v1::{self, CompensationState, PlannedStep, Run, StepState, Ste
 use quorus_spec::text;
 use tonic::{Request, Status, metadata::MetadataValue};
 
-use super::runs::{bar, describe, took_ms};
+use super::runs::{bar, took_ms};
 use crate::{
     chart::{ms, percentile, span},
+    pages::runs::state::State,
     params::Params,
     parts::{Tone, missing, step_tone},
     visitor::Visitor,
@@ -25,6 +26,20 @@ const EVENTS_MAX: u64 = 100_000;
 const AT_A_TIME: usize = 4;
 /// The size limit of a response. The API leaves out large values, which the grid does not need.
 const RESPONSE_BYTES: u32 = 1 << 20;
+
+const LEGEND: [(Tone, &str); 11] = [
+    (Tone::Good, "succeeded"),
+    (Tone::Retrying, "retried"),
+    (Tone::Unsure, "items failed"),
+    (Tone::Bad, "failed"),
+    (Tone::Undone, "undone"),
+    (Tone::Busy, "running"),
+    (Tone::Waiting, "waiting"),
+    (Tone::Approval, "approval"),
+    (Tone::Quiet, "cancelled"),
+    (Tone::Skipped, "skipped"),
+    (Tone::Pending, "not executed"),
+];
 
 /// A run, and its steps by id.
 pub(super) type Column<'r> = (&'r Run, Result<HashMap<String, StepState>, Status>);
@@ -56,12 +71,20 @@ async fn steps(visitor: &Visitor, run: &Run) -> Result<HashMap<String, StepState
 }
 
 /// `all` is the number of runs from which the columns were taken.
-pub(super) fn view(params: &Params, plan: &[PlannedStep], columns: &[Column<'_>], all: usize) -> Markup {
+pub(super) fn view(
+    params: &Params,
+    plan: &[PlannedStep],
+    columns: &[Column<'_>],
+    pending: &v1::ListApprovalsResponse,
+    all: usize,
+) -> Markup {
     if columns.is_empty() {
         return html! { h2 { "Last runs" } p class="empty" { "This workflow has no runs yet." } };
     }
     let (rows, left_out) = rows(plan, columns);
     let longest_ms = columns.iter().filter_map(|(run, _)| took_ms(run)).max().unwrap_or_default();
+    let cells = rows.iter().flat_map(|step| columns.iter().filter_map(|column| state(column, step)));
+    let tones: Vec<_> = cells.map(|state| outcome(state).0).collect();
     let to_run = |run: &Run| params.to_run(&run.run_id, &run.run_uid);
     html! {
         h2 { "Last runs by step" span class="quiet" { "the newest at the right" } }
@@ -69,9 +92,9 @@ pub(super) fn view(params: &Params, plan: &[PlannedStep], columns: &[Column<'_>]
             caption { "The state of each step in each of the last runs" }
             thead {
                 tr {
-                    th scope="col" { "Step" }
+                    th scope="col" { @if longest_ms > 0 { small title="The height of the highest bar" { (span(longest_ms)) } } "Step" }
                     @for (run, _) in columns {
-                        th scope="col" class="run" { a href=(to_run(run).link("run")) title=(describe(run)) { (bar(run, longest_ms)) } }
+                        th scope="col" class="run" { (bar(params, run, State::of(run, pending), longest_ms, true)) }
                     }
                     th scope="col" { "Failed" }
                     th scope="col" { "Median" }
@@ -94,12 +117,11 @@ pub(super) fn view(params: &Params, plan: &[PlannedStep], columns: &[Column<'_>]
             }
         }
         ul class="chart-legend" aria-label="Legend" {
-            @for (tone, words) in [(Tone::Good, "succeeded"), (Tone::Retrying, "retried"), (Tone::Unsure, "items failed"), (Tone::Bad, "failed"),
-                (Tone::Undone, "undone"), (Tone::Pending, "not executed")] {
+            @for (tone, words) in LEGEND.into_iter().filter(|(tone, _)| tones.contains(tone)) {
                 li { span class={ "step-cell " (look(tone)) } { (mark(tone)) } (words) }
             }
         }
-        @if left_out > 0 { p class="quiet" { (text::plural(left_out, "more step")) " are left out. Steps that failed come first." } }
+        @if left_out > 0 { p class="quiet" { "Left out: " (text::plural(left_out, "step")) ". Those that failed are kept first." } }
         @if columns.len() < all.min(COLUMNS_MAX) { p class="quiet" { "These runs are very large, so older ones are left out." } }
         @if let Some(status) = columns.iter().find_map(|(_, steps)| steps.as_ref().err()) { (missing(status)) }
     }
@@ -155,7 +177,7 @@ fn look(tone: Tone) -> &'static str {
 
 /// The usual states have no icon, so that the others stand out.
 fn mark(tone: Tone) -> Markup {
-    html! { @if !matches!(tone, Tone::Good | Tone::Pending | Tone::Skipped) { (tone.icon()) } }
+    html! { @if !matches!(tone, Tone::Good | Tone::Pending) { (tone.icon()) } }
 }
 
 /// The keyboard skips cells. It reaches a run through the head of its column.
@@ -195,7 +217,7 @@ mod tests {
         ];
         let (run, plan) = (example(1, v1::RunStatus::Failed, Some(5)), ["migrate", "test", "hosts", "scan", "promote"].map(planned));
         let columns = [column(&run, states), (&run, Err(Status::unavailable("no leader")))];
-        let text = view(&Params::default(), &plan, &columns, 2).into_string();
+        let text = view(&Params::default(), &plan, &columns, &v1::ListApprovalsResponse::default(), 2).into_string();
         for part in [
             "migrate in r-1: undone",
             "test in r-1: succeeded in attempt 3",

@@ -28,7 +28,7 @@ use crate::{
     chart::span,
     graph,
     params::Params,
-    parts::{Tone, badge, facts, icon, missing, plain, run_badge, web_link, when},
+    parts::{Tone, badge, icon, missing, web_link, when},
     visitor::Visitor,
 };
 
@@ -114,6 +114,7 @@ fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
                 h1 { (metadata.name) }
                 a class="chip" href=(to_tab("versions")) { "version " (shown.version) }
                 @if shown.paused.is_some() { (badge(Tone::Paused, "paused")) }
+                @for (name, value) in &metadata.labels { bdi class="chip" { (name) "=" (value) } }
                 div class="actions" {
                     a class="button" href=(runs::link(params, &metadata.name, "")) { (icon("list")) "Runs" }
                     a class="button" href=(named.link("try")) { (icon("code")) "Edit" }
@@ -124,7 +125,6 @@ fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
                 @if !metadata.description.is_empty() { bdi { (metadata.description) } }
                 @if !metadata.owner.is_empty() { span class="quiet" { "Owner: " bdi { (metadata.owner) } } }
                 @if !metadata.runbook.is_empty() { span class="quiet" { "Runbook: " (web_link(&metadata.runbook)) } }
-                @for (name, value) in &metadata.labels { bdi class="chip" { (name) "=" (value) } }
             }
             @if let Some(pause) = &shown.paused {
                 p class="unsure" {
@@ -141,11 +141,13 @@ fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
 
 /// `runs` are the last runs, the newest first.
 async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, runs: &[v1::Run], related: &Markup) -> Markup {
-    let (plan, columns) = tokio::join!(plan(visitor, shown.workflow.clone()), grid::read(visitor, runs));
+    let all: Vec<_> = runs.iter().collect();
+    let (plan, columns, pending) =
+        tokio::join!(plan(visitor, shown.workflow.clone()), grid::read(visitor, runs), runs::pending(visitor, params, &all));
     let steps = plan.as_ref().map(|plan| plan.steps.as_slice()).unwrap_or_default();
     html! {
         div class="workflow-overview" {
-            @if !runs.is_empty() { div id="workflow-facts" data-live { (figures(params, runs)) } }
+            @if !runs.is_empty() { div id="workflow-facts" data-live { (figures(params, runs, &pending)) } }
             section id="workflow-graph" class="card" aria-label="Graph" {
                 @match &plan {
                     Ok(plan) => {
@@ -155,26 +157,24 @@ async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, r
                     Err(status) => (missing(status)),
                 }
             }
-            section id="workflow-grid" class="card" data-live { (grid::view(params, steps, &columns, runs.len())) }
+            section id="workflow-grid" class="card" data-live { (grid::view(params, steps, &columns, &pending, runs.len())) }
             section id="workflow-related" class="card" data-live { (related) }
             @if !runs.is_empty() { div id="workflow-trend" class="columns" data-live { (trend::view(params, runs)) } }
         }
     }
 }
 
-fn figures(params: &Params, runs: &[v1::Run]) -> Markup {
+fn figures(params: &Params, runs: &[v1::Run], pending: &v1::ListApprovalsResponse) -> Markup {
     let (summary, newest) = (Summary::of(runs), &runs[0]);
-    let took = |ms: Option<i64>| plain(&ms.map_or_else(|| "–".to_owned(), span));
-    let to_newest = params.to_run(&newest.run_id, &newest.run_uid).link("run");
+    let took = |ms: Option<i64>| ms.map_or_else(|| "–".to_owned(), span);
     let to_active = runs::link(params, params.get("name"), "status=open");
-    facts(&[
-        (
-            html! { a href=(to_newest) { (run_badge(newest.status())) } " " small { (when(newest.started_at.as_ref())) } },
-            "last run".to_owned(),
-        ),
-        (plain(&summary.success()), format!("succeeded: {} of the last {}", summary.succeeded, summary.decided)),
-        (took(summary.median_ms), "median of successful runs".to_owned()),
-        (took(summary.p95_ms), "95th percentile".to_owned()),
-        (html! { a href=(to_active) { (summary.active) } }, format!("active, of the last {}", runs.len())),
-    ])
+    html! {
+        ul class="facts" {
+            li { b { (runs::state_link(params, newest, pending)) } "last run, " (when(newest.started_at.as_ref())) }
+            li { b { (summary.success()) } "succeeded: " (summary.succeeded) " of the last " (summary.decided) }
+            li { b { (took(summary.median_ms)) } "median of successful runs" }
+            li { b { (took(summary.p95_ms)) } "95th percentile" }
+            li { b { a href=(to_active) { (summary.active) } } "active, of the last " (runs.len()) }
+        }
+    }
 }

@@ -1,14 +1,15 @@
 //! The last runs of a workflow, and figures about them. Dry runs don't count.
 
 use maud::{Markup, html};
-use quorus_proto::v1::{self, Run, RunStatus};
+use quorus_proto::v1::{self, ListApprovalsResponse, Run, RunStatus};
 use quorus_spec::text;
 use tonic::Status;
 
 use crate::{
     chart::{ms, percentile, span},
+    pages::{approvals, runs::state::State},
     params::Params,
-    parts::{run_tone, run_words},
+    parts::badge,
     visitor::Visitor,
 };
 
@@ -22,6 +23,18 @@ pub(crate) async fn last(visitor: &Visitor, params: &Params, workflow: &str, cou
         ..v1::ListRunsRequest::default()
     };
     Ok(visitor.api.runs().list_runs(request).await?.into_inner().runs)
+}
+
+/// The pending approvals, if one of the runs can have any. If they can't be read, their runs are shown as running.
+pub(crate) async fn pending(visitor: &Visitor, params: &Params, runs: &[&Run]) -> ListApprovalsResponse {
+    let is_any_running = runs.iter().any(|run| run.status() == RunStatus::Running);
+    if is_any_running { approvals::all(visitor, params).await.unwrap_or_default() } else { ListApprovalsResponse::default() }
+}
+
+/// The state of a run, as a link to it.
+pub(crate) fn state_link(params: &Params, run: &Run, pending: &ListApprovalsResponse) -> Markup {
+    let state = State::of(run, pending);
+    html! { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (badge(state.tone(), &state.words())) } }
 }
 
 /// The address of the list of a workflow's runs. `more` are further conditions.
@@ -39,31 +52,29 @@ pub(super) fn took_ms(run: &Run) -> Option<i64> {
 }
 
 /// A run in a few words, for a mark in a chart.
-pub(super) fn describe(run: &Run) -> String {
+pub(super) fn describe(run: &Run, state: State) -> String {
     let took = took_ms(run).map(|ms| format!(" in {}", span(ms))).unwrap_or_default();
-    format!("{}: {}{took}, started {}", run.run_id, run_words(run.status()), text::time(run.started_at.as_ref()))
+    format!("{}: {}{took}, started {}", run.run_id, state.words(), text::time(run.started_at.as_ref()))
 }
 
-/// A bar for a run, in the colour of its status. It has the whole height if the run took `longest_ms`, or has not ended.
-pub(super) fn bar(run: &Run, longest_ms: i64) -> Markup {
-    let height = took_ms(run).map_or(100, |ms| 20 + 80 * ms / longest_ms.max(1));
+/// A bar that leads to a run. It has the whole height if the run took `longest_ms`, and is an outline if it has not ended.
+pub(super) fn bar(params: &Params, run: &Run, state: State, longest_ms: i64, is_tab_stop: bool) -> Markup {
+    let height = took_ms(run).map_or(100, |ms| (100 * ms / longest_ms.max(1)).max(12));
     html! {
-        svg class={ "run-bar " (run_tone(run.status()).class()) } aria-hidden="true" {
-            rect y={ (100 - height) "%" } width="100%" height={ (height) "%" } rx="2" {}
+        a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) tabindex=[(!is_tab_stop).then_some(-1)] title=(describe(run, state)) {
+            svg class={ "run-bar " (state.tone().class()) @if run.ended_at.is_none() { " hollow" } } aria-hidden="true" {
+                rect y={ (100 - height) "%" } width="100%" height={ (height) "%" } rx="2" {}
+            }
         }
     }
 }
 
 /// A bar for each run, from the oldest to the newest. The keyboard skips them; the list of runs has the same links.
-pub(crate) fn strip(params: &Params, runs: &[Run]) -> Markup {
+pub(crate) fn strip(params: &Params, runs: &[Run], pending: &ListApprovalsResponse) -> Markup {
     let longest_ms = runs.iter().filter_map(took_ms).max().unwrap_or_default();
     html! {
         @if !runs.is_empty() {
-            span class="run-strip" {
-                @for run in runs.iter().rev() {
-                    a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) tabindex="-1" title=(describe(run)) { (bar(run, longest_ms)) }
-                }
-            }
+            span class="run-strip" { @for run in runs.iter().rev() { (bar(params, run, State::of(run, pending), longest_ms, false)) } }
         }
     }
 }

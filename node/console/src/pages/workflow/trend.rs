@@ -6,7 +6,8 @@ use quorus_spec::text;
 
 use super::runs::{self, Summary, describe, started_ms, took_ms};
 use crate::{
-    chart::{exact_span, legend, percent, percentile, time_label, time_step, timestamp},
+    chart::{exact_span, legend, moment, percent, percentile, time_label, time_step, timestamp},
+    pages::runs::state::State,
     params::Params,
     parts::{Tone, run_tone},
 };
@@ -25,7 +26,7 @@ const RESULTS: [(Tone, &str); 5] = [
     (Tone::Busy, "active"),
 ];
 
-/// The time axis of both charts. It begins and ends at multiples of `period_ms`.
+/// The time axis of the results. It begins and ends at multiples of `period_ms`.
 struct Times {
     from_ms: i64,
     to_ms: i64,
@@ -44,20 +45,24 @@ impl Times {
         (at_ms - self.from_ms) as f64 * 100.0 / (self.to_ms - self.from_ms) as f64
     }
 
-    /// The frame of a chart: labels of the times, and lines for `levels`, which divide the height evenly.
-    fn frame(&self, levels: &[String], marks: &Markup) -> Markup {
+    fn ticks(&self) -> Vec<(f64, String)> {
         let step = time_step((self.to_ms - self.from_ms) / TICKS);
-        let ticks = ((self.from_ms + step - 1) / step..).map(|number| number * step).take_while(|at_ms| self.place(*at_ms) < 96.0);
-        html! {
-            svg class="trend" aria-hidden="true" {
-                @for (index, label) in levels.iter().enumerate() {
-                    @let y = percent(100.0 - index as f64 * 100.0 / (levels.len() - 1) as f64);
-                    line x2="100%" y1=(y) y2=(y) {}
-                    text class="level" x="-8" y=(y) dy="4" { (label) }
-                }
-                @for at_ms in ticks { text x=(percent(self.place(at_ms))) y="100%" dy="18" { (time_label(at_ms, step)) } }
-                (marks)
+        let times = ((self.from_ms + step - 1) / step..).map(|number| number * step);
+        times.map(|at_ms| (self.place(at_ms), time_label(at_ms, step))).take_while(|(place, _)| *place < 96.0).collect()
+    }
+}
+
+/// The frame of a chart: labels below it, and lines for `levels`, which divide the height evenly.
+fn frame(ticks: &[(f64, String)], levels: &[String], marks: &Markup) -> Markup {
+    html! {
+        svg class="trend" aria-hidden="true" {
+            @for (index, label) in levels.iter().enumerate() {
+                @let y = percent(100.0 - index as f64 * 100.0 / (levels.len() - 1) as f64);
+                line x2="100%" y1=(y) y2=(y) {}
+                text class="level" x="-8" y=(y) dy="4" { (label) }
             }
+            @for (place, label) in ticks { text x=(percent(*place)) y="100%" dy="18" { (label) } }
+            (marks)
         }
     }
 }
@@ -65,25 +70,27 @@ impl Times {
 /// Draws both charts. `runs` are sorted from the newest to the oldest.
 pub(super) fn view(params: &Params, runs: &[Run]) -> Markup {
     let times = Times::of(runs);
-    let about = format!("last {}, by start in UTC", text::plural(runs.len(), "run"));
+    let about = format!("last {}, in the order of their start (UTC)", text::plural(runs.len(), "run"));
     let is_there = |(part, _): &(usize, _)| runs.iter().any(|run| result(run) == *part);
     let results_there = RESULTS.into_iter().enumerate().filter(is_there).map(|(_, (tone, words))| (tone.class(), words));
     html! {
         section class="card" {
             h2 { "Durations" span class="quiet" { (about) } }
-            (durations(params, runs, &times))
+            (durations(params, runs))
             (legend([("good dot", "succeeded"), ("bad dot", "failed"), ("median", "median")]))
         }
         section class="card" {
-            h2 { "Results" span class="quiet" { "runs per " (exact_span(times.period_ms)) } }
+            h2 { "Results" span class="quiet" { "runs per " (exact_span(times.period_ms)) " (UTC)" } }
             (results(params, runs, &times))
             (legend(results_there))
         }
     }
 }
 
-/// A dot for each run that has ended, and a line where a newer version begins.
-fn durations(params: &Params, runs: &[Run], times: &Times) -> Markup {
+/// A dot for each run that has ended, and a line where a newer version begins. The runs are evenly spaced, so that
+/// those which started together don't hide each other.
+fn durations(params: &Params, runs: &[Run]) -> Markup {
+    let x = |age: usize| 100.0 - (age as f64 + 0.5) * 100.0 / runs.len() as f64;
     let all = || runs.iter().filter_map(took_ms);
     let longest_ms = all().max().unwrap_or(0);
     let shown_ms = longest_ms.min(percentile(all(), 95).unwrap_or(0) * OUTLIER_TIMES).max(1);
@@ -91,33 +98,36 @@ fn durations(params: &Params, runs: &[Run], times: &Times) -> Markup {
     let steps = (shown_ms + step - 1) / step;
     let y = |ms: i64| percent(100.0 - (ms as f64 * 100.0 / (steps * step) as f64).min(100.0));
     let label = |level: i64| format!("{}{}", if level == steps && longest_ms > steps * step { "≥" } else { "" }, exact_span(level * step));
-    let mut ended: Vec<_> = runs.iter().filter_map(|run| Some((run, took_ms(run)?))).collect();
+    let mut ended: Vec<_> = runs.iter().enumerate().filter_map(|(age, run)| Some((run, x(age), took_ms(run)?))).collect();
     // Failures are drawn last, so that other dots don't hide them.
-    ended.sort_by_key(|(run, _)| run_tone(run.status()) == Tone::Bad);
+    ended.sort_by_key(|(run, ..)| run_tone(run.status()) == Tone::Bad);
     let marks = html! {
-        @for (place, version) in new_versions(runs, times) {
+        @for (place, version) in new_versions(runs) {
             line class="version" x1=(percent(place)) x2=(percent(place)) y1="-14" y2="100%" {}
             text class="version" x=(percent(place)) dx="4" y="-6" { "v" (version) }
         }
         @if let Some(ms) = Summary::of(runs).median_ms { line class="median" x2="100%" y1=(y(ms)) y2=(y(ms)) {} }
-        @for (run, ms) in ended {
+        @for (run, place, ms) in ended {
             a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) tabindex="-1" {
-                title { (describe(run)) }
-                circle class=(run_tone(run.status()).class()) cx=(percent(times.place(started_ms(run)))) cy=(y(ms)) r="3.5" {}
+                title { (describe(run, State::Status(run.status()))) }
+                circle class=(run_tone(run.status()).class()) cx=(percent(place)) cy=(y(ms)) r=(if runs.len() > 100 { 3 } else { 4 }) {}
             }
         }
     };
-    times.frame(&(0..=steps).map(label).collect::<Vec<_>>(), &marks)
+    let covered_ms = runs.first().map_or(0, started_ms) - runs.last().map_or(0, started_ms);
+    let (count, tick) = (runs.len().min(3), |age: usize| (x(age), moment(started_ms(&runs[age]), covered_ms)));
+    let ticks: Vec<_> = (0..count).map(|third| tick((2 * third + 1) * runs.len() / (2 * count))).collect();
+    frame(&ticks, &(0..=steps).map(label).collect::<Vec<_>>(), &marks)
 }
 
 /// The positions at which a newer version was first used. Of several that are close together, the newest is kept.
-fn new_versions(runs: &[Run], times: &Times) -> Vec<(f64, u64)> {
+fn new_versions(runs: &[Run]) -> Vec<(f64, u64)> {
     let mut newest = runs.last().map_or(0, |run| run.workflow_version);
     let mut found = Vec::<(f64, u64)>::new();
-    for run in runs.iter().rev() {
+    for (index, run) in runs.iter().rev().enumerate() {
         if run.workflow_version > newest {
             newest = run.workflow_version;
-            let place = times.place(started_ms(run));
+            let place = index as f64 * 100.0 / runs.len() as f64;
             found.pop_if(|(before, _)| place - *before < 6.0);
             found.push((place, newest));
         }
@@ -154,7 +164,7 @@ fn results(params: &Params, runs: &[Run], times: &Times) -> Markup {
             }
         }
     };
-    times.frame(&(0..=steps).map(|level| (level * step).to_string()).collect::<Vec<_>>(), &marks)
+    frame(&times.ticks(), &(0..=steps).map(|level| (level * step).to_string()).collect::<Vec<_>>(), &marks)
 }
 
 #[cfg(test)]
@@ -189,7 +199,7 @@ mod tests {
     #[test]
     fn one_very_long_run_does_not_flatten_the_others() {
         let runs: Vec<_> = (0..50).map(|at| example(DAY - at, RunStatus::Succeeded, Some(if at == 7 { DAY } else { 10 }))).collect();
-        let text = durations(&Params::default(), &runs, &Times::of(&runs)).into_string();
+        let text = durations(&Params::default(), &runs).into_string();
         assert!(text.contains("≥30s") && text.contains(r#"cy="66.67%""#) && text.contains("succeeded in 1d00h"), "{text}");
     }
 

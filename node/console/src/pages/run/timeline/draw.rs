@@ -9,7 +9,7 @@ use quorus_spec::text;
 
 use super::{
     axis::{Axis, merged},
-    tree::{LINES_MAX, Line, Plan, Shape, Tree},
+    tree::{FAILED_ITEMS_MAX, LINES_MAX, Line, Plan, Shape, Tree},
     tries::{Bar, Kind, Row, Try},
 };
 use crate::{
@@ -34,7 +34,8 @@ const COLUMNS: f64 = 500.0;
 /// The classes of a kind of bar, and its entry in the legend.
 fn look(kind: Kind) -> (&'static str, &'static str) {
     match kind {
-        Kind::Inside => ("soft thin", ""),
+        // It has the colour of its line.
+        Kind::Inside => ("pause", ""),
         Kind::Waiting => ("soft pause", "waiting"),
         Kind::Queued => ("waiting pause", "queued"),
         Kind::Approval => ("approval pause", "approval"),
@@ -190,7 +191,9 @@ impl Drawing<'_> {
     /// The line of a step or an item. All of it is a link that selects the step.
     fn line(&self, line: &Line) -> Markup {
         let (row, (from_ms, to_ms)) = (&self.tree.rows[line.row], self.tree.period(line.row));
-        let ((tone, state), is_critical) = (state(row), self.tree.critical.contains(&line.row));
+        let items = self.tree.items(line.row);
+        let has_failed_items = items.iter().any(|item| self.tree.rows[*item].status == StepStatus::Failed);
+        let ((tone, state), is_critical) = (state(row, has_failed_items), self.tree.critical.contains(&line.row));
         let bars = if line.shape == Shape::Closed { self.bars_in(line.row) } else { row.bars.iter().collect() };
         let is_selected = !row.step.is_empty() && row.step == self.selected;
         html! {
@@ -200,9 +203,10 @@ impl Drawing<'_> {
                     span class=(tone.class()) { (tone.icon()) }
                     bdi { (label(row)) }
                     @if row.attempts > 1 { small class="unsure" title={ (row.attempts) " attempts" } { "×" (row.attempts) } }
+                    @if !line.why.is_empty() { small class="soft" { (line.why) } }
                     span class="unseen" { ", " (state) @if is_critical { ", on the critical path" } }
                 }
-                svg height=(LINE) aria-hidden="true" {
+                svg class=(tone.class()) height=(LINE) aria-hidden="true" {
                     @if bars.len() > BARS {
                         @for (kind, begin, end) in self.merge(&bars) { (bar(kind, begin, end, "")) }
                     } @else if row.status != StepStatus::Skipped {
@@ -244,7 +248,7 @@ impl Drawing<'_> {
                 span data-depth=(line.depth.min(5)) {
                     span { (text::plural(items.len(), "item")) }
                     @if failed > 0 { span class="bad" { (failed) " failed" } }
-                    small { "Below: " @if failed > 0 { "failed, " } "slowest" }
+                    @if failed > FAILED_ITEMS_MAX { small class="soft" { "the first " (FAILED_ITEMS_MAX) " follow" } }
                 }
                 svg height=(ITEMS) aria-hidden="true" {
                     svg y="6" height=(height) viewBox={ "0 0 100 " (lanes.len()) } preserveAspectRatio="none" {
@@ -287,7 +291,7 @@ fn bar(kind: Kind, begin: f64, end: f64, words: &str) -> Markup {
         return Markup::default();
     }
     let height = match kind {
-        Kind::Inside => 2,
+        Kind::Inside => 3,
         _ if kind.works() => 14,
         _ => 6,
     };
@@ -300,10 +304,11 @@ fn bar(kind: Kind, begin: f64, end: f64, words: &str) -> Markup {
 }
 
 /// The tone and the words for the state of a row.
-fn state(row: &Row) -> (Tone, String) {
+fn state(row: &Row, has_failed_items: bool) -> (Tone, String) {
     match row.bars.last().map(|bar| (bar.kind, bar.to_ms)) {
         _ if row.step.is_empty() => (Tone::Paused, "waiting".to_owned()),
         _ if row.is_undone && row.status == StepStatus::Succeeded => (Tone::Undone, "undone".to_owned()),
+        _ if has_failed_items && row.status == StepStatus::Succeeded => (Tone::Unsure, "succeeded, but items failed".to_owned()),
         Some((Kind::Approval, None)) => (Tone::Approval, "waits for approval".to_owned()),
         _ => (step_tone(row.status), text::step_status(row.status).replace('_', " ")),
     }

@@ -1,6 +1,6 @@
 //! Arranges the rows of a try as a tree, finds its critical path, and chooses the rows that are drawn.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorus_engine::StepId;
 use quorus_proto::v1::{PlannedStep, StepStatus};
@@ -13,7 +13,7 @@ use super::{
 /// A loop with at most this many items has a row for each.
 const ALL_ITEMS: usize = 12;
 /// Of a larger loop, this many failed items have a row, and this many of the slowest.
-const FAILED_ITEMS_MAX: usize = 20;
+pub(super) const FAILED_ITEMS_MAX: usize = 20;
 const SLOW_ITEMS: usize = 3;
 /// The largest number of lines that are drawn.
 pub(super) const LINES_MAX: usize = 1_000;
@@ -40,6 +40,8 @@ pub(super) struct Line {
     pub(super) row: usize,
     pub(super) depth: usize,
     pub(super) shape: Shape,
+    /// Why an item of a large loop has a line, if its state does not say so.
+    pub(super) why: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -104,7 +106,7 @@ impl<'t> Tree<'t> {
     pub(super) fn lines(&self, selected: &str) -> (Vec<Line>, usize) {
         let open: Vec<_> = std::iter::successors(self.places.get(selected).copied(), |row| self.parents[*row]).collect();
         let mut lines = Vec::new();
-        self.roots.iter().for_each(|root| self.add_lines(*root, 0, &open, &mut lines));
+        self.roots.iter().for_each(|root| self.add_lines(*root, 0, "", &open, &mut lines));
         let all = lines.len();
         if all > LINES_MAX {
             let rank = |line: &Line| {
@@ -119,22 +121,24 @@ impl<'t> Tree<'t> {
         (lines, all.saturating_sub(LINES_MAX))
     }
 
-    fn add_lines(&self, row: usize, depth: usize, open: &[usize], lines: &mut Vec<Line>) {
+    fn add_lines(&self, row: usize, depth: usize, why: &'static str, open: &[usize], lines: &mut Vec<Line>) {
         if self.is_item(row) && !open.contains(&row) {
-            return lines.push(Line { row, depth, shape: Shape::Closed });
+            return lines.push(Line { row, depth, shape: Shape::Closed, why });
         }
-        lines.push(Line { row, depth, shape: Shape::Own });
-        let mut shown = self.children[row].clone();
+        lines.push(Line { row, depth, shape: Shape::Own, why });
+        let children = &self.children[row];
+        let mut shown: BTreeMap<_, _> = children.iter().map(|child| (*child, "")).collect();
         if self.items(row).len() > ALL_ITEMS {
-            lines.push(Line { row, depth: depth + 1, shape: Shape::Items });
-            let failed = shown.iter().copied().filter(|item| self.rows[*item].status == StepStatus::Failed).take(FAILED_ITEMS_MAX);
-            let mut notable: BTreeSet<_> = failed.chain(open.iter().copied()).collect();
-            let mut slowest = shown.clone();
-            slowest.sort_by_key(|item| self.period(*item).0 - self.period(*item).1);
-            notable.extend(slowest.into_iter().take(SLOW_ITEMS));
-            shown.retain(|item| notable.contains(item) || self.critical.contains(item));
+            lines.push(Line { row, depth: depth + 1, shape: Shape::Items, why: "" });
+            let mut slowest = children.clone();
+            slowest.sort_by_cached_key(|item| self.period(*item).0 - self.period(*item).1);
+            let failed = children.iter().filter(|item| self.rows[**item].status == StepStatus::Failed).take(FAILED_ITEMS_MAX);
+            shown.retain(|item, _| open.contains(item));
+            shown.extend(slowest.iter().take(SLOW_ITEMS).map(|item| (*item, "slow")));
+            shown.extend(children.iter().filter(|item| self.critical.contains(item)).map(|item| (*item, "last")));
+            shown.extend(failed.map(|item| (*item, "")));
         }
-        shown.into_iter().for_each(|child| self.add_lines(child, depth + 1, open, lines));
+        shown.into_iter().for_each(|(child, why)| self.add_lines(child, depth + 1, why, open, lines));
     }
 
     fn is_item(&self, row: usize) -> bool {
