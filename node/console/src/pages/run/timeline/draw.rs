@@ -202,7 +202,7 @@ impl Drawing<'_> {
                 span data-depth=(line.depth.min(5)) title=(text::named(&row.step, &row.item_name)) {
                     span class=(tone.class()) { (tone.icon()) }
                     bdi { (label(row)) }
-                    @if row.attempts > 1 { small class="unsure" title={ (row.attempts) " attempts" } { "×" (row.attempts) } }
+                    @if row.attempts > 1 { small class="unsure" title={ (row.attempts) " attempts in all" } { "×" (row.attempts) } }
                     @if !line.why.is_empty() { small class="soft" { (line.why) } }
                     span class="unseen" { ", " (state) @if is_critical { ", on the critical path" } }
                 }

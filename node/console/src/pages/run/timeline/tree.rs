@@ -65,6 +65,8 @@ impl<'t> Tree<'t> {
         for (row, parent) in parents.iter().enumerate() {
             parent.map_or(&mut roots, |parent| &mut children[parent]).push(row);
         }
+        let position = |row: &usize| StepId::from(one.rows[*row].step.as_str()).as_item().map_or(u32::MAX, |(_, position)| position);
+        children.iter_mut().for_each(|children: &mut Vec<usize>| children.sort_by_cached_key(position));
         let (rows, places, end_ms) = (one.rows.as_slice(), &one.places, one.end_ms(now_ms));
         let mut tree = Self { rows, end_ms, plan, places, parents, children, roots, critical: BTreeSet::new() };
         let mut scopes = if plan.is_empty() { Vec::new() } else { vec![None] };
@@ -138,7 +140,9 @@ impl<'t> Tree<'t> {
             shown.extend(children.iter().filter(|item| self.critical.contains(item)).map(|item| (*item, "last")));
             shown.extend(failed.map(|item| (*item, "")));
         }
-        shown.into_iter().for_each(|(child, why)| self.add_lines(child, depth + 1, why, open, lines));
+        for (child, why) in children.iter().filter_map(|child| shown.get_key_value(child)) {
+            self.add_lines(*child, depth + 1, why, open, lines);
+        }
     }
 
     fn is_item(&self, row: usize) -> bool {
