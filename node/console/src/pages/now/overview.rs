@@ -58,13 +58,20 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
                 (figure(of_day.link("failures"), "Failed", chart::runs(day, Some(State::Status(RunStatus::Failed))), "in 24 hours"))
             }
             @if let Ok(queues) = &answers.queues {
+                @let note = match queues.queues.iter().filter(|queue| queue.waiting > 0).count() {
+                    0 => "all queues are empty".to_owned(),
+                    busy => format!("in {}", text::plural(busy, "queue")),
+                };
                 @let waiting = number(queues.queues.iter().map(|queue| queue.waiting).sum());
-                (figure(elsewhere.link("queues"), "Waiting tasks", waiting, &format!("in {}", text::plural(queues.queues.len(), "queue"))))
+                (figure(elsewhere.link("queues"), "Waiting tasks", waiting, &note))
             }
             @if let Ok(cluster) = &answers.cluster {
                 @let up = format!("{} of {}", cluster.nodes.iter().filter(|node| node.reachable).count(), cluster.nodes.len());
-                @let workers = cluster.nodes.iter().map(|node| node.workers as usize).sum();
-                (figure(elsewhere.link("cluster"), "Nodes that answer", up, &format!("with {}", text::plural(workers, "worker"))))
+                @let note = match cluster.shards.iter().filter(|shard| !shard.healthy).count() {
+                    0 => "all shards are healthy".to_owned(),
+                    ill => format!("{} not healthy", text::plural(ill, "shard")),
+                };
+                (figure(elsewhere.link("cluster"), "Nodes that answer", up, &note))
             }
         }
     }

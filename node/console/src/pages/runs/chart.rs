@@ -204,7 +204,7 @@ mod tests {
     fn the_axis_has_round_times_and_names_a_new_day() {
         let words = |from, until| ticks(from, until).into_iter().map(|(_, words)| words).collect::<Vec<_>>();
         assert_eq!(words(EIGHT + MINUTE, EIGHT + 6 * HOUR), ["21:00", "22:00", "23:00", "Nov 25", "01:00", "02:00"]);
-        assert_eq!(words(EIGHT, EIGHT + MINUTE), ["20:00:00", "20:00:15", "20:00:30", "20:00:45", "20:01:00"]);
+        assert_eq!(words(EIGHT - 9 * SECOND, EIGHT + 39 * SECOND), ["20:00:00", "20:00:10", "20:00:20", "20:00:30"]);
         assert_eq!(period(EIGHT, EIGHT + DAY), "Nov 24, 20:00 to Nov 25, 20:00 UTC");
     }
 }

@@ -25,29 +25,11 @@ pub(super) const DAY: i64 = 24 * HOUR;
 const BARS_MAX: i64 = 62;
 /// The lengths of time that a bar can have.
 #[rustfmt::skip]
-pub(super) const WIDTHS: [i64; 23] = [
-    SECOND, 2 * SECOND, 5 * SECOND, 15 * SECOND, 30 * SECOND,
-    MINUTE, 2 * MINUTE, 5 * MINUTE, 15 * MINUTE, 30 * MINUTE,
+pub(super) const WIDTHS: [i64; 25] = [
+    SECOND, 2 * SECOND, 5 * SECOND, 10 * SECOND, 15 * SECOND, 30 * SECOND,
+    MINUTE, 2 * MINUTE, 5 * MINUTE, 10 * MINUTE, 15 * MINUTE, 30 * MINUTE,
     HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR,
     DAY, 2 * DAY, 7 * DAY, 14 * DAY, 28 * DAY, 84 * DAY, 364 * DAY, 3640 * DAY,
-];
-/// The lengths of time that all bars can have together, if the runs decide: the shortest that has all of them is used.
-const SPANS: [i64; 15] = [
-    5 * MINUTE,
-    15 * MINUTE,
-    30 * MINUTE,
-    HOUR,
-    2 * HOUR,
-    5 * HOUR,
-    12 * HOUR,
-    DAY,
-    2 * DAY,
-    7 * DAY,
-    14 * DAY,
-    30 * DAY,
-    60 * DAY,
-    364 * DAY,
-    3640 * DAY,
 ];
 /// A count is large if it has to read more runs than this.
 const LARGE: u64 = 10_000;
@@ -144,7 +126,9 @@ pub(crate) async fn read(
     let end = until.unwrap_or(now + 1);
     let mut begin = from.unwrap_or_default();
     if from.is_none() || axis == Axis::OfRuns {
-        let mut spans = SPANS.as_slice();
+        // Finds the shortest time that has all runs, from a minute to 14 years.
+        let spans: Vec<_> = std::iter::successors(Some(MINUTE), |span| Some(span * 3 / 2)).take(40).collect();
+        let mut spans = spans.as_slice();
         while spans.len() > 1 {
             let (shorter, longer) = spans.split_at(spans.len() / 2);
             let has_older = count(format!("{scanned} started<@{}", end - shorter[shorter.len() - 1]), 1).await?.count > 0;

@@ -70,19 +70,19 @@ pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Markup 
         div class="scroll" {
             table class="run-list" {
                 caption { "Runs" }
-                thead { tr { @for header in ["Run", "State", "Workflow", "Progress", "Labels", "Started", "Took"] { th scope="col" { (header) } } } }
+                thead { tr { @for header in ["Run", "State", "Workflow", "Details", "Started", "Took"] { th scope="col" { (header) } } } }
                 tbody {
                     @for row in rows {
                         @match row {
                             Row::Run(depth, run) => (run_row(params, *depth, run, waits)),
                             Row::Parent(parent) => tr class="note" {
-                                td colspan="7" {
+                                td colspan="6" {
                                     "Child runs of "
                                     a href=(of_parent(parent).to_run(&parent.run_id, &parent.run_uid).link("run")) { (parent.run_id) }
                                 }
                             },
                             Row::More(depth, parent) => tr class="note" data-depth=(depth.min(&DEPTH_MAX)) {
-                                td colspan="7" {
+                                td colspan="6" {
                                     a href=(params.with("page", "").with("filter", format!("{} parent={}", params.get("filter"), parent.run_id).trim()).link("runs")) {
                                         "More child runs of " (parent.run_id) (icon("right"))
                                     }
@@ -107,13 +107,16 @@ fn run_row(params: &Params, depth: usize, run: &v1::Run, waits: &Waits) -> Marku
             td { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (step.unwrap_or(&run.run_id)) } }
             td { (badge(state.tone(), &state.words())) }
             td { a href=(params.elsewhere().with("name", &run.workflow).link("workflow")) title=(run.workflow) { (run.workflow) } }
-            td title=(format!("{at} {words}").trim()) {
-                @for (tone, mark) in marks { span class={ "mark " (tone.class()) } { (mark) } " " }
-                @if !at.is_empty() { code { (at) } " " }
-                bdi { (words) }
-            }
-            td title=[(!labels.is_empty()).then(|| labels.join("\n"))] {
-                @for label in &labels { a href=(params.with("page", "").with("label", label).link("runs")) tabindex="-1" { bdi { (label) } } " " }
+            // The labels take the room that the words leave. The title has all of both.
+            td title=(format!("{at} {words}\n{}", labels.join("\n")).trim()) {
+                div class="details" {
+                    span {
+                        @for (tone, mark) in marks { span class={ "mark " (tone.class()) } { (mark) } " " }
+                        @if !at.is_empty() { code { (at) } " " }
+                        bdi { (words) }
+                    }
+                    @for label in &labels { a href=(params.with("page", "").with("label", label).link("runs")) tabindex="-1" { bdi { (label) } } }
+                }
             }
             td { (when(run.started_at.as_ref())) }
             td { (duration(run.started_at.as_ref(), run.ended_at.as_ref())) }

@@ -14,6 +14,8 @@ pub(super) const RUNS: usize = 50;
 pub(crate) const CHILDREN: usize = 5;
 /// The largest number of API calls for one page. Each call reads a part of the list, which may have no matching run.
 const READS: usize = 20;
+/// The same for calls that find fewer runs than were asked for, once the page has a run.
+const SHORT_READS: usize = 3;
 
 /// A row of the list. Its number is the depth: 0 if it is under no other row.
 #[derive(Debug, PartialEq)]
@@ -38,7 +40,7 @@ pub(super) struct Listed {
     pub(super) runs: Vec<v1::Run>,
     /// The token of the next page. Empty if this is the last one.
     pub(super) next: String,
-    /// True if a call found no run. Such a search costs too much to be repeated while the page is open.
+    /// True if several calls found no run. Such a search costs too much to be repeated while the page is open.
     pub(super) is_long_search: bool,
 }
 
@@ -47,20 +49,20 @@ pub(super) async fn read<F>(list: impl Fn(v1::ListRunsRequest) -> F, first: v1::
 where
     F: Future<Output = Result<v1::ListRunsResponse, Status>>,
 {
-    let mut listed = Listed::default();
+    let (mut listed, mut short_reads) = (Listed::default(), 0);
     let mut request = v1::ListRunsRequest { page_size: RUNS as u32, ..first.clone() };
     for _ in 0..READS {
         let answer = list(request.clone()).await?;
-        let is_full = answer.runs.len() == request.page_size as usize;
+        short_reads += usize::from(answer.runs.len() < request.page_size as usize);
         listed.runs.extend(answer.runs);
         listed.next = answer.next_page_token;
         let rows = rows(&listed.runs, children);
         let shown = rows.iter().filter_map(Row::run).count();
         // Without any run, a filter that matches only old runs would seem to find nothing.
-        if listed.next.is_empty() || shown >= RUNS || (!is_full && shown > 0) {
+        if listed.next.is_empty() || shown >= RUNS || (short_reads >= SHORT_READS && shown > 0) {
             break;
         }
-        listed.is_long_search |= shown == 0;
+        listed.is_long_search = short_reads >= SHORT_READS;
         let crowded = rows.iter().filter_map(|row| if let Row::More(_, parent) = row { Some(parent.run_id.as_str()) } else { None });
         let crowded = crowded.collect::<Vec<_>>().join(",");
         if !crowded.is_empty() {
@@ -185,7 +187,7 @@ mod tests {
             let listed = page(&runs, filter).await;
             (listed.runs.len(), listed.next, listed.is_long_search)
         };
-        assert_eq!(search("id=r7").await, (1, "100".to_owned(), false));
+        assert_eq!(search("id=r7").await, (1, "300".to_owned(), false));
         assert_eq!(search("id=r950").await, (1, "1000".to_owned(), true));
         assert_eq!(search("id=r2500").await, (0, "2000".to_owned(), true), "the link to older runs continues the search");
     }
