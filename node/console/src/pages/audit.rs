@@ -10,6 +10,7 @@ use prost_types::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_node_request::wire::to_proto;
 use quorus_proto::v1::{self, AuditEntry};
+use quorus_spec::text;
 use tonic::{Code, Status};
 
 use crate::{
@@ -171,7 +172,7 @@ fn form(params: &Params) -> Markup {
 }
 
 fn list(params: &Params, found: &Found) -> Markup {
-    let rows: Vec<_> = found.entries.iter().map(row).collect();
+    let rows: Vec<_> = found.entries.iter().map(|entry| row(params, entry)).collect();
     html! {
         @for node in &found.missing_nodes { p class="unsure" { "Node " (node) " does not answer: its entries are missing." } }
         @if let Some((from, until)) = found.unread_ms {
@@ -192,7 +193,7 @@ fn list(params: &Params, found: &Found) -> Markup {
     }
 }
 
-fn row(entry: &AuditEntry) -> Vec<Markup> {
+fn row(params: &Params, entry: &AuditEntry) -> Vec<Markup> {
     let tone = match entry.verdict.as_str() {
         "ok" => Tone::Good,
         "denied" => Tone::Bad,
@@ -201,16 +202,27 @@ fn row(entry: &AuditEntry) -> Vec<Markup> {
     };
     let part = |name: &str| entry.object.get(name).map(String::as_str).unwrap_or_default();
     let of_run = Params::default().with("namespace", part("namespace")).with("id", part("run_id")).with("uid", part("run_uid"));
-    let is_in_link = |name: &str| matches!(name, "run_id" | "run_uid") && !part("run_id").is_empty();
+    let is_implied = |name: &str| match name {
+        "run_id" | "run_uid" => !part("run_id").is_empty(),
+        "namespace" => part(name) == quorus_spec::DEFAULT_NAMESPACE,
+        _ => false,
+    };
     let method = entry.method.rsplit('/').next().unwrap_or_default();
     vec![
-        when(entry.time.as_ref()),
-        html! { bdi { (entry.subject) } @if entry.claimed && !entry.subject.is_empty() { span class="quiet" { " (claimed)" } } },
+        plain(&text::time(entry.time.as_ref())),
+        html! {
+            @if entry.subject.is_empty() {
+                span class="quiet" { "not named" }
+            } @else {
+                a href=(params.with("who", &entry.subject).with("until", "").link("audit")) { bdi { (entry.subject) } }
+                @if entry.claimed { span class="quiet" { " (claimed)" } }
+            }
+        },
         html! { span title=(entry.method) { (method) } },
         html! {
             @if !part("run_id").is_empty() { a href=(of_run.link("run")) title=(part("run_uid")) { (part("run_id")) } " " }
-            @for (name, text) in entry.object.iter().filter(|(name, _)| !is_in_link(name)) {
-                span class="pair" { span class="quiet" { (name) "=" } bdi { (text) } } " "
+            @for (name, value) in entry.object.iter().filter(|(name, _)| !is_implied(name)) {
+                span class="pair" { span class="quiet" { (name) "=" } bdi { (value) } } " "
             }
         },
         html! { (badge(tone, &entry.verdict)) @if !entry.error.is_empty() { " " code { (entry.error) } } },
@@ -251,7 +263,7 @@ mod tests {
             "run?id=release-7&amp;namespace=shop",
             r#"value="denied" selected>"#,
             "until=5&amp;verdict=denied&amp;who=ada",
-            "namespace=shop",
+            "<bdi>shop</bdi>",
         ] {
             assert!(text.contains(part), "{part} is not in {text}");
         }

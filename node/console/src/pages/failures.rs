@@ -13,7 +13,7 @@ use super::runs::choices::{Options, choices, quoted, wanted};
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, heading, plain, result, table, when},
+    parts::{Tone, heading, result, table, when},
     visitor::Visitor,
 };
 
@@ -122,14 +122,17 @@ fn list(params: &Params, groups: &Groups) -> Markup {
         let filter = format!("{} workflow={} error={}", params.get("filter"), quoted(&key.workflow), quoted(&key.kind));
         let failure = newest.failure.clone().unwrap_or_default();
         let message = failed_step(&failure.message).map_or(failure.message.as_str(), |(_, message)| message);
+        let of_run = params.to_run(&newest.run_id, &newest.run_uid);
         vec![
-            html! { a href=(params.with("filter", filter.trim()).link("runs")) { (name(key)) } },
-            html! { a href=(params.elsewhere().with("name", &key.workflow).link("workflow")) { (key.workflow) } },
-            html! { span class="share bad" { b { (count) } svg aria-hidden="true" { rect width={ ((count * 100 / most).max(2)) "%" } height="100%" rx="2" {} } } },
-            html! { code { (key.kind) } },
-            html! { a href=(params.to_run(&newest.run_id, &newest.run_uid).link("run")) title=(newest.run_id) { (text::cut(&newest.run_id, ID_MAX)) } },
-            when(newest.started_at.as_ref()),
-            plain(&text::cut(message, MESSAGE_MAX)),
+            html! { a href=(of_run.link("run")) { (name(key)) } div class="quiet" { (key.workflow) } },
+            html! {
+                a class="share bad" href=(params.with("filter", filter.trim()).link("runs")) title="The runs of the workflow with this type of failure" {
+                    b { (count) }
+                    svg aria-hidden="true" { rect width={ ((count * 100 / most).max(2)) "%" } height="100%" rx="2" {} }
+                }
+            },
+            html! { code { (key.kind) } div class="quiet" { (text::cut(message, MESSAGE_MAX)) } },
+            html! { a href=(of_run.link("run")) title=(newest.run_id) { (text::cut(&newest.run_id, ID_MAX)) } div class="quiet" { (when(newest.started_at.as_ref())) } },
         ]
     };
     let runs = text::plural(groups.runs, "failed run");
@@ -140,7 +143,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
     html! {
         (result(Tone::Bad, &words, &[]))
         @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
-        div class="failure-list" { (table("Failures by step", &["Step", "Workflow", "Runs", "Type", "Newest", "Started", "Its message"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>())) }
+        div class="failure-list" { (table("Failures by step", &["Step", "Runs", "Failure", "Newest run"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>())) }
         @if sorted.len() > GROUPS { p class="quiet" { (quorus_spec::text::plural(sorted.len() - GROUPS, "more step")) "." } }
     }
 }

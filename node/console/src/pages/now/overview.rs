@@ -59,7 +59,7 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
             }
             @if let Ok(queues) = &answers.queues {
                 @let note = match queues.queues.iter().filter(|queue| queue.waiting > 0).count() {
-                    0 => "all queues are empty".to_owned(),
+                    0 => "queues empty".to_owned(),
                     busy => format!("in {}", text::plural(busy, "queue")),
                 };
                 @let waiting = number(queues.queues.iter().map(|queue| queue.waiting).sum());
@@ -68,10 +68,10 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
             @if let Ok(cluster) = &answers.cluster {
                 @let up = format!("{} of {}", cluster.nodes.iter().filter(|node| node.reachable).count(), cluster.nodes.len());
                 @let note = match cluster.shards.iter().filter(|shard| !shard.healthy).count() {
-                    0 => "all shards are healthy".to_owned(),
+                    0 => "shards healthy".to_owned(),
                     ill => format!("{} not healthy", text::plural(ill, "shard")),
                 };
-                (figure(elsewhere.link("cluster"), "Nodes that answer", up, &note))
+                (figure(elsewhere.link("cluster"), "Nodes up", up, &note))
             }
         }
     }

@@ -18,7 +18,6 @@ const TIMES: &[(&str, &str)] =
 const WORKFLOWS_MAX: u32 = 1000;
 /// Examples of conditions, and the runs that they find.
 const EXAMPLES: &[(&str, &str)] = &[
-    ("release-7", "the run with this id or uid"),
     ("id=release-*", "ids that begin like this"),
     ("workflow=etl,report version>=3", "of one of these workflows, from version 3 on"),
     ("status=failed,terminated", "with one of these statuses; also open and ended"),
@@ -82,11 +81,6 @@ impl Options {
     }
 }
 
-/// The form for the text of a filter.
-pub(crate) fn filter(params: &Params, page: &str) -> Markup {
-    form(params, page, &[], &Markup::default())
-}
-
 /// The form for the text of a filter, and for all choices but the state.
 pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Markup {
     let select = |name: &str, title: &str, values: &BTreeSet<String>, has_more: bool| {
@@ -100,27 +94,20 @@ pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Markup 
             }
         }
     };
-    let fields = html! {
-        (select("workflow", "Workflow", &options.workflows, options.has_more))
-        (select("label", "Label", &options.labels, !options.labels.is_empty()))
-        (times(params, page))
-    };
-    form(params, page, &["workflow", "label"], &fields)
-}
-
-/// `names` are the parameters that `fields` set.
-fn form(params: &Params, page: &str, names: &[&str], fields: &Markup) -> Markup {
-    let names = [names, &["filter", "page"]].concat();
+    // Only the list of runs looks for a pasted id.
+    let example = format!("{} such as error=ExitCode started>2h", if page == "runs" { "A run's id, or a filter" } else { "A filter" });
     html! {
         form class="run-filter" action=(page) {
-            @for (name, value) in params.except(&names) { input type="hidden" name=(name) value=(value); }
+            @for (name, value) in params.except(&["filter", "workflow", "label", "page"]) { input type="hidden" name=(name) value=(value); }
             div class="typed" {
                 input id="filter" type="search" name="filter" value=(params.get("filter")) aria-label="Filter" autocomplete="off"
-                    spellcheck="false" placeholder="A run's id, or a filter such as error=ExitCode started>2h";
+                    spellcheck="false" placeholder=(example);
                 button aria-label="Find" title="Find" { (icon("search")) }
                 button type="button" popovertarget="filter-help" aria-label="How to write a filter" title="How to write a filter" { "?" }
             }
-            (fields)
+            (select("workflow", "Workflow", &options.workflows, options.has_more))
+            (select("label", "Label", &options.labels, !options.labels.is_empty()))
+            (times(params, page))
             div id="filter-help" popover {
                 h2 { "A run must meet all conditions" }
                 dl { @for (example, meaning) in EXAMPLES { dt { code { (example) } } dd { (meaning) } } }
@@ -174,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_examples_are_filters() {
-        for (example, _) in &EXAMPLES[1..] {
+        for (example, _) in EXAMPLES {
             quorus_node_state::query::parse("", example, quorus_engine::Timestamp(0)).unwrap();
         }
     }

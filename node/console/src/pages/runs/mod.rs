@@ -17,7 +17,7 @@ use maud::{Markup, html};
 use quorus_proto::v1;
 use tonic::{Code, Status};
 
-pub(crate) use self::{choices::filter, table::run_table};
+pub(crate) use self::table::run_table;
 use self::{
     choices::{Options, choices, wanted},
     counts::{Axis, Counts},
@@ -92,7 +92,7 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>) -> Ma
     let is_live = found.as_ref().is_ok_and(|found| !found.listed.is_long_search);
     let actions = html! {
         @if let Ok(found) = found { div id="all" class="actions" data-live[is_live] { (all(params, found)) } }
-        a class="button primary" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" }
+        a class="button primary not-on-phones" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" }
     };
     html! {
         (heading("Runs", &actions))

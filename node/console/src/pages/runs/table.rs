@@ -104,7 +104,7 @@ fn run_row(params: &Params, depth: usize, run: &v1::Run, waits: &Waits) -> Marku
     let Progress { step: at, words, marks } = progress(run, waits);
     html! {
         tr data-depth=[(depth > 0).then_some(depth.min(DEPTH_MAX))] {
-            td { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (step.unwrap_or(&run.run_id)) } }
+            td { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { @if step.is_some() && run.run_id.starts_with("redrive-") { "redrive of " } (step.unwrap_or(&run.run_id)) } }
             td { (badge(state.tone(), &state.words())) }
             td { a href=(params.elsewhere().with("name", &run.workflow).link("workflow")) title=(run.workflow) { (run.workflow) } }
             // The labels take the room that the words leave. The title has all of both.
