@@ -4,6 +4,7 @@ import { swap } from "./live.js";
 // Each request for log lines is an entry of the audit log. So a log without new lines is requested less and less often.
 const FOLLOW_MS = 2000;
 const FOLLOW_QUIET_MS = 15000;
+const COPIED_MS = 1500;
 
 /** Requests HTML. Returns null if that fails: live.js tells the visitor of a lost connection. @param {string} address */
 async function request(address) {
@@ -115,6 +116,30 @@ async function compare(link) {
   document.dispatchEvent(new Event("quorus:update"));
 }
 
+/** @param {Element} value */
+function addCopyButton(value) {
+  const button = Object.assign(document.createElement("button"), {
+    type: "button",
+    className: "copy",
+    title: "Copy",
+    ariaLabel: "Copy",
+  });
+  const show = (/** @type {"copy" | "good" | "bad"} */ icon) => {
+    button.innerHTML = `<svg class="icon" aria-hidden="true"><use href="#i-${icon}"></use></svg>`;
+  };
+  button.addEventListener("click", async () => {
+    show(
+      await navigator.clipboard.writeText(value.textContent ?? "").then(
+        () => "good",
+        () => "bad",
+      ),
+    );
+    setTimeout(() => show("copy"), COPIED_MS);
+  });
+  show("copy");
+  value.prepend(button);
+}
+
 /** The elements that this script has seen. An update of the page replaces some of them. @type {WeakSet<Element>} */
 const known = new WeakSet();
 /** @param {Element} element */
@@ -131,6 +156,8 @@ function updated() {
     scrollFromTop(log, positions.get(log.ariaLabel));
     follow(log);
   }
+  // Browsers have a clipboard only on HTTPS and on localhost.
+  if (isSecureContext) [...document.querySelectorAll(".pane pre:not(dialog *)")].filter(isNew).forEach(addCopyButton);
   const link = document.getElementById("compare");
   if (link && isNew(link)) compare(link);
   // On a narrow screen, the panel is below the view.

@@ -75,17 +75,19 @@ fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
 /// The sentence about the run, and beside it the comparison with earlier runs.
 pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> Markup {
     let (tone, _) = state(story.run);
-    let notes = story.notes();
     let is_link = runbook.starts_with("https://") || runbook.starts_with("http://");
+    let remarks = html! {
+        (story.without_compensation())
+        @if is_link { a href=(runbook) rel="noreferrer" { "Runbook" } } @else if !runbook.is_empty() { "Runbook: " (runbook) }
+    };
+    let notes: Vec<_> = story.notes().into_iter().chain([remarks]).filter(|note| !note.0.is_empty()).collect();
     html! {
         div class="summary" {
             section id="story" class=(tone.class()) aria-label="What happened" data-live {
                 (tone.icon())
                 div {
-                    p {
-                        (story.sentence())
-                        @if is_link { " " a href=(runbook) rel="noreferrer" { "Runbook" } } @else if !runbook.is_empty() { " Runbook: " (runbook) }
-                    }
+                    p class="sentence" { (story.sentence()) }
+                    @if let Some(why) = story.why() { p class="why" { bdi { (why) } } }
                     @if !notes.is_empty() { ul class="notes" tabindex="0" { @for note in &notes { li { (note) } } } }
                 }
             }
@@ -94,7 +96,18 @@ pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> 
     }
 }
 
-/// What each step waits for. Steps that only wait for other steps are left out, because the graph shows that.
+/// False for a step that is executed without a problem, or that only waits for other steps. The graph shows these.
+fn is_held_up(waiting: &v1::WaitingReason) -> bool {
+    match waiting.status() {
+        StepStatus::Pending => false,
+        StepStatus::Running => waiting.kind == "workflow",
+        // What follows the name of the worker says that it does not answer, or what a gate has measured.
+        StepStatus::Leased => waiting.reason.contains([',', ';']),
+        _ => true,
+    }
+}
+
+/// What each step waits for.
 pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse) -> Markup {
     let row = |waiting: &v1::WaitingReason| {
         let asks_people = waiting.kind == "approval" && waiting.status() == StepStatus::Awaiting;
@@ -110,14 +123,12 @@ pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse) -> Markup
             when(waiting.until.as_ref()),
         ]
     };
-    let begun: Vec<_> = explained.waiting.iter().filter(|waiting| waiting.status() != StepStatus::Pending).collect();
-    let rows: Vec<_> = begun.iter().take(WAITING).map(|waiting| row(waiting)).collect();
-    // The API lists the steps that have begun first. So those that it has left out count only if it lists no others.
-    let more = begun.len() - rows.len() + if begun.len() == explained.waiting.len() { explained.waiting_left_out as usize } else { 0 };
+    let held_up: Vec<_> = explained.waiting.iter().filter(|waiting| is_held_up(waiting)).collect();
+    let rows: Vec<_> = held_up.iter().take(WAITING).map(|waiting| row(waiting)).collect();
     html! {
         section id="waiting" aria-label="What it waits for" data-live {
             @if !rows.is_empty() {
-                @let first = if more > 0 { format!("Step ({} more wait)", more) } else { "Step".to_owned() };
+                @let first = if held_up.len() > WAITING { format!("Step ({WAITING} of {}{})", held_up.len(), if explained.waiting_left_out > 0 { " or more" } else { "" }) } else { "Step".to_owned() };
                 (table("Waiting steps", &[&first, "What it waits for", "Since", "Until"], &rows))
             }
         }

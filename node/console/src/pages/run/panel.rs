@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     params::Params,
-    parts::{duration, missing, run_badge},
+    parts::{duration, missing, run_badge, when},
     visitor::Visitor,
 };
 
@@ -129,6 +129,7 @@ fn head(context: &Context<'_>, selected: &Selected, buttons: &Markup) -> Markup 
     let undone = undone(run);
     let input = selected.trace.input(&selected.worker_step().step).filter(|_| is_executed(selected.worker_step()));
     let took = duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref());
+    let until = context.explained.waiting.iter().find(|waiting| waiting.step == step.step).and_then(|waiting| waiting.until);
     html! {
         div class="heading" {
             h2 { (step.step) @if !step.item_name.is_empty() { " " bdi class="quiet" { (step.item_name) } } }
@@ -141,11 +142,12 @@ fn head(context: &Context<'_>, selected: &Selected, buttons: &Markup) -> Markup 
             @if !took.0.is_empty() { li { (took) } }
             @if step.attempt > 1 { li { "attempt " (step.attempt) } }
             @if !step.worker.is_empty() { li { "on " bdi { (step.worker) } } }
+            @if until.is_some() && step.status() == StepStatus::Leased { li { "times out " (when(until.as_ref())) } }
             @if let Some(scope) = &step.scope { li { (steps::counts(scope)) } }
         }
         @if let Some(failure) = step.failure.as_ref().filter(|_| step.status() != StepStatus::Succeeded) {
             p class="failure bad" tabindex="0" {
-                strong { (failure.r#type) } " " bdi { (text::cut(&ansi::plain(&failure.message), TEXT_MAX)) }
+                strong { (failure.r#type) } " " bdi { (text::cut(&steps::message(step, failure), TEXT_MAX)) }
             }
         }
         @for note in notes(context, step) { p class="step-note" { (note) } }

@@ -1,7 +1,7 @@
 //! The sections of a step's panel: input, output, attempts, files and details. `logs.rs` has the log.
 
 use maud::{Markup, html};
-use quorus_proto::v1::{self, Payload, StepState};
+use quorus_proto::v1::{self, Payload, StepState, StepStatus};
 use quorus_spec::text;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ use super::{
     trace::Attempt,
 };
 use crate::{
-    offer::in_namespace,
+    offer::{command_line, in_namespace},
     params::Params,
     parts::{Tone, badge, duration, icon, pairs, plain, step_tone, when},
 };
@@ -50,10 +50,12 @@ impl Section {
 
     /// The sections that a step has.
     pub(super) fn of(selected: &Selected) -> Vec<Self> {
+        let (step, executed) = (&selected.step, selected.worker_step());
         let has = |section: &Self| match section {
-            Self::Log | Self::Attempts => is_executed(selected.worker_step()),
-            Self::Input | Self::Output => selected.step.ready_at.is_some() || result(&selected.step).is_some(),
-            Self::Files => !files(selected.worker_step()).is_empty(),
+            Self::Log | Self::Attempts => is_executed(executed),
+            Self::Input => step.ready_at.is_some() && (executed.attempt > 0 || step.status() == StepStatus::Queued || step.child.is_some()),
+            Self::Output => result(step).or(result(executed)).or(executed.checkpoint.as_ref()).is_some(),
+            Self::Files => !files(executed).is_empty(),
             Self::Details => true,
         };
         Self::ALL.into_iter().filter(has).collect()
@@ -139,6 +141,7 @@ fn files(step: &StepState) -> Vec<(String, Value)> {
 }
 
 fn file_list(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
+    let (run_id, id) = (text::shell_word(&run.run_id), text::shell_word(&step.step));
     html! {
         ul class="entries" {
             @for (name, file) in files(step) {
@@ -153,7 +156,7 @@ fn file_list(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
             }
         }
         p class="quiet" { "Files stay in the storage of the workers. This command fetches them:" }
-        pre { "quorus runs files " (text::shell_word(&run.run_id)) " " (text::shell_word(&step.step)) (in_namespace(params)) " --to ." }
+        (command_line(&format!("quorus runs files {run_id} {id}{} --to .", in_namespace(params)), &[]))
     }
 }
 
@@ -205,7 +208,6 @@ fn details(step: &StepState) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::StepStatus;
     use serde_json::json;
 
     use super::{
@@ -221,7 +223,7 @@ mod tests {
         assert!(Section::of(&selected).contains(&Section::Files));
         let run = v1::Run { run_id: "r".into(), ..v1::Run::default() };
         let text = words(&Section::Files.show(&Params::default(), &run, &selected));
-        assert!(text.starts_with("app1.5 MiBs3://b/n/r/build/app") && text.ends_with("quorus runs files r build --to ."), "{text}");
+        assert!(text.starts_with("app1.5 MiBs3://b/n/r/build/app") && text.contains("quorus runs files r build --to ."), "{text}");
         assert!(!text.contains("no file"), "{text}");
         let pending = Selected { step: step("build", StepStatus::Pending), ..Selected::default() };
         assert_eq!(Section::of(&pending), [Section::Details]);

@@ -89,7 +89,9 @@ pub(super) fn to_items(params: &Params, step: &str) -> String {
 
 /// The most useful detail of a step in its current status.
 fn detail(params: &Params, step: &StepState) -> Markup {
-    let failure = || html! { bdi { (text::brief(&ansi::plain(&text::failure(step.failure.as_ref())), DETAIL_MAX)) } };
+    let failure = || {
+        html! { @if let Some(failure) = &step.failure { (failure.r#type) " " bdi { (text::brief(&message(step, failure), DETAIL_MAX)) } } }
+    };
     if let Some(scope) = step.scope.as_ref().filter(|_| step.kind != "item") {
         return html! { @if has_items(step) { a data-swap href=(to_items(params, &step.step)) { (counts(scope)) } } @else { (counts(scope)) } };
     }
@@ -104,6 +106,11 @@ fn detail(params: &Params, step: &StepState) -> Markup {
         StepStatus::BackingOff => html! { "attempt " (step.attempt + 1) " " (when(step.due_at.as_ref())) "; " (failure()) },
         _ => failure(),
     }
+}
+
+/// The message of a step's failure. That of an item names the step in it without the item.
+pub(super) fn message(step: &StepState, failure: &v1::Failure) -> String {
+    ansi::plain(&failure.message).replacen(&format!("step {}.", step.step), "step ", 1)
 }
 
 /// The reason why a step was skipped, in words.

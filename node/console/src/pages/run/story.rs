@@ -8,11 +8,11 @@ use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus
 use quorus_spec::text;
 
 use super::{ansi, steps::has_items, to_step};
-use crate::params::Params;
+use crate::{params::Params, parts::when};
 
 /// The largest number of steps that a sentence names. The others are counted.
 const NAMED: usize = 3;
-/// Longest message in the sentence, in characters. The step's panel has the whole message.
+/// Longest message below the sentence, in characters. The step's panel has the whole message.
 const MESSAGE_MAX: usize = 160;
 
 /// What has become of the effect of a step.
@@ -22,6 +22,10 @@ enum Effect {
     BeingUndone,
     /// The effect remains, with words for one step and for several steps.
     Remains(&'static str, &'static str),
+    /// The step has succeeded, and has no compensation.
+    Done,
+    /// The step may have had an effect, and has no compensation.
+    InDoubt,
 }
 
 /// The beginnings of the API's lines about a rollback. Only these lines name the steps in items that have succeeded.
@@ -32,9 +36,9 @@ const ROLLBACK: [(&str, Effect); 9] = [
     ("remains, because the compensation did not succeed", Effect::Remains("could not be undone", "could not be undone")),
     ("still to be undone", Effect::Remains("is still to be undone", "are still to be undone")),
     ("remains, not rolled back", Effect::Remains("was not undone", "were not undone")),
-    ("remains, because the compensation was skipped", Effect::Remains("stays, as its undo was skipped", "stay, as their undo was skipped")),
-    ("remains, has no compensation", Effect::Remains("has no undo", "have no undo")),
-    ("may have had an effect, has no compensation", Effect::Remains("may have had an effect", "may have had an effect")),
+    ("remains, because the compensation was skipped", Effect::Remains("was not undone", "were not undone")),
+    ("remains, has no compensation", Effect::Done),
+    ("may have had an effect, has no compensation", Effect::InDoubt),
 ];
 
 /// The steps of a run whose compensation has succeeded.
@@ -83,8 +87,27 @@ pub(super) struct Story<'s> {
 impl Story<'_> {
     /// The cause first, then what was undone, then the failures that were tolerated.
     pub(super) fn sentence(&self) -> Markup {
-        let clauses: Vec<_> = self.rollback().into_iter().chain(self.tolerated()).collect();
-        html! { (self.opening()) @for clause in &clauses { "; " (clause) } "." }
+        let rollback = self.rollback(|effect| !matches!(effect, Effect::Done | Effect::InDoubt));
+        html! { (self.opening()) @for clause in rollback.into_iter().chain(self.tolerated()) { "; " (clause) } "." }
+    }
+
+    /// The message of the failure, or the reason for which a person has stopped or paused the run.
+    pub(super) fn why(&self) -> Option<String> {
+        let run = self.run;
+        let why = match (run.stopped_by.as_ref(), &run.failure) {
+            (None, Some(failure)) if run.status() != RunStatus::Succeeded => {
+                let own = failed_step(&failure.message).filter(|_| cause(run).is_some()).map_or(failure.message.as_str(), |(_, own)| own);
+                let own = own.trim_start_matches("the child run failed: ");
+                if own.is_empty() { &failure.r#type } else { own }
+            }
+            (stop, _) => stop.or(run.paused_by.as_ref().filter(|_| run.paused))?.reason.as_str(),
+        };
+        Some(text::brief(&ansi::plain(why), MESSAGE_MAX)).filter(|why| !why.is_empty())
+    }
+
+    /// Which steps can't be undone.
+    pub(super) fn without_compensation(&self) -> Markup {
+        html! { @for clause in self.rollback(|effect| matches!(effect, Effect::Done | Effect::InDoubt)) { (clause) ". " } }
     }
 
     fn opening(&self) -> Markup {
@@ -100,7 +123,7 @@ impl Story<'_> {
         match (run.status(), &run.failure) {
             (RunStatus::Succeeded, _) if run.dry_run => html! { "The dry run has ended" },
             (RunStatus::Succeeded, _) => html! { "Succeeded" },
-            (_, Some(failure)) => self.failure(failure),
+            (_, Some(_)) => self.failure(),
             (RunStatus::Queued, _) => html! { "Has not begun" },
             (RunStatus::Running, _) if run.paused => html! { "Paused" (run.paused_by.as_ref().map(by).unwrap_or_default()) },
             (RunStatus::Running, _) => self.progress(),
@@ -111,20 +134,12 @@ impl Story<'_> {
         }
     }
 
-    fn failure(&self, failure: &v1::Failure) -> Markup {
-        let said = |message: &str| {
-            let message = if message.is_empty() { &failure.r#type } else { message };
-            html! { bdi { (text::brief(&ansi::plain(message), MESSAGE_MAX).trim_end_matches('.')) } }
-        };
-        let (Some(step), Some((_, message))) = (cause(self.run), failed_step(&failure.message)) else {
-            return html! { "Failed: " (said(&failure.message)) };
-        };
-        let in_child = message.strip_prefix("the child run failed: ");
+    fn failure(&self) -> Markup {
+        let Some(step) = cause(self.run) else { return html! { "Failed" } };
         html! {
             "Failed at " (self.link(step))
             @if step.attempt > 1 { " after " (step.attempt) " attempts" }
             @if let Some(child) = &step.child { ", in its " a href=(self.params.to_run(&child.run_id, &child.run_uid).link("run")) { "child run" } }
-            ": " (said(in_child.unwrap_or(message)))
         }
     }
 
@@ -155,7 +170,7 @@ impl Story<'_> {
         }
     }
 
-    fn rollback(&self) -> Vec<Markup> {
+    fn rollback(&self, is_wanted: fn(Effect) -> bool) -> Vec<Markup> {
         let mut lines: Vec<_> = self.reasons.iter().filter_map(|reason| rollback_line(reason)).collect();
         // The API explains only the newest run with an id.
         if self.reasons.is_empty() {
@@ -168,14 +183,16 @@ impl Story<'_> {
                 Effect::Undone => ("was undone", "were undone"),
                 Effect::BeingUndone => ("is being undone", "are being undone"),
                 Effect::Remains(one, several) => (one, several),
+                Effect::Done => ("has no compensation", "have no compensation"),
+                Effect::InDoubt => ("may have had an effect", "may have had an effect"),
             };
             // This is true of nearly every failed command. The step's panel says it.
-            names.retain(|name| !one.starts_with("may have") || Some(*name) != cause.as_deref());
+            names.retain(|name| effect != Effect::InDoubt || Some(*name) != cause.as_deref());
             let link = |name: &&str| self.link_to(name.split(' ').next().unwrap_or_default(), name);
             let links: Vec<_> = names.iter().map(link).collect();
             (!links.is_empty()).then(|| html! { (listed(&links, more)) " " (if links.len() + more == 1 { one } else { several }) })
         };
-        lines.into_iter().filter_map(clause).collect()
+        lines.into_iter().filter(|(effect, ..)| is_wanted(*effect)).filter_map(clause).collect()
     }
 
     fn tolerated(&self) -> Option<Markup> {
@@ -213,7 +230,13 @@ impl Story<'_> {
                 }
             }
         };
-        self.reasons.iter().filter(|reason| !is_told(reason)).map(note).collect()
+        let repair = self.run.repairs.last().map(|repair| {
+            html! {
+                "Last repair: " (repair.repair) " " (repair.step) " by " bdi { (repair.by) } ", " (when(repair.time.as_ref()))
+                @if !repair.reason.is_empty() { ": " q { bdi { (text::brief(&repair.reason, MESSAGE_MAX)) } } }
+            }
+        });
+        self.reasons.iter().filter(|reason| !is_told(reason)).map(note).chain(repair).collect()
     }
 
     fn link(&self, step: &StepState) -> Markup {
@@ -242,8 +265,10 @@ fn rollback_line(reason: &str) -> Option<(Effect, Vec<&str>, usize)> {
 
 /// `a`, `a and b`, or `a, b, c and 4 more`. `more` counts further ones that are not among `names`.
 fn listed(names: &[Markup], more: usize) -> Markup {
-    let more = more + names.len().saturating_sub(NAMED);
-    let mut names: Vec<_> = names.iter().take(NAMED).cloned().collect();
+    // A further name is no longer than "1 more".
+    let named = if more == 0 && names.len() == NAMED + 1 { NAMED + 1 } else { NAMED };
+    let more = more + names.len().saturating_sub(named);
+    let mut names: Vec<_> = names.iter().take(named).cloned().collect();
     names.extend((more > 0).then(|| html! { (more) " more" }));
     html! {
         @for (position, name) in names.iter().enumerate() {
@@ -256,7 +281,6 @@ fn listed(names: &[Markup], more: usize) -> Markup {
 fn by(decision: &v1::Decision) -> Markup {
     html! {
         @if let Some(principal) = &decision.principal { " by " bdi { (principal.subject) } }
-        @if !decision.reason.is_empty() { ": " q { bdi { (text::brief(&decision.reason, MESSAGE_MAX)) } } }
     }
 }
 
@@ -275,7 +299,8 @@ mod tests {
     fn told(run: &v1::Run, reasons: &[&str]) -> (String, Vec<String>) {
         let reasons: Vec<_> = reasons.iter().map(|reason| (*reason).to_owned()).collect();
         let story = Story { params: &Params::parse("id=r"), run, reasons: &reasons };
-        (words(&story.sentence()), story.notes().iter().map(words).collect())
+        let second = Some(words(&story.without_compensation())).filter(|second| !second.is_empty());
+        (words(&story.sentence()), story.why().into_iter().chain(second).chain(story.notes().iter().map(words)).collect())
     }
 
     fn tolerant() -> StepState {
@@ -298,10 +323,17 @@ mod tests {
         let (sentence, notes) = told(&failed_at("healthy", steps), &reasons);
         assert_eq!(
             sentence,
-            "Failed at healthy: exit code 1; canary and migrate were undone; build has no undo; \
-             3 of 200 items of hosts failed, which the workflow tolerates."
+            "Failed at healthy; canary and migrate were undone; 3 of 200 items of hosts failed, which the workflow tolerates."
         );
-        assert_eq!(notes, ["Step healthy last measured: errors = 7", "The run keeps version 1 of its workflow, also in a retry"]);
+        assert_eq!(
+            notes,
+            [
+                "exit code 1",
+                "build has no compensation. ",
+                "Step healthy last measured: errors = 7",
+                "The run keeps version 1 of its workflow, also in a retry"
+            ]
+        );
     }
 
     #[test]
@@ -322,7 +354,7 @@ mod tests {
     fn many_undone_steps_are_counted() {
         let line = "undone so far: a[0].b (x, y), a[1].b (z), c, d and 7 more";
         let (sentence, _) = told(&failed_at("e", vec![step("e", StepStatus::Failed)]), &[line]);
-        assert_eq!(sentence, "Failed at e: exit code 1; a[0].b (x, y), a[1].b (z), c and 8 more were undone.");
+        assert_eq!(sentence, "Failed at e; a[0].b (x, y), a[1].b (z), c and 8 more were undone.");
     }
 
     #[test]
