@@ -1,0 +1,314 @@
+//! The markup of the boxes. `graph-draw.js` reads their `data-` attributes.
+
+use maud::{Markup, html};
+use quorus_proto::v1::{CompensationState, PlannedStep, StepState, StepStatus};
+use quorus_spec::text;
+
+use super::{Content, Opened, Outline, Progress, is_loop, items, progress::Look};
+use crate::{
+    params::Params,
+    parts::{Tone, duration, icon},
+};
+
+/// The roles whose steps have a frame of their own, and the time at which they are executed.
+const FRAMES: [(&str, &str); 2] = [("finally", "at the end of the run"), ("on_attention", "when the run needs attention")];
+/// The longest condition or failure in the tooltip of a box, in characters.
+const DETAIL_MAX: usize = 160;
+
+/// The boxes of one definition or run.
+pub(super) struct Drawing<'d> {
+    outline: &'d Outline<'d>,
+    run: Option<Shown<'d>>,
+}
+
+/// A run, and how the page shows it.
+struct Shown<'d> {
+    progress: &'d Progress<'d>,
+    opened: &'d Opened,
+    /// The parameters of the page.
+    page: &'d Params,
+    /// The parameters for links to the steps of this run.
+    links: Params,
+    /// What the keys of its containers begin with. Empty, unless it is a child of the run of the page.
+    keys: &'d str,
+    selected: &'d str,
+}
+
+/// Which instance of a step its box stands for.
+#[derive(Clone, Copy)]
+enum Instance<'i> {
+    /// None: this is a definition.
+    Planned,
+    /// The one whose path begins with this text: nothing, or an item and a dot.
+    One(&'i str),
+    /// Those in all items of the loop with this path.
+    All(&'i str),
+}
+
+/// The parts of a box that depend on the run.
+#[derive(Default)]
+struct Facts<'d> {
+    /// The path of the step that a click selects.
+    path: Option<String>,
+    state: Option<&'d StepState>,
+    look: Option<Look>,
+}
+
+/// The parts of a box that only containers have.
+#[derive(Default)]
+struct Inside {
+    toggle: Markup,
+    /// What is shown between the head and the inner boxes.
+    summary: Markup,
+    boxes: Markup,
+}
+
+impl<'d> Drawing<'d> {
+    pub(super) fn of_definition(outline: &'d Outline<'d>) -> Self {
+        Self { outline, run: None }
+    }
+
+    pub(super) fn of_run(page: &'d Params, progress: &'d Progress<'d>, opened: &'d Opened, keys: &'d str) -> Self {
+        let of_child = || (page.to_run(&progress.run.run_id, &progress.run.run_uid), "");
+        let (links, selected) = if keys.is_empty() { (opened.kept(page), page.get("step")) } else { of_child() };
+        Self { outline: progress.outline, run: Some(Shown { progress, opened, page, links, keys, selected }) }
+    }
+
+    pub(super) fn all(&self) -> Markup {
+        let instance = if self.run.is_some() { Instance::One("") } else { Instance::Planned };
+        let with_role = |role: &str| html! { @for step in self.outline.members("").iter().filter(|step| step.role == role) { (self.step(step, instance)) } };
+        html! {
+            (with_role("body"))
+            @for (role, time) in FRAMES {
+                @let boxes = with_role(role);
+                @if !boxes.0.is_empty() {
+                    div class="graph-box graph-frame" data-box={ ":" (role) } data-apart {
+                        div class="graph-caption" { b { (role) } " " (time) }
+                        div class="graph-scope" { (boxes) }
+                    }
+                }
+            }
+        }
+    }
+
+    fn members(&self, container: &PlannedStep, instance: Instance<'_>) -> Markup {
+        html! { @for step in self.outline.members(&container.step) { (self.step(step, instance)) } }
+    }
+
+    fn step(&self, step: &PlannedStep, instance: Instance<'_>) -> Markup {
+        let facts = self.run.as_ref().map(|run| run.facts(step, instance)).unwrap_or_default();
+        let inside = match (&self.run, instance) {
+            (Some(run), Instance::One(item)) => self.inside(run, step, item, facts.state),
+            _ => Inside { boxes: self.members(step, instance), ..Inside::default() },
+        };
+        let tone = facts.look.as_ref().map(|look| look.tone);
+        let is_open = !inside.boxes.0.is_empty();
+        let hidden = if is_open { Vec::new() } else { self.outline.descendants(&step.step) };
+        let holds = hidden.iter().map(|step| step.step.as_str()).collect::<Vec<_>>().join(" ");
+        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        html! {
+            div class={
+                    "graph-box " (tone.map_or("graph-plain", Tone::class))
+                    @if is_open { " graph-open" }
+                    @if matches!(tone, Some(Tone::Pending | Tone::Skipped)) { " graph-idle" }
+                }
+                data-box=(step.step) data-level=(step.level) data-needs=[given(step.needs.join(" "))] data-holds=[given(holds)] {
+                div class="graph-own" {
+                    div class="graph-row" { (self.head(step, &facts)) (self.compensation(step, facts.state)) (inside.toggle) }
+                    (inside.summary)
+                }
+                @if is_open { div class="graph-scope" { (inside.boxes) } }
+            }
+        }
+    }
+
+    fn head(&self, step: &PlannedStep, Facts { path, state, look }: &Facts<'_>) -> Markup {
+        let child = state.and_then(|state| state.child.as_ref());
+        let kind = if step.kind == "task" { &step.task_type } else { &step.kind };
+        let attempts = state.map_or(0, |state| state.attempt);
+        let content = html! {
+            (look.as_ref().map_or_else(|| icon(symbol(&step.kind)), |look| look.tone.icon()))
+            b { (if step.role == "guard" { "guard" } else { &step.step }) }
+            span class="graph-time" {
+                @if let Some(state) = state { (duration(state.started_at.or(state.ready_at).as_ref(), state.ended_at.as_ref())) }
+            }
+            span class="graph-about" {
+                span {
+                    (kind)
+                    @if let Some(look) = look { " · " em { (look.words) } } @else if !step.condition.is_empty() { " · if " (text::brief(&step.condition, DETAIL_MAX)) }
+                }
+                @if attempts > 1 { span class="graph-attempts" { (icon("retry")) (attempts) span class="unseen" { " attempts" } } }
+            }
+            @if !step.needs.is_empty() { span class="graph-needs" { "needs " (step.needs.join(", ")) } }
+        };
+        let allowed = step.retry.as_ref().map(|retry| retry.max_attempts).filter(|allowed| *allowed > 1);
+        let tooltip = html! {
+            (step.step)
+            @if let Some(child) = child { "\nrun " (child.run_id) " of " (child.workflow) }
+            @if !step.condition.is_empty() { "\nif " (text::brief(&step.condition, DETAIL_MAX)) }
+            @if attempts > 1 { "\n" (attempts) " attempts" } @else if let (Some(allowed), None) = (allowed, &self.run) { "\nup to " (allowed) " attempts" }
+            @if let Some(failure) = state.and_then(|state| state.failure.as_ref()) { "\n" (text::brief(&text::failure(Some(failure)), DETAIL_MAX)) }
+        };
+        html! {
+            @if let (Some(run), Some(path)) = (&self.run, path) {
+                a class="graph-head" href=(run.link(path)) data-swap[run.is_here()] aria-current=[run.current(path)] title=(tooltip) { (content) }
+            } @else {
+                div class="graph-head" title=(tooltip) { (content) }
+            }
+        }
+    }
+
+    /// The mark of a step that has a compensation. It is a link once the compensation has begun.
+    fn compensation(&self, step: &PlannedStep, state: Option<&StepState>) -> Markup {
+        if step.compensation.is_empty() {
+            return Markup::default();
+        }
+        let begun = self.run.as_ref().zip(state.filter(|state| state.compensation() != CompensationState::Unspecified));
+        let Some((run, state)) = begun else {
+            return html! { span class="graph-side" role="img" title="Has a compensation" { (icon("undone")) } };
+        };
+        let path = format!("{}:compensate", state.step);
+        let Look { tone, words } =
+            run.progress.state(&path).map_or(Look { tone: Tone::Good, words: "ended".into() }, |undo| Look::of(undo, false));
+        let tone = if tone == Tone::Good { Tone::Undone } else { tone };
+        html! {
+            a class={ "graph-side " (tone.class()) } href=(run.link(&path)) data-swap[run.is_here()] aria-current=[run.current(&path)]
+                title={ "Compensation of " (step.step) ": " (words) } { (icon("undone")) }
+        }
+    }
+
+    fn inside(&self, run: &Shown<'_>, step: &PlannedStep, item: &str, state: Option<&StepState>) -> Inside {
+        let has_child = state.is_some_and(|state| state.child.is_some());
+        if !has_child && self.outline.members(&step.step).is_empty() {
+            return Inside::default();
+        }
+        let path = format!("{item}{}", step.step);
+        let key = format!("{}{path}", run.keys);
+        let is_group = step.kind == "group";
+        let is_open = if is_group { run.opened.has_group(&key, self.outline) } else { run.opened.has(&key) };
+        let toggle = html! {
+            a class="graph-side" id={ "toggle-" (key) } href=(run.opened.with(run.page, &key, !is_open).link("run")) data-swap data-toggle
+                title={ (if is_open { "Close " } else { "Open " }) (step.step) } { (icon(if is_open { "down" } else { "right" })) }
+        };
+        let counts = state.filter(|_| is_loop(&step.kind) || (is_group && !is_open)).map(|state| run.counts(state)).unwrap_or_default();
+        let (summary, boxes) = match run.progress.contents.get(path.as_str()) {
+            _ if !is_open => Default::default(),
+            Some(Content::Boxes(boxes)) => (child_link(run, state), boxes.clone()),
+            Some(Content::Missing(reason)) => (html! { div class="graph-caption" title=(reason) { (reason) } }, Markup::default()),
+            _ if is_group => (Markup::default(), self.members(step, Instance::One(item))),
+            Some(Content::Items(first)) => self.open_loop(run, step, &path, first),
+            None => self.open_loop(run, step, &path, &[]),
+        };
+        Inside { toggle, summary: html! { (counts) (summary) }, boxes }
+    }
+
+    /// The grid of a loop's items, and the steps of the selected item or else of all items.
+    fn open_loop(&self, run: &Shown<'_>, step: &PlannedStep, path: &str, first: &[StepState]) -> (Markup, Markup) {
+        let begin = format!("{path}[");
+        let selected =
+            run.selected.strip_prefix(&begin).and_then(|rest| rest.split_once(']')).map(|(position, _)| format!("{begin}{position}]"));
+        let listed = run.progress.beginning_with(&begin).filter(|item| item.parent == path && item.kind == "item");
+        let chosen = items::for_box(first, listed, selected.as_deref().unwrap_or_default());
+        let state = run.progress.state(path);
+        let is_undone = state.is_some_and(|state| run.progress.has_undone_items(state));
+        let total = state.and_then(|state| state.scope.as_ref()).map_or(chosen.len(), |scope| scope.total as usize);
+        let name = |path: &str| chosen.iter().find(|item| item.step == path).map_or(path, |item| items::name(item)).to_owned();
+        let noun = if step.kind == "repeat" { "iteration" } else { "item" };
+        let grid = html! {
+            @if total > 0 {
+                div class="graph-items" {
+                    @for item in &chosen { (items::cell(item, is_undone, &run.link(&item.step), run.is_here(), item.step == run.selected)) }
+                    // The box keeps its size while further items begin.
+                    @for _ in chosen.len()..total.min(items::IN_BOX_MAX) { span class="graph-item" {} }
+                }
+            }
+            div class="graph-caption" {
+                span { "Steps of " @if let Some(selected) = &selected { b { (name(selected)) } } @else { "each " (noun) } }
+                @if total > 0 { a href=(run.links.with("items", path).link("run")) data-swap[run.is_here()] { "All " (noun) "s" (icon("right")) } }
+            }
+        };
+        let item = selected.map(|item| format!("{item}."));
+        (grid, self.members(step, item.as_deref().map_or(Instance::All(path), Instance::One)))
+    }
+}
+
+impl<'d> Shown<'d> {
+    fn is_here(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    fn link(&self, path: &str) -> String {
+        self.links.with("step", path).link("run")
+    }
+
+    fn current(&self, path: &str) -> Option<&'static str> {
+        (path == self.selected).then_some("true")
+    }
+
+    fn facts(&self, step: &PlannedStep, instance: Instance<'_>) -> Facts<'d> {
+        match instance {
+            Instance::Planned => Facts::default(),
+            Instance::One(item) => {
+                let path = format!("{item}{}", step.step);
+                let state = self.progress.state(&path);
+                Facts { look: state.map(|state| Look::of(state, self.progress.is_undone(state))), state, path: Some(path) }
+            }
+            Instance::All(path) => self.facts_of_all(step, path),
+        }
+    }
+
+    /// Says in how many items a step has failed, or else in how many it is executed now.
+    fn facts_of_all(&self, step: &PlannedStep, path: &str) -> Facts<'d> {
+        let (begin, end) = (format!("{path}["), format!("].{}", step.step));
+        let listed: Vec<&StepState> = self.progress.beginning_with(&begin).filter(|state| state.step.ends_with(&end)).collect();
+        let failed: Vec<_> = listed.iter().filter(|state| state.status() == StepStatus::Failed).collect();
+        let unfinished: Vec<_> = listed.iter().filter(|state| state.ready_at.is_some() && state.ended_at.is_none()).collect();
+        let (found, tone, words) = if failed.is_empty() { (unfinished, Tone::Busy, "unfinished") } else { (failed, Tone::Bad, "failed") };
+        let Some(first) = found.first() else { return Facts::default() };
+        let or_more = if self.progress.run.item_steps_left_out > 0 { "+" } else { "" };
+        Facts { path: Some(first.step.clone()), state: None, look: Some(Look { tone, words: format!("{}{or_more} {words}", found.len()) }) }
+    }
+
+    fn counts(&self, container: &StepState) -> Markup {
+        let counts = items::counts(container, self.progress.has_undone_items(container));
+        html! {
+            div class="graph-counts" {
+                (items::bar(&counts))
+                @for count in &counts {
+                    span class=(count.tone.class()) title={ (count.number) " " (count.words) } {
+                        (count.tone.icon()) (count.number) span class=[(counts.len() > 2).then_some("unseen")] { " " (count.words) }
+                    }
+                }
+                @if counts.is_empty() { span { (if container.scope.is_some() { "no items" } else { "nothing has begun" }) } }
+            }
+        }
+    }
+}
+
+fn child_link(run: &Shown<'_>, state: Option<&StepState>) -> Markup {
+    let Some(child) = state.and_then(|state| state.child.as_ref()) else { return Markup::default() };
+    html! {
+        div class="graph-caption" {
+            span { b { (child.workflow) } }
+            a href=(run.page.to_run(&child.run_id, &child.run_uid).link("run")) { "Child run" (icon("right")) }
+        }
+    }
+}
+
+/// The icon of a step that has no state.
+fn symbol(kind: &str) -> &'static str {
+    match kind {
+        "approval" => "approval",
+        "wait" => "waiting",
+        "signal" => "inbox",
+        "gate" => "shield",
+        "group" => "layers",
+        "for_each" => "list",
+        "repeat" => "retry",
+        "workflow" => "workflow",
+        "http" | "emit" => "nodes",
+        "set" => "code",
+        "fail" => "close",
+        _ => "play",
+    }
+}

@@ -1,0 +1,66 @@
+//! The steps of a plan, arranged by the containers that hold them.
+
+use std::collections::BTreeMap;
+
+use quorus_proto::v1::PlannedStep;
+
+/// True for the kinds of steps that have items or iterations.
+pub(crate) fn is_loop(kind: &str) -> bool {
+    matches!(kind, "for_each" | "repeat")
+}
+
+pub(crate) struct Outline<'p> {
+    by_id: BTreeMap<&'p str, &'p PlannedStep>,
+    /// The steps directly in each container, with its guard and without compensations. The run itself has the id "".
+    members: BTreeMap<&'p str, Vec<&'p PlannedStep>>,
+}
+
+impl<'p> Outline<'p> {
+    pub(crate) fn new(steps: &'p [PlannedStep]) -> Self {
+        let mut members: BTreeMap<&str, Vec<&PlannedStep>> = BTreeMap::new();
+        for step in steps.iter().filter(|step| step.role != "compensation") {
+            members.entry(container_of(step)).or_default().push(step);
+        }
+        Self { by_id: steps.iter().map(|step| (step.step.as_str(), step)).collect(), members }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.members.values().map(Vec::len).sum()
+    }
+
+    /// The step of the plan that a path such as `hosts[7].scan` is an instance of. `None` for an item.
+    pub(super) fn planned(&self, path: &str) -> Option<&'p PlannedStep> {
+        self.by_id.get(path.rsplit('.').next()?).copied()
+    }
+
+    pub(super) fn members(&self, container: &str) -> &[&'p PlannedStep] {
+        self.members.get(container).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The steps in a container, at any depth.
+    pub(super) fn descendants(&self, container: &str) -> Vec<&'p PlannedStep> {
+        self.members(container).iter().flat_map(|&step| [step].into_iter().chain(self.descendants(&step.step))).collect()
+    }
+
+    /// The paths of the containers and items around a step of a run, innermost first.
+    pub(super) fn around(&self, path: &str) -> Vec<String> {
+        std::iter::successors(self.above(path), |path| self.above(path)).collect()
+    }
+
+    fn above(&self, path: &str) -> Option<String> {
+        let path = path.strip_suffix(":compensate").unwrap_or(path);
+        if path.ends_with(']') {
+            return path.rsplit_once('[').map(|(container, _)| container.to_owned());
+        }
+        let container = self.by_id.get(container_of(self.planned(path)?))?;
+        Some(match path.rsplit_once('.') {
+            Some((item, _)) if is_loop(&container.kind) => item.to_owned(),
+            Some((item, _)) => format!("{item}.{}", container.step),
+            None => container.step.clone(),
+        })
+    }
+}
+
+fn container_of(step: &PlannedStep) -> &str {
+    if step.role == "guard" { &step.of } else { &step.parent }
+}
