@@ -64,6 +64,14 @@ impl<'r> Progress<'r> {
         Self { run, outline, states, compensated, contents: BTreeMap::new() }
     }
 
+    /// Adds steps of an item that the run does not list.
+    pub(crate) fn add(&mut self, steps: &'r [StepState]) {
+        for step in steps {
+            self.states.entry(&step.step).or_insert(step);
+            self.compensated.extend(step.step.strip_suffix(":compensate").filter(|_| step.status() == StepStatus::Succeeded));
+        }
+    }
+
     /// `None` for an item, or a step in one, that has not begun or has ended well: the run does not list these.
     pub(crate) fn state(&self, path: &str) -> Option<&'r StepState> {
         self.states.get(path).copied()
@@ -78,7 +86,13 @@ impl<'r> Progress<'r> {
     /// True if a step was undone: by its own compensation, by that of a container around it, or by those of the
     /// steps inside.
     pub(crate) fn is_undone(&self, state: &StepState) -> bool {
-        let is_covered = || self.outline.around(&state.step).iter().any(|container| self.compensated.contains(container.as_str()));
+        let has_compensation = self.outline.planned(&state.step).is_some_and(|step| !step.compensation.is_empty());
+        let is_in_item = state.step.contains('[');
+        let covers = |container: &String| {
+            self.compensated.contains(container.as_str())
+                || (has_compensation && is_in_item && self.state(container).is_some_and(|container| self.is_undone_inside(container)))
+        };
+        let is_covered = || self.outline.around(&state.step).iter().any(covers);
         self.compensated.contains(state.step.as_str())
             || (state.status() == StepStatus::Succeeded && (is_covered() || self.is_undone_inside(state)))
     }

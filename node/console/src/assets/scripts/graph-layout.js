@@ -26,7 +26,7 @@ const DAGRE_SIZE_MAX = 500;
 /** The space between the border of a container and its boxes. */
 const PADDING = 12;
 const RANK_GAP = { down: 26, right: 40 };
-const RANK_GAP_MAX = 120;
+const RANK_GAP_MAX = 72;
 const FRAME_GAP = 20;
 const ARROW = { length: 7, halfWidth: 4 };
 

@@ -30,7 +30,11 @@ export function withFewCrossings(boxes) {
   // Dagre keeps nodes in plain objects, where a step named "constructor" would be mistaken for a property.
   const node = (/** @type {string} */ id) => `#${id}`;
   for (const box of boxes) graph.setNode(node(box.id), { width: box.across, height: box.along });
-  for (const box of reversed) for (const need of box.needs) graph.setEdge(node(need), node(box.id), {});
+  // With these lengths, each step is drawn as early as it can begin.
+  const levels = new Map(boxes.map((box) => [box.id, box.level]));
+  for (const { id, needs, level } of reversed) {
+    for (const need of needs) graph.setEdge(node(need), node(id), { minlen: level - (levels.get(need) ?? 0) });
+  }
   layout(graph);
 
   // Dagre reserves every second rank for the labels of edges.

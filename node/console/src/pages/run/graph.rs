@@ -1,11 +1,11 @@
 //! Reads what the graph of a run shows: the plan, and the contents of open loops and child runs.
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, StepState};
 use tonic::{Code, Status};
 
-use super::{Subject, items, workflow};
+use super::{Subject, items, selection::Selected, story::undone, workflow};
 use crate::{
     answer::Refusal,
     graph::{self, Content, Opened, Outline, Progress, is_loop, items::IN_BOX_MAX},
@@ -25,12 +25,11 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
         return Ok(html! { p id="no-graph" class="empty" data-live { "The graph can't be shown: " (status.message()) } });
     }
     let opened = Opened::new(params, &outline);
-    progress.contents.extend(Reader { visitor, params, opened: &opened }.contents(subject, run, "").await);
+    let reader = Reader { visitor, params, opened: &opened };
+    let (contents, in_item) = tokio::join!(reader.contents(subject, run, ""), reader.in_selected_item(subject, run));
+    progress.contents.extend(contents);
+    progress.add(&in_item);
     Ok(graph::run(params, &progress, &opened))
-}
-
-fn undone(run: &v1::Run) -> std::collections::BTreeSet<&str> {
-    run.steps.iter().filter(|step| step.compensation() == v1::CompensationState::Completed).map(|step| step.step.as_str()).collect()
 }
 
 /// Reads the plan of the workflow version that the run uses.
@@ -52,6 +51,12 @@ struct Reader<'r> {
 }
 
 impl Reader<'_> {
+    /// The steps of the selected item. If they can't be read, their boxes have no state, and the panel says why.
+    async fn in_selected_item(&self, subject: &Subject<'_>, run: &v1::Run) -> Vec<StepState> {
+        let selected = Selected::read(self.visitor, subject, run, self.params.get("step"), |_| false).await;
+        selected.ok().flatten().map(|selected| selected.in_item).unwrap_or_default()
+    }
+
     /// Reads the open loops and child runs of a run, whose keys begin with `keys`.
     async fn contents<'s>(&self, subject: &Subject<'_>, run: &'s v1::Run, keys: &str) -> Vec<(&'s str, Content)> {
         let mut reads = Vec::new();
@@ -78,7 +83,7 @@ impl Reader<'_> {
         namespace: &'c str,
         child: &'c v1::ChildState,
         key: &'c str,
-    ) -> futures::future::BoxFuture<'c, Result<Content, Status>> {
+    ) -> BoxFuture<'c, Result<Content, Status>> {
         Box::pin(async move {
             let subject = Subject { namespace, run_id: &child.run_id, run_uid: child.run_uid.clone() };
             let (run_id, run_uid) = (child.run_id.clone(), child.run_uid.clone());
