@@ -134,8 +134,11 @@ impl<'d> Drawing<'d> {
             }
             span class="graph-about" {
                 span {
-                    (kind)
-                    @if let Some(look) = look { " · " em { (look.words) } } @else if !step.condition.is_empty() { " · if " (text::brief(&step.condition, DETAIL_MAX)) }
+                    @match look {
+                        Some(look) if look.tone == Tone::Approval => em { (look.words) },
+                        Some(look) => { (kind) " · " em { (look.words) } },
+                        None => { (kind) @if !step.condition.is_empty() { " · if" } },
+                    }
                 }
                 @if attempts > 1 { span class="graph-attempts" { (icon("retry")) (attempts) span class="unseen" { " attempts" } } }
             }

@@ -46,10 +46,10 @@ impl Look {
             _ if state.compensation() == CompensationState::Running => (Tone::Undone, "being undone"),
             _ if state.compensation() == CompensationState::Incomplete => (Tone::Unsure, "not undone"),
             StepStatus::Succeeded if has_failures => (Tone::Unsure, "succeeded"),
-            StepStatus::Awaiting if state.kind == "approval" => (Tone::Approval, "awaiting"),
+            StepStatus::Awaiting if state.kind == "approval" => (Tone::Approval, "waits for approval"),
             StepStatus::Leased => (Tone::Busy, "running"),
             // The API calls each step of an ended run that never began cancelled.
-            StepStatus::Cancelled if state.ready_at.is_none() => (Tone::Pending, "not begun"),
+            StepStatus::Cancelled if state.ready_at.is_none() => (Tone::Pending, "not executed"),
             // A guard never succeeds. It is stopped when the steps of its group have ended.
             StepStatus::Cancelled if state.role == "guard" => (Tone::Quiet, "stopped"),
             status => return Self { tone: step_tone(status), words: text::step_status(status).replace('_', " ") },

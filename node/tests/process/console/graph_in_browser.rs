@@ -164,7 +164,8 @@ async fn the_view_stays_while_steps_are_undone(browser: &Browser, cluster: &Clus
     open_graph(browser, cluster, "id=r").await;
     browser.click("#toggle-checks").await;
     browser.click("[data-box=checks] [data-box=hosts] [data-toggle]").await;
-    let items = "return [...document.querySelectorAll('[data-box=hosts] .graph-item')].map(item => item.innerText).join() === 'web-1,web-2'";
+    let items =
+        "return [...document.querySelectorAll('[data-box=hosts] .graph-item')].map(item => item.innerText).join() === 'web-1,web-2'";
     browser.until("the loop shows its items", items).await;
 
     let place = "return document.querySelector('[data-box=go]').getBoundingClientRect().toJSON()";

@@ -4,8 +4,11 @@
 /** @typedef {import("./graph-layout.js").Layout} Layout */
 
 const SVG = "http://www.w3.org/2000/svg";
-/** A box is as wide as its name needs, within these bounds. Its state has no effect, so boxes stay where they are. */
-const WIDTH = { least: 176, most: 320, perCharacter: 7.5, besideName: 88, perButton: 28, ofFrame: 200 };
+/** A box is as wide as its name needs, within bounds. Its state has no effect, so boxes stay where they are. */
+const WIDTH = { most: 320, perCharacter: 7.5, perButton: 24, ofFrame: 220 };
+/** Boxes of a run have room for a state and a duration. */
+const OF_RUN = { least: 176, besideName: 88 };
+const OF_DEFINITION = { least: 120, besideName: 48 };
 
 /** @type {WeakMap<Layout, SVGElement>} */
 const drawnEdges = new WeakMap();
@@ -23,7 +26,8 @@ export function shapesOf(scope) {
     const own = /** @type {HTMLElement} */ (box.firstElementChild);
     /** @type {HTMLElement | null} */
     const items = own.querySelector(".graph-items");
-    const named = Math.min(WIDTH.most, Math.max(WIDTH.least, WIDTH.besideName + WIDTH.perCharacter * id.length));
+    const { least, besideName } = box.closest(".graph-scope[data-live]") ? OF_RUN : OF_DEFINITION;
+    const named = Math.min(WIDTH.most, Math.max(least, besideName + WIDTH.perCharacter * id.length));
     const buttons = WIDTH.perButton * own.querySelectorAll(".graph-side").length;
     // Even widths have their centres on whole pixels.
     const width =

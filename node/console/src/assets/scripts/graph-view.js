@@ -6,6 +6,7 @@
 /** The free space around a graph that fits. */
 const MARGIN = 16;
 const ZOOM_MAX = 2;
+const ZOOM_FIT_MAX = 1.15;
 const ZOOM_STEP = 1.3;
 /** A graph begins with all of its steps in view, unless that needs a smaller zoom than this. */
 const ZOOM_READABLE = 0.62;
@@ -125,7 +126,7 @@ export class View {
   }
 
   #fit() {
-    this.zoom = Math.min(1, zoomToFit(this.pane, this.size));
+    this.zoom = Math.min(ZOOM_FIT_MAX, zoomToFit(this.pane, this.size));
     this.x = (this.pane.clientWidth - this.size.width * this.zoom) / 2;
     this.y = (this.pane.clientHeight - this.size.height * this.zoom) / 2;
     this.show();

@@ -78,12 +78,7 @@ impl Reader<'_> {
         (&step.step, content.unwrap_or_else(|status| Content::Missing(status.message().to_owned())))
     }
 
-    fn child<'c>(
-        &'c self,
-        namespace: &'c str,
-        child: &'c v1::ChildState,
-        key: &'c str,
-    ) -> BoxFuture<'c, Result<Content, Status>> {
+    fn child<'c>(&'c self, namespace: &'c str, child: &'c v1::ChildState, key: &'c str) -> BoxFuture<'c, Result<Content, Status>> {
         Box::pin(async move {
             let subject = Subject { namespace, run_id: &child.run_id, run_uid: child.run_uid.clone() };
             let (run_id, run_uid) = (child.run_id.clone(), child.run_uid.clone());

@@ -3,6 +3,7 @@
 //! The parameter `items` names the step. `state` and `name` filter its items, and `from` is the first position.
 
 use maud::{Markup, html};
+use quorus_engine::failed_step;
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::text;
 use tonic::Status;
@@ -145,12 +146,20 @@ fn failures(params: &Params, run: &v1::Run, state: Option<&StepState>) -> Markup
             div class="items-failures bad" {
                 @for item in failed {
                     a href=(params.with("step", &item.step).link("run")) data-swap {
-                        (Tone::Bad.icon()) b { (items::name(item)) } span { (text::brief(&text::failure(item.failure.as_ref()), FAILURE_MAX)) }
+                        (Tone::Bad.icon()) b { (items::name(item)) } span { (text::brief(&cause(item), FAILURE_MAX)) }
                     }
                 }
                 @if more > 0 { a href=(params.with("from", "").with("state", "failed").link("run")) data-swap { (more) " more failed" (icon("right")) } }
             }
         }
+    }
+}
+
+/// The failure of an item, without the path that its row already tells.
+fn cause(item: &StepState) -> String {
+    match item.failure.as_ref().and_then(|failure| failed_step(&failure.message)) {
+        Some((step, message)) => format!("{}: {message}", step.planned()),
+        None => text::failure(item.failure.as_ref()),
     }
 }
 
