@@ -87,7 +87,7 @@ pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
 }
 
 fn region_head(status: &GetClusterStatusResponse, region: &str, nodes: &[&NodeStatus]) -> Markup {
-    let led: u32 = nodes.iter().filter(|node| node.reachable).map(|node| node.shards_led).sum();
+    let led = status.shards.iter().filter(|shard| nodes.iter().any(|node| Role::of(status, node, shard) == Role::Leads)).count();
     html! {
         div class="titled" {
             h3 { @if region.is_empty() { "No region" } @else { (region) } }
@@ -110,6 +110,8 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
     };
     let roles: Vec<_> = status.shards.iter().map(|shard| (shard, Role::of(status, node, shard))).collect();
     let led = roles.iter().filter(|(_, role)| *role == Role::Leads).count();
+    // The counts of the API leave out group 0, which the map has.
+    let replicas = plural(status.shards.iter().filter(|shard| shard.replica_nodes.contains(&node.node_id)).count(), "replica");
     let title = |shard: &ShardStatus, role: Role| {
         let words = if role == Role::Stuck { shard_problem(shard.state()) } else { role.names().1 };
         format!("Shard {}: {words}", shard.shard)
@@ -134,9 +136,9 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
             }
             p class="quiet" {
                 @if node.reachable {
-                    "leads " b { (led) } " of " (plural(node.replicas as usize, "replica")) " · " (plural(node.workers as usize, "worker"))
+                    "leads " b { (led) } " · " (replicas) " · " (plural(node.workers as usize, "worker"))
                 } @else {
-                    span class="bad" { "fell silent " (when(node.silent_since.as_ref())) } " · " (plural(node.replicas as usize, "replica"))
+                    span class="bad" { "fell silent " (when(node.silent_since.as_ref())) } " · " (replicas)
                     @match node.state() { NodeState::Drained => " · drained", NodeState::Removing => " · leaves the cluster", _ => {} }
                 }
             }

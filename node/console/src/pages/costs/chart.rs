@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use quorus_spec::report::{amount, instant};
+use quorus_spec::report::{Period, amount, instant};
 
 use super::{
     name,
-    sums::{Group, Sums},
+    sums::{Group, MINUTE_MS, Sums},
 };
 
 /// The number of groups that have a colour of their own.
@@ -15,6 +15,26 @@ pub(super) const SERIES: usize = 6;
 /// The largest number of times at the axis.
 const TIMES: i64 = 7;
 const DAY_MS: i64 = 86_400_000;
+/// The smallest and the largest number of bars, roughly.
+const BARS_MIN: i64 = 20;
+const BARS_MAX: i64 = 60;
+/// The lengths of time that a bar can stand for, in minutes. Longer ones are whole days.
+const BAR_MINUTES: [i64; 6] = [1, 5, 15, 60, 360, 1440];
+
+/// The begin of the first bar, and the length of a bar. The time before the first usage gets no room.
+fn bars_of(period: Period, first_used: i64) -> (i64, i64) {
+    let since = first_used.min(period.until - BARS_MIN * MINUTE_MS).max(period.since);
+    let least = (period.until - since) / BARS_MAX;
+    let fitting = BAR_MINUTES.iter().map(|minutes| minutes * MINUTE_MS).find(|length| *length >= least);
+    let length = fitting.unwrap_or((least / DAY_MS + 1) * DAY_MS);
+    (since - since % length, length)
+}
+
+fn length_words(length: i64) -> String {
+    let (one, noun) =
+        [(DAY_MS, "day"), (60 * MINUTE_MS, "hour")].into_iter().find(|(one, _)| length >= *one).unwrap_or((MINUTE_MS, "minute"));
+    if length == one { noun.to_owned() } else { format!("{} {noun}s", length / one) }
+}
 
 /// The class with the colour of the group at a place of the ranking.
 pub(super) fn colour(place: usize) -> String {
@@ -32,32 +52,39 @@ fn percent(part: f64) -> String {
 }
 
 /// Draws the usage of one unit. `ranking` has the groups, that with the most usage first. `link` is the address of the
-/// runs that started in a span of time.
-pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], link: impl Fn(i64, i64) -> String) -> Markup {
-    let totals = |bars: &BTreeMap<i64, BTreeMap<Group, f64>>| bars.values().map(|bar| bar.values().sum()).fold(0.0, f64::max);
-    let Some((bars, most)) = sums.bars.get(unit).map(|bars| (bars, totals(bars))).filter(|(_, most)| most.is_normal()) else {
-        return html! { p class="empty" { "No run of this period has used " (unit) "." } };
+/// runs that started in a span of time. `choices` are shown beside the title.
+pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Markup, link: impl Fn(i64, i64) -> String) -> Markup {
+    let (period, groups) = (sums.report.current, || sums.usage.get(unit).into_iter().flatten());
+    let (begin, length) = bars_of(period, groups().filter_map(|(_, minutes)| minutes.keys().next().copied()).min().unwrap_or(0));
+    // Each bar has the usage of the groups with a colour, and then that of the others.
+    let mut bars: BTreeMap<i64, [f64; SERIES + 1]> = BTreeMap::new();
+    for (group, minutes) in groups() {
+        let place = ranking.iter().take(SERIES).position(|ranked| *ranked == group).unwrap_or(SERIES);
+        minutes.iter().for_each(|(minute, used)| bars.entry(minute - minute % length).or_default()[place] += used);
+    }
+    let head = html! {
+        div class="titled" { h2 { (unit) " per " (length_words(length)) } span class="quiet" { "by the start of the run, in UTC" } (choices) }
     };
-    let (period, length) = (sums.report.current, sums.bar_ms);
-    let begin = period.since - period.since % length;
+    let most = bars.values().map(|parts| parts.iter().sum()).fold(0.0, f64::max);
+    if !most.is_normal() {
+        return html! { (head) p class="empty" { "No run of this period has used " (unit) "." } };
+    }
     let count = (period.until - begin - 1) / length + 1;
     let across = |time: i64| (time - begin) as f64 / (count * length) as f64;
     let (width, step) = (1.0 / count as f64, scale_step(most));
     let lines = (most / step).ceil();
     let top = lines * step;
-    let bar = |time: i64, groups: &BTreeMap<Group, f64>| {
-        let ranked = &ranking[..ranking.len().min(SERIES)];
-        let mut parts: Vec<(&str, f64)> = ranked.iter().map(|group| (name(group), groups.get(*group).copied().unwrap_or(0.0))).collect();
-        parts.push(("others", groups.iter().filter(|(group, _)| !ranked.contains(group)).map(|(_, used)| used).sum()));
-        let shown = || parts.iter().enumerate().filter(|(_, (_, used))| *used > 0.0);
-        let lines: Vec<_> = shown().map(|(_, (name, used))| format!("{name}: {}", amount(*used))).collect();
-        let title = format!("{} {unit} from {}\n{}", amount(groups.values().sum()), instant(time), lines.join("\n"));
+    let bar = |time: i64, parts: &[f64]| {
+        let shown = || parts.iter().enumerate().filter(|(_, used)| **used > 0.0);
+        let name = |place: usize| ranking.get(place).filter(|_| place < SERIES).map_or("others", |group| name(group));
+        let lines: Vec<_> = shown().map(|(place, used)| format!("{}: {}", name(place), amount(*used))).collect();
+        let title = format!("{} {unit} from {}\n{}", amount(parts.iter().sum()), instant(time), lines.join("\n"));
         html! {
             a href=(link(time.max(period.since), (time + length).min(period.until))) {
                 title { (title) }
                 rect class="column" x=(percent(across(time))) width=(percent(width)) height="100%" {}
-                @for (place, (_, used)) in shown() {
-                    @let up_to: f64 = parts[..=place].iter().map(|(_, used)| used).sum();
+                @for (place, used) in shown() {
+                    @let up_to: f64 = parts[..=place].iter().sum();
                     rect class=(colour(place)) x=(percent(across(time) + width * 0.12)) width=(percent(width * 0.76))
                         y=(percent(1.0 - up_to / top)) height=(percent(used / top)) {}
                 }
@@ -65,12 +92,9 @@ pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], link: impl Fn(i
         }
     };
     html! {
+        (head)
         div class="usage-chart" {
             svg width="100%" height="100%" role="group" aria-label={ "Usage of " (unit) " over time" } {
-                @if let Some(cut) = sums.cut_at() {
-                    rect class="unread" width=(percent(across(cut))) height="100%" {}
-                    @if across(cut) > 0.3 { text x=(percent(across(cut) / 2.0)) y="47%" text-anchor="middle" { "not counted" } }
-                }
                 @for line in 0..=lines as u32 {
                     @let y = percent(1.0 - f64::from(line) / lines);
                     line x2="100%" y1=(y) y2=(y) {}
@@ -81,7 +105,7 @@ pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], link: impl Fn(i
                         text x=(percent(across(time) + width / 2.0)) y="100%" dy="18" text-anchor="middle" { (words) }
                     }
                 }
-                @for (time, groups) in bars { (bar(*time, groups)) }
+                @for (time, parts) in &bars { (bar(*time, parts)) }
             }
         }
     }
@@ -96,7 +120,7 @@ fn short(number: f64) -> String {
 
 /// Round times for the axis, with their texts in UTC.
 fn times(begin: i64, span: i64, bar_ms: i64) -> Vec<(i64, String)> {
-    let round = [10, 30, 60, 240, 720, 1440].map(|minutes| minutes * 60_000).into_iter().chain((2..).map(|days| days * DAY_MS));
+    let round = [5, 10, 30, 60, 240, 720, 1440].map(|minutes| minutes * 60_000).into_iter().chain((2..).map(|days| days * DAY_MS));
     let step = round.take(4000).find(|step| step % bar_ms == 0 && span / step <= TIMES).unwrap_or(span);
     let words = |time: i64| {
         let place = if bar_ms > 7 * DAY_MS {
@@ -122,6 +146,14 @@ mod tests {
     #[test]
     fn the_scale_has_round_numbers() {
         assert_eq!([0.07, 1.0, 4.2, 11.0, 260_000.0].map(|most| short(scale_step(most))), ["0.02", "0.2", "1", "5", "100k"]);
+    }
+
+    #[test]
+    fn the_bars_begin_with_the_first_usage() {
+        let month = Period { since: 10 * DAY_MS, until: 40 * DAY_MS };
+        assert_eq!(bars_of(month, 10 * DAY_MS + 1), (10 * DAY_MS, DAY_MS));
+        assert_eq!(bars_of(month, 39 * DAY_MS), (39 * DAY_MS, 60 * MINUTE_MS));
+        assert_eq!(bars_of(month, month.until - 1), (month.until - BARS_MIN * MINUTE_MS, MINUTE_MS));
     }
 
     #[test]

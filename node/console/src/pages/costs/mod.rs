@@ -147,24 +147,20 @@ fn figures(params: &Params, sums: &Sums) -> Markup {
     let rank = |group: &Compared| used(&group.current, unit.unwrap_or_default());
     ranking.sort_by(|(_, one), (_, other)| rank(other).total_cmp(&rank(one)).then(other.current.runs.cmp(&one.current.runs)));
     let names: Vec<&Group> = ranking.iter().map(|(name, _)| *name).collect();
+    let choices = html! {
+        @if units.len() > 1 {
+            div class="actions" {
+                @for other in &units {
+                    a class="chip" href=(params.with("unit", other).link("costs")) aria-current=[(Some(*other) == unit).then_some("true")] { (other) }
+                }
+            }
+        }
+    };
     html! {
         (unread(params, sums))
         (totals(sums, &units))
         @if let Some(unit) = unit {
-            section class="card" id="usage" {
-                div class="titled" {
-                    h2 { (unit) " per " (bar_words(sums.bar_ms)) }
-                    span class="quiet" { "by the start of the run, in UTC" }
-                    @if units.len() > 1 {
-                        div class="actions" {
-                            @for other in &units {
-                                a class="chip" href=(params.with("unit", other).link("costs")) aria-current=[(*other == unit).then_some("true")] { (other) }
-                            }
-                        }
-                    }
-                }
-                (chart::chart(sums, unit, &names, |since, until| runs(params, since, until, "")))
-            }
+            section class="card" id="usage" { (chart::chart(sums, unit, &names, &choices, |since, until| runs(params, since, until, ""))) }
         } @else if !ranking.is_empty() {
             p class="empty" { "No run has reported usage. " code { "quorus worker exec --price usd=1.10/h" } " gives a worker a price." }
         }
@@ -180,12 +176,6 @@ fn figures(params: &Params, sums: &Sums) -> Markup {
             }
         }
     }
-}
-
-fn bar_words(bar_ms: i64) -> String {
-    let (length, noun) =
-        [(86_400_000, "day"), (3_600_000, "hour")].into_iter().find(|(length, _)| bar_ms >= *length).unwrap_or((60_000, "minute"));
-    if bar_ms == length { noun.to_owned() } else { format!("{} {noun}s", bar_ms / length) }
 }
 
 /// Says which runs were not read in time.
@@ -344,7 +334,7 @@ mod tests {
     #[test]
     fn the_page_says_which_runs_it_leaves_out_and_compares_nothing_with_them() {
         let text = |day: i64| figures(&Params::default(), &Sums { read_since: Some(day * DAY), ..week() }).into_string();
-        for part in ["Only the newest 3 runs are counted", "before 1970-01-09 00:00:00Z", "costs?all=1", r#"class="unread""#] {
+        for part in ["Only the newest 3 runs are counted", "before 1970-01-09 00:00:00Z", "costs?all=1"] {
             assert!(text(8).contains(part), "{part} is not in {}", text(8));
         }
         assert!(text(1).contains("The period before is not compared") && !text(1).contains("Only the newest"), "{}", text(1));

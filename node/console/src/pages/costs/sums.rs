@@ -17,10 +17,7 @@ const READ_TIME: Duration = Duration::from_millis(500);
 const WHOLE_READ_TIME: Duration = Duration::from_secs(30);
 /// The number of runs in a page. Nodes return no more.
 const PAGE: u32 = 1000;
-/// The largest number of bars in the chart.
-const BARS_MAX: i64 = 62;
-/// The lengths of time that a bar can stand for, in minutes.
-const BAR_MINUTES: [i64; 7] = [1, 5, 15, 60, 360, 1440, 7 * 1440];
+pub(super) const MINUTE_MS: i64 = 60_000;
 
 /// The name of a group of runs. `None` for the runs without the label.
 pub(super) type Group = Option<String>;
@@ -29,10 +26,8 @@ pub(super) type Group = Option<String>;
 #[derive(Debug)]
 pub(super) struct Sums {
     pub(super) report: Report,
-    /// The length of time of a bar, in milliseconds.
-    pub(super) bar_ms: i64,
-    /// The usage by unit, begin of the bar, and group.
-    pub(super) bars: BTreeMap<String, BTreeMap<i64, BTreeMap<Group, f64>>>,
+    /// The usage of this period by unit, group, and the minute in which the run started, in milliseconds since 1970.
+    pub(super) usage: BTreeMap<String, BTreeMap<Group, BTreeMap<i64, f64>>>,
     /// The names of the labels that the runs have.
     pub(super) labels: BTreeSet<String>,
     /// If the reading was stopped: the start of the oldest run that was read. Older runs are not counted.
@@ -45,11 +40,8 @@ pub(super) struct Sums {
 
 impl Sums {
     pub(super) fn new(by: By, period: Period, has_counts: bool) -> Self {
-        let least = (period.until - period.since) / (BARS_MAX - 1);
-        let fitting = BAR_MINUTES.iter().map(|minutes| minutes * 60_000).find(|length| *length >= least);
-        let bar_ms = fitting.unwrap_or((least / 86_400_000 + 1) * 86_400_000);
-        let (bars, labels, notes) = Default::default();
-        Self { report: Report::new(by, period), bar_ms, bars, labels, read_since: None, has_counts, notes }
+        let (usage, labels, notes) = Default::default();
+        Self { report: Report::new(by, period), usage, labels, read_since: None, has_counts, notes }
     }
 
     pub(super) fn add(&mut self, mut run: v1::Run) {
@@ -67,8 +59,8 @@ impl Sums {
             By::Label(name) => run.labels.get(name).cloned(),
         };
         for (unit, used) in run.usage {
-            *self.bars.entry(unit).or_default().entry(started - started % self.bar_ms).or_default().entry(group.clone()).or_default() +=
-                used;
+            let minutes = self.usage.entry(unit).or_default().entry(group.clone()).or_default();
+            *minutes.entry(started - started % MINUTE_MS).or_default() += used;
         }
         self.labels.extend(run.labels.into_keys());
     }
