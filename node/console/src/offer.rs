@@ -15,7 +15,7 @@ use tonic::Status;
 
 pub(super) use self::{
     question::{Question, command_line},
-    refusal::refused,
+    refusal::{form_again, refused},
     subject::{chosen, gauge},
 };
 use crate::{answer::fingerprint, params::Params, parts::icon, visitor::Visitor};
@@ -210,7 +210,7 @@ impl Offers {
     }
 
     fn hidden(&self, offer: &Offer) -> Markup {
-        let typed: Vec<_> = offer.asked().iter().map(Question::name).collect();
+        let typed: Vec<_> = offer.asked().iter().filter(|question| !question.is_check()).map(Question::name).collect();
         html! {
             @for (name, value) in self.fields.iter().chain(&offer.fields) { input type="hidden" name=(name) value=(value); }
             input type="hidden" name=(refusal::TYPED) value=(typed.join(" "));
@@ -219,12 +219,14 @@ impl Offers {
 
     fn form(&self, offer: &Offer) -> Markup {
         let asked = offer.asked();
+        // A checkbox does not get the focus: a typed space would change it.
+        let focused = asked.iter().position(|question| !question.is_check());
         html! {
             form method="post" action=(offer.address.as_ref().unwrap_or(&self.address)) data-asks-again[offer.asks_again] {
                 (self.hidden(offer))
                 p { (sentence(offer.about)) }
                 (offer.effects)
-                @for (number, question) in asked.iter().enumerate() { (question.show(number == 0)) }
+                @for (number, question) in asked.iter().enumerate() { (question.show(Some(number) == focused)) }
                 (command_line(&offer.command, &asked))
                 p class="refusal" role="alert" hidden {}
                 div class="buttons" {
@@ -240,7 +242,7 @@ fn dialog(id: &str, title: &str, content: &Markup) -> Markup {
     html! {
         dialog id=(id) class="offer" popover aria-label=(title) {
             div class="title" {
-                h2 { (title) }
+                div role="heading" aria-level="2" { (title) }
                 button type="button" class="close" popovertarget=(id) popovertargetaction="hide" aria-label="Close" { (icon("close")) }
             }
             (content)

@@ -78,12 +78,16 @@ impl Question {
         self.name
     }
 
+    pub(super) fn is_check(&self) -> bool {
+        matches!(self.kind, Kind::Check)
+    }
+
     /// Shows the field. With `has_focus`, it gets the focus when its dialog opens.
     pub(super) fn show(&self, has_focus: bool) -> Markup {
         let Self { name, label, is_required, value, .. } = self;
         let caption = html! { span { (label) @if !is_required { " " span class="optional" { "optional" } } } };
         html! {
-            label class={ "question" @if matches!(self.kind, Kind::Check) { " check" } } {
+            label class={ "question" @if self.is_check() { " check" } } {
                 @match &self.kind {
                     Kind::Line => {
                         (caption)
@@ -94,7 +98,7 @@ impl Question {
                         textarea name=(name) rows="3" spellcheck="false" required[*is_required] autofocus[has_focus] { (value) }
                     }
                     Kind::Check => {
-                        input name=(name) type="checkbox" value="true" checked[!value.is_empty()] autofocus[has_focus];
+                        input name=(name) type="checkbox" value="true" checked[!value.is_empty()];
                         span { (label) }
                     }
                     Kind::Choice(choices) => {

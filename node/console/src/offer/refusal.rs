@@ -1,6 +1,6 @@
 //! The page for a change that was refused. It has the form again, so nothing that the visitor typed is lost.
 
-use maud::html;
+use maud::{Markup, html};
 use tonic::Status;
 
 use super::{capital, sentence};
@@ -14,22 +14,25 @@ pub(super) const TYPED: &str = "typed";
 
 /// The response to a form with these fields that was sent to `address`.
 pub(crate) fn refused(status: &Status, address: &str, fields: &Params) -> Refusal {
-    let typed: Vec<&str> = fields.get(TYPED).split_whitespace().collect();
     let code = http_status(status.code());
     // After an error of the cluster, the change may have been made.
     let title = if code.is_server_error() { "The change was not confirmed" } else { "Nothing was changed" };
-    let body = html! {
-        h1 { (title) }
+    Refusal::page(code, Page::new(title, html! { h1 { (title) } (form_again(status.message(), address, fields)) }))
+}
+
+/// A form that was sent, with its values and the reason why it was refused.
+pub(crate) fn form_again(why: &str, address: &str, fields: &Params) -> Markup {
+    let typed: Vec<&str> = fields.get(TYPED).split_whitespace().collect();
+    html! {
         form class="asking" method="post" action=(address) {
-            p class="refusal" role="alert" { (sentence(status.message())) }
+            p class="refusal" role="alert" { (sentence(why)) }
             @for (name, value) in fields.except(&typed) { input type="hidden" name=(name) value=(value); }
             @for name in &typed {
                 label class="question" { span { (capital(&name.replace('_', " "))) } textarea name=(name) rows="2" { (fields.get(name)) } }
             }
             div class="buttons" { button class="primary" { "Send again" } a class="button" href=(address) { "Back" } }
         }
-    };
-    Refusal::page(code, Page::new(title, body))
+    }
 }
 
 #[cfg(test)]

@@ -384,6 +384,7 @@ fn outcome(params: &Params, verb: Verb, fields: &Params, summary: &Summary) -> M
     html! {
         (result(tone, &format!("{} {}", text::plural(*done, verb.noun()), verb.done()), &reasons))
         @if has_rest { p { "There may be more." } (rest.in_page(None)) }
+        @if *done == 0 && !failed.is_empty() && !has_rest { (offer::form_again("all changes were refused", &rest.address, fields)) }
         @if !rows.is_empty() {
             h2 { @if failed.len() > rows.len() { "The first " (SHOWN) " that were not changed" } @else { "Not changed" } }
             (table("What could not be changed", &["What", "Why"], &rows))

@@ -130,7 +130,7 @@ async fn every_repair_is_made_through_its_page() {
     let host = is_up.clone();
     let _worker = work(&cluster, "w", 4, &Record::default(), move |context: TaskContext| {
         let fails = context.input::<Value>().is_ok_and(|input| input["needs_host"] == true) && !host.load(Ordering::SeqCst);
-        async move { if fails { Err(TaskError::new("HostDown", "no answer")) } else { Output::json(&"done") } }
+        async move { if fails { Err(TaskError::failed("HostDown", "no answer")) } else { Ok(Output::json(&"done").unwrap()) } }
     });
     for workflow in [ROLLOUT, SCAN, WAITS, TRAIN] {
         apply(&client, workflow).await;
@@ -233,7 +233,7 @@ async fn steer_active_runs(person: &Person, client: &Client) {
     let send = "fetch(form.action, {method: 'POST', body: new URLSearchParams(data)}).then(answer => done(answer.ok))";
     assert_eq!(person.browser.wait_for(&format!("{form}; {send}")).await, json!(true));
     person.confirm().await;
-    let history = client.get_run_history(v1::GetRunHistoryRequest { run_id: "waits-1".into(), ..Default::default() }).await.unwrap();
+    let history = client.run_history(v1::GetRunHistoryRequest { run_id: "waits-1".into(), ..Default::default() }).await.unwrap();
     let notes = history.events.iter().filter(|event| event.r#type() == v1::EventType::RunAnnotated);
     assert_eq!(notes.map(|event| event.reason.as_str()).collect::<Vec<_>>(), ["<b>called</b> the vendor"]);
 

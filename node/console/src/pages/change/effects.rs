@@ -114,6 +114,8 @@ impl<'r> Outline<'r> {
                     plan.undone.extend(step.can_be_undone().then(|| name.clone()));
                     plan.again.push(name);
                 }
+                // Its condition is evaluated again, and most likely has the same result.
+                _ if step.state.skip_cause == "if" => {}
                 _ if !step.has_begun() && (step.stopped_short() || step.state.ended_at.is_none() || anew.contains(id)) => {
                     plan.then.push(id.to_owned());
                 }

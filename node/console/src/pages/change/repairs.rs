@@ -203,7 +203,7 @@ impl Subject<'_> {
     fn skip(&self, step: &StepState) -> Offer {
         let name = text::named(&step.step, &step.item_name);
         let offer = self.offer(Change::Skip, &format!(" {}", text::shell_word(&step.step))).titled(format!("Skip {name}"));
-        let mut offer = Offer { fields: vec![("step", step.step.clone())], ..offer };
+        let mut offer = Offer { about: "continue without this step", fields: vec![("step", step.step.clone())], ..offer };
         if StepId::from(step.step.as_str()).undoes().is_some() {
             let about = "leave the effect of this step as it is, and continue to undo the others";
             return Offer { about, questions: Vec::new(), ..offer.labelled("Skip compensation") };
@@ -238,7 +238,8 @@ impl Subject<'_> {
 
     fn migrate(&self) -> Offer {
         let (own, latest) = (self.run.workflow_version, self.repairs.latest);
-        let version = Question::text("version", "Version", "--to-version").required().filled(latest.to_string());
+        let version = Question::text("version", "Version", "--to-version").required();
+        let version = if latest > own { version.filled(latest.to_string()) } else { version };
         let effects = html! {
             (note("Steps that have begun keep their results. If the other version does not fit them, nothing is changed."))
             @if self.needs_attention() { (note("The run still needs attention afterwards: retry it then.")) }
