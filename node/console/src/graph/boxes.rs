@@ -227,7 +227,7 @@ impl<'d> Drawing<'d> {
             }
             div class="graph-caption" {
                 span { "Steps of " @if let Some(selected) = &selected { b { (name(selected)) } } @else { "each " (noun) } }
-                @if total > 0 { a href=(run.links.with("items", path).link("run")) data-swap[run.is_here()] { "All " (noun) "s" (icon("right")) } }
+                @if total > 0 { a href=(run.links.with("items", path).link("run")) data-swap[run.is_here()] { "All " @if total > items::IN_BOX_MAX { (total) " " } (noun) "s" (icon("right")) } }
             }
         };
         let item = selected.map(|item| format!("{item}."));

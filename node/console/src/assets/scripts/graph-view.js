@@ -9,7 +9,7 @@ const ZOOM_MAX = 2;
 const ZOOM_FIT_MAX = 1.15;
 const ZOOM_STEP = 1.3;
 /** A graph begins with all of its steps in view, unless that needs a smaller zoom than this. */
-const ZOOM_READABLE = 0.62;
+const ZOOM_READABLE = 0.55;
 /** The zoom with which a larger graph begins. */
 const ZOOM_NEAR = 0.85;
 /** Below this zoom, boxes show only their colour. */
@@ -99,13 +99,14 @@ export class View {
   }
 
   /**
-   * Moves an element into view, if it is not there.
+   * Moves an element into view, unless its middle is there.
    * @param {Element} element
    */
   reveal(element) {
     const { x, y, width, height } = this.placeOf(element);
-    if (x < 0 || y < 0 || x + width > this.pane.clientWidth || y + height > this.pane.clientHeight)
-      this.centre(element);
+    const isInside = (/** @type {number} */ middle, /** @type {number} */ pane) => middle > 0 && middle < pane;
+    if (isInside(x + width / 2, this.pane.clientWidth) && isInside(y + height / 2, this.pane.clientHeight)) return;
+    this.centre(element);
   }
 
   /**

@@ -50,7 +50,9 @@ function update() {
   if (isNew) toggled.id = "";
   const current = selection();
   const step = new URLSearchParams(current?.getAttribute("href")?.split("?")[1]).get("step");
-  if (current && step !== selected) view.reveal(current);
+  // The page selects the active step by itself. That must not move a view that the user has chosen.
+  const mayMove = !view.isChosen || new URLSearchParams(location.search).has("step");
+  if (current && step !== selected && mayMove) view.reveal(current);
   selected = step;
   search();
 }
