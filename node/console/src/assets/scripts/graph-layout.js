@@ -26,7 +26,7 @@ import { Graph, layout } from "./dagre.js";
 /** @typedef {{from: string, to: string, lanes: Lane[]}} Way */
 /** @typedef {{slots: Map<string, Slot>, ways: Way[], across: number}} Placement */
 
-/** The largest number of boxes and passed ranks that dagre lays out. It takes about 0.2 s for them. */
+/** The largest number of boxes and passed ranks that dagre lays out. Its time grows faster than this number. */
 const DAGRE_SIZE_MAX = 500;
 /** The space between the border of a container and its boxes. */
 const PADDING = 12;
