@@ -72,7 +72,10 @@ pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
         section id="map" class=[(status.shards.len() > NUMBERED_MAX).then_some("dense")] data-live data-leaders=(leaders.join(" ")) {
             div class="titled" {
                 h2 { "Nodes and their shards" }
-                ul class="roles" { @for (class, words) in Role::ALL.into_iter().filter(occurs).map(Role::names) { li { i class=(class) {} (words) } } }
+                ul class="roles" {
+                    li { i class="taken" {} "has just taken over" }
+                    @for (class, words) in Role::ALL.into_iter().filter(occurs).map(Role::names) { li { i class=(class) {} (words) } }
+                }
             }
             div class={ "regions" @if !has_regions { " unnamed" } } {
                 @for ((_, region), nodes) in &regions {
@@ -117,7 +120,7 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
         format!("Shard {}: {words}", shard.shard)
     };
     html! {
-        article class={ "member" @if !node.reachable { " down" } } id={ "node-" (node.node_id) } data-node=(node.node_id) data-state=(state) {
+        article class={ "one-node" @if !node.reachable { " down" } } id={ "node-" (node.node_id) } data-node=(node.node_id) data-state=(state) {
             div class="titled" {
                 b { "Node " (node.node_id) }
                 @if node.node_id == status.answered_by { span class="quiet" { "shows this page" } }
@@ -136,7 +139,7 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
             }
             p class="quiet" {
                 @if node.reachable {
-                    "leads " b { (led) } " · " (replicas) " · " (plural(node.workers as usize, "worker"))
+                    "leads " b { (led) } " · " (replicas)
                 } @else {
                     span class="bad" { "fell silent " (when(node.silent_since.as_ref())) } " · " (replicas)
                     @match node.state() { NodeState::Drained => " · drained", NodeState::Removing => " · leaves the cluster", _ => {} }
