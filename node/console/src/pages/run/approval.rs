@@ -44,7 +44,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let id = params.get("step");
     let subject = Subject { namespace: params.namespace(), run_id: params.get("id"), run_uid: params.get("uid").to_owned() };
     let run = whole(&visitor, &subject).await?;
-    let step = find(&visitor, &subject, &run, id).await?.filter(|step| step.approval.is_some());
+    let step = run.steps.iter().find(|step| step.step == id && step.approval.is_some()).cloned();
     let step = step.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, format!("The run has no approval {id} now.")))?;
     // The page is also useful without the definition, so an error is ignored.
     let workflow = workflow(&visitor, &subject, &run).await.unwrap_or_default().map(|workflow| quorus_spec::to_json_value(&workflow));
@@ -56,29 +56,6 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         &params,
         Page { version: Some(version), ..Page::new(format!("Approve {id}"), body(&params, &shown, &approver)).under("Approvals") },
     ))
-}
-
-/// Finds a step of a run. A run can have more steps than fit into one response, so this may take several calls.
-async fn find(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run, step: &str) -> Result<Option<StepState>, Refusal> {
-    if let Some(found) = run.steps.iter().find(|state| state.step == step) {
-        return Ok(Some(found.clone()));
-    }
-    let mut next = run.more_steps.clone();
-    while !next.is_empty() {
-        let request = v1::GetRunRequest {
-            namespace: subject.namespace.to_owned(),
-            run_id: subject.run_id.to_owned(),
-            run_uid: run.run_uid.clone(),
-            page_token: next,
-            ..v1::GetRunRequest::default()
-        };
-        let more = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default();
-        if let Some(found) = more.steps.into_iter().find(|state| state.step == step) {
-            return Ok(Some(found));
-        }
-        next = more.more_steps;
-    }
-    Ok(None)
 }
 
 /// Finds the definition of an approval anywhere in the definition of its workflow.

@@ -76,11 +76,7 @@ fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
 pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> Markup {
     let (tone, _) = state(story.run);
     let is_link = runbook.starts_with("https://") || runbook.starts_with("http://");
-    let remarks = html! {
-        (story.without_compensation())
-        @if is_link { a href=(runbook) rel="noreferrer" { "Runbook" } } @else if !runbook.is_empty() { "Runbook: " (runbook) }
-    };
-    let notes: Vec<_> = story.notes().into_iter().chain([remarks]).filter(|note| !note.0.is_empty()).collect();
+    let notes: Vec<_> = story.notes().into_iter().chain([story.without_compensation()]).filter(|note| !note.0.is_empty()).collect();
     html! {
         div class="summary" {
             section id="story" class=(tone.class()) aria-label="What happened" data-live {
@@ -89,7 +85,9 @@ pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> 
                     p class="sentence" { (story.sentence()) }
                     @if let Some(why) = story.why() { p class="why" { bdi { (why) } } }
                     @if !notes.is_empty() { ul class="notes" tabindex="0" { @for note in &notes { li { (note) } } } }
+                    @if !is_link && !runbook.is_empty() { p class="quiet" { "Runbook: " (runbook) } }
                 }
+                @if is_link { a class="button small" href=(runbook) rel="noreferrer" { "Runbook" } }
             }
             section id="earlier" aria-label="Earlier runs" data-live { (comparison) }
         }

@@ -120,9 +120,8 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
     let live = |content: Markup| html! { div id="listing" class={ "scroll " (tab) } tabindex="0" data-live { (content) } };
     let mut tools = Markup::default();
     let content = match (tab, hidden) {
-        ("" | "steps", _) if !params.get("items").is_empty() => items::view(visitor, &marked, subject).await?,
         ("timeline", _) => timeline::view(visitor, &marked, subject, run).await?,
-        ("steps", _) => live(steps::view(params, run, selected)),
+        ("steps", _) if params.get("items").is_empty() => live(steps::view(params, run, selected)),
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),
         ("logs", None) => {
@@ -159,15 +158,22 @@ fn to_step(params: &Params, step: &str) -> String {
     params.with("step", step).link("run")
 }
 
-/// Reads a run with its steps.
+/// Reads a run with its steps. A run can have more steps than fit into one response, so this may take several calls.
 async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Refusal> {
-    let request = v1::GetRunRequest {
+    let mut request = v1::GetRunRequest {
         namespace: subject.namespace.to_owned(),
         run_id: subject.run_id.to_owned(),
         run_uid: subject.run_uid.clone(),
         ..v1::GetRunRequest::default()
     };
-    Ok(visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default())
+    let mut run = visitor.api.runs().get_run(request.clone()).await?.into_inner().run.unwrap_or_default();
+    while !run.more_steps.is_empty() {
+        (request.run_uid, request.page_token) = (run.run_uid.clone(), run.more_steps);
+        let next = visitor.api.runs().get_run(request.clone()).await?.into_inner().run.unwrap_or_default();
+        run.steps.extend(next.steps);
+        run.more_steps = next.more_steps;
+    }
+    Ok(run)
 }
 
 async fn explain(visitor: &Visitor, subject: &Subject<'_>) -> Result<ExplainRunResponse, Status> {

@@ -41,7 +41,7 @@ pub(super) fn view(params: &Params, run: &v1::Run, selected: &str) -> Markup {
     };
     let shown: Vec<_> = steps.iter().skip(from).take(STEPS).map(row).collect();
     let link = |from: usize| params.with("from", &from.to_string()).link("run");
-    let is_cut = !run.more_steps.is_empty() || run.item_steps_left_out > 0;
+    let is_cut = run.item_steps_left_out > 0;
     html! {
         (table("Steps in the order of the plan", &["Step", "Kind", "Status", "Took", "Detail"], &shown))
         @if steps.len() > STEPS || is_cut {
@@ -49,7 +49,7 @@ pub(super) fn view(params: &Params, run: &v1::Run, selected: &str) -> Markup {
                 @if from > 0 { a class="button small" href=(link(from.saturating_sub(STEPS))) rel="prev" { "Steps before" } }
                 @if from + STEPS < steps.len() { a class="button small" href=(link(from + STEPS)) rel="next" { "Steps after" } }
                 (from + 1) " to " (from + shown.len()) " of " (steps.len()) "."
-                @if is_cut { " The run has more steps than fit into one response." }
+                @if is_cut { " Further items are left out: open their loop." }
             }
         }
     }

@@ -145,7 +145,8 @@ impl Story<'_> {
 
     fn progress(&self) -> Markup {
         let active: Vec<_> = active(self.run).collect();
-        let phrases: [(&str, fn(&StepState) -> bool); 5] = [
+        type Suits = fn(&StepState) -> bool;
+        let phrases: [(&str, Suits); 5] = [
             ("Waits for approval at ", asks_people),
             ("Waits for the next attempt of ", |step| step.status() == StepStatus::BackingOff),
             ("Is executing ", |step| matches!(step.status(), StepStatus::Leased | StepStatus::Running)),
