@@ -88,7 +88,8 @@ const scrollFromTop = (log, top) => log.scrollTo({ top: typeof top === "number" 
 /** Requests the new lines of a log, as long as it is on the page. @param {Element} log */
 async function follow(log) {
   const source = log.getAttribute("data-source");
-  for (let pause = FOLLOW_MS; source;) {
+  if (!source) return;
+  for (let pause = FOLLOW_MS; ; ) {
     // oxlint-disable-next-line no-await-in-loop
     await new Promise((resolve) => setTimeout(resolve, pause));
     if (!log.isConnected) return;
