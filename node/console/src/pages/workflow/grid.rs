@@ -121,6 +121,7 @@ pub(super) fn view(
                 li { span class={ "step-cell " (look(tone)) } { (mark(tone)) } (words) }
             }
         }
+        p class="quiet too-narrow" { "A wider window shows more runs." }
         @if left_out > 0 { p class="quiet" { "Left out: " (text::plural(left_out, "step")) ". Those that failed are kept first." } }
         @if columns.len() < all.min(COLUMNS_MAX) { p class="quiet" { "These runs are very large, so older ones are left out." } }
         @if let Some(status) = columns.iter().find_map(|(_, steps)| steps.as_ref().err()) { (missing(status)) }

@@ -73,11 +73,12 @@ pub(super) fn view(params: &Params, runs: &[Run]) -> Markup {
     let about = format!("last {}, in the order of their start (UTC)", text::plural(runs.len(), "run"));
     let is_there = |(part, _): &(usize, _)| runs.iter().any(|run| result(run) == *part);
     let results_there = RESULTS.into_iter().enumerate().filter(is_there).map(|(_, (tone, words))| (tone.class(), words));
+    let cancelled = runs.iter().any(|run| run_tone(run.status()) == Tone::Quiet).then_some(("soft dot", "cancelled"));
     html! {
         section class="card" {
             h2 { "Durations" span class="quiet" { (about) } }
             (durations(params, runs))
-            (legend([("good dot", "succeeded"), ("bad dot", "failed"), ("median", "median")]))
+            (legend([("good dot", "succeeded"), ("bad dot", "failed")].into_iter().chain(cancelled).chain([("median", "median")])))
         }
         section class="card" {
             h2 { "Results" span class="quiet" { "runs per " (exact_span(times.period_ms)) " (UTC)" } }

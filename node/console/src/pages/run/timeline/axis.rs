@@ -137,14 +137,14 @@ mod tests {
         assert_eq!(axis.cuts().map(|cut| cut.to_ms - cut.from_ms).collect::<Vec<_>>(), [3 * DAY - 8000]);
         assert_eq!([0, 4000, 3 * DAY - 4000, 3 * DAY].map(|at_ms| place(&axis, at_ms)), [0, 43, 57, 100]);
         assert_eq!((place(&axis, -5), place(&axis, 4 * DAY)), (0, 100), "nothing is drawn beside the axis");
-        assert_eq!(labels(&axis), ["0", "2s", "2d23h59m56s"]);
+        assert_eq!(labels(&axis), ["0", "2s", "2d23h59m56s", "2d23h59m58s"]);
     }
 
     #[test]
     fn waits_of_a_similar_length_as_the_work_are_to_scale() {
         let axis = Axis::new(0, 100_000, vec![(0, 20_000), (80_000, 100_000)]);
         assert_eq!((axis.cuts().count(), place(&axis, 80_000)), (0, 80));
-        assert_eq!(labels(&axis), ["0", "15s", "30s", "45s", "1m", "1m15s"]);
+        assert_eq!(labels(&axis), ["0", "15s", "30s", "45s", "1m", "1m15s", "1m30s"]);
     }
 
     #[test]
