@@ -109,7 +109,8 @@ fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
     let named = params.elsewhere().with("workflow", &metadata.name);
     let to_tab = |tab: &str| of_workflow(params).with("version", params.get("version")).with("tab", tab).link("workflow");
     html! {
-        div id="workflow-head" data-live data-every=(UPDATE_SECONDS) {
+        // The graph is no live part. With another id, a new version replaces the whole page, and so the graph too.
+        div id={ "workflow-head-" (shown.version) } class="workflow-head" data-live data-every=(UPDATE_SECONDS) {
             div class="heading" {
                 h1 { (metadata.name) }
                 a class="chip" href=(to_tab("versions")) { "version " (shown.version) }
