@@ -197,7 +197,9 @@ impl<'d> Drawing<'d> {
         let (summary, boxes) = match run.progress.contents.get(path.as_str()) {
             _ if !is_open => Default::default(),
             Some(Content::Boxes(boxes)) => (child_link(run, state), boxes.clone()),
-            Some(Content::Missing(reason)) => (html! { div class="graph-caption" title=(reason) { (reason) } }, Markup::default()),
+            Some(Content::Missing(reason)) => {
+                (html! { div class="graph-caption" title=(reason) { (reason) } (child_link(run, state)) }, Markup::default())
+            }
             _ if is_group => (Markup::default(), self.members(step, Instance::One(item))),
             Some(Content::Items(first)) => self.open_loop(run, step, &path, first),
             None => self.open_loop(run, step, &path, &[]),

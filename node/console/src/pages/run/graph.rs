@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, StepState};
 use tonic::{Code, Status};
 
-use super::{Subject, items, selection::Selected, story::undone, workflow};
+use super::{Subject, items, selection::Selected, story::undone, whole, workflow};
 use crate::{
     answer::Refusal,
     graph::{self, Content, Opened, Outline, Progress, is_loop, items::IN_BOX_MAX},
@@ -19,7 +19,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
     let outline = Outline::new(plan.as_deref().unwrap_or_default());
     let mut progress = Progress::new(run, &outline, undone(run));
     if !params.get("items").is_empty() {
-        return items::of_loop(visitor, params, subject, run, &progress).await;
+        return items::view(visitor, params, subject, run, &progress).await;
     }
     if let Err(status) = &plan {
         return Ok(html! { p id="no-graph" class="empty" data-live { "The graph can't be shown: " (status.message()) } });
@@ -81,15 +81,7 @@ impl Reader<'_> {
     fn child<'c>(&'c self, namespace: &'c str, child: &'c v1::ChildState, key: &'c str) -> BoxFuture<'c, Result<Content, Status>> {
         Box::pin(async move {
             let subject = Subject { namespace, run_id: &child.run_id, run_uid: child.run_uid.clone() };
-            let (run_id, run_uid) = (child.run_id.clone(), child.run_uid.clone());
-            let mut request = v1::GetRunRequest { namespace: namespace.to_owned(), run_id, run_uid, ..v1::GetRunRequest::default() };
-            let mut run = self.visitor.api.runs().get_run(request.clone()).await?.into_inner().run.unwrap_or_default();
-            while !run.more_steps.is_empty() {
-                request.page_token = run.more_steps;
-                let next = self.visitor.api.runs().get_run(request.clone()).await?.into_inner().run.unwrap_or_default();
-                run.steps.extend(next.steps);
-                run.more_steps = next.more_steps;
-            }
+            let run = whole(self.visitor, &subject).await.map_err(|_| Status::unavailable("Can't be read. Its page says why."))?;
             let plan = plan(self.visitor, &subject, &run).await?;
             let outline = Outline::new(&plan);
             let mut progress = Progress::new(&run, &outline, undone(&run));

@@ -27,12 +27,8 @@ const FAILURES: usize = 5;
 /// The longest of these failures, in characters.
 const FAILURE_MAX: usize = 200;
 
-pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>) -> Result<Markup, Refusal> {
-    super::graph::view(visitor, params, subject, &super::whole(visitor, subject).await?).await
-}
-
 /// Shows the items of the step that the parameter `items` names.
-pub(super) async fn of_loop(
+pub(super) async fn view(
     visitor: &Visitor,
     params: &Params,
     subject: &Subject<'_>,
