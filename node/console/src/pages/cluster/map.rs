@@ -75,6 +75,7 @@ pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
                 ul class="roles" {
                     li { i class="taken" {} "has just taken over" }
                     @for (class, words) in Role::ALL.into_iter().filter(occurs).map(Role::names) { li { i class=(class) {} (words) } }
+                    li { i class="follows" data-shard="0" {} "group 0, with the definitions" }
                 }
             }
             div class={ "regions" @if !has_regions { " unnamed" } } {
@@ -117,7 +118,7 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
     let replicas = plural(status.shards.iter().filter(|shard| shard.replica_nodes.contains(&node.node_id)).count(), "replica");
     let title = |shard: &ShardStatus, role: Role| {
         let words = if role == Role::Stuck { shard_problem(shard.state()) } else { role.names().1 };
-        format!("Shard {}: {words}", shard.shard)
+        if shard.shard == 0 { format!("Group 0: {words}") } else { format!("Shard {}: {words}", shard.shard) }
     };
     html! {
         article class={ "one-node" @if !node.reachable { " down" } } id={ "node-" (node.node_id) } data-node=(node.node_id) data-state=(state) {

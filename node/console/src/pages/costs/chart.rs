@@ -100,7 +100,7 @@ pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Marku
                     line x2="100%" y1=(y) y2=(y) {}
                     text x="-8" y=(y) dy="4" text-anchor="end" { (short(f64::from(line) * step)) }
                 }
-                g class="times" {
+                g class="moments" {
                     @for (time, words) in times(begin, count * length, length) {
                         text x=(percent(across(time) + width / 2.0)) y="100%" dy="18" text-anchor="middle" { (words) }
                     }

@@ -125,7 +125,7 @@ fn used(figures: &Figures, unit: &str) -> f64 {
 /// A bar that is filled to a share from 0 to 1. A number beside it says the same.
 fn meter(share: f64, class: &str) -> Markup {
     let width = if share.is_nan() { 0.0 } else { share.clamp(0.0, 1.0) * 100.0 };
-    html! { svg class={ "share " (class) } aria-hidden="true" { rect width={ (format!("{width:.1}")) "%" } height="100%" {} } }
+    html! { svg class={ "filled " (class) } aria-hidden="true" { rect width={ (format!("{width:.1}")) "%" } height="100%" {} } }
 }
 
 /// How much a figure differs from that of the period before, such as `+12%`. `None` if that was 0.

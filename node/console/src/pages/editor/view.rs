@@ -90,7 +90,7 @@ fn findings(checked: &Checked) -> Markup {
         shown.sort_by_key(|diagnostic| diagnostic.severity);
     }
     html! {
-        p class="summary" {
+        p {
             @if mistakes > 0 { (badge(Tone::Bad, &plural(mistakes, "mistake"))) }
             @else if checked.is_valid() { (badge(Tone::Good, "Valid")) }
             @else { (badge(Tone::Pending, "The text has no definition")) }
