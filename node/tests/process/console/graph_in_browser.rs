@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorus_client::Output;
 use quorus_proto::v1::{self, StepStatus};
 use serde_json::{Value, json};
 use thirtyfour::Key;
@@ -52,7 +53,7 @@ metadata: {name: release}
 spec:
   steps:
     - {id: build, set: built}
-    - {id: migrate, needs: [build], group: {steps: [{id: schema, set: 2}]}, compensate: {http: {url: 'UNDO', allow_private: true}}}
+    - {id: migrate, needs: [build], group: {steps: [{id: schema, set: 2}]}, compensate: {task: {type: work}}}
     - {id: checks, needs: [build], workflow: {name: checks}}
     - {id: go, needs: [migrate, checks], signal: {name: go}}
     - {id: healthy, needs: [go], fail: {type: Unhealthy, message: too many errors}}
@@ -157,9 +158,8 @@ async fn edges_are_the_needs_and_cross_no_box(browser: &Browser, cluster: &Clust
 async fn the_view_stays_while_steps_are_undone(browser: &Browser, cluster: &Cluster) {
     let client = cluster.client();
     apply(&client, CHECKS).await;
-    // Any address that answers can stand for the compensation.
-    let release = RELEASE.replace("UNDO", &format!("http://{}/metrics", cluster.http_address(1)));
-    start(&client, "release", "r", apply(&client, &release).await).await;
+    let _worker = work(cluster, "w", 1, &Record::default(), |_| async { Ok(Output::json(&"undone").unwrap()) });
+    start(&client, "release", "r", apply(&client, RELEASE).await).await;
     until_step(&client, "r", "go", StepStatus::Awaiting).await;
 
     // A child run opens in place, and so does a loop in it.
