@@ -110,11 +110,6 @@ impl RandomPlan {
     }
 }
 
-async fn open_graph(browser: &Browser, cluster: &Cluster, query: &str) {
-    browser.open(&format!("{}run?tab=graph&{query}", console(cluster))).await;
-    browser.until("the graph is drawn", "return document.querySelector('.graph-edges') !== null").await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser, axe"]
 async fn the_graph_shows_exactly_the_needs_and_what_was_undone() {
@@ -129,6 +124,7 @@ async fn the_graph_shows_exactly_the_needs_and_what_was_undone() {
 async fn edges_are_the_needs_and_cross_no_box(browser: &Browser, cluster: &Cluster) {
     let client = cluster.client();
     let mut directions = BTreeSet::new();
+    browser.open(&format!("{}runs", console(cluster))).await;
     for seed in 0..50 {
         let mut plan = RandomPlan { seed, ..RandomPlan::default() };
         // The last plans are too large for dagre.
@@ -138,7 +134,10 @@ async fn edges_are_the_needs_and_cross_no_box(browser: &Browser, cluster: &Clust
         start(&client, &name, &name, apply(&client, &workflow.to_string()).await).await;
         end(&client, &name).await;
 
-        open_graph(browser, cluster, &format!("id={name}&open={}", plan.loops.join(","))).await;
+        // The page shows another address in place, as after the back button. That is faster than to load it.
+        let address = json!(format!("run?id={name}&open={}", plan.loops.join(",")));
+        browser.ask(&format!("history.pushState(null, '', {address}); dispatchEvent(new PopStateEvent('popstate'))")).await;
+        browser.until("the graph is drawn", &format!("return document.title.split(' ')[0] === '{name}'")).await;
         let drawn = browser.ask(MEASURE).await.unwrap();
         assert_eq!(drawn["faults"], json!([]), "{workflow}");
         assert_eq!(drawn["edges"], json!(plan.needs), "{workflow}");
@@ -163,11 +162,11 @@ async fn the_view_stays_while_steps_are_undone(browser: &Browser, cluster: &Clus
     until_step(&client, "r", "go", StepStatus::Awaiting).await;
 
     // A child run opens in place, and so does a loop in it.
-    open_graph(browser, cluster, "id=r").await;
+    browser.open(&format!("{}run?id=r", console(cluster))).await;
     browser.click("#toggle-checks").await;
     browser.click("[data-box=checks] [data-box=hosts] [data-toggle]").await;
     let items =
-        "return [...document.querySelectorAll('[data-box=hosts] .graph-item')].map(item => item.innerText).join() === 'web-1,web-2'";
+        "return [...document.querySelectorAll('[data-box=hosts] .graph-item')].map(item => item.textContent).join() === 'web-1,web-2'";
     browser.until("the loop shows its items", items).await;
 
     let place = "return document.querySelector('[data-box=go]').getBoundingClientRect().toJSON()";
@@ -180,13 +179,13 @@ async fn the_view_stays_while_steps_are_undone(browser: &Browser, cluster: &Clus
     let look = |id: &str| {
         format!(
             "const box = document.querySelector('[data-box={id}]'), style = getComputedStyle(box);
-            return [box.querySelector('em').innerText, style.outlineStyle, getComputedStyle(box.querySelector('b')).textDecorationLine, style.color]"
+            return [box.querySelector('em').textContent, style.outlineStyle, getComputedStyle(box.querySelector('b')).textDecorationLine, style.color]"
         )
     };
     let succeeded = browser.ask(&look("schema")).await.unwrap();
     assert_eq!(succeeded.as_array().unwrap()[..3], ["succeeded", "solid", "none"]);
     client.signal_run(v1::SignalRunRequest { run_id: "r".into(), name: "go".into(), ..Default::default() }).await.unwrap();
-    browser.until("the page shows the rollback", "return document.querySelector('[data-box=migrate] em').innerText === 'undone'").await;
+    browser.until("the page shows the rollback", "return document.querySelector('[data-box=migrate] em').textContent === 'undone'").await;
     for id in ["migrate", "schema"] {
         let undone = browser.ask(&look(id)).await.unwrap();
         assert_eq!(undone.as_array().unwrap()[..3], ["undone", "dashed", "line-through"], "{id}");

@@ -5,7 +5,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 /** A box is as wide as its name needs, within bounds. Its state has no effect, so boxes stay where they are. */
-const WIDTH = { most: 320, perCharacter: 7.5, perButton: 24, ofFrame: 220 };
+const WIDTH = { most: 320, perCharacter: 7.5, perButton: 24, ofFrame: 260 };
 /** Boxes of a run have room for a state and a duration. */
 const OF_RUN = { least: 176, besideName: 88 };
 const OF_DEFINITION = { least: 120, besideName: 48 };

@@ -70,8 +70,10 @@ export class View {
    * @param {Element | null} box
    */
   begin(box) {
-    this.#fit();
-    if (this.zoom < ZOOM_READABLE && box) this.centre(box);
+    if (!box || zoomToFit(this.pane, this.size) >= ZOOM_READABLE) return this.#fit();
+    this.zoom = ZOOM_NEAR;
+    this.show();
+    this.centre(box);
   }
 
   /** @param {string} action "in", "out" or "fit" */
