@@ -102,9 +102,8 @@ impl Sums {
             }
             request.page_token = page.next_page_token;
         }
-        // Only a list for a report says which runs were removed. It says so for all workflows. With this filter, it
-        // has no run, so that no history is read.
-        let request = v1::ListRunsRequest { filter: "id=\"\"".to_owned(), page_size: 1, for_report: true, ..first };
+        // Only a list for a report says which runs were removed. It reads the history of each of its runs.
+        let request = v1::ListRunsRequest { page_size: 1, for_report: true, ..first };
         let removed = api.runs().list_runs(request).await?.into_inner();
         self.notes = removed_notes(&self.report, &removed.removed, "`quorus report -f` adds up exported runs");
         if removed.removed_left_out > 0 {
