@@ -8,11 +8,11 @@ use super::{
     counts::{Bar, Counts, DAY, MINUTE, SECOND, WIDTHS},
     state::State,
 };
-use crate::params::Params;
+use crate::{params::Params, parts::Tone};
 
 /// The height of the highest bar, in percent of the drawing. The times are below it.
 const HEIGHT: f64 = 76.0;
-/// The smallest height of a part of a bar, so that one failure among thousands of runs can be seen.
+/// The smallest height of a bar, and of its problems, so that one failure among thousands of runs can be seen.
 const PART_MIN: f64 = 3.0;
 /// The largest number of times on the axis.
 const TICKS_MAX: i64 = 8;
@@ -103,7 +103,10 @@ fn shown(bar: &Bar, chosen: Option<State>) -> impl Iterator<Item = (State, u64)>
 
 /// The parts of a bar from the bottom up: their state, top and height. The highest bar has `most` runs.
 fn parts(bar: &Bar, chosen: Option<State>, most: u64) -> Vec<(State, f64, f64)> {
-    let heights: Vec<_> = shown(bar, chosen).map(|(state, runs)| (state, (runs as f64 / most as f64 * HEIGHT).max(PART_MIN))).collect();
+    let all = bar.runs(chosen) as f64;
+    let of_run = (HEIGHT / most as f64).max(PART_MIN / all);
+    let least = |state: State| if matches!(state.tone(), Tone::Bad | Tone::Unsure) { PART_MIN } else { 0.0 };
+    let heights: Vec<_> = shown(bar, chosen).map(|(state, runs)| (state, (runs as f64 * of_run).max(least(state)))).collect();
     let scale = (HEIGHT / heights.iter().map(|(_, height)| height).sum::<f64>()).min(1.0);
     let mut top = HEIGHT;
     let stack = |(state, height): (State, f64)| {
@@ -177,8 +180,9 @@ mod tests {
 
     #[test]
     fn heights_are_proportional_but_one_failure_can_be_seen() {
-        assert_eq!(parts(&bar(0, 10, 10), None, 40), [(FAILED, 57.0, 19.0), (SUCCEEDED, 38.0, 19.0)]);
-        assert_eq!(parts(&bar(0, 10, 10), Some(SUCCEEDED), 10), [(SUCCEEDED, 0.0, HEIGHT)]);
+        assert_eq!(parts(&bar(0, 10, 10), None, 38), [(FAILED, 56.0, 20.0), (SUCCEEDED, 36.0, 20.0)]);
+        assert_eq!(parts(&bar(0, 0, 2), None, 100_000), [(SUCCEEDED, HEIGHT - PART_MIN, PART_MIN)]);
+        assert_eq!(parts(&bar(0, 10, 19), Some(SUCCEEDED), 19), [(SUCCEEDED, 0.0, HEIGHT)]);
         let parts = parts(&bar(0, 1, 99_999), None, 100_000);
         assert!(parts[0].2 > 2.0 && parts[0].2 + parts[1].2 < HEIGHT + 0.001, "{parts:?}");
     }
