@@ -126,15 +126,20 @@ fn list(params: &Params, groups: &Groups) -> Markup {
         vec![
             html! { a href=(of_run.link("run")) { (name(key)) } div class="quiet" { (key.workflow) } },
             html! {
-                a class="share bad" href=(params.with("filter", filter.trim()).link("runs")) title="The runs of the workflow with this type of failure" {
+                a class="share-bar bad" href=(params.with("filter", filter.trim()).link("runs"))
+                    title="The runs of the workflow with this type of failure" {
                     b { (count) }
                     svg aria-hidden="true" { rect width={ ((count * 100 / most).max(2)) "%" } height="100%" rx="2" {} }
                 }
             },
             html! { code { (key.kind) } div class="quiet" { (text::cut(message, MESSAGE_MAX)) } },
-            html! { a href=(of_run.link("run")) title=(newest.run_id) { (text::cut(&newest.run_id, ID_MAX)) } div class="quiet" { (when(newest.started_at.as_ref())) } },
+            html! {
+                a href=(of_run.link("run")) title=(newest.run_id) { (text::cut(&newest.run_id, ID_MAX)) }
+                div class="quiet" { (when(newest.started_at.as_ref())) }
+            },
         ]
     };
+    let rows: Vec<_> = sorted.iter().take(GROUPS).map(row).collect();
     let runs = text::plural(groups.runs, "failed run");
     let words = match sorted.iter().filter(|(_, other, _)| other == count).count() {
         1 => format!("{} of {} failed most: {count} of {runs}", name(worst), worst.workflow),
@@ -143,7 +148,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
     html! {
         (result(Tone::Bad, &words, &[]))
         @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
-        div class="failure-list" { (table("Failures by step", &["Step", "Runs", "Failure", "Newest run"], &sorted.iter().take(GROUPS).map(row).collect::<Vec<_>>())) }
+        div class="failure-list" { (table("Failures by step", &["Step", "Runs", "Failure", "Newest run"], &rows)) }
         @if sorted.len() > GROUPS { p class="quiet" { (quorus_spec::text::plural(sorted.len() - GROUPS, "more step")) "." } }
     }
 }

@@ -81,10 +81,12 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
 pub(super) fn activity(params: &Params, answers: &Answers) -> Markup {
     let (elsewhere, of_day) = (params.elsewhere(), params.elsewhere().with("since", SINCE));
     let (schedules, objectives) = (next_firings(params, answers), budgets(params, answers));
+    let side =
+        [("Next starts", "schedules", "All schedules", &schedules), ("Error budgets left", "objectives", "All objectives", &objectives)];
     let day = answers.day.as_ref().ok();
     html! {
         div id="day" data-live data-every=[day.and_then(Counts::every)] {
-            @if let Some(day) = day.filter(|day| day.runs(None) > 0 || !day.is_whole()) {
+            @if let Some(day) = day.filter(|day| !day.is_empty()) {
                 (title(&html! { "Runs of the last 24 hours" }, &of_day.link("failures"), "Which steps failed"))
                 div class="card run-counts" { (chart::states(&of_day, day)) (chart::chart(&of_day, day)) }
             }
@@ -105,9 +107,12 @@ pub(super) fn activity(params: &Params, answers: &Answers) -> Markup {
             }
             @if !schedules.is_empty() || !objectives.is_empty() {
                 div class="now-side" {
-                    @for (name, page, all, lines) in [("Next starts", "schedules", "All schedules", &schedules), ("Error budgets left", "objectives", "All objectives", &objectives)] {
+                    @for (name, page, all, lines) in side {
                         @if !lines.is_empty() {
-                            section { (title(&html! { (name) }, &elsewhere.link(page), all)) ul class="card" { @for line in lines { li { (line) } } } }
+                            section {
+                                (title(&html! { (name) }, &elsewhere.link(page), all))
+                                ul class="card" { @for line in lines { li { (line) } } }
+                            }
                         }
                     }
                 }
@@ -137,7 +142,7 @@ fn budgets(params: &Params, answers: &Answers) -> Vec<Markup> {
         let tone = if status.spent { Tone::Bad } else { Tone::Good };
         html! {
             a href=(params.elsewhere().with("slo", name).link("objectives")) { (name) }
-            span class={ "share " (tone.class()) } {
+            span class={ "share-bar " (tone.class()) } {
                 b { (text::slo_left(status)) }
                 svg aria-hidden="true" { rect width={ (left(status)) "%" } height="100%" rx="2" {} }
             }

@@ -87,7 +87,7 @@ pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Markup 
     let select = |name: &str, title: &str, values: &BTreeSet<String>, has_more: bool| {
         let chosen = params.get(name);
         html! {
-            select name=(name) aria-label=(title) class=[(!chosen.is_empty()).then_some("chosen")] {
+            select name=(name) aria-label=(title) class=[(!chosen.is_empty()).then_some("is-set")] {
                 option value="" { "Any " (name) }
                 @if !chosen.is_empty() && !values.contains(chosen) { option value=(chosen) selected { (chosen) } }
                 @for value in values { option value=(value) selected[value == chosen] { (value) } }

@@ -91,6 +91,10 @@ impl Counts {
         self.bars.iter().all(|bar| bar.is_whole)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs(None) == 0 && self.is_whole()
+    }
+
     /// The seconds between two updates of the page, if they are more than usual.
     pub(crate) fn every(&self) -> Option<u32> {
         self.is_large.then_some(LARGE_EVERY_SECONDS)

@@ -99,7 +99,9 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>) -> Ma
         (choices(params, "runs", options))
         @match found {
             Ok(found) => {
-                section id="counts" class="card run-counts" aria-label="How many" data-live[is_live] data-every=[found.counts.every()] {
+                @let is_empty = found.counts.is_empty() && params.get("state").is_empty();
+                section id="counts" class="card run-counts" aria-label="How many" hidden[is_empty] data-live[is_live]
+                    data-every=[found.counts.every()] {
                     (chart::states(params, &found.counts))
                     (chart::chart(params, &found.counts))
                     @if !found.waits.approvals.next_page_token.is_empty() {

@@ -66,6 +66,9 @@ pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Markup 
     let of_parent = |parent: &v1::RunParent| {
         params.with("namespace", if parent.namespace == params.namespace() { params.get("namespace") } else { &parent.namespace })
     };
+    let to_children = |parent: &v1::RunParent| {
+        params.with("page", "").with("filter", format!("{} parent={}", params.get("filter"), parent.run_id).trim()).link("runs")
+    };
     html! {
         div class="scroll" {
             table class="run-list" {
@@ -83,7 +86,7 @@ pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Markup 
                             },
                             Row::More(depth, parent) => tr class="note" data-depth=(depth.min(&DEPTH_MAX)) {
                                 td colspan="6" {
-                                    a href=(params.with("page", "").with("filter", format!("{} parent={}", params.get("filter"), parent.run_id).trim()).link("runs")) {
+                                    a href=(to_children(parent)) {
                                         "More child runs of " (parent.run_id) (icon("right"))
                                     }
                                 }
@@ -100,11 +103,15 @@ fn run_row(params: &Params, depth: usize, run: &v1::Run, waits: &Waits) -> Marku
     let state = State::of(run, &waits.approvals);
     // Quorus names a child by its uid. Under its parent, the step that started it says more.
     let step = run.parent.as_ref().filter(|_| depth > 0 && run.run_id.ends_with(&run.run_uid)).map(|parent| parent.step.as_str());
+    let name = match step {
+        Some(step) if run.run_id.starts_with("redrive-") => format!("redrive of {step}"),
+        step => step.unwrap_or(&run.run_id).to_owned(),
+    };
     let labels: Vec<_> = run.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let Progress { step: at, words, marks } = progress(run, waits);
     html! {
         tr data-depth=[(depth > 0).then_some(depth.min(DEPTH_MAX))] {
-            td { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { @if step.is_some() && run.run_id.starts_with("redrive-") { "redrive of " } (step.unwrap_or(&run.run_id)) } }
+            td { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (name) } }
             td { (badge(state.tone(), &state.words())) }
             td { a href=(params.elsewhere().with("name", &run.workflow).link("workflow")) title=(run.workflow) { (run.workflow) } }
             // The labels take the room that the words leave. The title has all of both.
@@ -115,7 +122,9 @@ fn run_row(params: &Params, depth: usize, run: &v1::Run, waits: &Waits) -> Marku
                         @if !at.is_empty() { code { (at) } " " }
                         bdi { (words) }
                     }
-                    @for label in &labels { a href=(params.with("page", "").with("label", label).link("runs")) tabindex="-1" { bdi { (label) } } }
+                    @for label in &labels {
+                        a href=(params.with("page", "").with("label", label).link("runs")) tabindex="-1" { bdi { (label) } }
+                    }
                 }
             }
             td { (when(run.started_at.as_ref())) }

@@ -36,7 +36,7 @@ impl<'r> Row<'r> {
 /// A page of the list.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
-    /// The newest first.
+    /// The newest first, and then children that were read afterwards.
     pub(super) runs: Vec<v1::Run>,
     /// The token of the next page. Empty if this is the last one.
     pub(super) next: String,
@@ -50,6 +50,8 @@ where
     F: Future<Output = Result<v1::ListRunsResponse, Status>>,
 {
     let (mut listed, mut short_reads) = (Listed::default(), 0);
+    // The parents whose further children are left out.
+    let mut crowded = BTreeSet::new();
     let mut request = v1::ListRunsRequest { page_size: RUNS as u32, ..first.clone() };
     for _ in 0..READS {
         let answer = list(request.clone()).await?;
@@ -63,15 +65,26 @@ where
             break;
         }
         listed.is_long_search = short_reads >= SHORT_READS;
-        let crowded = rows.iter().filter_map(|row| if let Row::More(_, parent) = row { Some(parent.run_id.as_str()) } else { None });
-        let crowded = crowded.collect::<Vec<_>>().join(",");
+        crowded.extend(rows.iter().filter_map(|row| if let Row::More(_, parent) = row { Some(parent.run_id.clone()) } else { None }));
         if !crowded.is_empty() {
-            request.filter = format!("{} parent!={crowded}", first.filter);
+            request.filter = format!("{} parent!={}", first.filter, any_of(&crowded));
         }
         request.page_size = (RUNS - shown) as u32;
         request.page_token.clone_from(&listed.next);
     }
+    if !crowded.is_empty() {
+        // Children that have succeeded must not hide one that has failed.
+        let oldest = listed.runs.last().and_then(|run| run.started_at).unwrap_or_default().seconds * 1000;
+        let filter = format!("{} parent={} status!=succeeded started>=@{oldest}", first.filter, any_of(&crowded));
+        let mut others = list(v1::ListRunsRequest { filter, page_size: RUNS as u32, ..first }).await?.runs;
+        others.retain(|other| listed.runs.iter().all(|run| run.run_uid != other.run_uid));
+        listed.runs.extend(others);
+    }
     Ok(listed)
+}
+
+fn any_of(ids: &BTreeSet<String>) -> String {
+    ids.iter().map(String::as_str).collect::<Vec<_>>().join(",")
 }
 
 /// Puts runs under their parents, at most `children` under each. Those that have not succeeded come first.
@@ -149,7 +162,8 @@ mod tests {
             let end = runs.len().min(at + 100);
             while at < end && answer.runs.len() < request.page_size as usize {
                 let parent = runs[at].parent.clone().unwrap_or_default().run_id;
-                let row = RunRow { run_id: runs[at].run_id.clone(), parent, ..RunRow::default() };
+                let status = quorus_node_request::wire::from_proto::run_status(runs[at].status).unwrap();
+                let row = RunRow { run_id: runs[at].run_id.clone(), parent, status, ..RunRow::default() };
                 answer.runs.extend(filter.matches(&row).then(|| runs[at].clone()));
                 at += 1;
             }
@@ -171,12 +185,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_parent_with_many_children_does_not_fill_the_page() {
+    async fn many_children_neither_fill_the_page_nor_hide_one_that_failed() {
         let children = (0..90).map(|number| run(&format!("c{number}"), "loop"));
-        let runs: Vec<_> = children.chain([run("loop", "")]).chain((0..60).map(|number| run(&format!("r{number}"), ""))).collect();
+        let mut runs: Vec<_> = children.chain([run("loop", "")]).chain((0..60).map(|number| run(&format!("r{number}"), ""))).collect();
+        runs[77].set_status(RunStatus::Failed);
         let listed = page(&runs, "").await;
         let outline = outline(&listed.runs, CHILDREN);
-        assert_eq!((outline[0].as_str(), outline[6].as_str(), outline.len()), ("loop", "-more of loop", RUNS + 1));
+        assert_eq!(outline[..7], ["loop", "-c77", "-c0", "-c1", "-c2", "-c3", "-more of loop"]);
         assert_eq!((outline[RUNS].as_str(), runs[listed.next.parse::<usize>().unwrap()].run_id.as_str()), ("r43", "r44"));
     }
 
