@@ -10,7 +10,7 @@ const GAUGE: u64 = 72;
 /// The thing that the visitor has chosen from a list: its name, state and buttons, and then its details.
 pub(crate) fn chosen(id: &str, title: &str, state: &Markup, offers: &Markup, details: &Markup) -> Markup {
     html! {
-        section id=(id) class="card chosen" data-live {
+        section id=(id) class="card subject" data-live {
             div class="heading" { h2 { (title) } (state) div class="actions" { (offers) } }
             (details)
         }

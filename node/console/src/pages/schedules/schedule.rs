@@ -152,7 +152,7 @@ fn next(state: &ScheduleState) -> Markup {
     html! {
         @if state.pause.is_some() { p class="quiet" { "None, because it is paused. These would be next:" } }
         @if state.next.is_empty() { p class="quiet" { "It never fires again." } }
-        ul class="times" { @for time in &state.next { li { code { (time.local) } " " (when(time.due_at.as_ref())) } } }
+        ul class="next-times" { @for time in &state.next { li { code { (time.local) } " " (when(time.due_at.as_ref())) } } }
     }
 }
 
