@@ -79,7 +79,10 @@ function edit(form, field) {
     const common = Math.min(now.length, shown.length);
     while (first < common && now[first] === shown[first]) first++;
     while (first + rest < common && now.at(-1 - rest) === shown.at(-1 - rest)) rest++;
-    for (const line of [...lines.children].slice(first, shown.length - rest)) line.remove();
+    // Elements are reused, because the browser numbers all lines anew when one is added or removed.
+    for (; first + rest < common; first++)
+      lines.children[first]?.replaceChildren(...lineOf(now[first] ?? "").childNodes);
+    for (let count = shown.length - rest - first; count > 0; count--) lines.children[first]?.remove();
     const fresh = document.createDocumentFragment();
     for (const text of now.slice(first, now.length - rest)) fresh.append(lineOf(text));
     lines.insertBefore(fresh, lines.children[first] ?? null);
