@@ -148,6 +148,9 @@ async fn a_read_only_console_checks_definitions_and_shows_costs_and_a_takeover()
         let is_counted = |text: String| (text.contains("<b>2.50</b>usd") && text.contains("\nvision: 2.50</title>")).then_some(());
         eventually("the usage is counted", || async { is_counted(ask(&cluster, 1, page, &[]).await) }).await;
     }
+    client.purge_run(v1::PurgeRunRequest { run_id: "r".into(), ..Default::default() }).await.unwrap();
+    let note = "a purge has removed runs of train";
+    eventually("the page says what is missing", || async { ask(&cluster, 1, "costs", &[]).await.contains(note).then_some(()) }).await;
 
     let killed = cluster.leader_of(1).await;
     cluster.kill(killed);
