@@ -89,7 +89,7 @@ const scrollFromTop = (log, top) => log.scrollTo({ top: typeof top === "number" 
 async function follow(log) {
   const source = log.getAttribute("data-source");
   if (!source) return;
-  for (let pause = FOLLOW_MS; ; ) {
+  for (let pause = FOLLOW_MS; ;) {
     // oxlint-disable-next-line no-await-in-loop
     await new Promise((resolve) => setTimeout(resolve, pause));
     if (!log.isConnected) return;

@@ -31,9 +31,11 @@ pub(super) async fn page(visitor: &Visitor, params: &Params) -> Result<Response,
     let (namespace, run_id) = (params.namespace().to_owned(), params.get("id").to_owned());
     let request = v1::ExplainRunRequest { namespace, run_id: run_id.clone(), compare: true, without_data: true };
     let explained = visitor.api.lifecycle().explain_run(request).await?.into_inner();
+    let lines = lines(params, &explained);
     let body = html! {
         h1 { a href=(of_run(params).link("run")) { (run_id) } " and earlier runs" }
-        ul id="compared" class="notes" { @for line in lines(params, &explained) { li { (line) } } }
+        ul id="compared" class="notes" { @for line in &lines { li { (line) } } }
+        @if lines.is_empty() { p { "The usual duration is known after ten successful runs." } }
     };
     Ok(visitor.show(params, Page::new(run_id, body)))
 }
@@ -45,8 +47,6 @@ fn lines(params: &Params, explained: &ExplainRunResponse) -> Vec<Markup> {
     lines.extend(explained.precedents.iter().flat_map(|found| precedents(params, found)));
     if !explained.not_compared.is_empty() {
         lines.push(html! { "Not compared with earlier runs: " (explained.not_compared) "." });
-    } else if lines.is_empty() {
-        lines.push(html! { "The usual duration is known after ten successful runs." });
     }
     lines
 }

@@ -63,13 +63,19 @@ fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
             @else if run.expected_by.is_some() && run.ended_at.is_none() { "due " (when(run.expected_by.as_ref())) }
         },
         html! {
-            @if let Some(budget) = &run.budget { "used " (text::budget(budget)) } @else if !run.usage.is_empty() { "used " (text::usage(&run.usage)) }
+            @if let Some(budget) = &run.budget { "used " (text::budget(budget)) } @else if !run.usage.is_empty() { "used " (rounded_usage(run)) }
         },
         html! { @if run.unread_signals > 0 { (text::plural(run.unread_signals as usize, "unread signal")) } },
         html! { @if run.steps.iter().any(|step| step.child.is_some()) { a href=(runs(format!("parent={}", run.run_id))) { "child runs" } } },
         html! { @for (name, value) in &run.labels { span class="chip" { bdi { (name) "=" (value) } } } },
     ];
     facts.into_iter().filter(|fact| !fact.0.is_empty()).collect()
+}
+
+/// What the run has used. Fractions are rounded to three significant digits.
+fn rounded_usage(run: &v1::Run) -> String {
+    let rounded = |amount: f64| if amount.abs() < 100.0 { format!("{amount:.2e}").parse().unwrap_or(amount) } else { amount.round() };
+    text::usage(&run.usage.iter().map(|(unit, amount)| (unit.clone(), rounded(*amount))).collect())
 }
 
 /// The sentence about the run, and beside it the comparison with earlier runs.
