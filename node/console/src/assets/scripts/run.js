@@ -93,7 +93,8 @@ async function follow(log) {
     // oxlint-disable-next-line no-await-in-loop
     await new Promise((resolve) => setTimeout(resolve, pause));
     if (!log.isConnected) return;
-    if (document.hidden) continue;
+    // In a long log, new lines push out earlier ones, which the visitor may be reading.
+    if (document.hidden || distanceFromTop(log) !== null) continue;
     // oxlint-disable-next-line no-await-in-loop
     const fresh = (await request(source))?.querySelector("body > ol");
     pause = fresh && extend(log, fresh) ? FOLLOW_MS : Math.min(FOLLOW_QUIET_MS, pause * 1.3);
