@@ -51,7 +51,7 @@ const TRAIN: &str = "api_version: quorus/v1
 kind: Workflow
 metadata: {name: train}
 spec:
-  budget: {unit: quorus.attempts, limit: 1}
+  budget: {unit: usd, limit: 1}
   steps: [{id: first, task: {type: work}}, {id: second, needs: [first], task: {type: work}}]
 ";
 
@@ -129,6 +129,7 @@ async fn every_repair_is_made_through_its_page() {
     let is_up = Arc::new(AtomicBool::new(false));
     let host = is_up.clone();
     let _worker = work(&cluster, "w", 4, &Record::default(), move |context: TaskContext| {
+        context.add_usage("usd", 1.0);
         let fails = context.input::<Value>().is_ok_and(|input| input["needs_host"] == true) && !host.load(Ordering::SeqCst);
         async move { if fails { Err(TaskError::failed("HostDown", "no answer")) } else { Ok(Output::json(&"done").unwrap()) } }
     });
