@@ -67,6 +67,12 @@ impl Browser {
         self.web.cdp().send_raw("Emulation.setDeviceMetricsOverride", size).await.unwrap();
     }
 
+    /// Chooses the colour scheme, `light` or `dark`.
+    pub async fn prefer(&self, scheme: &str) {
+        let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+        self.web.cdp().send_raw("Emulation.setEmulatedMedia", media).await.unwrap();
+    }
+
     /// Opens a page, and waits until it is loaded.
     pub async fn open(&self, address: &str) {
         self.web.goto(address).await.unwrap();

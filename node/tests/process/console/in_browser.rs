@@ -21,20 +21,10 @@ use crate::{
         browser::Browser,
         forms::{FAILOVER, begin, secure},
         pages::start_many,
+        showcase::{Showcase, wants_pictures},
     },
     harness::{runs::*, *},
 };
-
-/// A workflow whose runs need attention at once.
-const PATCH: &str = "api_version: quorus/v1
-kind: Workflow
-metadata: {name: patch, description: Installs updates on all hosts., labels: {team: platform}}
-spec:
-  on_failure: hold
-  steps:
-    - {id: list, set: [web-1, web-2]}
-    - {id: reboot, needs: [list], fail: {type: HostSilent, message: web-2 does not answer after its reboot}}
-";
 
 /// A workflow whose runs wait for an approval.
 const RELEASE: &str = "api_version: quorus/v1
@@ -76,77 +66,112 @@ pub async fn must_be_accessible(browser: &Browser, page: &str) {
     let axe = std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js"))
         .expect("scripts/axe.sh has installed axe");
     browser.ask(&axe).await;
+    assert_eq!(serious_problems(browser, json!({})).await, json!([]), "{page}");
+}
+
+/// Runs axe, which the page must have, with these options.
+async fn serious_problems(browser: &Browser, mut options: Value) -> Value {
+    // Describing the elements that pass would take much of the time.
+    options["resultTypes"] = json!(["violations"]);
     let is_serious = "problem => ['serious', 'critical'].includes(problem.impact)";
     let tell = "problem => [problem.id, ...problem.nodes.map(node => node.html)]";
-    let found = browser.wait_for(&format!("axe.run().then(found => done(found.violations.filter({is_serious}).map({tell})))")).await;
-    assert_eq!(found, json!([]), "{page}");
+    browser.wait_for(&format!("axe.run({options}).then(found => done(found.violations.filter({is_serious}).map({tell})))")).await
 }
 
 /// Writes a picture for the manual if the environment has `QUORUS_PICTURES`.
 pub async fn picture(browser: &Browser, name: &str) {
-    if std::env::var_os("QUORUS_PICTURES").is_some() {
+    if wants_pictures() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/console");
         std::fs::create_dir_all(&folder).unwrap();
         browser.web.screenshot(&folder.join(name).with_extension("png")).await.unwrap();
     }
 }
 
+/// The pages and views that are not in the menu. Their runs are those of [`Showcase`].
+const PAGES: [&str; 17] = [
+    "run?id=release-2.14.0",
+    "run?id=release-2.14.0&tab=timeline&step=push&show=attempts",
+    "run?id=release-2.14.0&tab=logs&step=build&show=files",
+    "run?id=release-2.14.1&tab=steps",
+    "run?id=renew-pay&tab=history&show=details",
+    "run?id=patch-fleet&items=hosts&step=hosts",
+    "run?id=failover-7&tab=data&step=promote",
+    "approval?id=release-2.14.1&step=sign_off",
+    "start?workflow=failover",
+    "workflow?name=release",
+    "workflow?name=failover&tab=definition",
+    "workflow?name=failover&tab=versions",
+    "failures",
+    "bulk?change=cancel&filter=status%3Dopen",
+    "schedules?schedule=weekly-patches",
+    "queues?queue=default",
+    "policies?policy=no-prereleases",
+];
+
+/// The pictures of the manual: page, name, and a text that the page must have by then.
+const PICTURES: [(&str, &str, &str); 5] = [
+    ("./", "now", "renew-pay"),
+    ("runs", "runs", "renew-pay"),
+    ("run?id=release-2.14.0", "run", "Usually takes"),
+    ("workflow?name=release", "workflow", "healthy"),
+    ("start?workflow=failover", "start", "Replicas"),
+];
+
+/// Opens a page, and waits until its scripts have drawn its graph, if it has one.
+async fn open_drawn(browser: &Browser, address: &str) {
+    browser.open(address).await;
+    browser.until(&format!("the graph of {address} is drawn"), "return !document.querySelector('.graph:not(.graph-drawn)')").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser, axe"]
 async fn every_page_works_without_other_hosts_in_light_and_dark() {
-    let browser = Browser::start().await;
     let cluster = node().await;
     let client = cluster.client();
-    for workflow in [FAILOVER, PATCH, RELEASE] {
-        apply(&client, workflow).await;
-    }
-    for run in ["failover-7", "failover-8"] {
-        begin(&client, run).await;
-    }
+    apply(&client, &FAILOVER.replace("set: drained", "set: empty")).await;
+    apply(&client, FAILOVER).await;
+    begin(&client, "failover-7").await;
     client.signal_run(v1::SignalRunRequest { run_id: "failover-7".into(), name: "confirm".into(), ..Default::default() }).await.unwrap();
     end(&client, "failover-7").await;
-    start_of(&client, "patch", "patch-31").await;
-    until_status(&client, "patch-31", RunStatus::NeedsAttention).await;
-    start_of(&client, "release", "release-8").await;
-    until_step(&client, "release-8", "sign_off", StepStatus::Awaiting).await;
+    let (browser, _showcase) = tokio::join!(Browser::start(), Showcase::fill(&cluster));
+    let console = console(&cluster);
 
-    browser.open(&console(&cluster)).await;
-    browser.shows("patch-31").await;
+    browser.open(&console).await;
+    browser.shows("renew-pay").await;
     browser.shows("sign_off").await;
     let menu = browser.ask("return [...document.querySelectorAll('header nav a')].map(link => link.getAttribute('href'))").await.unwrap();
     let menu: Vec<String> = serde_json::from_value(menu).unwrap();
-    assert!(menu.len() >= 4, "{menu:?}");
-    let run = ["", "&tab=graph", "&tab=waterfall", "&tab=history", "&tab=logs", "&tab=data", "&step=promote"];
-    let others = run.map(|view| format!("run?id=failover-7{view}")).into_iter().chain(
-        ["run?id=patch-31", "run?id=release-8", "approval?id=release-8&step=sign_off", "start?workflow=failover"].map(str::to_owned),
-    );
-    let pages: Vec<String> = menu.into_iter().chain(others).collect();
-    for scheme in ["light", "dark"] {
-        let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
-        browser.web.cdp().send_raw("Emulation.setEmulatedMedia", media).await.unwrap();
-        for page in &pages {
-            browser.open(&format!("{}{page}", console(&cluster))).await;
-            let strange =
-                "return performance.getEntriesByType('resource').map(file => file.name).filter(name => !name.startsWith(location.origin))";
-            assert_eq!(browser.ask(strange).await.unwrap(), json!([]), "{page}");
-            assert_eq!(browser.errors().await, [""; 0], "{page}");
-            must_be_accessible(&browser, page).await;
-            let pictures = [("./", "now"), ("runs", "runs"), ("run?id=release-8", "run"), ("start?workflow=failover", "start")];
-            if let Some((_, name)) = pictures.into_iter().find(|(known, _)| known == page).filter(|_| scheme == "light") {
-                picture(&browser, name).await;
-            }
-        }
+    assert!(menu.len() >= 13, "{menu:?}");
+    for (page, name, text) in PICTURES.into_iter().filter(|_| wants_pictures()) {
+        open_drawn(&browser, &format!("{console}{page}")).await;
+        browser.shows(text).await;
+        picture(&browser, name).await;
     }
-    browser.open(&format!("{}run?id=failover-7&tab=data", console(&cluster))).await;
-    browser.shows("<script>alert(1)</script>").await;
 
-    // No page is wider than the screen of a phone. Wide tables and graphs are scrolled by themselves.
-    let phone = json!({"width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false});
-    browser.web.cdp().send_raw("Emulation.setDeviceMetricsOverride", phone).await.unwrap();
-    for page in &pages {
-        browser.open(&format!("{}{page}", console(&cluster))).await;
-        let fits = "return document.documentElement.scrollWidth <= document.documentElement.clientWidth";
-        assert_eq!(browser.ask(fits).await, Some(json!(true)), "{page} is too wide");
+    // Each page is loaded only once, to save time.
+    for page in menu.iter().map(String::as_str).chain(PAGES) {
+        browser.prefer("light").await;
+        browser.resize(1440, 900).await;
+        open_drawn(&browser, &format!("{console}{page}")).await;
+        must_be_accessible(&browser, page).await;
+
+        // The dark page differs only in its colours.
+        browser.prefer("dark").await;
+        let colours = json!({"runOnly": ["color-contrast", "link-in-text-block"]});
+        assert_eq!(serious_problems(&browser, colours).await, json!([]), "{page} in dark");
+
+        // Wide tables and graphs are scrolled by themselves.
+        browser.resize(390, 800).await;
+        let fits = "return innerWidth === 390 && document.documentElement.scrollWidth <= document.documentElement.clientWidth";
+        browser.until(&format!("{page} is not wider than a phone"), fits).await;
+
+        let strange =
+            "return performance.getEntriesByType('resource').map(file => file.name).filter(name => !name.startsWith(location.origin))";
+        assert_eq!(browser.ask(strange).await.unwrap(), json!([]), "{page}");
+        assert_eq!(browser.errors().await, [""; 0], "{page}");
+        if page.contains("tab=data") {
+            browser.shows("<script>alert(1)</script>").await;
+        }
     }
     browser.quit().await;
 }
@@ -165,6 +190,7 @@ async fn the_keyboard_is_enough_and_nothing_is_lost_on_the_way_back() {
     assert_eq!(browser.ask("return window.first").await, Some(json!(true)), "the run appeared without a reload");
 
     // Find it, and open it.
+    let shows_view = |title: &str| format!("return document.querySelector('#views [aria-current]')?.textContent === '{title}'");
     browser.press("/").await;
     browser.press("id=failover-*").await;
     browser.press(Key::Enter).await;
@@ -174,19 +200,22 @@ async fn the_keyboard_is_enough_and_nothing_is_lost_on_the_way_back() {
     browser.until("the run is open", "return location.pathname.endsWith('/run')").await;
     browser.tab_to("a[href*='tab=history']").await;
     browser.press(Key::Enter).await;
-    browser.until("the history is shown", "return location.search.includes('tab=history')").await;
+    browser.until("the history is shown", &shows_view("History")).await;
     browser.web.back().await.unwrap();
-    browser.until("the steps are shown", "return location.pathname.endsWith('/run') && !location.search.includes('tab=')").await;
+    browser.until("the graph is shown", &shows_view("Graph")).await;
     browser.web.back().await.unwrap();
     browser.until("the filter is there again", "return document.getElementById('filter')?.value === 'id=failover-*'").await;
     browser.shows("failover-1").await;
     browser.web.forward().await.unwrap();
     browser.web.forward().await.unwrap();
-    browser.until("the history is there again", "return location.search.includes('tab=history')").await;
+    browser.until("the history is there again", &shows_view("History")).await;
 
     // Start another one.
     browser.open(&format!("{}workflows", console(&cluster))).await;
     browser.press("j").await;
+    browser.press(Key::Enter).await;
+    browser.until("the workflow is open", "return location.pathname.endsWith('/workflow')").await;
+    browser.tab_to("a[href^='start?']").await;
     browser.press(Key::Enter).await;
     browser.until("the form is open", "return location.pathname.endsWith('/start')").await;
     browser.tab_to("[name='input.region']").await;
@@ -325,12 +354,13 @@ async fn eleven_windows_with_live_runs_stay_current() {
         let window = browser.web.new_tab().await.unwrap();
         browser.web.switch_to_window(window).await.unwrap();
         browser.open(&page).await;
-        browser.shows("Waits for").await;
+        browser.shows("What it waits for").await;
     }
     client.signal_run(v1::SignalRunRequest { run_id: "r".into(), name: "confirm".into(), ..Default::default() }).await.unwrap();
     for window in browser.web.windows().await.unwrap() {
         browser.web.switch_to_window(window).await.unwrap();
-        browser.shows("succeeded").await;
+        let has_ended = "return document.querySelector('main .badge').textContent.trim() === 'succeeded'";
+        browser.until("the run is shown as succeeded", has_ended).await;
     }
     browser.quit().await;
 }
@@ -341,13 +371,16 @@ async fn a_run_with_thousands_of_items_can_be_used() {
     let browser = Browser::start().await;
     let cluster = node().await;
     start_many(&cluster.client()).await;
-    browser.open(&format!("{}run?id=r", console(&cluster))).await;
+    open_drawn(&browser, &format!("{}run?id=r", console(&cluster))).await;
     let size = browser.ask("return performance.getEntriesByType('navigation')[0].decodedBodySize").await.unwrap();
     assert!((1..300_000).contains(&size.as_u64().unwrap()), "{size} bytes");
+    browser.click("#views a[href*='tab=steps']").await;
+    browser.until("the steps are listed", "return document.querySelector('#listing tbody a') !== null").await;
     browser.press("k").await;
     browser.press(Key::Enter).await;
-    browser.until("an item is open", "return location.search.includes('step=')").await;
-    browser.shows("which is as odd as all others").await;
+    let is_open = "return new URLSearchParams(location.search).get('step')?.startsWith('all[')
+        && document.querySelector('#step .failure')?.textContent.includes('which is as odd as all others')";
+    browser.until("the panel has the failure of an item", is_open).await;
     browser.quit().await;
 }
 
@@ -373,6 +406,7 @@ async fn a_form_of_another_site_changes_nothing() {
 
     // The same button on the page of the console itself.
     browser.open(&format!("{}run?id=r", console(&cluster))).await;
+    browser.click("[data-offer='cancel']").await;
     browser.click("button[value='cancel']").await;
     until_status(&client, "r", RunStatus::Cancelled).await;
     browser.quit().await;
@@ -427,9 +461,11 @@ async fn behind_a_proxy_people_log_in_and_every_link_works() {
     browser.press(owner.as_str()).await;
     browser.press(Key::Enter).await;
     browser.until("the run is open", "return document.querySelector('button[value=cancel]') !== null").await;
-    for page in ["./", "runs", "workflows", "run?id=r", "start?workflow=failover"] {
-        browser.open(&format!("{address}/ops/quorus/ui/{page}")).await;
-        let links = "[...document.querySelectorAll('[href], [src]')].map(link => link.href || link.src)";
+    for page in ["./", "runs", "workflows", "workflow?name=failover", "try", "run?id=r", "start?workflow=failover"] {
+        open_drawn(&browser, &format!("{address}/ops/quorus/ui/{page}")).await;
+        let links = "[...document.querySelectorAll('[href], [src]')].map(link => link.getAttribute('href') ?? link.getAttribute('src'))";
+        // Each address is requested once in the whole test.
+        let links = format!("{links}.filter(link => !link.startsWith('#') && !sessionStorage[link] && (sessionStorage[link] = 'seen'))");
         let broken = "answer => answer.ok ? [] : [answer.status + ' ' + answer.url]";
         let look = format!("Promise.all({links}.map(link => fetch(link).then({broken}))).then(all => done(all.flat()))");
         assert_eq!(browser.wait_for(&look).await, json!([]), "{page}");

@@ -10,4 +10,5 @@ mod pages;
 mod pages_in_browser;
 mod repairs_in_browser;
 mod run_in_browser;
+mod showcase;
 mod vault;

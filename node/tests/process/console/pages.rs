@@ -7,10 +7,10 @@ use reqwest::{RequestBuilder, Response, StatusCode, header};
 
 use crate::harness::*;
 
-/// A workflow whose output contains HTML.
+/// A workflow whose description and output contain HTML.
 const MARKUP: &str = "api_version: quorus/v1
 kind: Workflow
-metadata: {name: markup, labels: {team: web}}
+metadata: {name: markup, description: \"<script>alert(2)</script>\", labels: {team: web}}
 spec:
   steps: [{id: page, set: \"<script>alert(1)</script>\"}]
   output: \"${steps.page.output}\"
@@ -52,13 +52,7 @@ impl Browser {
     async fn submit(&self, page: &str, filled: &str) -> Response {
         let text = self.text(page).await;
         let form = text.split("method=\"post\"").nth(1).unwrap_or_else(|| panic!("{page} has no form: {text}"));
-        let form = form.split("</form>").next().unwrap_or_default();
-        let unescaped = |text: &str| text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&");
-        let hidden = form.split("type=\"hidden\" name=\"").skip(1).filter_map(|field| {
-            let (name, rest) = field.split_once("\" value=\"")?;
-            Some((name.to_owned(), unescaped(rest.split('"').next()?)))
-        });
-        let body = form_urlencoded::Serializer::new(filled.to_owned()).extend_pairs(hidden).finish();
+        let body = with_hidden_fields(form, filled);
         let origin = self.address.trim_end_matches("/ui/");
         self.client.post(format!("{}{page}", self.address)).header("origin", origin).body(body).send().await.unwrap()
     }
@@ -71,10 +65,23 @@ impl Browser {
     }
 }
 
-/// The addresses in the links, files and forms of a page.
+/// Adds the hidden fields of a form to the encoded fields in `filled`. `form` is the text of a page from the form on.
+fn with_hidden_fields(form: &str, filled: &str) -> String {
+    let form = form.split("</form>").next().unwrap_or_default();
+    let unescaped = |text: &str| text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&");
+    let hidden = form.split("type=\"hidden\" name=\"").skip(1).filter_map(|field| {
+        let (name, rest) = field.split_once("\" value=\"")?;
+        Some((name.to_owned(), unescaped(rest.split('"').next()?)))
+    });
+    form_urlencoded::Serializer::new(filled.to_owned()).extend_pairs(hidden).finish()
+}
+
+/// The addresses in the links, files and forms of a page. That of a form has its hidden fields.
 fn links(text: &str) -> BTreeSet<String> {
-    let of = |attribute: &str| text.split(attribute).skip(1).filter_map(|rest| rest.split('"').next()).collect::<Vec<_>>();
-    let all = ["href=\"", "src=\"", "action=\""].into_iter().flat_map(of);
+    let of = |attribute: &'static str| text.split(attribute).skip(1).filter_map(|rest| rest.split_once('"'));
+    let forms = of(" action=\"")
+        .map(|(action, form)| if action.contains('?') { action.to_owned() } else { format!("{action}?{}", with_hidden_fields(form, "")) });
+    let all = of(" href=\"").chain(of(" src=\"")).map(|(link, _)| link.to_owned()).chain(forms);
     all.filter(|link| !link.starts_with('#')).map(|link| link.replace("&amp;", "&")).collect()
 }
 
@@ -86,30 +93,19 @@ async fn every_link_works_under_any_path_and_markup_of_runs_stays_text() {
     start(&client, "markup", "r", revision).await;
     end(&client, "r").await;
     let browser = Browser::of(&cluster);
-    let tabs = ["run?id=r&step=page", "run?id=r&tab=graph", "run?id=r&tab=waterfall", "run?id=r&tab=history", "run?id=r&tab=logs"];
+    let menu =
+        ["", "runs", "approvals", "deadletters", "workflows", "schedules", "try", "objectives", "policies", "costs", "audit", "queues"];
+    let others = ["cluster", "failures", "start?workflow=markup", "try?workflow=markup", "run?id=r&step=page"];
+    // `graph` and `waterfall` are names from earlier versions.
+    let of_run = ["", "graph", "waterfall", "timeline", "steps", "history", "logs", "data"].map(|tab| format!("run?id=r&tab={tab}"));
+    let of_workflow = ["", "definition", "versions"].map(|tab| format!("workflow?name=markup&tab={tab}"));
     let mut found = BTreeSet::new();
-    for page in [
-        "",
-        "runs",
-        "approvals",
-        "deadletters",
-        "failures",
-        "schedules",
-        "queues",
-        "objectives",
-        "cluster",
-        "audit",
-        "run?id=r",
-        "run?id=r&tab=data",
-    ]
-    .into_iter()
-    .chain(tabs)
-    {
+    for page in menu.into_iter().chain(others).chain(of_run.iter().chain(&of_workflow).map(String::as_str)) {
         let text = browser.text(page).await;
         assert!(!text.contains("<script>alert"), "{page}: {text}");
         found.extend(links(&text));
     }
-    for page in ["run?id=r&tab=data", "run?id=r&step=page"] {
+    for page in ["run?id=r&tab=data", "run?id=r&step=page", "workflow?name=markup&tab=definition", "try?workflow=markup"] {
         assert!(browser.text(page).await.contains("&lt;script&gt;alert(1)&lt;/script&gt;"), "{page}");
     }
     for link in &found {
@@ -197,7 +193,7 @@ async fn a_run_with_thousands_of_failed_items_has_small_pages() {
     let client = cluster.client();
     start_many(&client).await;
     let browser = Browser::of(&cluster);
-    for page in ["", "&items=all", "&tab=graph", "&tab=waterfall", "&tab=history", "&tab=data"] {
+    for page in ["", "&items=all", "&tab=timeline", "&tab=steps", "&tab=history", "&tab=data"] {
         let text = browser.text(&format!("run?id=r{page}")).await;
         assert!(text.len() < 300_000, "{page} has {} bytes", text.len());
     }
