@@ -44,8 +44,10 @@ fn matrix() -> String {
 /// Reads the value of a constant from a source file, in the unit of its type. Times are in milliseconds.
 fn constant(file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(root().join(file)).unwrap();
-    let line = text.lines().find(|line| line.contains(&format!("const {name}: "))).unwrap_or_else(|| panic!("{file} has no {name}"));
-    let value = line.split_once(" = ").unwrap().1.replace("Duration::from_secs(", "1000 * ");
+    // A constant of a script has no type.
+    let defines = |line: &&str| [": ", " = "].iter().any(|next| line.contains(&format!("const {name}{next}")));
+    let line = text.lines().find(defines).unwrap_or_else(|| panic!("{file} has no {name}"));
+    let value = line.split_once(" = ").unwrap().1.replace("Duration::from_secs(", "1000 * ").replace("Duration::from_millis(", "");
     let value = value.trim_start_matches("Millis(").trim_end_matches([';', ')']).trim_end_matches(".0");
     value.split('*').map(|factor| factor.trim().replace('_', "").parse::<u64>().unwrap()).product()
 }
