@@ -4,25 +4,27 @@
 //! - `visitor.rs`: identifies the visitor. `guard.rs` refuses requests that other sites make a browser send.
 //!   `pages/login.rs` lets people log in, and `session.rs` has the cookies for that.
 //! - `params.rs`: the parameters in the address, which have the whole state of a page.
-//! - `pages/`: one module per page, such as `runs.rs`.
+//! - `pages/`: one module per page, such as `runs/`.
 //! - `calls.rs`: calls the API within the process, with the credential of the visitor.
-//! - `parts.rs`: tables, statuses and other parts of pages. `offer.rs`: buttons and commands. `frame.rs`: the layout
-//!   of all pages.
-//! - `answer.rs`: the HTTP response. `assets.rs`: style sheet and scripts.
+//! - `parts.rs`: tables, statuses and other parts of pages. `offer.rs`: buttons, dialogs and commands. `graph/`: the
+//!   boxes of a graph, which a script lays out. `chart.rs`: the axes of charts. `frame.rs`: the layout of all pages.
+//! - `answer.rs`: the HTTP response. `assets.rs`: styles, scripts and fonts.
 //!
 //! To add a page:
 //! 1. Write `async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal>` in a module of `pages/`. It
 //!    calls the API through `visitor.api`, and ends with `visitor.show(&params, Page::new(TITLE, body))`. `?` turns
 //!    an error of the API into a response.
 //! 2. Build the body in a function that takes only the API's responses, so that tests need no cluster. Each part that
-//!    can change is a `parts::block`.
-//! 3. Add its route to [`Console::router`], and its title to the menu in `frame.rs`.
+//!    can change has an `id` and `data-live`, such as a `parts::block`.
+//! 3. Add its route to [`Console::router`], and its title to the menu in `frame.rs`. Its style sheet and its script are
+//!    named in `assets.rs`, and `main.js` imports the script.
 //!
 //! A handler that changes something takes a `visitor::Form` instead of a visitor, as in `pages/change.rs`. `offer.rs`
-//! builds the form, or shows commands to visitors who can't make the change in the console.
+//! builds the dialog, or shows commands to visitors who can't make the change in the console.
 //!
-//! A script updates each page: it requests the same address again, and replaces the blocks that differ. It does not
-//! update pages without blocks. Without the script, all pages work, but have to be reloaded by hand.
+//! `live.js` updates each page that has live parts: it requests the same address again, and replaces the parts that differ.
+//! It follows links with `data-swap` in the same way. Without scripts, links and forms work, a graph is a list, and pages
+//! have to be reloaded by hand.
 //!
 //! Invariant: pages call only the API, never a store. Their calls pass the same layers as requests from the network.
 //! So access rules, permits and redaction apply to them.
