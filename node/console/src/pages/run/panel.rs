@@ -126,7 +126,7 @@ pub(super) fn is_executed(step: &StepState) -> bool {
 fn head(context: &Context<'_>, selected: &Selected, buttons: &Markup) -> Markup {
     let Context { params, run, .. } = *context;
     let step = &selected.step;
-    let undone = undone(run);
+    let undone = undone(run).into_iter().chain(selected.undone_in_item()).collect();
     let input = selected.trace.input(&selected.worker_step().step).filter(|_| is_executed(selected.worker_step()));
     let took = duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref());
     let until = context.explained.waiting.iter().find(|waiting| waiting.step == step.step).and_then(|waiting| waiting.until);

@@ -70,11 +70,20 @@ impl Selected {
             },
         };
         // A compensation can begin long after the end of its item.
-        let ended_at = item.ended_at.filter(|_| path.undoes().is_none());
+        let ended_at = item.ended_at.filter(|_| path.undoes().is_none() && run.compensation() == v1::CompensationState::Unspecified);
         let trace = Trace::read(visitor, subject, run, &StepState { ended_at, ..item.clone() }).await?;
         let in_item: Vec<_> = trace.steps_in(&item).into_iter().map(|step| listed(&step.step).unwrap_or(step)).collect();
         let step = listed(id).or_else(|| in_item.iter().chain([&item]).find(|step| step.step == id).cloned());
         Ok(step.map(|step| Self { step, trace, in_item }))
+    }
+
+    /// The steps of the item whose compensation has succeeded, and the item itself if there are any.
+    pub(super) fn undone_in_item(&self) -> impl Iterator<Item = &str> {
+        let is_undone = |step: &&StepState| {
+            let undo = StepId::from(step.step.as_str()).compensation();
+            self.in_item.iter().any(|other| other.step == undo.as_str() && other.status() == StepStatus::Succeeded)
+        };
+        self.in_item.iter().filter(is_undone).flat_map(|step| [step.step.as_str(), step.parent.as_str()])
     }
 
     /// The step whose command, attempts and log are shown. An item has none itself, so one of its steps stands for it.
@@ -125,6 +134,13 @@ mod tests {
         let undo = StepState { role: "compensation".into(), ..step("migrate:compensate", StepStatus::Failed) };
         let run = failed_at("healthy", vec![step("healthy", StepStatus::Failed), undo]);
         assert_eq!(chosen(&v1::Run { status: RunStatus::NeedsAttention.into(), ..run }), "migrate:compensate");
+    }
+
+    #[test]
+    fn an_item_is_undone_with_its_steps() {
+        let inner = |id| StepState { parent: "a[0]".into(), ..step(id, StepStatus::Succeeded) };
+        let selected = Selected { in_item: ["a[0].look", "a[0].patch", "a[0].patch:compensate"].map(inner).into(), ..Selected::default() };
+        assert_eq!(selected.undone_in_item().collect::<Vec<_>>(), ["a[0].patch", "a[0]"]);
     }
 
     #[test]
