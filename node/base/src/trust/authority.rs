@@ -26,9 +26,9 @@ const CLOCKS_DIFFER: i64 = 3_600;
 /// How long the certificate of the root is valid, in days.
 const ROOT_DAYS: i64 = 3_650;
 /// How long the certificate of an issuer is valid, in days.
-const ISSUER_DAYS: i64 = 365;
+pub(super) const ISSUER_DAYS: i64 = 365;
 /// How long the certificate of a node is valid, in days.
-const NODE_DAYS: i64 = 30;
+pub(super) const NODE_DAYS: i64 = 30;
 
 /// Something that signs certificates, with its own certificate.
 pub(super) struct Authority {
@@ -40,7 +40,7 @@ impl Authority {
     /// Makes a new root certificate with its key.
     pub(super) fn root(now: Timestamp) -> Result<Self, Error> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        Ok(Self { certificate: root_params("Quorus root", now)?.self_signed(&key)?.der().clone(), key })
+        Ok(Self { certificate: root_params("Quorus root", None, now)?.self_signed(&key)?.der().clone(), key })
     }
 
     /// Creates the root that replaces this one, and the link: a certificate of the new key that this root has signed.
@@ -80,7 +80,7 @@ impl Authority {
     /// Makes a certificate issuer with this number.
     pub(super) fn issuer(&self, number: u32, now: Timestamp) -> Result<Self, Error> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        let mut params = params(&format!("Quorus issuer {number}"), now, ISSUER_DAYS, Vec::new())?;
+        let mut params = params(&format!("Quorus issuer {number}"), Some(&self.certificate), now, ISSUER_DAYS, Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = true;
@@ -91,7 +91,7 @@ impl Authority {
     /// programs that check only those. `roots` are those of the cluster.
     pub(super) fn node(&self, node: u64, hosts: Vec<String>, roots: &Roots, now: Timestamp) -> Result<Identity, Error> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        let mut params = params(&format!("Quorus node {node}"), now, NODE_DAYS, hosts)?;
+        let mut params = params(&format!("Quorus node {node}"), Some(&self.certificate), now, NODE_DAYS, hosts)?;
         params.subject_alt_names.push(SanType::URI(node_name(roots.newest(), node)?.try_into()?));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -130,24 +130,33 @@ pub(super) fn is_below(issuer: &CertificateDer<'_>, root: &CertificateDer<'_>) -
 }
 
 fn next_root_params(before: &CertificateDer<'_>, number: u32, now: Timestamp) -> Result<CertificateParams, Error> {
-    let mut params = root_params(&format!("Quorus root {number}"), now)?;
+    let mut params = root_params(&format!("Quorus root {number}"), Some(before), now)?;
     // The trust domain stays the same, so the names of the nodes do, too.
     params.subject_alt_names.push(SanType::URI(format!("spiffe://{}", domain(before)?).try_into()?));
     Ok(params)
 }
 
-fn root_params(name: &str, now: Timestamp) -> Result<CertificateParams, Error> {
-    let mut params = params(name, now, ROOT_DAYS, Vec::new())?;
+fn root_params(name: &str, before: Option<&CertificateDer<'_>>, now: Timestamp) -> Result<CertificateParams, Error> {
+    let mut params = params(name, before, now, ROOT_DAYS, Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-fn params(name: &str, now: Timestamp, days: i64, hosts: Vec<String>) -> Result<CertificateParams, Error> {
+/// A certificate is valid from the same time as `earlier`, which signs or precedes it. So clients accept it even if
+/// the clock of the node that makes it is far ahead.
+fn params(
+    name: &str,
+    earlier: Option<&CertificateDer<'_>>,
+    now: Timestamp,
+    days: i64,
+    hosts: Vec<String>,
+) -> Result<CertificateParams, Error> {
     let now = now.0.div_euclid(1_000);
     let time = |seconds: i64| OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| Error::Clock);
     let mut params = CertificateParams::new(hosts)?;
-    params.not_before = time(now - CLOCKS_DIFFER)?;
+    let inherited = earlier.map(Validity::of).transpose()?.map_or(i64::MAX, |validity| validity.from.0.div_euclid(1_000));
+    params.not_before = time(inherited.min(now - CLOCKS_DIFFER))?;
     params.not_after = time(now + days * DAY)?;
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
@@ -181,11 +190,10 @@ impl Validity {
         Ok(Self { from: time(validity.not_before.timestamp()), until: time(validity.not_after.timestamp()) })
     }
 
-    /// True if two thirds of the time have passed: 20 of the 30 days of a node. The last third is for
-    /// repairs, if the renewal fails.
-    pub(super) fn is_due(self, now: Timestamp) -> bool {
-        let life = self.until.0.saturating_sub(self.from.0);
-        now.0 >= self.until.0.saturating_sub(life / 3)
+    /// True if only a third is left of the `days` for which such certificates are made: 10 of the 30 days of a node.
+    /// The last third is for repairs, if the renewal fails.
+    pub(super) fn is_due(self, days: i64, now: Timestamp) -> bool {
+        now.0 >= self.until.0.saturating_sub(days * DAY * 1_000 / 3)
     }
 }
 
@@ -221,8 +229,20 @@ mod tests {
         let root = Authority::root(NOW).unwrap();
         let node = root.issuer(1, NOW).unwrap().node(1, Vec::new(), &roots(&root), NOW).unwrap();
         let validity = Validity::of(&node.chain[0]).unwrap();
-        assert!(!validity.is_due(NOW) && !validity.is_due(days_later(19)));
-        assert!(validity.is_due(days_later(20)) && validity.until == days_later(30));
+        assert!(!validity.is_due(NODE_DAYS, NOW) && !validity.is_due(NODE_DAYS, days_later(19)));
+        assert!(validity.is_due(NODE_DAYS, days_later(20)) && validity.until == days_later(30));
+    }
+
+    #[test]
+    fn certificates_of_a_node_whose_clock_is_ahead_are_valid_at_once() {
+        let root = Authority::root(NOW).unwrap();
+        let (next, link) = root.next_root(2, days_later(1)).unwrap();
+        let issuer = next.issuer(2, days_later(1)).unwrap();
+        let node = issuer.node(1, Vec::new(), &roots(&next), days_later(2)).unwrap();
+        for certificate in node.chain.iter().chain([&link]) {
+            assert!(Validity::of(certificate).unwrap().from < NOW);
+        }
+        assert!(!Validity::of(&node.chain[0]).unwrap().is_due(NODE_DAYS, days_later(21)));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::{
     Credentials, Error, FROM_FILES, Own, Security, State, Trust,
-    authority::{Authority, Validity, has_host, is_below},
+    authority::{Authority, ISSUER_DAYS, NODE_DAYS, Validity, has_host, is_below},
     roots::Roots,
     store::Store,
 };
@@ -92,7 +92,7 @@ impl Trust {
         let newest = state.issuers.iter().rev().find(|(number, issuer)| signs(number, issuer));
         let (number, issuer) = newest.map(|(number, issuer)| (*number, issuer)).ok_or(Error::NoIssuer)?;
         let fits = |own: &Own| own.signed_by == number && own.names(node) && own.is_valid_for(&self.0.hosts);
-        if state.own.as_ref().is_some_and(|own| fits(own) && !own.validity.is_due(now)) {
+        if state.own.as_ref().is_some_and(|own| fits(own) && !own.validity.is_due(NODE_DAYS, now)) {
             return Ok(false);
         }
         let authority = Authority::read(issuer.certificate.clone(), issuer.key.as_deref().unwrap_or_default())?;
@@ -178,7 +178,7 @@ impl Trust {
     pub fn issuer_is_due(&self, number: u32, now: Timestamp) -> bool {
         let state = self.0.state.lock();
         let validity = state.issuers.get(&number).and_then(|issuer| Validity::of(&issuer.certificate).ok());
-        validity.is_some_and(|validity| validity.is_due(now))
+        validity.is_some_and(|validity| validity.is_due(ISSUER_DAYS, now))
     }
 
     /// Creates an issuer that group 0 does not know yet. Returns its number and its certificate. `newest` is the
@@ -204,7 +204,8 @@ impl Trust {
     /// An issuer below this root certificate that this node has created, and that group 0 has not recorded yet.
     pub(super) fn made_issuer(&self, newest: u32, root: &CertificateDer<'_>, now: Timestamp) -> Option<(u32, Vec<u8>)> {
         let state = self.0.state.lock();
-        let is_fresh = |certificate: &CertificateDer<'_>| Validity::of(certificate).is_ok_and(|validity| !validity.is_due(now));
+        let is_fresh =
+            |certificate: &CertificateDer<'_>| Validity::of(certificate).is_ok_and(|validity| !validity.is_due(ISSUER_DAYS, now));
         let is_usable = |issuer: &Issuer| issuer.key.is_some() && is_below(&issuer.certificate, root) && is_fresh(&issuer.certificate);
         let (number, issuer) = state.issuers.range(newest.saturating_add(1)..).find(|(_, issuer)| is_usable(issuer))?;
         Some((*number, issuer.certificate.to_vec()))
