@@ -35,7 +35,11 @@ fn check(input: &[u8]) -> bool {
     let Ok(template) = FormulaTemplate::compile_command(&json!({"command": command}), &["value"]) else { return false };
     let render = |value: &str| template.render(&[Arc::new(Value::from(value))]);
 
-    let task = render(MARK).unwrap();
+    let task = match render(MARK) {
+        // The number of names that are tried for variables is limited.
+        Err(error) if error.to_string().contains("too many underscores") => return false,
+        rendered => rendered.unwrap(),
+    };
     let rendered = task["command"].as_str().unwrap();
     let variables = task["env"].as_object().into_iter().flat_map(|env| env.keys());
     let as_variables: usize = variables.map(|name| rendered.matches(&format!("${{{name}}}")).count()).sum();
