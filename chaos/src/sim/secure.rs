@@ -84,6 +84,12 @@ pub(super) fn trust_file(machine: u64, name: &str) -> PathBuf {
     data_folder(machine).join("trust").join(name)
 }
 
+/// The certificate of the issuer that has signed the certificate on a machine.
+pub(super) fn issuer(machine: u64) -> Option<Vec<u8>> {
+    let chain = quorus_tls::certificates(&fs::read(trust_file(machine, "node.pem")).ok()?).ok()?;
+    chain.get(1).map(|issuer| issuer.to_vec())
+}
+
 /// Deletes the data folder of a machine that loses its disk.
 pub(super) fn wipe(machine: u64) {
     if credentials().is_some() {

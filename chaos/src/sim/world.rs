@@ -42,6 +42,8 @@ pub(super) const KEEPS_ALL: usize = usize::MAX;
 const IS_OLD: &str = "is not the latest one of this node";
 /// What a node says when it refuses its disk because it has left the cluster.
 const HAS_LEFT: &str = "the cluster has removed node";
+/// How often the operator looks for nodes that can't learn of their removal.
+const LOOKS_EVERY: Duration = Duration::from_secs(10);
 
 /// The simulated hosts and their links.
 pub(super) struct World {
@@ -162,6 +164,32 @@ impl World {
             if self.scene.members.is_some() {
                 self.follow_advice(machine, &why);
             }
+        }
+        let period = |time: Duration| time.as_secs() / LOOKS_EVERY.as_secs();
+        if self.scene.members.is_some() && secure::credentials().is_some() && period(now) != period(self.elapsed()) {
+            self.stop_untrusted()?;
+        }
+        Ok(())
+    }
+
+    /// Stops the removed nodes whose issuer the cluster has dropped. Such a node and the cluster don't trust each other,
+    /// so it waits and is never told of its removal. The manual leaves it to the operator.
+    fn stop_untrusted(&mut self) -> anyhow::Result<()> {
+        let Some(cluster) = self.record()? else { return Ok(()) };
+        let is_dropped = |issuer: &[u8]| cluster.trust.issuers.values().all(|known| known[..] != *issuer);
+        let untrusted: Vec<u64> = self
+            .inhabited()
+            .filter(|machine| machine.node().is_some_and(|node| cluster.has_removed(node)))
+            .map(|machine| machine.number)
+            .filter(|number| {
+                !self.down.contains_key(&net::host(*number)) && secure::issuer(*number).is_some_and(|issuer| is_dropped(&issuer))
+            })
+            .collect();
+        for number in untrusted {
+            net::set_refusing(&net::host(number), true);
+            self.take_down(&net::host(number), Some(self.elapsed() + RESTARTS_AFTER));
+            self.disk(number).crash_keeping(KEEPS_ALL);
+            self.follow_advice(number, HAS_LEFT);
         }
         Ok(())
     }

@@ -154,7 +154,10 @@ impl OwnFolder<'_> {
                 "{missing}. The folder {folder} belongs to cluster {cluster_id}, but nodes {nodes:?} belong to cluster {other}: correct the peers, or the data \
                  folder of whoever is wrong"
             ))),
-            None => Ok(Some(format!("{missing}. If the other nodes have new addresses, name these in --join"))),
+            None => Ok(Some(format!(
+                "{missing}. If the other nodes have new addresses, name these in --join. If `quorus nodes list` lacks this node, it was removed, and can \
+                 join only with an empty data folder"
+            ))),
         }
     }
 }
