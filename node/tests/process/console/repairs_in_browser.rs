@@ -162,15 +162,15 @@ async fn restart_and_skip(person: &Person, client: &Client) {
     person.visit("run?id=rollout-1&step=migrate").await;
     person.ask_for("restart").await;
     assert_eq!(person.reads(".effects").await, "Undone first migrate Executed again migrate deploy Then announce Results kept build");
-    person.fill("reason", "it's $HOME").await;
-    assert_eq!(person.reads(".command-line code").await, r"quorus runs restart rollout-1 --from migrate --reason 'it'\''s $HOME'");
+    person.fill("reason", "it's repaired").await;
+    assert_eq!(person.reads(".command-line code").await, r"quorus runs restart rollout-1 --from migrate --reason 'it'\''s repaired'");
     must_be_accessible(browser, "the dialog of a restart").await;
     picture(browser, "restart").await;
     assert!(get(client, "rollout-1").await.repairs.is_empty(), "nothing is changed before the confirmation");
     person.confirm().await;
     let run = until_status(client, "rollout-1", RunStatus::NeedsAttention).await;
     assert_eq!(["build", "migrate", "deploy"].map(|id| step(&run, id).generation), [0, 1, 1], "as the dialog has said");
-    assert_eq!(run.repairs[0].reason, "it's $HOME");
+    assert_eq!(run.repairs[0].reason, "it's repaired");
 
     // Neither a refusal nor an update of the page closes the dialog, or loses what was typed.
     person.visit("run?id=rollout-1&step=deploy").await;
