@@ -9,7 +9,7 @@ use std::{
 use serde_json::{Value, json};
 use thirtyfour::{By, ChromeCapabilities, ChromiumLikeCapabilities as _, Key, LoggingPrefsLogLevel, TypingData, WebDriver};
 
-use crate::{examples::scenarios::Running, harness::*};
+use crate::{console::showcase::wants_pictures, examples::scenarios::Running, harness::*};
 
 /// Flags for Chromium: no window, no network access of its own, and no other host than this machine.
 const FLAGS: [&str; 11] = [
@@ -51,6 +51,9 @@ impl Browser {
         wanted.set_browser_log_level(LoggingPrefsLogLevel::Severe).unwrap();
         wanted.add_arg(&format!("--user-data-dir={}", profile.path().display())).unwrap();
         FLAGS.iter().for_each(|flag| wanted.add_arg(flag).unwrap());
+        if wants_pictures() {
+            wanted.add_arg("--hide-scrollbars").unwrap();
+        }
         // Chromium does not start as root with its sandbox.
         if std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
             wanted.add_arg("--no-sandbox").unwrap();

@@ -62,11 +62,15 @@ async fn serve(router: Router) -> String {
 
 /// Checks the accessibility of the page with axe.
 pub async fn must_be_accessible(browser: &Browser, page: &str) {
+    load_axe(browser).await;
+    assert_eq!(serious_problems(browser, json!({})).await, json!([]), "{page}");
+}
+
+async fn load_axe(browser: &Browser) {
     let home = std::env::var_os("HOME").unwrap_or_default();
     let axe = std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js"))
         .expect("scripts/axe.sh has installed axe");
     browser.ask(&axe).await;
-    assert_eq!(serious_problems(browser, json!({})).await, json!([]), "{page}");
 }
 
 /// Runs axe, which the page must have, with these options.
@@ -111,10 +115,10 @@ const PAGES: [&str; 17] = [
 /// The pictures of the manual: page, name, and a text that the page must have by then.
 const PICTURES: [(&str, &str, &str); 5] = [
     ("./", "now", "renew-pay"),
-    ("runs", "runs", "renew-pay"),
+    ("runs", "runs", "release-2.14.0"),
     ("run?id=release-2.14.0", "run", "Usually takes"),
     ("workflow?name=release", "workflow", "healthy"),
-    ("start?workflow=failover", "start", "Replicas"),
+    ("start?workflow=failover&input.region=eu-west&input.replicas=2", "start", "Replicas"),
 ];
 
 /// Opens a page, and waits until its scripts have drawn its graph, if it has one.
@@ -149,16 +153,18 @@ async fn every_page_works_without_other_hosts_in_light_and_dark() {
     }
 
     // Each page is loaded only once, to save time.
+    let mut problems = Vec::new();
     for page in menu.iter().map(String::as_str).chain(PAGES) {
         browser.prefer("light").await;
         browser.resize(1440, 900).await;
         open_drawn(&browser, &format!("{console}{page}")).await;
-        must_be_accessible(&browser, page).await;
+        load_axe(&browser).await;
+        problems.push((page, "light", serious_problems(&browser, json!({})).await));
 
         // The dark page differs only in its colours.
         browser.prefer("dark").await;
         let colours = json!({"runOnly": ["color-contrast", "link-in-text-block"]});
-        assert_eq!(serious_problems(&browser, colours).await, json!([]), "{page} in dark");
+        problems.push((page, "dark", serious_problems(&browser, colours).await));
 
         // Wide tables and graphs are scrolled by themselves.
         browser.resize(390, 800).await;
@@ -173,6 +179,8 @@ async fn every_page_works_without_other_hosts_in_light_and_dark() {
             browser.shows("<script>alert(1)</script>").await;
         }
     }
+    problems.retain(|(_, _, found)| *found != json!([]));
+    assert!(problems.is_empty(), "{:#}", json!(problems));
     browser.quit().await;
 }
 
