@@ -196,10 +196,6 @@ pub(super) fn run_badge(status: RunStatus) -> Markup {
     badge(run_tone(status), &run_words(status))
 }
 
-pub(super) fn step_badge(status: StepStatus) -> Markup {
-    badge(step_tone(status), &text::step_status(status).replace('_', " "))
-}
-
 /// A point in time. The script replaces it by its age, such as `5m ago`, so the words around it must fit both.
 pub(super) fn when(time: Option<&Timestamp>) -> Markup {
     let Some(time) = time else { return Markup::default() };
