@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use quorus_proto::v1::{CompensationState, PlannedStep, StepState, StepStatus};
 use quorus_spec::text;
 
-use super::{Content, Opened, Outline, Progress, is_loop, items, progress::Look};
+use super::{Content, Opened, Outline, Progress, Rollback, is_loop, items, progress::Look};
 use crate::{
     params::Params,
     parts::{Tone, duration, icon},
@@ -215,14 +215,16 @@ impl<'d> Drawing<'d> {
         let listed = run.progress.beginning_with(&begin).filter(|item| item.parent == path && item.kind == "item");
         let chosen = items::for_box(first, listed, selected.as_deref().unwrap_or_default());
         let state = run.progress.state(path);
-        let is_undone = state.is_some_and(|state| run.progress.has_undone_items(state));
+        let rollback = state.map_or(Rollback::None, |state| run.progress.rollback(state));
         let total = state.and_then(|state| state.scope.as_ref()).map_or(chosen.len(), |scope| scope.total as usize);
         let name = |path: &str| chosen.iter().find(|item| item.step == path).map_or(path, |item| items::name(item)).to_owned();
         let noun = if step.kind == "repeat" { "iteration" } else { "item" };
         let grid = html! {
             @if total > 0 {
                 div class="graph-items" {
-                    @for item in &chosen { (items::cell(item, is_undone, &run.link(&item.step), run.is_here(), item.step == run.selected)) }
+                    @for item in &chosen {
+                        (items::cell(item, rollback.of_item(run.progress.run, item), &run.link(&item.step), run.is_here(), item.step == run.selected))
+                    }
                     // The box keeps its size while further items begin.
                     @for _ in chosen.len()..total.min(items::IN_BOX_MAX) { span class="graph-item" {} }
                 }
@@ -256,7 +258,7 @@ impl<'d> Shown<'d> {
             Instance::One(item) => {
                 let path = format!("{item}{}", step.step);
                 let state = self.progress.state(&path);
-                Facts { look: state.map(|state| Look::of(state, self.progress.is_undone(state))), state, path: Some(path) }
+                Facts { look: state.map(|state| self.progress.look(state)), state, path: Some(path) }
             }
             Instance::All(path) => self.facts_of_all(step, path),
         }
@@ -275,7 +277,7 @@ impl<'d> Shown<'d> {
     }
 
     fn counts(&self, container: &StepState) -> Markup {
-        let counts = items::counts(container, self.progress.has_undone_items(container));
+        let counts = items::counts(container, self.progress.rollback(container));
         html! {
             div class="graph-counts" {
                 (items::bar(&counts))

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use quorus_proto::v1::{StepState, StepStatus};
 use quorus_spec::text;
 
-use super::progress::Look;
+use super::progress::{Look, Rollback};
 use crate::parts::Tone;
 
 /// The largest number of items in the open box of a loop.
@@ -32,9 +32,9 @@ pub(crate) fn class_of(item: &StepState) -> &'static str {
 }
 
 /// The counts of a container that are not zero.
-pub(crate) fn counts(container: &StepState, is_undone: bool) -> Vec<Count> {
+pub(crate) fn counts(container: &StepState, rollback: Rollback) -> Vec<Count> {
     let Some(scope) = &container.scope else { return Vec::new() };
-    let good = if is_undone { (Tone::Undone, "undone") } else { (Tone::Good, "succeeded") };
+    let good = rollback.look().unwrap_or((Tone::Good, "succeeded"));
     let open = if container.ended_at.is_some() { (Tone::Quiet, "cancelled") } else { (Tone::Busy, "running") };
     let all = [
         ("succeeded", good, scope.succeeded),
@@ -69,8 +69,8 @@ pub(crate) fn name(item: &StepState) -> &str {
 }
 
 /// One cell of a grid of items. `is_here` is false if the link leads to the page of another run.
-pub(crate) fn cell(item: &StepState, is_loop_undone: bool, link: &str, is_here: bool, is_selected: bool) -> Markup {
-    let Look { tone, words } = Look::of(item, is_loop_undone && item.status() == StepStatus::Succeeded);
+pub(crate) fn cell(item: &StepState, rollback: Rollback, link: &str, is_here: bool, is_selected: bool) -> Markup {
+    let Look { tone, words } = Look::within(item, rollback);
     let took = text::between(item.ready_at.as_ref(), item.ended_at.as_ref()).map(text::span);
     let failure = text::brief(&text::failure(item.failure.as_ref()), FAILURE_MAX);
     html! {

@@ -25,7 +25,7 @@ use self::boxes::Drawing;
 pub(crate) use self::{
     opened::Opened,
     outline::{Outline, is_loop},
-    progress::{Content, Progress},
+    progress::{Content, Progress, Rollback},
 };
 use crate::{params::Params, parts::icon};
 
@@ -56,9 +56,12 @@ fn pane(boxes: &Markup, is_live: bool) -> Markup {
                     button type="button" data-zoom=(action) title=(label) aria-label=(label) { (icon(symbol)) }
                 }
             }
+            // Each box is a stop of the tab key. These two links lead past all of them, in both directions.
+            a id="graph-begin" class="skip" href="#graph-end" { "Skip the graph" }
             div class="graph-pane" tabindex="0" role="group" aria-label="Graph of the steps. The arrow keys move it." {
                 div class="graph-world" { div id="graph" class="graph-scope" data-live[is_live] { (boxes) } }
             }
+            a id="graph-end" class="skip" href="#graph-begin" { "Back to the beginning of the graph" }
         }
     }
 }

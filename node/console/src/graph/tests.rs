@@ -95,6 +95,48 @@ fn a_loop_is_undone_when_no_effect_of_its_items_remains() {
 }
 
 #[test]
+fn containers_are_not_green_while_they_are_undone_or_when_a_part_was() {
+    let shown = |status: RunStatus, remaining: &[&str], listed: &[StepState]| {
+        let canary = StepState { step: "canary".into(), ..hosts(1, 0) };
+        let run = v1::Run {
+            status: status.into(),
+            compensation: CompensationState::Running.into(),
+            undone: remaining.iter().map(|path| (*path).to_owned()).collect(),
+            steps: [canary, hosts(2, 0)].iter().chain(listed).cloned().collect(),
+            ..v1::Run::default()
+        };
+        let text = drawn(&rollout(), &run, "id=r&open=hosts");
+        assert!(!text.contains("good"), "{text}");
+        let after =
+            |begin: &str| text.split(begin).skip(1).filter_map(|rest| rest.split(['<', '"']).next()).take(2).collect::<Vec<_>>().join(", ");
+        // The group and the loop, and then the two items.
+        [after("<em>"), after("-0): "), after("-1): ")].join("; ")
+    };
+    assert_eq!(shown(RunStatus::Compensating, &[], &[]), "in rollback, in rollback; in rollback; in rollback");
+    let active = [state("hosts[1].patch:compensate", StepStatus::Leased)];
+    assert_eq!(shown(RunStatus::Compensating, &[], &active), "being undone, being undone; in rollback; in rollback");
+    assert_eq!(shown(RunStatus::NeedsAttention, &["hosts[0].patch"], &[]), "not fully undone, partly undone; not fully undone; undone");
+    let all = shown(RunStatus::Terminated, &["hosts[0].patch", "hosts[1].patch"], &[]);
+    assert_eq!(all, "not fully undone, not fully undone; not fully undone; not fully undone");
+}
+
+#[test]
+fn a_group_is_undone_with_its_steps() {
+    let undoable = |id: &str| PlannedStep { compensation: format!("{id}:compensate"), ..step(id, "http", "hosts") };
+    let plan = [step("hosts", "group", ""), undoable("a"), undoable("b")];
+    let words = |status: RunStatus, compensated: &[&'static str], remaining: &[&str]| {
+        let steps = vec![hosts(2, 0), state("a", StepStatus::Succeeded), state("b", StepStatus::Succeeded)];
+        let (undone, compensation) = (remaining.iter().map(|path| (*path).to_owned()).collect(), CompensationState::Running.into());
+        let run = v1::Run { status: status.into(), compensation, undone, steps, ..v1::Run::default() };
+        Progress::new(&run, &Outline::new(&plan), compensated.iter().copied().collect()).look(&run.steps[0]).words
+    };
+    assert_eq!(words(RunStatus::Compensating, &[], &[]), "succeeded");
+    assert_eq!(words(RunStatus::Compensating, &["b"], &[]), "in rollback");
+    assert_eq!(words(RunStatus::Compensating, &["a", "b"], &[]), "undone");
+    assert_eq!(words(RunStatus::NeedsAttention, &["b"], &["a"]), "partly undone");
+}
+
+#[test]
 fn a_step_tells_what_became_of_its_compensation() {
     let words = |status, compensation: CompensationState, is_undone| {
         progress::Look::of(&StepState { compensation: compensation.into(), ..state("a", status) }, is_undone).words

@@ -11,7 +11,7 @@ use tonic::Status;
 use super::Subject;
 use crate::{
     answer::Refusal,
-    graph::{Progress, items},
+    graph::{Progress, Rollback, items},
     params::Params,
     parts::{Tone, icon},
     visitor::Visitor,
@@ -45,7 +45,7 @@ pub(super) async fn view(
         }
     }
     let state = progress.state(params.get("items"));
-    Ok(page(params, run, state, state.is_some_and(|state| progress.has_undone_items(state)), &found))
+    Ok(page(params, run, state, state.map_or(Rollback::None, |state| progress.rollback(state)), &found))
 }
 
 /// Reads items of a step, from a position on.
@@ -83,9 +83,9 @@ fn add(found: &mut v1::ListItemsResponse, page: v1::ListItemsResponse, params: &
     found.next_page_token = matching.next().and_then(position).unwrap_or(page.next_page_token);
 }
 
-fn page(params: &Params, run: &v1::Run, state: Option<&StepState>, is_undone: bool, found: &v1::ListItemsResponse) -> Markup {
+fn page(params: &Params, run: &v1::Run, state: Option<&StepState>, rollback: Rollback, found: &v1::ListItemsResponse) -> Markup {
     let (step, selected) = (params.get("items"), params.get("step"));
-    let counts = state.map(|state| items::counts(state, is_undone)).unwrap_or_default();
+    let counts = state.map(|state| items::counts(state, rollback)).unwrap_or_default();
     let first = params.with("from", "");
     let back = first.with("items", "").with("state", "").with("name", "").with("tab", "graph");
     let choice = |class: &str| (params.get("state") == class).then_some("true");
@@ -119,7 +119,9 @@ fn page(params: &Params, run: &v1::Run, state: Option<&StepState>, is_undone: bo
                 @if !is_filtered(params) { (failures(params, run, state)) }
                 @if found.items.is_empty() { p class="empty" { (if is_filtered(params) { "No item matches." } else { "No item has begun." }) } }
                 div class="items-grid" {
-                    @for item in &found.items { (items::cell(item, is_undone, &params.with("step", &item.step).link("run"), true, is_selected(item))) }
+                    @for item in &found.items {
+                        (items::cell(item, rollback.of_item(run, item), &params.with("step", &item.step).link("run"), true, is_selected(item)))
+                    }
                 }
                 div class="pages" {
                     @if !params.get("from").is_empty() { a class="button small" href=(first.link("run")) data-swap { "First items" } }
@@ -195,7 +197,7 @@ mod tests {
         let hosts = StepState { step: "hosts".into(), scope, ..StepState::default() };
         let run = v1::Run { steps: (76..10_000).step_by(1000).map(item).collect(), ..v1::Run::default() };
         let params = Params::parse(&format!("id=patch-2026-12-27&uid={}&items=hosts", "0".repeat(32)));
-        let text = page(&params, &run, Some(&hosts), false, &found("")).into_string();
+        let text = page(&params, &run, Some(&hosts), Rollback::None, &found("")).into_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
         for part in ["9990 succeeded", "10 failed", "&lt;Host&gt;-04077", "5 more failed", "from=500"] {
             assert!(text.contains(part), "{part}");

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tonic::Status;
 
 use super::{
-    Subject, ansi, data,
+    Subject, ansi, data, graph,
     head::with_code,
     logs::Log,
     of_run,
@@ -30,6 +30,8 @@ const TEXT_MAX: usize = 4000;
 /// All that the panel shows.
 pub(super) struct Panel {
     selected: Selected,
+    /// What is shown in place of "succeeded".
+    rolled_back: Option<Markup>,
     section: Section,
     /// `None` unless the section is the log.
     log: Option<Result<Log, Status>>,
@@ -68,7 +70,8 @@ impl Panel {
             () if may_see && sections::result(&selected.step).is_some() => Section::Output,
             () => Section::Details,
         });
-        Ok(Some(Self { selected, section, log: log.filter(|_| section == Section::Log) }))
+        let rolled_back = Box::pin(graph::rolled_back(visitor, subject, context.run, &selected)).await;
+        Ok(Some(Self { selected, rolled_back, section, log: log.filter(|_| section == Section::Log) }))
     }
 
     pub(super) fn step(&self) -> &StepState {
@@ -77,7 +80,7 @@ impl Panel {
 
     pub(super) fn show(&self, context: &Context<'_>, buttons: &Markup) -> Markup {
         let Context { params, run, hidden, .. } = *context;
-        let Self { selected, section, log } = self;
+        let Self { selected, rolled_back, section, log } = self;
         let tabs = html! {
             @for tab in Section::of(selected) {
                 a data-swap href=(params.with("step", &selected.step.step).with("show", tab.name()).link("run"))
@@ -91,7 +94,7 @@ impl Panel {
             (None, Some(why)) if section.is_data() => not_permitted(why),
             (None, _) => html! { div class="scroll section" tabindex="0" { (section.show(params, run, selected)) } },
         };
-        layout(&head(context, selected, buttons), &tabs, &tools, &body)
+        layout(&head(context, selected, rolled_back.as_ref(), buttons), &tabs, &tools, &body)
     }
 }
 
@@ -123,7 +126,7 @@ pub(super) fn is_executed(step: &StepState) -> bool {
     step.attempt > 0 && step.scope.is_none() && step.child.is_none() && step.kind != "item"
 }
 
-fn head(context: &Context<'_>, selected: &Selected, buttons: &Markup) -> Markup {
+fn head(context: &Context<'_>, selected: &Selected, rolled_back: Option<&Markup>, buttons: &Markup) -> Markup {
     let Context { params, run, .. } = *context;
     let step = &selected.step;
     let undone = undone(run).into_iter().chain(selected.undone_in_item()).collect();
@@ -133,7 +136,7 @@ fn head(context: &Context<'_>, selected: &Selected, buttons: &Markup) -> Markup 
     html! {
         div class="heading" {
             h2 { (step.step) @if !step.item_name.is_empty() { " " bdi class="quiet" { (step.item_name) } } }
-            (steps::state(step, &undone))
+            @if let Some(state) = rolled_back { (state) } @else { (steps::state(step, &undone)) }
             div class="actions" { (buttons) }
         }
         ul class="about" {
@@ -233,7 +236,7 @@ mod tests {
 
     fn shown(selected: Selected, section: Section, hidden: Option<&str>) -> Markup {
         let context = Context { params: &Params::default(), run: &v1::Run::default(), explained: &ExplainRunResponse::default(), hidden };
-        Panel { selected, section, log: None }.show(&context, &Markup::default())
+        Panel { selected, rolled_back: None, section, log: None }.show(&context, &Markup::default())
     }
 
     #[test]
