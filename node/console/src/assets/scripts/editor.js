@@ -36,12 +36,12 @@ function placeIn(line, offset) {
   return /** @type {const} */ ([line, line.childNodes.length]);
 }
 
-/** Keeps the text in the browser until it is applied. The copy of this tab comes before that of other tabs. */
+/** Keeps the text until it is applied, the tab is closed, or the visitor logs out. A definition may hold secrets. */
 const draft = {
   key: `quorus-draft ${location.pathname}${location.search}`,
   read() {
     try {
-      return sessionStorage.getItem(this.key) ?? localStorage.getItem(this.key);
+      return sessionStorage.getItem(this.key);
     } catch {
       return null;
     }
@@ -49,10 +49,8 @@ const draft = {
   /** Returns false if the browser does not store it. @param {string | null} text null removes the draft */
   write(text) {
     try {
-      for (const storage of [sessionStorage, localStorage]) {
-        if (text === null) storage.removeItem(this.key);
-        else storage.setItem(this.key, text);
-      }
+      if (text === null) sessionStorage.removeItem(this.key);
+      else sessionStorage.setItem(this.key, text);
       return true;
     } catch {
       return text === null;
@@ -240,6 +238,16 @@ function edit(form, field) {
   else changed();
   markMistakes();
 }
+
+// A logout removes the drafts of all tabs.
+const logouts = new BroadcastChannel("quorus-logout");
+logouts.addEventListener("message", () => sessionStorage.clear());
+document.addEventListener("submit", ({ submitter }) => {
+  if (submitter?.getAttribute("value") !== "log_out") return;
+  // oxlint-disable-next-line unicorn/require-post-message-target-origin -- a channel has no target origin
+  logouts.postMessage(null);
+  sessionStorage.clear();
+});
 
 const [form, field] = [document.getElementById("editor"), document.getElementById("text")];
 if (form instanceof HTMLFormElement && field instanceof HTMLTextAreaElement) edit(form, field);
