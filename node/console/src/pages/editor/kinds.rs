@@ -97,14 +97,15 @@ impl Definition {
 
     /// The definition that the cluster has under the same name, with its version.
     pub(super) async fn stored(&self, api: &Calls) -> Result<Option<(Self, u64)>, Status> {
-        match self.ask_for_stored(api).await {
+        match self.ask_for_stored(api, 0).await {
             Err(status) if status.code() == Code::NotFound => Ok(None),
             found => found,
         }
     }
 
-    /// Like [`Self::stored`], but with the error of the API if there is none.
-    pub(super) async fn ask_for_stored(&self, api: &Calls) -> Result<Option<(Self, u64)>, Status> {
+    /// Like [`Self::stored`], but with the error of the API if there is none. `version` is that of a workflow, or 0
+    /// for the latest.
+    pub(super) async fn ask_for_stored(&self, api: &Calls, version: u64) -> Result<Option<(Self, u64)>, Status> {
         let (namespace, name) = (self.namespace().unwrap_or_default(), self.metadata().name);
         // The definition in the first entry of a list.
         macro_rules! listed {
@@ -114,7 +115,7 @@ impl Definition {
         }
         let found = match self {
             Self::Workflow(_) => {
-                let answer = api.workflows().get_workflow(v1::GetWorkflowRequest { namespace, name, version: 0 }).await?.into_inner();
+                let answer = api.workflows().get_workflow(v1::GetWorkflowRequest { namespace, name, version }).await?.into_inner();
                 return Ok(answer.workflow.and_then(|stored| Some((stored.workflow?.into(), stored.version))));
             }
             Self::Schedule(_) => {

@@ -1,5 +1,5 @@
 //! The page on which definitions are tried and applied. The parameters `workflow`, `policy` and `example` choose the text
-//! with which it begins.
+//! with which it begins, and `version` a version of the workflow.
 //!
 //! - `check.rs` finds the mistakes of the text. `review.rs` compares it with the cluster and applies it. `kinds.rs` has
 //!   the calls for each kind of definition, and `view.rs` the markup.
@@ -57,8 +57,8 @@ async fn first_text(visitor: &Visitor, params: &Params) -> Result<String, Refusa
         ("", policy) => v1::Policy { metadata: named(policy, ""), ..Default::default() }.into(),
         (workflow, _) => v1::Workflow { metadata: named(workflow, params.namespace()), ..Default::default() }.into(),
     };
-    let (stored, _) =
-        wanted.ask_for_stored(&visitor.api).await?.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "There is no such definition."))?;
+    let found = wanted.ask_for_stored(&visitor.api, super::workflow::number(params, "version")?).await?;
+    let (stored, _) = found.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "There is no such definition."))?;
     Ok(stored.yaml())
 }
 

@@ -3,7 +3,6 @@
 use maud::{Markup, PreEscaped, html};
 use quorus_proto::REASON_CHARS_MAX;
 use quorus_spec::{Diagnostic, text::plural};
-use similar::{ChangeTag, TextDiff};
 
 use super::{
     Stage,
@@ -14,6 +13,7 @@ use super::{
 use crate::{
     graph,
     offer::{command_line, in_namespace, sentence},
+    pages::workflow::differences,
     params::Params,
     parts::{Tone, badge, heading},
 };
@@ -199,26 +199,8 @@ fn change(params: &Params, change: &Change) -> Markup {
             @if let Some(status) = &change.refusal { p class="bad" role="alert" { (with_code(&sentence(status.message()))) } }
             (warnings(&change.warnings))
             @if change.differs() && change.refusal.is_none() {
-                (difference(change.before.as_ref().map_or("", |(before, _)| before), &change.after))
-            }
-        }
-    }
-}
-
-/// The lines that differ, with three lines around them.
-fn difference(before: &str, after: &str) -> Markup {
-    let diff = TextDiff::configure().timeout(std::time::Duration::from_millis(200)).diff_lines(before, after);
-    html! {
-        @for group in diff.grouped_ops(3) {
-            div class="differing" {
-                @for line in group.iter().flat_map(|operation| diff.iter_changes(operation)) {
-                    @let text = line.value().trim_end_matches('\n');
-                    @match line.tag() {
-                        ChangeTag::Equal => div { (text) },
-                        ChangeTag::Delete => del class="bad" { (text) },
-                        ChangeTag::Insert => ins class="good" { (text) },
-                    }
-                }
+                // The visitor must see all that is applied.
+                div class="source" { (differences(change.before.as_ref().map_or("", |(before, _)| before), &change.after, usize::MAX)) }
             }
         }
     }
@@ -287,15 +269,5 @@ mod tests {
             assert!(page.contains(part), "{part} is not in {page}");
         }
         assert_eq!(page.matches("</textarea>").count(), 1);
-    }
-
-    #[test]
-    fn a_difference_has_the_lines_around_it() {
-        let text = difference("1\n2\n3\n4\n<a>\n", "1\n2\n3\n4\n<b>\n").into_string();
-        assert!(
-            text.ends_with(r#"<div>4</div><del class="bad">&lt;a&gt;</del><ins class="good">&lt;b&gt;</ins></div>"#)
-                && !text.contains(">1<"),
-            "{text}"
-        );
     }
 }

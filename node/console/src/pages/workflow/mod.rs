@@ -23,6 +23,7 @@ use quorus_proto::v1::{self, Metadata, WorkflowVersion};
 use tonic::Status;
 
 use self::runs::Summary;
+pub(super) use self::versions::differences;
 use crate::{
     answer::{Page, Refusal, fingerprint},
     chart::span,
@@ -47,6 +48,8 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         return Ok(Redirect::to(&params.elsewhere().link("workflows")).into_response());
     }
     let shown = read(&visitor, &params, number(&params, "version")?).await?;
+    let latest = if params.get("version").is_empty() { shown.version } else { read(&visitor, &params, 0).await?.version };
+    let head = head(&params, &shown, latest);
     let (view, version) = match params.get("tab") {
         "definition" if params.get("format") == "yaml" => return Ok(definition::download(&shown)),
         "definition" => (definition::view(&params, &shown), None),
@@ -55,19 +58,19 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
             let (runs, related) =
                 tokio::join!(runs::last(&visitor, &params, params.get("name"), RUNS_MAX), related::view(&visitor, &params));
             let runs = runs?;
-            let version = version_of(&visitor, &(head(&params, &shown).0 + &related.0), &runs);
+            let version = version_of(&visitor, &format!("{}{}", head.0, related.0), &runs);
             if visitor.has == version {
                 return Ok(visitor.unchanged());
             }
             (overview(&visitor, &params, &shown, &runs, &related).await, Some(version))
         }
     };
-    let page = Page::new(params.get("name"), html! { (head(&params, &shown)) (view) }).under("Workflows");
+    let page = Page::new(params.get("name"), html! { (head) (view) }).under("Workflows");
     Ok(visitor.show(&params, Page { version, ..page }))
 }
 
 /// The number of a version in a parameter. 0 if it is not given.
-fn number(params: &Params, name: &str) -> Result<u64, Refusal> {
+pub(super) fn number(params: &Params, name: &str) -> Result<u64, Refusal> {
     let wrong = || Refusal::new(StatusCode::BAD_REQUEST, format!("`{name}` must be the number of a version, such as 3."));
     if params.get(name).is_empty() { Ok(0) } else { params.number(name).ok_or_else(wrong) }
 }
@@ -104,7 +107,7 @@ fn version_of(visitor: &Visitor, other_parts: &str, runs: &[v1::Run]) -> String 
     format!("\"{}\"", fingerprint(format!("{} {period} {other_parts} {runs:?}", visitor.name).as_bytes()))
 }
 
-fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
+fn head(params: &Params, shown: &WorkflowVersion, latest: u64) -> Markup {
     let metadata = metadata(shown);
     let named = params.elsewhere().with("workflow", &metadata.name);
     let to_tab = |tab: &str| of_workflow(params).with("version", params.get("version")).with("tab", tab).link("workflow");
@@ -118,8 +121,13 @@ fn head(params: &Params, shown: &WorkflowVersion) -> Markup {
                 @for (name, value) in &metadata.labels { bdi class="chip" { (name) "=" (value) } }
                 div class="actions" {
                     a class="button" href=(runs::link(params, &metadata.name, "")) { (icon("list")) "Runs" }
-                    a class="button" href=(named.link("try")) { (icon("code")) "Edit" }
-                    a class="button primary" href=(named.link("start")) { (icon("play")) "Start a run" }
+                    @if shown.version == latest {
+                        a class="button" href=(named.link("try")) { (icon("code")) "Edit" }
+                        a class="button primary" href=(named.link("start")) { (icon("play")) "Start a run" }
+                    } @else {
+                        a class="button" href=(named.with("version", &shown.version.to_string()).link("try")) { (icon("code")) "Edit version " (shown.version) }
+                        a class="button primary" href=(named.link("start")) { (icon("play")) "Start the latest version (" (latest) ")" }
+                    }
                 }
             }
             p class="workflow-about" {
@@ -177,5 +185,19 @@ fn figures(params: &Params, runs: &[v1::Run], pending: &v1::ListApprovalsRespons
             li { b { (took(summary.p95_ms)) } "95th percentile" }
             li { b { a href=(to_active) { (summary.active) } } "active, of the last " (runs.len()) }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buttons_of_an_older_version_say_which_version_they_use() {
+        let workflow = v1::Workflow { metadata: Some(Metadata { name: "shop".into(), ..Default::default() }), ..Default::default() };
+        let shown = WorkflowVersion { version: 2, workflow: Some(workflow), ..Default::default() };
+        let [latest, older] = [2, 3].map(|latest| head(&Params::parse("name=shop&version=2"), &shown, latest).0);
+        assert!(latest.contains("try?workflow=shop") && latest.contains("Start a run"), "{latest}");
+        assert!(older.contains("try?version=2&amp;workflow=shop") && older.contains("Start the latest version (3)"), "{older}");
     }
 }

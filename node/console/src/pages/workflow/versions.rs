@@ -48,7 +48,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, shown: &WorkflowVer
                         "Show version " (shown.version)
                     }
                 }
-                (differences(&old, &yaml(shown)))
+                (differences(&old, &yaml(shown), LINES_MAX))
             }
         }
     })
@@ -73,8 +73,8 @@ fn list(params: &Params, view: &Params, listed: &v1::ListWorkflowVersionsRespons
     }
 }
 
-/// The lines that differ, with some lines around them.
-fn differences(old: &str, new: &str) -> Markup {
+/// The lines that differ, with some lines around them. They belong into an element with the class `source`.
+pub(crate) fn differences(old: &str, new: &str, lines_max: usize) -> Markup {
     let diff = TextDiff::configure().timeout(COMPARE_WITHIN).diff_lines(old, new);
     let groups = diff.grouped_ops(CONTEXT);
     if groups.is_empty() {
@@ -98,9 +98,9 @@ fn differences(old: &str, new: &str) -> Markup {
         }));
     }
     html! {
-        pre { @for line in lines.iter().take(LINES_MAX) { (line) } }
-        @if lines.len() > LINES_MAX {
-            p class="unsure" { "Of " (lines.len()) " lines, the first " (LINES_MAX) " are shown. Download both versions to compare all." }
+        pre { @for line in lines.iter().take(lines_max) { (line) } }
+        @if lines.len() > lines_max {
+            p class="unsure" { "Of " (lines.len()) " lines, the first " (lines_max) " are shown. Download both versions to compare all." }
         }
     }
 }
@@ -114,11 +114,11 @@ mod tests {
         let text = |changed: &str| {
             (1..=40).map(|line| format!("k{line}: {}\n", if line % 30 == 5 { changed } else { "same" })).collect::<String>()
         };
-        let shown = differences(&text("old"), &text("<new>")).into_string();
+        let shown = differences(&text("old"), &text("<new>"), LINES_MAX).into_string();
         assert_eq!(["<del", "<ins", "source-gap"].map(|part| shown.matches(part).count()), [2, 2, 1], "{shown}");
         assert!(shown.contains(r#"data-numbers="        35">+ "#) && shown.contains("&lt;new&gt;"), "{shown}");
         assert!(shown.contains(">k9<") && !shown.contains(">k10<"), "{shown}");
-        assert!(differences("a: 1\n", "a: 1\n").0.contains("the same definition"));
-        assert!(differences("", &"a: 1\n".repeat(LINES_MAX + 1)).0.contains("Of 5001 lines"));
+        assert!(differences("a: 1\n", "a: 1\n", LINES_MAX).0.contains("the same definition"));
+        assert!(differences("", &"a: 1\n".repeat(LINES_MAX + 1), LINES_MAX).0.contains("Of 5001 lines"));
     }
 }
