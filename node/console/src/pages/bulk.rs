@@ -235,7 +235,12 @@ fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'stati
         Look::Danger => Tone::Unsure,
         Look::Plain | Look::Primary => Tone::Waiting,
     };
-    let filter = format!("{} {}", params.get("filter"), verb.only());
+    let given = params.get("filter");
+    let filter = if given.split_whitespace().any(|condition| condition == verb.only()) {
+        given.to_owned()
+    } else {
+        format!("{given} {}", verb.only())
+    };
     let found_by = html! {
         @if filter.trim().is_empty() { "All runs" } @else { "Found by " code { (filter.trim()) } }
         " in the namespace " (params.namespace()) ". Runs that start later are not changed."
