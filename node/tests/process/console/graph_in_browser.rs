@@ -18,24 +18,38 @@ use crate::{
 /// Measures the graph as it is drawn. An edge is named by the boxes that its ends touch, and sampled along its line.
 const MEASURE: &str = "
     const zoom = document.querySelector('.graph-edges').getScreenCTM().a;
-    const boxes = [...document.querySelectorAll('.graph-box')].map(box => ({box, id: box.dataset.box, at: box.getBoundingClientRect()}));
+    const boxes = [...document.querySelectorAll('.graph-box')].map(box => ({box, id: box.dataset.box, at: box.getBoundingClientRect().toJSON()}));
     const has = (at, x, y, margin) => x > at.left - margin && x < at.right + margin && y > at.top - margin && y < at.bottom + margin;
     const meet = (one, other) => one.left <= other.right && other.left <= one.right && one.top <= other.bottom && other.top <= one.bottom;
     const [edges, faults, directions] = [[], [], new Set()];
+    // The points of a path, at most 6 pixels apart. `getPointAtLength` would measure the path again for each of them.
+    const pointsOf = path => {
+        const [matrix, points] = [path.getScreenCTM(), []];
+        let last;
+        for (const [, command, numbers] of path.getAttribute('d').matchAll(/([A-Ya-z])([^A-Za-z]*)/g)) {
+            const given = [...numbers.matchAll(/([-0-9.]+)[ ,]([-0-9.]+)/g)].map(([, x, y]) => new DOMPoint(x, y).matrixTransform(matrix));
+            if (given.length !== {M: 1, L: 1, C: 3}[command]) faults.push(`${command}${numbers} is not understood`);
+            const controls = (command === 'M' ? given : [last, ...given]).map(({x, y}) => ({x, y}));
+            const longest = Math.max(0, ...controls.slice(1).map(({x, y}, at) => Math.hypot(x - controls[at].x, y - controls[at].y)));
+            const count = Math.max(1, Math.ceil(given.length * longest / zoom / 6));
+            const blend = (all, t) => all.length === 1 ? all[0] : blend(all.slice(1).map(({x, y}, at) => ({x: all[at].x * (1 - t) + x * t, y: all[at].y * (1 - t) + y * t})), t);
+            for (let step = 1; step <= count; step++) points.push(blend(controls, step / count));
+            last = given.at(-1);
+        }
+        return points;
+    };
     for (const line of document.querySelectorAll('.graph-line')) {
-        const [matrix, length, arrow] = [line.getScreenCTM(), line.getTotalLength(), line.nextElementSibling];
-        const point = (path, at) => { const {x, y} = path.getPointAtLength(at); return new DOMPoint(x, y).matrixTransform(matrix); };
+        const points = pointsOf(line);
         const others = boxes.filter(({box}) => !box.contains(line));
         const touched = ({x, y}) => others.filter(({at}) => has(at, x, y, 2 * zoom)).map(({id}) => id).join();
-        const [begin, end, tip] = [point(line, 0), point(line, length), point(arrow, 0)];
+        const [begin, end, tip] = [points[0], points.at(-1), pointsOf(line.nextElementSibling)[0]];
         const edge = `${touched(begin)} > ${touched(tip)}`;
         edges.push(edge);
         directions.add(tip.x - end.x > tip.y - end.y ? 'right' : 'down');
         if (Math.hypot(tip.x - end.x, tip.y - end.y) > 10 * zoom) faults.push(`${edge} does not reach its arrow`);
-        const around = line.getBoundingClientRect();
+        const around = line.getBoundingClientRect().toJSON();
         const near = others.filter(({at}) => meet(at, around));
-        for (let along = 2; along < length; along += 6) {
-            const {x, y} = point(line, along);
+        for (const {x, y} of points.filter(({x, y}) => Math.hypot(x - begin.x, y - begin.y) >= 2 * zoom)) {
             for (const {id, at} of near) if (has(at, x, y, 0)) faults.push(`${edge} crosses ${id}`);
         }
     }
@@ -113,36 +127,56 @@ impl RandomPlan {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs browser, axe"]
 async fn the_graph_shows_exactly_the_needs_and_what_was_undone() {
-    let browser = Browser::start().await;
-    let cluster = node().await;
-    edges_are_the_needs_and_cross_no_box(&browser, &cluster).await;
+    let with_runs = async {
+        let cluster = node().await;
+        let plans = futures::future::join_all((0..50).map(|seed| run_random_plan(&cluster, seed))).await;
+        (cluster, plans)
+    };
+    let (browser, (cluster, plans)) = tokio::join!(Browser::start(), with_runs);
+    edges_are_the_needs_and_cross_no_box(&browser, &cluster, &plans).await;
     the_view_stays_while_steps_are_undone(&browser, &cluster).await;
     assert_eq!(browser.errors().await, [""; 0]);
     browser.quit().await;
 }
 
-async fn edges_are_the_needs_and_cross_no_box(browser: &Browser, cluster: &Cluster) {
-    let client = cluster.client();
-    let mut directions = BTreeSet::new();
-    browser.open(&format!("{}runs", console(cluster))).await;
-    for seed in 0..50 {
-        let mut plan = RandomPlan { seed, ..RandomPlan::default() };
-        // The last plans are too large for dagre.
-        let (count, depth) = if seed < 48 { (4 + plan.below(16), 2) } else { (180, 0) };
-        let (name, spec) = (format!("plan-{seed}"), json!({"steps": plan.scope(count, depth), "finally": plan.scope(2, 0)}));
-        let workflow = json!({"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": spec});
-        start(&client, &name, &name, apply(&client, &workflow.to_string()).await).await;
-        end(&client, &name).await;
+/// Applies a random workflow, and runs it to its end. The run has the name of the workflow.
+async fn run_random_plan(cluster: &Cluster, seed: u64) -> (Value, RandomPlan) {
+    let (client, mut plan) = (cluster.client(), RandomPlan { seed, ..RandomPlan::default() });
+    // The last plans are too large for dagre.
+    let (count, depth) = if seed < 48 { (4 + plan.below(16), 2) } else { (180, 0) };
+    let (name, spec) = (format!("plan-{seed}"), json!({"steps": plan.scope(count, depth), "finally": plan.scope(2, 0)}));
+    let workflow = json!({"api_version": "quorus/v1", "kind": "Workflow", "metadata": {"name": name}, "spec": spec});
+    start(&client, &name, &name, apply(&client, &workflow.to_string()).await).await;
+    end(&client, &name).await;
+    (workflow, plan)
+}
 
-        // The page shows another address in place, as after the back button. That is faster than to load it.
+async fn edges_are_the_needs_and_cross_no_box(browser: &Browser, cluster: &Cluster, plans: &[(Value, RandomPlan)]) {
+    let mut directions = BTreeSet::new();
+    browser.web.set_script_timeout(LONG).await.unwrap();
+    browser.open(&format!("{}runs", console(cluster))).await;
+    // What is hidden has the same measures, and takes no time to paint.
+    browser.ask("document.body.style.visibility = 'hidden'").await;
+    for (workflow, plan) in plans {
+        let name = workflow["metadata"]["name"].as_str().unwrap();
         let address = json!(format!("run?id={name}&open={}", plan.loops.join(",")));
-        browser.ask(&format!("history.pushState(null, '', {address}); dispatchEvent(new PopStateEvent('popstate'))")).await;
-        browser.until("the graph is drawn", &format!("return document.title.split(' ')[0] === '{name}'")).await;
-        let drawn = browser.ask(MEASURE).await.unwrap();
+        // The page shows another address in place, as after the back button. That is faster than to load it.
+        let script = format!(
+            "const measure = () => {{ {MEASURE} }};
+            document.addEventListener('quorus:update', function drawn() {{
+                if (document.title.split(' ')[0] !== '{name}') return;
+                document.removeEventListener('quorus:update', drawn);
+                done(measure());
+            }});
+            history.pushState(null, '', {address});
+            dispatchEvent(new PopStateEvent('popstate'));"
+        );
+        let drawn = browser.wait_for(&script).await;
         assert_eq!(drawn["faults"], json!([]), "{workflow}");
         assert_eq!(drawn["edges"], json!(plan.needs), "{workflow}");
         directions.extend(serde_json::from_value::<Vec<String>>(drawn["directions"].clone()).unwrap());
     }
+    browser.ask("document.body.style.visibility = ''").await;
     assert_eq!(json!(directions), json!(["down", "right"]));
 
     // The search finds a step of a large plan, and Enter selects it.
@@ -152,6 +186,11 @@ async fn edges_are_the_needs_and_cross_no_box(browser: &Browser, cluster: &Clust
     let is_visible = "const head = document.querySelector('[data-box^=s170] [aria-current]'), at = head?.getBoundingClientRect();
         return Boolean(at?.height > 30 && head.contains(document.elementFromPoint(at.x + at.width / 2, at.y + at.height / 2)))";
     browser.until("the step is selected, and can be read", is_visible).await;
+
+    // A link before the boxes leads past all of them.
+    browser.tab_to("#graph-begin").await;
+    browser.press(Key::Enter).await;
+    browser.until("the focus is behind the boxes", "return document.activeElement.matches('.graph-pane + a')").await;
 }
 
 async fn the_view_stays_while_steps_are_undone(browser: &Browser, cluster: &Cluster) {
