@@ -24,7 +24,7 @@ use crate::{
         change::{still_newest, unknown},
     },
     params::Params,
-    parts::{block, pairs, plain, step_tone, verdict, when},
+    parts::{Tone, block, pairs, plain, step_tone, verdict, when},
     visitor::{Form, Visitor},
 };
 
@@ -77,12 +77,13 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
         StepStatus::Succeeded => "approved".to_owned(),
         status => text::step_status(status).replace('_', " "),
     };
+    let tone = if step.status() == StepStatus::Awaiting { Tone::Approval } else { step_tone(step.status()) };
     let failure = text::failure(step.failure.as_ref());
     let reasons: Vec<_> =
         [approval.description.as_str(), failure.as_str()].into_iter().filter(|reason| !reason.is_empty()).map(plain).collect();
     html! {
         h1 { "Approve " (text::named(&step.step, &step.item_name)) " of " (run.run_id) }
-        (verdict(step_tone(step.status()), &words, &reasons))
+        (verdict(tone, &words, &reasons))
         @if step.status() == StepStatus::Awaiting { (block("decide", "Decide", &decide(params, shown, &approval, approver))) }
         (block("about", "About the approval", &about(params, run, step, &approval)))
         (block("input", "Input of the run", &value_or_none(run.input.as_ref())))
@@ -96,7 +97,7 @@ fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver
     let role = if approver.is_asked() { " --role ROLE" } else { "" };
     let command =
         |change: &str| format!("quorus runs {change} {} {}{role}{}", run.run_id, text::shell_word(&step.step), in_namespace(params));
-    let reject = Offer { needs_reason: true, ..Offer::new("reject", "the step fails", command("reject")) };
+    let reject = Offer { needs_reason: true, ..Offer::new("reject", "the step fails", command("reject")) }.danger();
     let questions = html! {
         @if approver.is_asked() {
             label for="name" { "Your name" }

@@ -8,7 +8,7 @@ use quorus_proto::v1::{self, CompensationState, PlannedStep, Run, StepState, Ste
 use quorus_spec::text;
 use tonic::{Request, Status, metadata::MetadataValue};
 
-use super::runs::{bar, took_ms};
+use super::runs::{bar, scale, took_ms};
 use crate::{
     chart::{ms, percentile, span},
     pages::runs::state::State,
@@ -82,7 +82,7 @@ pub(super) fn view(
         return html! { h2 { "Last runs" } p class="empty" { "This workflow has no runs yet." } };
     }
     let (rows, left_out) = rows(plan, columns);
-    let longest_ms = columns.iter().filter_map(|(run, _)| took_ms(run)).max().unwrap_or_default();
+    let (scale_ms, is_exceeded) = scale(columns.iter().filter_map(|(run, _)| took_ms(run)));
     let cells = rows.iter().flat_map(|step| columns.iter().filter_map(|column| state(column, step)));
     let tones: Vec<_> = cells.map(|state| outcome(state).0).collect();
     let to_run = |run: &Run| params.to_run(&run.run_id, &run.run_uid);
@@ -92,9 +92,9 @@ pub(super) fn view(
             caption { "The state of each step in each of the last runs" }
             thead {
                 tr {
-                    th scope="col" { @if longest_ms > 0 { small title="The height of the highest bar" { (span(longest_ms)) } } "Step" }
+                    th scope="col" { @if scale_ms > 0 { small title="The height of the highest bar" { @if is_exceeded { "≥ " } (span(scale_ms)) } } "Step" }
                     @for (run, _) in columns {
-                        th scope="col" class="run" { (bar(params, run, State::of(run, pending), longest_ms, true)) }
+                        th scope="col" class="run" { (bar(params, run, State::of(run, pending), scale_ms, true)) }
                     }
                     th scope="col" { "Failed" }
                     th scope="col" { "Median" }

@@ -57,9 +57,16 @@ pub(super) fn describe(run: &Run, state: State) -> String {
     format!("{}: {}{took}, started {}", run.run_id, state.words(), text::time(run.started_at.as_ref()))
 }
 
-/// A bar that leads to a run. It has the whole height if the run took `longest_ms`, and is an outline if it has not ended.
-pub(super) fn bar(params: &Params, run: &Run, state: State, longest_ms: i64, is_tab_stop: bool) -> Markup {
-    let height = took_ms(run).map_or(100, |ms| (100 * ms / longest_ms.max(1)).max(12));
+/// The duration of a bar with the whole height, and whether a run took longer. One slow run must not flatten all others.
+pub(super) fn scale(durations_ms: impl Iterator<Item = i64> + Clone) -> (i64, bool) {
+    let longest = durations_ms.clone().max().unwrap_or_default();
+    let scale = percentile(durations_ms, 50).filter(|median| *median > 0).map_or(longest, |median| longest.min(4 * median));
+    (scale, longest > scale)
+}
+
+/// A bar that leads to a run. It has the whole height if the run took at least `scale_ms`, and is an outline if it has not ended.
+pub(super) fn bar(params: &Params, run: &Run, state: State, scale_ms: i64, is_tab_stop: bool) -> Markup {
+    let height = took_ms(run).map_or(100, |ms| (100 * ms / scale_ms.max(1)).clamp(12, 100));
     html! {
         a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) tabindex=[(!is_tab_stop).then_some(-1)] title=(describe(run, state)) {
             svg class={ "run-bar " (state.tone().class()) @if run.ended_at.is_none() { " hollow" } } aria-hidden="true" {
@@ -71,10 +78,10 @@ pub(super) fn bar(params: &Params, run: &Run, state: State, longest_ms: i64, is_
 
 /// A bar for each run, from the oldest to the newest. The keyboard skips them; the list of runs has the same links.
 pub(crate) fn strip(params: &Params, runs: &[Run], pending: &ListApprovalsResponse) -> Markup {
-    let longest_ms = runs.iter().filter_map(took_ms).max().unwrap_or_default();
+    let (scale_ms, _) = scale(runs.iter().filter_map(took_ms));
     html! {
         @if !runs.is_empty() {
-            span class="run-strip" { @for run in runs.iter().rev() { (bar(params, run, State::of(run, pending), longest_ms, false)) } }
+            span class="run-strip" { @for run in runs.iter().rev() { (bar(params, run, State::of(run, pending), scale_ms, false)) } }
         }
     }
 }

@@ -149,7 +149,7 @@ impl Drawing<'_> {
                         text class="cut" x=(percent(cut.begin.midpoint(cut.end))) y="17" { (span(cut.to_ms - cut.from_ms)) }
                     }
                 }
-                span { "Took" }
+                span { "In all" }
             }
         }
     }
