@@ -60,7 +60,7 @@ struct Outcome {
 #[derive(Debug)]
 enum Ending {
     /// It has a verdict, which is still to be printed.
-    Measured(Outcome),
+    Measured(Box<Outcome>),
     /// It was stopped before its verdict.
     Interrupted,
     /// It was stopped after a clean verdict, while its cluster was open.
@@ -89,7 +89,7 @@ async fn tell(options: &Options) -> anyhow::Result<ExitCode> {
     let mut stage = Stage::default();
     let mut ending = tokio::select! {
         result = tokio::time::timeout(PATIENCE, story::tell(&mut stage, folder.path(), options)) => match result {
-            Ok(Ok(outcome)) => Ending::Measured(outcome),
+            Ok(Ok(outcome)) => Ending::Measured(Box::new(outcome)),
             Ok(Err(error)) => Ending::Failed(error),
             Err(_) => Ending::Failed(anyhow::anyhow!("not at its end after {} s", PATIENCE.as_secs())),
         },

@@ -7,7 +7,7 @@ use crate::{
         browser::Browser,
         in_browser::{console, must_be_accessible, node, start_of},
     },
-    harness::{runs::*, *},
+    harness::*,
 };
 
 /// Three of 200 items fail. No step needs `notice`, so it is not on the critical path.
