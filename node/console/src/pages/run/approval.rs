@@ -126,7 +126,8 @@ fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::Approv
         html! { li { (what) " " (by) " " (when(decision.time.as_ref())) @if !decision.reason.is_empty() { ": " (decision.reason) } } }
     };
     let rows = vec![
-        ("Run", html! { a href=(of_run(params).link("run")) { (run.run_id) } " of " (run.workflow) ", version " (run.workflow_version) }),
+        ("Run", html! { a href=(of_run(params).link("run")) { (run.run_id) } }),
+        ("Workflow", html! { (run.workflow) ", version " (run.workflow_version) }),
         ("Started by", plain(run.started_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default())),
         ("Labels", plain(&labels.join(", "))),
         ("Who may approve", plain(&approval.approvers.join(", "))),
