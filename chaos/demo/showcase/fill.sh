@@ -8,7 +8,7 @@ cd "$(dirname "$0")"
 begin() {
     workflow=$1 id=$2 input=$3
     shift 3
-    quorus start "$workflow" --id "$id" --input "$input" "$@"
+    quorus start "$workflow" --id "$id" --input "$input" --as ci "$@"
 }
 
 # Like `begin`, and waits until the run has ended. 3 is the exit code for a failed run.
@@ -19,7 +19,7 @@ complete_run() {
 # Starts a release: VERSION ENVIRONMENT ERROR_RATE PACE
 release() {
     begin release "release-$1" "{\"version\": \"$1\", \"environment\": \"$2\", \"error_rate\": $3, \"pace\": $4}" \
-        --label "environment=$2" --as ci
+        --label "environment=$2"
 }
 
 # Waits until these runs have ended.

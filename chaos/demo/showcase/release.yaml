@@ -98,20 +98,20 @@ spec:
       task: {type: exec}
       retry: {max_attempts: 1}
       with:
-        env: {HEALTHY: "${input.error_rate < 1.0}"}
+        env: {HEALTHY: "${input.error_rate < 1.0}", OK: "\e[32mok  \e[0m", FAIL: "\e[1;31mFAIL\e[0m"}
         command: |
-          printf '\033[1mchecking the canary of checkout %s\033[0m\n' "${input.version}"
+          echo "checking the canary of ${input.version}"
           for path in /health /cart /coupons; do
-            sleep "${input.pace}"
-            printf '\033[32mok  \033[0m GET  %-9s 0.0%% errors\n' "$path"
+            echo "$OK GET  $path"; sleep "${input.pace}"
           done
           if [ "$HEALTHY" = false ]; then
-            printf '\033[1;31mFAIL\033[0m POST /pay      %s%% errors\n' "${input.error_rate}"
-            printf '     \033[2m500 column "refund_reason" must not be null\033[0m\n'
-            printf '\033[31mthe error rate is %s%%, and the limit is 1%%\033[0m\n' "${input.error_rate}" >&2
+            echo "$FAIL POST /pay: ${input.error_rate}% errors"
+            echo '     500 "refund_reason" must not be null'
+            sleep "${input.pace}"
+            echo "the error rate is ${input.error_rate}%, the limit 1%" >&2
             exit 1
           fi
-          printf '\033[32mok  \033[0m POST /pay      %s%% errors\n' "${input.error_rate}"
+          echo "$OK POST /pay: ${input.error_rate}% errors"
     - id: sign_off
       needs: [healthy]
       if: "input.environment == 'production'"
