@@ -9,6 +9,8 @@ use quorus_spec::text;
 use super::{Outline, is_loop};
 use crate::parts::{Tone, step_tone};
 
+const SUCCEEDED: &str = "succeeded";
+
 /// A run with all that its graph shows.
 pub(crate) struct Progress<'r> {
     pub(super) run: &'r v1::Run,
@@ -53,7 +55,7 @@ pub(crate) enum Rollback {
 
 impl Rollback {
     /// What is shown in place of "succeeded".
-    pub(super) fn look(self) -> Option<(Tone, &'static str)> {
+    pub(crate) fn look(self) -> Option<(Tone, &'static str)> {
         match self {
             Self::None => None,
             Self::Unknown => Some((Tone::Unsure, "in rollback")),
@@ -91,7 +93,7 @@ impl Look {
             _ if is_undone => (Tone::Undone, "undone"),
             _ if state.compensation() == CompensationState::Running => (Tone::Undone, "being undone"),
             _ if state.compensation() == CompensationState::Incomplete => (Tone::Unsure, "not undone"),
-            StepStatus::Succeeded if has_failures => (Tone::Unsure, "succeeded"),
+            StepStatus::Succeeded if has_failures => (Tone::Unsure, SUCCEEDED),
             StepStatus::Awaiting if state.kind == "approval" => (Tone::Approval, "waits for approval"),
             StepStatus::Leased => (Tone::Busy, "running"),
             // The API calls each step of an ended run that never began cancelled.
@@ -144,12 +146,21 @@ impl<'r> Progress<'r> {
             || (state.status() == StepStatus::Succeeded && (is_covered() || is_undone_inside(state)))
     }
 
-    /// What is shown in place of "succeeded" for a step or an item.
-    pub(crate) fn in_place_of_success(&self, state: &StepState) -> Option<(Tone, &'static str)> {
-        match self.state(&state.parent).filter(|_| state.kind == "item") {
-            Some(container) => self.rollback(container).of_item(self.run, state).look(),
-            None => self.rollback(state).look(),
-        }
+    /// The tone and the words for each step and item that has succeeded, if a rollback changes them.
+    pub(crate) fn in_place_of_success(&self) -> BTreeMap<String, (Tone, String)> {
+        let mut of_loops = BTreeMap::new();
+        let succeeded = self.states.values().filter(|state| state.status() == StepStatus::Succeeded);
+        let changed = succeeded.filter_map(|state| {
+            let look = match self.state(&state.parent).filter(|_| state.kind == "item") {
+                Some(container) => {
+                    let of_loop = *of_loops.entry(&container.step).or_insert_with(|| self.rollback(container));
+                    Look::within(state, of_loop.of_item(self.run, state))
+                }
+                None => self.look(state),
+            };
+            (look.words != SUCCEEDED).then(|| (state.step.clone(), (look.tone, look.words)))
+        });
+        changed.collect()
     }
 
     pub(super) fn look(&self, state: &StepState) -> Look {

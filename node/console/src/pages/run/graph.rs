@@ -2,15 +2,14 @@
 
 use futures::future::{BoxFuture, join_all};
 use maud::{Markup, html};
-use quorus_proto::v1::{self, CompensationState, StepState, StepStatus};
+use quorus_proto::v1::{self, StepState, StepStatus};
 use tonic::{Code, Status};
 
-use super::{Subject, items, selection::Selected, story::undone, whole, workflow};
+use super::{Subject, items, story::undone, whole, workflow};
 use crate::{
     answer::Refusal,
     graph::{self, Content, Opened, Outline, Progress, is_loop, items::IN_BOX_MAX},
     params::Params,
-    parts::badge,
     visitor::Visitor,
 };
 
@@ -33,23 +32,8 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
     Ok(graph::run(params, &progress, &opened))
 }
 
-/// The state that the graph shows for a step that has succeeded, if a rollback changes it. That depends on the
-/// compensations of other steps, which only the plan names.
-pub(super) async fn rolled_back(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run, selected: &Selected) -> Option<Markup> {
-    let has_begun = |compensation| compensation != CompensationState::Unspecified;
-    let has_rollback = has_begun(run.compensation()) || run.steps.iter().any(|step| has_begun(step.compensation()));
-    if !has_rollback || selected.step.status() != StepStatus::Succeeded || has_begun(selected.step.compensation()) {
-        return None;
-    }
-    let plan = plan(visitor, subject, run).await.ok()?;
-    let outline = Outline::new(&plan);
-    let mut progress = Progress::new(run, &outline, undone(run));
-    progress.add(&selected.in_item);
-    progress.in_place_of_success(&selected.step).map(|(tone, words)| badge(tone, words))
-}
-
 /// Reads the plan of the workflow version that the run uses.
-async fn plan(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Result<Vec<v1::PlannedStep>, Status> {
+pub(super) async fn plan(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Result<Vec<v1::PlannedStep>, Status> {
     let explain = |status: Status| if status.code() == Code::NotFound { Status::not_found("the workflow was deleted") } else { status };
     let definition = workflow(visitor, subject, run).await.map_err(explain)?.map(v1::plan_workflow_request::Definition::Workflow);
     let planned = visitor.api.workflows().plan_workflow(v1::PlanWorkflowRequest { definition, input: None }).await?.into_inner();

@@ -3,6 +3,7 @@
 //! - The head: `head.rs`. `story.rs` says what has happened, and `comparison.rs` what earlier runs tell.
 //! - The views: `graph.rs` and `items.rs`, `timeline/`, `steps.rs`, `history.rs`, `logs.rs` and `data.rs`.
 //! - The panel: `panel.rs` and `sections.rs`. `selection.rs` chooses its step, and `trace.rs` finds the step's events.
+//! - `rollback.rs`: which successes a rollback has changed, for all views.
 //! - `ansi.rs`: the colours in log lines. `version.rs`: finds out cheaply whether the browser has the current page.
 //!
 //! `approval.rs` is a page of its own, about one approval.
@@ -19,12 +20,13 @@ mod history;
 mod items;
 mod logs;
 mod panel;
+pub(crate) mod rollback;
 mod sections;
 mod selection;
 mod steps;
 pub(crate) mod story;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod timeline;
 mod trace;
 mod version;
@@ -121,7 +123,7 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
     let mut tools = Markup::default();
     let content = match (tab, hidden) {
         ("timeline", _) => timeline::view(visitor, &marked, subject, run).await?,
-        ("steps", _) if params.get("items").is_empty() => live(steps::view(params, run, selected)),
+        ("steps", _) if params.get("items").is_empty() => live(steps::view(params, run, &rollback::read(visitor, run, &[]).await, selected)),
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),
         ("logs", None) => {

@@ -8,13 +8,14 @@ use serde_json::Value;
 use tonic::Status;
 
 use super::{
-    Subject, ansi, data, graph,
+    Subject, ansi, data,
     head::with_code,
     logs::Log,
     of_run,
     sections::{self, Section},
     selection::Selected,
     steps::{self, has_items},
+    rollback::{self, Rollbacks},
     story::{asks_people, capitalised, undone},
     to_step,
 };
@@ -30,8 +31,7 @@ const TEXT_MAX: usize = 4000;
 /// All that the panel shows.
 pub(super) struct Panel {
     selected: Selected,
-    /// What is shown in place of "succeeded".
-    rolled_back: Option<Markup>,
+    rollbacks: Rollbacks,
     section: Section,
     /// `None` unless the section is the log.
     log: Option<Result<Log, Status>>,
@@ -70,8 +70,9 @@ impl Panel {
             () if may_see && sections::result(&selected.step).is_some() => Section::Output,
             () => Section::Details,
         });
-        let rolled_back = Box::pin(graph::rolled_back(visitor, subject, context.run, &selected)).await;
-        Ok(Some(Self { selected, rolled_back, section, log: log.filter(|_| section == Section::Log) }))
+        let unlisted: Vec<_> = selected.in_item.iter().chain([&selected.step]).cloned().collect();
+        let rollbacks = rollback::read(visitor, context.run, &unlisted).await;
+        Ok(Some(Self { selected, rollbacks, section, log: log.filter(|_| section == Section::Log) }))
     }
 
     pub(super) fn step(&self) -> &StepState {
@@ -80,7 +81,7 @@ impl Panel {
 
     pub(super) fn show(&self, context: &Context<'_>, buttons: &Markup) -> Markup {
         let Context { params, run, hidden, .. } = *context;
-        let Self { selected, rolled_back, section, log } = self;
+        let Self { selected, rollbacks, section, log } = self;
         let tabs = html! {
             @for tab in Section::of(selected) {
                 a data-swap href=(params.with("step", &selected.step.step).with("show", tab.name()).link("run"))
@@ -94,7 +95,7 @@ impl Panel {
             (None, Some(why)) if section.is_data() => not_permitted(why),
             (None, _) => html! { div class="scroll section" tabindex="0" { (section.show(params, run, selected)) } },
         };
-        layout(&head(context, selected, rolled_back.as_ref(), buttons), &tabs, &tools, &body)
+        layout(&head(context, selected, rollbacks, buttons), &tabs, &tools, &body)
     }
 }
 
@@ -126,7 +127,7 @@ pub(super) fn is_executed(step: &StepState) -> bool {
     step.attempt > 0 && step.scope.is_none() && step.child.is_none() && step.kind != "item"
 }
 
-fn head(context: &Context<'_>, selected: &Selected, rolled_back: Option<&Markup>, buttons: &Markup) -> Markup {
+fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, buttons: &Markup) -> Markup {
     let Context { params, run, .. } = *context;
     let step = &selected.step;
     let undone = undone(run).into_iter().chain(selected.undone_in_item()).collect();
@@ -136,7 +137,7 @@ fn head(context: &Context<'_>, selected: &Selected, rolled_back: Option<&Markup>
     html! {
         div class="heading" {
             h2 { (step.step) @if !step.item_name.is_empty() { " " bdi class="quiet" { (step.item_name) } } }
-            @if let Some(state) = rolled_back { (state) } @else { (steps::state(step, &undone)) }
+            (steps::state(step, &undone, rollbacks))
             div class="actions" { (buttons) }
         }
         ul class="about" {
@@ -157,7 +158,7 @@ fn head(context: &Context<'_>, selected: &Selected, rolled_back: Option<&Markup>
         @if selected.in_item.len() > usize::from(step.kind != "item") {
             nav class="actions" aria-label="Steps of the item" {
                 @for inner in &selected.in_item {
-                    @let tone = steps::tone(inner, &undone);
+                    @let tone = steps::tone(inner, &undone, rollbacks);
                     a class={ "chip " (tone.class()) } data-swap href=(to_step(params, &inner.step))
                         aria-current=[(inner.step == selected.worker_step().step).then_some("true")] { (tone.icon()) (tree::label(inner)) }
                 }
@@ -202,7 +203,7 @@ fn notes(context: &Context<'_>, step: &StepState) -> Vec<Markup> {
             }
         },
         html! {
-            @if let Some(undo) = undo { "Its " a data-swap href=(to_step(params, &undo.step)) { "compensation" } ": " (steps::state(undo, &undone(run))) }
+            @if let Some(undo) = undo { "Its " a data-swap href=(to_step(params, &undo.step)) { "compensation" } ": " (steps::state(undo, &undone(run), &Rollbacks::new())) }
         },
     ];
     notes.into_iter().filter(|note| !note.0.is_empty()).collect()
@@ -236,7 +237,7 @@ mod tests {
 
     fn shown(selected: Selected, section: Section, hidden: Option<&str>) -> Markup {
         let context = Context { params: &Params::default(), run: &v1::Run::default(), explained: &ExplainRunResponse::default(), hidden };
-        Panel { selected, rolled_back: None, section, log: None }.show(&context, &Markup::default())
+        Panel { selected, rollbacks: None, section, log: None }.show(&context, &Markup::default())
     }
 
     #[test]

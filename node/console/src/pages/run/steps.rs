@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorus_proto::v1::{self, CompensationState, StepState, StepStatus};
+use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::text::{self, tree};
 
 use super::{
     ansi,
+    rollback::Rollbacks,
     story::{asks_people, undone},
     to_step,
 };
@@ -24,7 +25,7 @@ const DETAIL_MAX: usize = 120;
 const DEPTH_MAX: usize = 6;
 
 /// Shows the steps from the position in the parameter `from` on, and marks the one with the id `selected`.
-pub(super) fn view(params: &Params, run: &v1::Run, selected: &str) -> Markup {
+pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, selected: &str) -> Markup {
     let (steps, undone) = (tree::ordered(&run.steps), undone(run));
     let from = params.number("from").map_or(0, |from| from as usize).min(steps.len());
     let row = |(depth, step): &(usize, &StepState)| {
@@ -34,7 +35,7 @@ pub(super) fn view(params: &Params, run: &v1::Run, selected: &str) -> Markup {
                     aria-current=[(step.step == selected).then_some("true")] { (tree::label(step)) }
             },
             plain(&step.kind),
-            state(step, &undone),
+            state(step, &undone, rollbacks),
             duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref()),
             detail(params, step),
         ]
@@ -56,11 +57,13 @@ pub(super) fn view(params: &Params, run: &v1::Run, selected: &str) -> Markup {
 }
 
 /// The tone and the words for a step. `undone` has the steps whose compensation has succeeded.
-fn condition(step: &StepState, undone: &BTreeSet<&str>) -> (Tone, String) {
+fn condition(step: &StepState, undone: &BTreeSet<&str>, rollbacks: &Rollbacks) -> (Tone, String) {
+    if let Some(changed) = rollbacks.get(&step.step) {
+        return changed.clone();
+    }
     let status = text::step_status(step.status()).replace('_', " ");
     match step.status() {
         StepStatus::Succeeded if undone.contains(step.step.as_str()) => (Tone::Undone, "undone".to_owned()),
-        StepStatus::Succeeded if step.compensation() == CompensationState::Running => (Tone::Undone, "being undone".to_owned()),
         StepStatus::Cancelled if step.ready_at.is_none() => (Tone::Pending, "not executed".to_owned()),
         StepStatus::Leased => (Tone::Busy, "running".to_owned()),
         _ if asks_people(step) => (Tone::Approval, "waits for approval".to_owned()),
@@ -69,12 +72,12 @@ fn condition(step: &StepState, undone: &BTreeSet<&str>) -> (Tone, String) {
     }
 }
 
-pub(super) fn tone(step: &StepState, undone: &BTreeSet<&str>) -> Tone {
-    condition(step, undone).0
+pub(super) fn tone(step: &StepState, undone: &BTreeSet<&str>, rollbacks: &Rollbacks) -> Tone {
+    condition(step, undone, rollbacks).0
 }
 
-pub(super) fn state(step: &StepState, undone: &BTreeSet<&str>) -> Markup {
-    let (tone, words) = condition(step, undone);
+pub(super) fn state(step: &StepState, undone: &BTreeSet<&str>, rollbacks: &Rollbacks) -> Markup {
+    let (tone, words) = condition(step, undone, rollbacks);
     badge(tone, &words)
 }
 
@@ -141,8 +144,10 @@ pub(super) fn has_items(step: &StepState) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorus_proto::v1::CompensationState;
+
     use super::{
-        super::testing::{step, words},
+        super::{rollback, testing::{partly_undone, step, words}},
         *,
     };
 
@@ -157,17 +162,24 @@ mod tests {
         let steps = std::iter::once(step("hosts", StepStatus::Running)).chain((0..10_000).map(item)).collect();
         let run = v1::Run { steps, ..v1::Run::default() };
         let params = Params::parse(&format!("id={}&uid={}&namespace=shop", "r".repeat(200), "0".repeat(32)));
-        let text = view(&params, &run, "").into_string();
+        let text = view(&params, &run, &Rollbacks::new(), "").into_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
         assert!(text.contains("from=200") && text.contains("hosts[198]") && !text.contains("hosts[199]"));
-        let text = view(&params.with("from", "10000"), &run, "").into_string();
+        let text = view(&params.with("from", "10000"), &run, &Rollbacks::new(), "").into_string();
         assert!(text.contains("hosts[9999]") && text.contains("from=9800") && !text.contains(r#"rel="next""#), "{text}");
+    }
+
+    #[test]
+    fn a_loop_that_was_partly_undone_is_not_green() {
+        let (run, plan) = partly_undone();
+        let shown = view(&Params::default(), &run, &rollback::of(&run, &plan, &[]), "");
+        assert!(words(&shown).contains("hostsfor_eachpartly undone") && !shown.0.contains("good"), "{}", shown.0);
     }
 
     #[test]
     fn an_undone_step_is_not_shown_as_succeeded() {
         let migrate = StepState { compensation: CompensationState::Completed.into(), ..step("migrate", StepStatus::Succeeded) };
         let run = v1::Run { steps: vec![migrate, step("promote", StepStatus::Cancelled)], ..v1::Run::default() };
-        assert!(words(&view(&Params::default(), &run, "")).ends_with("migratetaskundonepromotetasknot executed"));
+        assert!(words(&view(&Params::default(), &run, &Rollbacks::new(), "")).ends_with("migratetaskundonepromotetasknot executed"));
     }
 }

@@ -4,14 +4,14 @@ use std::collections::{HashMap, HashSet};
 
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
-use quorus_proto::v1::{self, CompensationState, PlannedStep, Run, StepState, StepStatus};
+use quorus_proto::v1::{self, PlannedStep, Run, StepState, StepStatus};
 use quorus_spec::text;
 use tonic::{Request, Status, metadata::MetadataValue};
 
 use super::runs::{bar, scale, took_ms};
 use crate::{
     chart::{ms, percentile, span},
-    pages::runs::state::State,
+    pages::{run::rollback::{self, Rollbacks}, runs::state::State},
     params::Params,
     parts::{Tone, missing, step_tone},
     visitor::Visitor,
@@ -30,7 +30,7 @@ const RESPONSE_BYTES: u32 = 1 << 20;
 const LEGEND: [(Tone, &str); 11] = [
     (Tone::Good, "succeeded"),
     (Tone::Retrying, "retried"),
-    (Tone::Unsure, "items failed"),
+    (Tone::Unsure, "partly failed or undone"),
     (Tone::Bad, "failed"),
     (Tone::Undone, "undone"),
     (Tone::Busy, "running"),
@@ -41,8 +41,19 @@ const LEGEND: [(Tone, &str); 11] = [
     (Tone::Pending, "not executed"),
 ];
 
-/// A run, and its steps by id.
-pub(super) type Column<'r> = (&'r Run, Result<HashMap<String, StepState>, Status>);
+/// A run, and its steps.
+pub(super) type Column<'r> = (&'r Run, Result<Steps, Status>);
+
+pub(super) struct Steps {
+    by_id: HashMap<String, StepState>,
+    rollbacks: Rollbacks,
+}
+
+impl Steps {
+    fn new(states: impl IntoIterator<Item = StepState>, rollbacks: Rollbacks) -> Self {
+        Self { by_id: states.into_iter().map(|state| (state.step.clone(), state)).collect(), rollbacks }
+    }
+}
 
 /// Reads the steps of the newest of `runs`. The oldest is the first column.
 pub(super) async fn read<'r>(visitor: &Visitor, runs: &'r [Run]) -> Vec<Column<'r>> {
@@ -57,7 +68,7 @@ fn readable(runs: &[Run]) -> usize {
     before.take(COLUMNS_MAX).take_while(|events| *events < EVENTS_MAX).count()
 }
 
-async fn steps(visitor: &Visitor, run: &Run) -> Result<HashMap<String, StepState>, Status> {
+async fn steps(visitor: &Visitor, run: &Run) -> Result<Steps, Status> {
     let mut request = Request::new(v1::GetRunRequest {
         namespace: run.namespace.clone(),
         run_id: run.run_id.clone(),
@@ -66,8 +77,9 @@ async fn steps(visitor: &Visitor, run: &Run) -> Result<HashMap<String, StepState
         ..v1::GetRunRequest::default()
     });
     request.metadata_mut().insert(quorus_proto::MAX_MESSAGE_METADATA, MetadataValue::from(RESPONSE_BYTES));
-    let steps = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default().steps;
-    Ok(steps.into_iter().map(|step| (step.step.clone(), step)).collect())
+    let run = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default();
+    let rollbacks = rollback::read(visitor, &run, &[]).await;
+    Ok(Steps::new(run.steps, rollbacks))
 }
 
 /// `all` is the number of runs from which the columns were taken.
@@ -83,8 +95,8 @@ pub(super) fn view(
     }
     let (rows, left_out) = rows(plan, columns);
     let (scale_ms, is_exceeded) = scale(columns.iter().filter_map(|(run, _)| took_ms(run)));
-    let cells = rows.iter().flat_map(|step| columns.iter().filter_map(|column| state(column, step)));
-    let tones: Vec<_> = cells.map(|state| outcome(state).0).collect();
+    let cells = rows.iter().flat_map(|step| columns.iter().filter_map(|column| Some(outcome(column, state(column, step)?))));
+    let tones: Vec<_> = cells.map(|(tone, _)| tone).collect();
     let to_run = |run: &Run| params.to_run(&run.run_id, &run.run_uid);
     html! {
         h2 { "Last runs by step" span class="quiet" { "the newest at the right" } }
@@ -108,7 +120,7 @@ pub(super) fn view(
                     tr {
                         th.inner[!step.parent.is_empty()] scope="row" title=(step.step) { (step.step) }
                         @for column in columns {
-                            td class="run" { @if let Some(state) = state(column, step) { (cell(&to_run(column.0), state)) } }
+                            td class="run" { @if let Some(state) = state(column, step) { (cell(&to_run(column.0), state, outcome(column, state))) } }
                         }
                         td class="bad" { @if failed > 0 { (failed) } }
                         td { (percentile(succeeded.filter_map(step_ms), 50).map(span).unwrap_or_default()) }
@@ -129,7 +141,7 @@ pub(super) fn view(
 }
 
 fn state<'c>(column: &'c Column<'_>, step: &PlannedStep) -> Option<&'c StepState> {
-    column.1.as_ref().ok()?.get(&step.step)
+    column.1.as_ref().ok()?.by_id.get(&step.step)
 }
 
 /// The steps that have a row, and how many more there are. The row of a loop stands for the steps in it.
@@ -158,9 +170,11 @@ fn step_ms(state: &StepState) -> Option<i64> {
 }
 
 /// The tone and the words for the state of a step.
-fn outcome(state: &StepState) -> (Tone, String) {
+fn outcome(column: &Column<'_>, state: &StepState) -> (Tone, String) {
+    if let Some(changed) = column.1.as_ref().ok().and_then(|steps| steps.rollbacks.get(&state.step)) {
+        return changed.clone();
+    }
     match state.status() {
-        StepStatus::Succeeded if state.compensation() == CompensationState::Completed => (Tone::Undone, "undone".to_owned()),
         StepStatus::Succeeded if failed_items(state) > 0 => {
             (Tone::Unsure, format!("{} failed", text::plural(failed_items(state) as usize, "item")))
         }
@@ -182,8 +196,7 @@ fn mark(tone: Tone) -> Markup {
 }
 
 /// The keyboard skips cells. It reaches a run through the head of its column.
-fn cell(run: &Params, state: &StepState) -> Markup {
-    let (tone, words) = outcome(state);
+fn cell(run: &Params, state: &StepState, (tone, words): (Tone, String)) -> Markup {
     let took = step_ms(state).filter(|_| state.status() != StepStatus::Skipped).map(|ms| format!(", {}", span(ms))).unwrap_or_default();
     html! {
         a class={ "step-cell " (look(tone)) } href=(run.with("step", &state.step).link("run")) tabindex="-1"
@@ -204,14 +217,16 @@ mod tests {
     }
 
     fn column(run: &Run, states: impl IntoIterator<Item = StepState>) -> Column<'_> {
-        (run, Ok(states.into_iter().map(|state| (state.step.clone(), state)).collect()))
+        let whole = Run { steps: states.into_iter().collect(), ..run.clone() };
+        let rollbacks = rollback::of(&whole, &[], &[]);
+        (run, Ok(Steps::new(whole.steps, rollbacks)))
     }
 
     #[test]
     fn a_success_that_was_undone_retried_or_partial_is_not_green() {
         let good = |step| done(step, StepStatus::Succeeded);
         let states = [
-            StepState { compensation: CompensationState::Completed.into(), ..good("migrate") },
+            StepState { compensation: v1::CompensationState::Completed.into(), ..good("migrate") },
             StepState { attempt: 3, ..good("test") },
             StepState { scope: Some(v1::ScopeCounts { failed: 3, ..Default::default() }), ..good("hosts") },
             done("promote", StepStatus::Cancelled),
@@ -230,6 +245,14 @@ mod tests {
             assert!(text.contains(part), "{part} is not in {text}");
         }
         assert!(!text.contains("<a class=\"step-cell good") && !text.contains("scan"), "{text}");
+    }
+
+    #[test]
+    fn a_loop_that_was_partly_undone_is_not_green() {
+        let (run, plan) = crate::pages::run::testing::partly_undone();
+        let columns = [(&run, Ok(Steps::new(run.steps.clone(), rollback::of(&run, &plan, &[]))))];
+        let text = view(&Params::default(), &plan, &columns, &v1::ListApprovalsResponse::default(), 1).into_string();
+        assert!(text.contains(": partly undone") && !text.contains("step-cell good"), "{text}");
     }
 
     #[test]

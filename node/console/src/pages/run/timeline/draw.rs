@@ -305,6 +305,9 @@ fn bar(kind: Kind, begin: f64, end: f64, words: &str) -> Markup {
 
 /// The tone and the words for the state of a row.
 fn state(row: &Row, has_failed_items: bool) -> (Tone, String) {
+    if let Some(rollback) = row.rollback.as_ref().filter(|_| !row.is_undone) {
+        return rollback.clone();
+    }
     match row.bars.last().map(|bar| (bar.kind, bar.to_ms)) {
         _ if row.step.is_empty() => (Tone::Paused, "waiting".to_owned()),
         _ if row.is_undone && row.status == StepStatus::Succeeded => (Tone::Undone, "undone".to_owned()),

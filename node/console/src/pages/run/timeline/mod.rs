@@ -21,7 +21,7 @@ use quorus_proto::v1::{self, HistoryEvent, PlannedStep, StepState};
 use tonic::Status;
 
 use self::tree::Plan;
-use super::{Subject, workflow};
+use super::{Subject, rollback, workflow};
 use crate::{answer::Refusal, pages::workflow::plan, params::Params, visitor::Visitor};
 
 /// The largest number of events that are read. A run with more is drawn from the states of its steps.
@@ -44,7 +44,7 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
         Vec::new()
     });
     let plan: Plan<'_> = steps.iter().map(|step| (step.step.as_str(), step)).collect();
-    let tries = match events? {
+    let mut tries = match events? {
         Some(events) => {
             tries::of_history(&events, |step| plan.get(StepId::from(step).planned()).is_some_and(|step| step.kind == "approval"))
         }
@@ -60,6 +60,10 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
             vec![tries::of_states(run, &states)]
         }
     };
+    // The states of the run tell nothing about earlier tries.
+    if let Some(last) = tries.last_mut() {
+        last.roll_back(rollback::of(run, &steps, &last.unlisted()));
+    }
     Ok(html! { div id="timeline" data-live { (draw::timeline(params, &tries, &plan, &notes, SystemClock.now().0)) } })
 }
 

@@ -7,7 +7,7 @@ use super::{
     tree::{LINES_MAX, Plan, Tree},
     tries::{self, Kind, Try},
 };
-use crate::{chart::timestamp, params::Params};
+use crate::{chart::timestamp, pages::run::{rollback, testing::partly_undone}, params::Params};
 
 /// A history with times in seconds, and the plan of its run.
 #[derive(Default)]
@@ -189,5 +189,19 @@ fn a_zoom_draws_only_its_period_and_a_wrong_one_draws_all() {
     assert!(text.matches("<rect").count() == 1 && text.contains(r#"x="20.00%""#) && text.contains("Show all"), "{text}");
     for wrong in ["", "7", "9-3", "a-b", "-5-3", "20000-30000", "99999999999999999999-1"] {
         assert_eq!(drawn(wrong).matches("<rect").count(), 2, "{wrong}");
+    }
+}
+
+#[test]
+fn a_loop_that_was_partly_undone_is_not_green() {
+    let (run, plan) = partly_undone();
+    let item = |path: &str| StepState { step: path.into(), kind: "item".into(), ..run.steps[0].clone() };
+    let states = [run.steps[0].clone(), item("hosts[0]"), item("hosts[1]")];
+    let states = states.map(|state| StepState { ready_at: Some(timestamp(0)), ended_at: Some(timestamp(1000)), ..state });
+    let mut whole = tries::of_states(&run, &states);
+    whole.roll_back(rollback::of(&run, &plan, &whole.unlisted()));
+    let text = draw::timeline(&Params::default(), &[whole], &Plan::new(), &[], 0).into_string();
+    for words in [", partly undone", ", not fully undone", ", undone"] {
+        assert_eq!(text.matches(words).count(), 1, "{words} in {text}");
     }
 }

@@ -7,7 +7,7 @@ use quorus_engine::StepId;
 use quorus_proto::v1::{CompensationState, EventType, HistoryEvent, Run, StepState, StepStatus};
 use quorus_spec::text;
 
-use crate::chart::ms;
+use crate::{chart::ms, graph::Rollback, pages::run::rollback::Rollbacks, parts::Tone};
 
 /// Longest description of a bar, in characters.
 const WORDS_MAX: usize = 160;
@@ -66,6 +66,8 @@ pub(super) struct Row {
     pub(super) status: StepStatus,
     pub(super) attempts: u32,
     pub(super) is_undone: bool,
+    /// What the graph shows in place of "succeeded".
+    pub(super) rollback: Option<(Tone, String)>,
     /// The sequence of the event that ended it. It orders steps that ended in the same millisecond.
     pub(super) end_sequence: u64,
     /// Never empty.
@@ -119,6 +121,28 @@ pub(super) struct Try {
     pub(super) rows: Vec<Row>,
     pub(super) places: HashMap<String, usize>,
     last_ms: i64,
+}
+
+impl Try {
+    /// The items, and the steps in them, that have succeeded. A run does not list these.
+    pub(super) fn unlisted(&self) -> Vec<StepState> {
+        let state = |row: &Row| {
+            let container = row.step.rsplit_once('[').filter(|_| row.step.ends_with(']'));
+            let (kind, parent) = container.map(|(container, _)| ("item".to_owned(), container.to_owned())).unwrap_or_default();
+            StepState { step: row.step.clone(), kind, parent, status: row.status.into(), ..StepState::default() }
+        };
+        self.rows.iter().filter(|row| row.status == StepStatus::Succeeded && row.step.contains('[')).map(state).collect()
+    }
+
+    /// Marks the rows whose success a rollback has changed. The events tell that only of a step's own compensation.
+    pub(super) fn roll_back(&mut self, mut rollbacks: Rollbacks) {
+        for row in self.rows.iter_mut().filter(|row| row.status == StepStatus::Succeeded) {
+            row.rollback = rollbacks.remove(&row.step);
+            if row.rollback.as_ref().map(|(tone, words)| (*tone, words.as_str())) == Rollback::Complete.look() {
+                row.undo();
+            }
+        }
+    }
 }
 
 /// The tries of a run, from the first to the last. A repair, such as a retry, begins the next try.
