@@ -1,7 +1,8 @@
 //! HTTP responses of the console: pages and errors.
 
 use axum::{
-    http::{HeaderValue, StatusCode, header},
+    body::Body,
+    http::{HeaderMap, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use data_encoding::HEXLOWER;
@@ -9,14 +10,14 @@ use maud::{Markup, html};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use crate::{frame, params::Params, visitor::Visitor};
+use crate::{frame, params::Params, parts::with_code, session, visitor::Visitor};
 
 /// The Content-Security-Policy of all pages. They load scripts, styles, images and data only from the console itself,
 /// and no other site can show them in a frame.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// The content of a page.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Page {
     pub(super) title: String,
     pub(super) body: Markup,
@@ -71,8 +72,10 @@ impl Refusal {
     pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
         let (title, message) = (status.canonical_reason().unwrap_or("Error"), message.into());
         let body = html! {
-            h1 { (title) }
-            p { (message) }
+            div class="card notice" {
+                h1 { (title) }
+                p { (with_code(&message)) }
+            }
         };
         Self::page(status, Page::new(title, body))
     }
@@ -109,13 +112,21 @@ impl IntoResponse for Refusal {
         let mut response = (self.status, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], text).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        } else {
+            response.extensions_mut().insert(self.page);
         }
         response
     }
 }
 
 /// Adds the headers that every answer of the console has.
-pub(super) async fn protect(mut response: Response) -> Response {
+///
+/// A [`Refusal`] does not know its request. Here, its menu gets the namespace and the button for logging out.
+pub(super) async fn protect(params: Params, request: HeaderMap, mut response: Response) -> Response {
+    if let Some(page) = response.extensions_mut().remove::<Page>() {
+        *response.body_mut() = Body::from(frame::page("", session::is_open(&request), &params, &page).into_string());
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -128,4 +139,18 @@ pub(super) async fn protect(mut response: Response) -> Response {
 /// The beginning of the SHA-256 of a content, in hexadecimal digits.
 pub(super) fn fingerprint(content: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(content)[..8])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_error_page_keeps_the_namespace() {
+        let refusal = Refusal::from(Status::permission_denied("the permission `<data>` is missing"));
+        let response = protect(Params::parse("namespace=shop"), HeaderMap::new(), refusal.into_response()).await;
+        assert_eq!(response.status(), StatusCode::FORBIDDEN);
+        let text = String::from_utf8(axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap().to_vec()).unwrap();
+        assert!(text.contains("runs?namespace=shop") && text.contains("<code>&lt;data&gt;</code>"), "{text}");
+    }
 }

@@ -18,7 +18,12 @@ pub(super) use self::{
     refusal::{form_again, refused},
     subject::{chosen, gauge},
 };
-use crate::{answer::fingerprint, params::Params, parts::icon, visitor::Visitor};
+use crate::{
+    answer::fingerprint,
+    params::Params,
+    parts::{icon, with_code},
+    visitor::Visitor,
+};
 
 /// A change that a page offers.
 #[derive(Clone, Debug, Default)]
@@ -260,7 +265,7 @@ fn menu(id: &str, label: &str, entries: &Markup) -> Markup {
 
 fn commands(why: &str, offers: &[&Offer]) -> Markup {
     html! {
-        p class="quiet" { (why) }
+        p class="quiet" { (with_code(why)) }
         ul class="commands" { @for offer in offers { li { (sentence(offer.about)) (command_line(&offer.command, &offer.asked())) } } }
     }
 }
@@ -336,6 +341,31 @@ pub(super) async fn why_not(visitor: &Visitor, params: &Params, method: &str) ->
     match visitor.api.access().check_access(check).await {
         Ok(answer) => Some(answer.into_inner()).filter(|answer| !answer.allowed).map(|answer| answer.reason),
         Err(status) => Some(status.message().to_owned()),
+    }
+}
+
+/// What the roles of a visitor permit in a namespace. Links to the pages for other changes are left out.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Permitted {
+    pub(super) start: bool,
+    pub(super) repair: bool,
+    pub(super) approve: bool,
+}
+
+impl Permitted {
+    pub(super) const ALL: Self = Self { start: true, repair: true, approve: true };
+
+    /// A check that fails hides nothing. The page for the change then shows the error.
+    pub(super) async fn read(visitor: &Visitor, params: &Params) -> Self {
+        if visitor.name.is_empty() {
+            return Self::ALL;
+        }
+        let may = async |method: &str| {
+            let check = v1::CheckAccessRequest { verb: method.to_owned(), namespace: params.namespace().to_owned(), who: String::new() };
+            !visitor.api.access().check_access(check).await.is_ok_and(|answer| !answer.into_inner().allowed)
+        };
+        let (start, repair, approve) = tokio::join!(may("StartRun"), may("CancelRun"), may("ApproveStep"));
+        Self { start, repair, approve }
     }
 }
 

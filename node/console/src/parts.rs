@@ -217,7 +217,17 @@ pub(super) fn duration(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Mark
 
 /// A note in place of a part of the page that could not be read.
 pub(super) fn missing(status: &Status) -> Markup {
-    html! { p class="unsure" { "This part can't be shown: " (status.message()) } }
+    // A missing permission is no fault.
+    let class = if status.code() == tonic::Code::PermissionDenied { "quiet" } else { "unsure" };
+    html! { p class=(class) { "This part can't be shown: " (with_code(status.message())) } }
+}
+
+/// A message in which backticks enclose code.
+pub(super) fn with_code(message: &str) -> Markup {
+    if message.matches('`').count() % 2 == 1 {
+        return html! { (message) };
+    }
+    html! { @for (number, part) in message.split('`').enumerate() { @if number % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// A link to another site, such as a runbook. Texts that are no HTTP addresses stay texts.

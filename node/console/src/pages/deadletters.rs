@@ -102,7 +102,13 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     };
     let item = if params.get("item").is_empty() { None } else { item(&visitor, &params).await? };
     let why_not = offer::why_not(&visitor, &params, "RedriveDeadLetter").await;
-    Ok(visitor.show(&params, Page::new("Dead letters", body(&params, &found, item.as_ref(), why_not.as_deref()))))
+    Ok(visitor.show(
+        &params,
+        Page::new(
+            "Dead letters",
+            body(&params, &found, item.as_ref(), why_not.as_deref(), offer::Permitted::read(&visitor, &params).await),
+        ),
+    ))
 }
 
 /// Finds the item that the parameters name. `None` if it was settled.
@@ -132,20 +138,26 @@ fn of_item(params: &Params, letter: &DeadLetter) -> String {
     params.with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters")
 }
 
-fn body(params: &Params, found: &Result<v1::ListDeadLettersResponse, Status>, item: Option<&DeadLetter>, why_not: Option<&str>) -> Markup {
+fn body(
+    params: &Params,
+    found: &Result<v1::ListDeadLettersResponse, Status>,
+    item: Option<&DeadLetter>,
+    why_not: Option<&str>,
+    permitted: offer::Permitted,
+) -> Markup {
     html! {
         (heading("Dead letters", &Markup::default()))
         @if let Some(letter) = item { (detail(params, letter, why_not)) }
         @if item.is_none() && !params.get("item").is_empty() { p { "The item " (params.get("item")) " is settled." } }
         (search(params, "deadletters", "filter", ("Filter", "workflow=release label.team=payments started>2h"), &Markup::default()))
         @match found {
-            Ok(answer) => section id="deadletters" data-live { (list(params, answer, why_not)) },
+            Ok(answer) => section id="deadletters" data-live { (list(params, answer, why_not, permitted)) },
             Err(status) => p class="refusal" role="alert" { (status.message()) },
         }
     }
 }
 
-fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&str>) -> Markup {
+fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&str>, permitted: offer::Permitted) -> Markup {
     let (next, filter) = (answer.next_page_token.as_str(), params.get("filter"));
     let (items, runs): (Vec<&DeadLetter>, Vec<&DeadLetter>) = answer.dead_letters.iter().partition(|letter| is_item(letter));
     let held = format!("{filter} status=needs_attention");
@@ -184,11 +196,11 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&
             }
         }
         @if !runs.is_empty() {
-            div class="list-head" { h2 { "Runs that need attention" } (offer::for_all_of("Change all runs", params, held.trim(), of_runs)) }
+            div class="list-head" { h2 { "Runs that need attention" } @if permitted.repair { (offer::for_all_of("Change all runs", params, held.trim(), of_runs)) } }
             (table("Runs that need attention", &["Run", "Workflow", "Cause", "Since", "Failure"], &runs.iter().map(run_row).collect::<Vec<_>>()))
         }
         @if !items.is_empty() {
-            div class="list-head" { h2 { "Items that failed for good" } (offer::for_all_of("Change all items", params, filter, of_items)) }
+            div class="list-head" { h2 { "Items that failed for good" } @if permitted.repair { (offer::for_all_of("Change all items", params, filter, of_items)) } }
             (table("Items that failed", &["Item", "Run", "Since", "Failure", "Change"], &items.iter().map(item_row).collect::<Vec<_>>()))
         }
         div class="pages" {
@@ -275,7 +287,7 @@ mod tests {
     fn a_run_leads_to_its_page_and_an_item_to_its_form() {
         let dead_letters = vec![letter("deploy", "no_return"), letter("hosts[12]", "item_failed")];
         let answer = Ok(v1::ListDeadLettersResponse { dead_letters, next_page_token: "1.a".into() });
-        let text = body(&Params::parse("filter=workflow%3Dscan"), &answer, None, None).into_string();
+        let text = body(&Params::parse("filter=workflow%3Dscan"), &answer, None, None, offer::Permitted::ALL).into_string();
         for part in [
             "run?id=scan-3&amp;uid=a1",
             "deadletters?filter=workflow%3Dscan&amp;id=scan-3&amp;item=hosts%5B12%5D&amp;uid=a1",

@@ -91,21 +91,23 @@ fn ask(api: &Calls, next: &str, why: Option<&str>) -> Refusal {
 fn body(issuers: &[LoginIssuer], next: &str, why: Option<&str>) -> Markup {
     let link = |issuer: &LoginIssuer| Params::default().with("issuer", &issuer.name).with("next", next).link(LOGIN);
     html! {
-        h1 { "Log in" }
-        @if let Some(why) = why { p class="bad" role="alert" { (why) } }
-        // The script opens this address if it can renew the login.
-        div id="login" data-next=(next) {
-            @for issuer in issuers { p { a class="button" href=(link(issuer)) { "Log in at " (issuer.name) } } }
-            form class="choose" method="post" action=(LOGIN) {
-                input type="hidden" name="next" value=(next);
-                label for="key" { "Key" }
-                input id="key" class="long" type="password" name="key" autocomplete="current-password" required;
-                button { "Log in with a key" }
+        div class="card notice" {
+            h1 { "Log in" }
+            @if let Some(why) = why { p class="bad" role="alert" { (why) } }
+            // The script opens this address if it can renew the login.
+            div id="login" data-next=(next) {
+                @for issuer in issuers { p { a class="button primary" href=(link(issuer)) { "Log in at " (issuer.name) } } }
+                form method="post" action=(LOGIN) {
+                    input type="hidden" name="next" value=(next);
+                    label for="key" { "Key" }
+                    input id="key" type="password" name="key" autocomplete="current-password" required;
+                    button.primary[issuers.is_empty()] { "Log in with a key" }
+                }
             }
-        }
-        p class="quiet" {
-            "A cluster-admin makes keys with " code { "quorus auth keys create" } ". Programs, and proxies in front of the console, send "
-            code { "Authorization: Bearer KEY" } "."
+            p class="quiet" {
+                "A cluster-admin makes keys with " code { "quorus auth keys create" } ". Programs, and proxies in front of the console, send "
+                code { "Authorization: Bearer KEY" } "."
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Parameters of the address fill in fields, such as `start?workflow=failover&input.region=eu`. So a runbook can link
 //! to a form that is already filled in. With `again` and `uid`, it is filled in with the input of that run.
 
-mod again;
+pub(super) mod again;
 mod fields;
 
 use std::collections::BTreeMap;

@@ -14,6 +14,7 @@ use super::workflow::{
 use crate::{
     answer::{Page, Refusal},
     chart::span,
+    offer::Permitted,
     params::Params,
     parts::{Tone, badge, heading, icon, missing, plain, table, when},
     visitor::Visitor,
@@ -41,7 +42,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let requests: Vec<_> = names.iter().map(|name| runs::last(&visitor, &params, name, RUNS)).collect();
     let runs: Vec<_> = stream::iter(requests).buffered(AT_A_TIME).collect().await;
     let pending = runs::pending(&visitor, &params, &runs.iter().flatten().flatten().collect::<Vec<_>>()).await;
-    Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer, &runs, &pending))))
+    Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer, &runs, &pending, Permitted::read(&visitor, &params).await))))
 }
 
 /// `runs` has the last runs of each workflow.
@@ -50,9 +51,10 @@ fn body(
     answer: &v1::ListWorkflowsResponse,
     runs: &[Result<Vec<v1::Run>, Status>],
     pending: &v1::ListApprovalsResponse,
+    permitted: Permitted,
 ) -> Markup {
     let next = answer.next_page_token.as_str();
-    let rows: Vec<_> = answer.workflows.iter().zip(runs).map(|(workflow, runs)| row(params, workflow, runs, pending)).collect();
+    let rows: Vec<_> = answer.workflows.iter().zip(runs).map(|(workflow, runs)| row(params, workflow, runs, pending, permitted)).collect();
     html! {
         (heading("Workflows", &html! { a class="button" href=(params.elsewhere().link("try")) { (icon("plus")) "New workflow" } }))
         div id="workflows" data-live data-every=(UPDATE_SECONDS) {
@@ -74,6 +76,7 @@ fn row(
     version: &v1::WorkflowVersion,
     runs: &Result<Vec<v1::Run>, Status>,
     pending: &v1::ListApprovalsResponse,
+    permitted: Permitted,
 ) -> Vec<Markup> {
     let (metadata, known) = (metadata(version), runs.as_deref().unwrap_or_default());
     let (name, summary) = (&metadata.name, Summary::of(known));
@@ -96,8 +99,10 @@ fn row(
         html! {
             span class="actions" {
                 a class="button small" href=(runs::link(params, name, "")) aria-label={ "Runs of " (name) } { "Runs" }
-                a class="button small" href=(params.elsewhere().with("workflow", name).link("start")) aria-label={ "Start " (name) } {
-                    (icon("play")) "Start"
+                @if permitted.start {
+                    a class="button small" href=(params.elsewhere().with("workflow", name).link("start")) aria-label={ "Start " (name) } {
+                        (icon("play")) "Start"
+                    }
                 }
             }
         },
@@ -118,7 +123,8 @@ mod tests {
         let answer = v1::ListWorkflowsResponse { workflows: vec![version; 2], next_page_token: "g".into() };
         let last = vec![runs::example(2, RunStatus::Failed, Some(1)), runs::example(1, RunStatus::Succeeded, Some(4))];
         let runs = [Ok(last), Err(Status::unavailable("no leader"))];
-        let text = body(&Params::parse("namespace=shop"), &answer, &runs, &v1::ListApprovalsResponse::default()).into_string();
+        let text =
+            body(&Params::parse("namespace=shop"), &answer, &runs, &v1::ListApprovalsResponse::default(), Permitted::ALL).into_string();
         for part in [
             "workflow?name=failover&amp;namespace=shop",
             "start?namespace=shop&amp;workflow=failover",

@@ -210,6 +210,19 @@ pub(super) fn has_begun(state: &StepState) -> bool {
     }
 }
 
+/// True if the step or item with this path is in a container that can be restarted only as a whole: a `repeat`, or one
+/// with a compensation of its own.
+pub(super) fn is_in_indivisible(spec: &v1::WorkflowSpec, path: &str) -> bool {
+    let last = path.rsplit('.').next().unwrap_or_default();
+    // An item is in the loop whose id it has.
+    let (id, is_item) = last.split_once('[').map_or((last, false), |(id, _)| (id, true));
+    let holds_it = |step: &v1::Step| {
+        let is_indivisible = step.compensate.is_some() || matches!(step.kind, Some(Kind::Repeat(_)));
+        is_indivisible && (is_item || step.id != id) && any_within(step, &|inner| inner.id == id)
+    };
+    spec.steps.iter().any(|step| any_within(step, &holds_it))
+}
+
 /// True if a test holds for a step, or for a step inside of it.
 fn any_within(step: &v1::Step, test: &dyn Fn(&v1::Step) -> bool) -> bool {
     let inside: &[v1::Step] = match &step.kind {
@@ -278,6 +291,17 @@ spec:
         let steps = ends.zip(1..).map(state).collect();
         let run = v1::Run { run_id: "r".into(), status: v1::RunStatus::NeedsAttention.into(), steps, ..v1::Run::default() };
         (quorus_spec::load(RELEASE, "release.yaml").unwrap().workflow.spec.unwrap(), run)
+    }
+
+    #[test]
+    fn iterations_are_not_restarted_by_themselves() {
+        let (mut spec, _) = held();
+        let of = |spec: &v1::WorkflowSpec| ["hosts", "hosts[1]", "hosts[1].copy", "deploy"].map(|path| is_in_indivisible(spec, path));
+        assert_eq!(of(&spec), [false; 4]);
+        let Some(Kind::ForEach(each)) = spec.steps[3].kind.take() else { panic!("`hosts` is no loop") };
+        let repeat = v1::RepeatStep { steps: each.steps, ..Default::default() };
+        spec.steps[3].kind = Some(Kind::Repeat(repeat));
+        assert_eq!(of(&spec), [false, true, true, false]);
     }
 
     fn told(plan: &Continuation) -> [String; 4] {

@@ -1,5 +1,7 @@
 //! The changes that the page of a run offers: for the whole run, and for one of its steps.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
@@ -7,12 +9,12 @@ use quorus_spec::text;
 
 use super::{
     Change,
-    effects::{Continuation, Outline, has_begun},
+    effects::{Continuation, Outline, has_begun, is_in_indivisible},
 };
 use crate::{
     offer,
     offer::{Offer, Offers, Question, in_namespace},
-    pages::deadletters::Settle,
+    pages::{deadletters::Settle, start::again},
     params::Params,
     parts::Tone,
     visitor::Visitor,
@@ -26,6 +28,8 @@ const NAMED: usize = 12;
 pub(crate) struct Repairs {
     /// The run's version of the workflow. Without it, dialogs name no steps.
     spec: v1::WorkflowSpec,
+    /// The labels that runs get from that version.
+    labels: BTreeMap<String, String>,
     /// The latest version of the workflow. 0 if it can't be read.
     latest: u64,
     why_no_repair: Option<String>,
@@ -45,8 +49,9 @@ impl Repairs {
             tokio::join!(workflow(0), offer::why_not(visitor, params, "CancelRun"), offer::why_not(visitor, params, "StartRun"));
         let (latest, own) =
             (latest.version, if latest.version == run.workflow_version { latest } else { workflow(run.workflow_version).await });
-        let spec = own.workflow.and_then(|workflow| workflow.spec).unwrap_or_default();
-        Self { spec, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
+        let own = own.workflow.unwrap_or_default();
+        let (spec, labels) = (own.spec.unwrap_or_default(), own.metadata.unwrap_or_default().labels);
+        Self { spec, labels, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
     }
 
     /// The buttons for the whole run. `run` is the newest run with its id, and has its steps.
@@ -140,7 +145,8 @@ impl Subject<'_> {
             (is_item && has_failed && self.has_ended() && loop_succeeded()).then(|| self.redrive(step)),
             (!self.has_ended() && !is_item && step.role != "guard" && (waits || holds_up)).then(|| self.skip(step)),
             stuck.map(|compensation| self.skip(compensation)),
-            (is_own_work && (self.has_ended() || self.is_held())).then(|| self.restart(step)),
+            (is_own_work && (self.has_ended() || self.is_held()) && !is_in_indivisible(&self.repairs.spec, &step.step))
+                .then(|| self.restart(step)),
         ];
         offers.into_iter().flatten().collect()
     }
@@ -293,8 +299,16 @@ impl Subject<'_> {
         let Self { params, run, .. } = self;
         let page = params.elsewhere().with("workflow", &run.workflow).with("again", &run.run_id).with("uid", &run.run_uid).link("start");
         let (id, namespace) = (text::shell_word(&run.run_id), in_namespace(params));
-        let command = format!("quorus runs get {id}{namespace} -o json | jq .input | quorus start {}{namespace} --input -", run.workflow);
-        let offer = Offer::new("again", "start a new run with the same input", command).labelled("Start again").without_reason();
+        let labels = again::own_labels(run, &self.repairs.labels);
+        let labels: String =
+            labels.iter().map(|(name, value)| format!(" --label {}", text::shell_word(&format!("{name}={value}")))).collect();
+        let start = format!("quorus start {}{namespace}{labels} --input", run.workflow);
+        let (about, command) = if again::shows_whole_input(run) {
+            ("start a new run with the same input", format!("quorus runs get {id}{namespace} -o json | jq .input | {start} -"))
+        } else {
+            ("start a new run like this one, whose input may have hidden values", format!("{start} @FILE"))
+        };
+        let offer = Offer::new("again", about, command).labelled("Start again").without_reason();
         Offer { page: Some(page), why_not: self.repairs.why_no_start.clone(), ..offer }
     }
 
@@ -365,6 +379,21 @@ mod tests {
         let repairs = Repairs { spec, ..Repairs::default() };
         let of = |id: &str| changes(&repairs.for_step(&Params::default(), &run, run.steps.iter().find(|step| step.step == id).unwrap()));
         assert_eq!(["deploy", "lint", "build", "announce"].map(of), ["skip restart", "restart", "restart", ""]);
+    }
+
+    #[test]
+    fn the_command_that_starts_again_keeps_labels_and_passes_no_hidden_value_on() {
+        let labels = BTreeMap::from([("team".to_owned(), "shop".to_owned())]);
+        let repairs = Repairs { labels: labels.clone(), latest: 1, why_no_start: Some("no role".into()), ..Repairs::default() };
+        let shown = |input: &str| {
+            let (input, mut labels) = (Some(v1::Payload { data: input.to_owned().into(), encoding: String::new() }), labels.clone());
+            labels.insert("ticket".into(), "T 1".into());
+            let run = v1::Run { workflow: "w".into(), status: RunStatus::Failed.into(), input, labels, ..v1::Run::default() };
+            words(&repairs.for_run(&Params::default(), &run))
+        };
+        assert!(shown(r#"{"a": 1}"#).contains("| jq .input | quorus start w --label 'ticket=T 1' --input -"));
+        let hidden = shown(r#"{"a": "[redacted]"}"#);
+        assert!(hidden.contains("quorus start w --label 'ticket=T 1' --input @FILE") && !hidden.contains("jq"), "{hidden}");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::{
     offer::{command_line, in_namespace, sentence},
     pages::workflow::differences,
     params::Params,
-    parts::{Tone, badge, heading},
+    parts::{Tone, badge, heading, with_code},
 };
 
 /// The largest number of mistakes and warnings that are listed.
@@ -117,14 +117,6 @@ fn finding(diagnostic: &Diagnostic) -> Markup {
             span { (with_code(message)) @if !help.is_empty() { span class="quiet" { (with_code(&help.join(" · "))) } } }
         }
     }
-}
-
-/// A message in which backticks enclose code.
-fn with_code(message: &str) -> Markup {
-    if message.matches('`').count() % 2 == 1 {
-        return html! { (message) };
-    }
-    html! { @for (number, part) in message.split('`').enumerate() { @if number % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// The graph of the workflow with the name `shown`, or of the first one.

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     answer::{Page, Refusal},
+    offer::Permitted,
     params::Params,
     parts::{Tone, block, heading, icon, missing, plain, table, verdict, when},
     visitor::Visitor,
@@ -44,6 +45,7 @@ struct Answers {
     day: Result<Counts, Status>,
     latest: Result<v1::ListRunsResponse, Status>,
     waits: Waits,
+    permitted: Permitted,
 }
 
 /// Shows all problems of the cluster and the namespace.
@@ -78,6 +80,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         day: counts::read(api, (params.namespace(), &format!("started>{SINCE}")), &waits.approvals, Axis::OfRuns).await,
         latest,
         waits,
+        permitted: Permitted::read(&visitor, &params).await,
         attention: attention.map(tonic::Response::into_inner),
         approvals,
         open: open.map(tonic::Response::into_inner),
@@ -117,7 +120,7 @@ fn body(params: &Params, answers: &Answers) -> Markup {
     let pending = subjects[0].as_ref().map_or(0, |subject| subject.rows.len());
     let tone = if open > pending { Tone::Unsure } else { Tone::Approval };
     let tone = if open > pending + needing { Tone::Bad } else { tone };
-    let refused: Vec<&Status> =
+    let mut refused: Vec<&Status> =
         [answers.attention.as_ref().err(), answers.open.as_ref().err(), answers.day.as_ref().err(), answers.latest.as_ref().err()]
             .into_iter()
             .chain(subjects.iter().map(|subject| subject.as_ref().err().copied()))
@@ -126,13 +129,17 @@ fn body(params: &Params, answers: &Answers) -> Markup {
     // A missing permission does not make the result uncertain: a visitor without it is not responsible for the
     // subject.
     let unknown = refused.iter().any(|status| status.code() != Code::PermissionDenied);
+    refused.sort_by_key(|status| status.message());
+    refused.dedup_by_key(|status| status.message());
     let (tone, words) = match (open, unknown) {
         (0, false) => (Tone::Good, "Nothing needs your attention".to_owned()),
         (0, true) => (Tone::Unsure, "Not everything can be seen".to_owned()),
         (1, _) => (tone, "One thing needs your attention".to_owned()),
         (open, _) => (tone, format!("{open} things need your attention")),
     };
-    let start = html! { a class="button primary" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" } };
+    let start = html! {
+        @if answers.permitted.start { a class="button primary" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" } }
+    };
     let attention = params.elsewhere().with("state", "needs_attention").link("runs");
     html! {
         (heading("Now", &start))
@@ -280,6 +287,7 @@ mod tests {
             day: Ok(Counts::default()),
             latest: Ok(v1::ListRunsResponse::default()),
             waits: Waits::default(),
+            permitted: Permitted::ALL,
         }
     }
 

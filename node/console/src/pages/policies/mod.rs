@@ -17,7 +17,7 @@ use crate::{
     answer::{Page, Refusal},
     offer::{self, command_line},
     params::Params,
-    parts::{Tone, badge, heading, icon, pairs, plain, result, table, web_link, when},
+    parts::{Tone, badge, heading, icon, pairs, plain, result, table, web_link, when, with_code},
     visitor::Visitor,
 };
 
@@ -206,7 +206,7 @@ impl View {
                 @if found.len() > rows.len() {
                     p class="quiet" { (found.len() - rows.len()) " older ones are not listed. " a href=(runs.link("runs")) { "All denied runs" } }
                 }
-                @for gap in &self.denials.gaps { p class="unsure" { (gap) } }
+                @for gap in &self.denials.gaps { p class="unsure" { (with_code(gap)) } }
                 p class="quiet" { "Steps are listed while their denial is the failure of their run. Starts and workflows come from the audit log." }
             }
         }

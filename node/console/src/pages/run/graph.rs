@@ -2,10 +2,10 @@
 
 use futures::future::{BoxFuture, join_all};
 use maud::{Markup, html};
-use quorus_proto::v1::{self, StepState, StepStatus};
+use quorus_proto::v1::{self, StepState};
 use tonic::{Code, Status};
 
-use super::{Subject, items, story::undone, whole, workflow};
+use super::{Subject, items, selection::Selected, story::undone, whole, workflow};
 use crate::{
     answer::Refusal,
     graph::{self, Content, Opened, Outline, Progress, is_loop, items::IN_BOX_MAX},

@@ -112,7 +112,7 @@ fn is_held_up(waiting: &v1::WaitingReason) -> bool {
 }
 
 /// What each step waits for.
-pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse) -> Markup {
+pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse, may_approve: bool) -> Markup {
     let row = |waiting: &v1::WaitingReason| {
         let asks_people = waiting.kind == "approval" && waiting.status() == StepStatus::Awaiting;
         let approval = of_run(params).with("step", &waiting.step).link("approval");
@@ -121,7 +121,7 @@ pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse) -> Markup
             html! {
                 (with_code(&waiting.reason))
                 @if !waiting.description.is_empty() { ": " q { bdi { (text::brief(&waiting.description, 200)) } } }
-                @if asks_people { " " a class="button small primary" href=(approval) { "Approve or reject" } }
+                @if asks_people { " " a.button.small.primary[may_approve] href=(approval) { (to_approval(may_approve)) } }
             },
             when(waiting.since.as_ref()),
             when(waiting.until.as_ref()),
@@ -145,6 +145,11 @@ pub(super) fn with_code(said: &str) -> Markup {
     html! { @for (position, part) in said.split('`').enumerate() { @if position % 2 == 1 { code { (part) } } @else { bdi { (part) } } } }
 }
 
+/// The words of a link to the page of an approval.
+pub(super) fn to_approval(may_approve: bool) -> &'static str {
+    if may_approve { "Approve or reject" } else { "Show the approval" }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{
@@ -165,7 +170,7 @@ mod tests {
             waits("sign_off", "approval", StepStatus::Awaiting, "1 approval by <managers>"),
             waits("deploy", "task", StepStatus::Pending, "the end of sign_off"),
         ];
-        let text = waiting(&Params::parse("id=r"), &ExplainRunResponse { waiting: steps, ..Default::default() }).into_string();
+        let text = waiting(&Params::parse("id=r"), &ExplainRunResponse { waiting: steps, ..Default::default() }, true).into_string();
         assert!(text.contains("1 approval by &lt;managers&gt;") && text.contains("approval?id=r&amp;step=sign_off"), "{text}");
         assert!(!text.contains("deploy"), "{text}");
     }

@@ -46,6 +46,7 @@ use self::{
 use super::change::Repairs;
 use crate::{
     answer::{Page, Refusal},
+    offer::Permitted,
     params::Params,
     parts::missing,
     visitor::Visitor,
@@ -78,7 +79,8 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let is_newest = explained.run.as_ref().is_some_and(|newest| newest.run_uid == run.run_uid);
     let explained = if is_newest { explained } else { ExplainRunResponse::default() };
     let subject = Subject { run_uid: run.run_uid.clone(), ..asked };
-    let context = Context { params: &params, run: &run, explained: &explained, hidden: hidden.as_deref() };
+    let may_approve = Permitted::read(&visitor, &params).boxed().await.approve;
+    let context = Context { params: &params, run: &run, explained: &explained, hidden: hidden.as_deref(), may_approve };
     let selected = match params.get("step") {
         "" => selection::default(&run).map_or("", |step| &step.step),
         asked => asked,
@@ -106,7 +108,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         div class="workspace" {
             (head::title(&params, &run, &buttons))
             (head::summary(&story, &runbook, &html! { @if is_newest && !run.dry_run { (comparison::link(&params, &run)) } }))
-            (head::waiting(&params, &explained))
+            (head::waiting(&params, &explained, may_approve))
             div class="panes" { (view?) (panel) }
         }
     };
@@ -123,7 +125,9 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
     let mut tools = Markup::default();
     let content = match (tab, hidden) {
         ("timeline", _) => timeline::view(visitor, &marked, subject, run).await?,
-        ("steps", _) if params.get("items").is_empty() => live(steps::view(params, run, &rollback::read(visitor, run, &[]).await, selected)),
+        ("steps", _) if params.get("items").is_empty() => {
+            live(steps::view(params, run, &rollback::read(visitor, run, &[]).await, selected))
+        }
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),
         ("logs", None) => {

@@ -12,10 +12,10 @@ use super::{
     head::with_code,
     logs::Log,
     of_run,
+    rollback::{self, Rollbacks},
     sections::{self, Section},
     selection::Selected,
     steps::{self, has_items},
-    rollback::{self, Rollbacks},
     story::{asks_people, capitalised, undone},
     to_step,
 };
@@ -44,6 +44,7 @@ pub(super) struct Context<'c> {
     pub(super) explained: &'c ExplainRunResponse,
     /// Why the visitor may not see inputs, outputs and logs. `None` if the visitor may.
     pub(super) hidden: Option<&'c str>,
+    pub(super) may_approve: bool,
 }
 
 impl Panel {
@@ -179,7 +180,7 @@ fn outer(params: &Params, step: &StepState) -> Option<Markup> {
 
 /// What a step waits for, and links to what belongs to it.
 fn notes(context: &Context<'_>, step: &StepState) -> Vec<Markup> {
-    let Context { params, run, explained, .. } = *context;
+    let Context { params, run, explained, may_approve, .. } = *context;
     let waits = explained.waiting.iter().find(|waiting| waiting.step == step.step && waiting.status() == StepStatus::Pending);
     let undo_id = StepId::from(step.step.as_str()).compensation();
     let undo = run.steps.iter().find(|undo| undo.step == undo_id.as_str() && undo.ready_at.is_some());
@@ -189,7 +190,9 @@ fn notes(context: &Context<'_>, step: &StepState) -> Vec<Markup> {
         html! { @if let Some(why) = steps::why_skipped(step) { (capitalised(&why)) "." } },
         html! { @if !question.is_empty() { q { bdi { (text::cut(question, TEXT_MAX)) } } } },
         html! {
-            @if asks_people(step) { a class="button primary" href=(of_run(params).with("step", &step.step).link("approval")) { "Approve or reject" } }
+            @if asks_people(step) {
+                a.button.primary[may_approve] href=(of_run(params).with("step", &step.step).link("approval")) { (super::head::to_approval(may_approve)) }
+            }
         },
         html! {
             @if let Some(child) = &step.child {
@@ -236,8 +239,14 @@ mod tests {
     };
 
     fn shown(selected: Selected, section: Section, hidden: Option<&str>) -> Markup {
-        let context = Context { params: &Params::default(), run: &v1::Run::default(), explained: &ExplainRunResponse::default(), hidden };
-        Panel { selected, rollbacks: None, section, log: None }.show(&context, &Markup::default())
+        let context = Context {
+            params: &Params::default(),
+            run: &v1::Run::default(),
+            explained: &ExplainRunResponse::default(),
+            hidden,
+            may_approve: true,
+        };
+        Panel { selected, rollbacks: Rollbacks::new(), section, log: None }.show(&context, &Markup::default())
     }
 
     #[test]

@@ -147,7 +147,10 @@ mod tests {
     use quorus_proto::v1::CompensationState;
 
     use super::{
-        super::{rollback, testing::{partly_undone, step, words}},
+        super::{
+            rollback,
+            testing::{partly_undone, step, words},
+        },
         *,
     };
 

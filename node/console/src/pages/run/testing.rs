@@ -14,7 +14,8 @@ pub(super) fn failed_at(id: &str, steps: Vec<StepState>) -> v1::Run {
 
 /// A run and its plan. Of the two items of the loop `hosts`, the second one was undone.
 pub(crate) fn partly_undone() -> (v1::Run, Vec<v1::PlannedStep>) {
-    let planned = |step: &str, kind: &str| v1::PlannedStep { step: step.into(), kind: kind.into(), role: "body".into(), ..Default::default() };
+    let planned =
+        |step: &str, kind: &str| v1::PlannedStep { step: step.into(), kind: kind.into(), role: "body".into(), ..Default::default() };
     let patch = v1::PlannedStep { parent: "hosts".into(), compensation: "patch:compensate".into(), ..planned("patch", "task") };
     let scope = Some(v1::ScopeCounts { total: 2, started: 2, succeeded: 2, ..Default::default() });
     let run = v1::Run {

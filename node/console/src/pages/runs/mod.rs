@@ -28,7 +28,7 @@ use self::{
 use super::{approvals, change::Change};
 use crate::{
     answer::{Page, Refusal},
-    offer::for_all,
+    offer::{Permitted, for_all},
     params::Params,
     parts::{heading, icon},
     visitor::Visitor,
@@ -60,7 +60,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         found => found,
     };
     found.iter().flat_map(|found| &found.listed.runs).for_each(|run| options.add(&run.workflow, &run.labels));
-    Ok(visitor.show(&params, Page::new("Runs", body(&params, &options, &found))))
+    Ok(visitor.show(&params, Page::new("Runs", body(&params, &options, &found, Permitted::read(&visitor, &params).await))))
 }
 
 async fn read(visitor: &Visitor, params: &Params) -> Result<Found, Status> {
@@ -88,11 +88,13 @@ fn children(params: &Params) -> usize {
     if params.get("filter").split_whitespace().any(|condition| condition.starts_with("parent=")) { usize::MAX } else { tree::CHILDREN }
 }
 
-fn body(params: &Params, options: &Options, found: &Result<Found, Status>) -> Markup {
+fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permitted: Permitted) -> Markup {
     let is_live = found.as_ref().is_ok_and(|found| !found.listed.is_long_search);
     let actions = html! {
-        @if let Ok(found) = found { div id="all" class="actions" data-live[is_live] { (all(params, found)) } }
-        a class="button primary not-on-phones" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" }
+        @if let Ok(found) = found { div id="all" class="actions" data-live[is_live] { (all(params, found, permitted)) } }
+        @if permitted.start {
+            a class="button primary not-on-phones" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" }
+        }
     };
     html! {
         (heading("Runs", &actions))
@@ -116,13 +118,17 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>) -> Ma
 }
 
 /// Links to the failures of all runs that match, and to changes of all of them.
-fn all(params: &Params, found: &Found) -> Markup {
+fn all(params: &Params, found: &Found, permitted: Permitted) -> Markup {
+    let is_permitted = |change: &Change| if *change == Change::Signal { permitted.start } else { permitted.repair };
+    let changes: Vec<_> = Change::ALL.into_iter().filter(is_permitted).map(|change| (change.name(), change.about())).collect();
     html! {
         a class="button" href=(params.with("state", "").with("page", "").link("failures")) { "Which steps failed" }
-        @if found.filter.len() > LINKED_FILTER_MAX {
-            button disabled title="To change all runs, write status=running into the filter, and choose no state." { "Change all" }
-        } @else if !found.listed.runs.is_empty() {
-            (for_all(params, &found.filter, Change::ALL.map(|change| (change.name(), change.about()))))
+        @if !changes.is_empty() {
+            @if found.filter.len() > LINKED_FILTER_MAX {
+                button disabled title="To change all runs, write status=running into the filter, and choose no state." { "Change all" }
+            } @else if !found.listed.runs.is_empty() {
+                (for_all(params, &found.filter, changes))
+            }
         }
     }
 }
@@ -158,7 +164,7 @@ mod tests {
     use super::*;
 
     fn shown(params: &str, found: Found) -> String {
-        body(&Params::parse(params), &Options::default(), &Ok(found)).into_string()
+        body(&Params::parse(params), &Options::default(), &Ok(found), Permitted::ALL).into_string()
     }
 
     fn listed(runs: usize) -> Listed {
@@ -194,7 +200,17 @@ mod tests {
     #[test]
     fn a_mistake_in_the_filter_is_shown_beside_it() {
         let mistake = Err(Status::invalid_argument("filter: column 1: <unknown>"));
-        let text = body(&Params::parse("filter=%3Cunknown%3E"), &Options::default(), &mistake).into_string();
+        let text = body(&Params::parse("filter=%3Cunknown%3E"), &Options::default(), &mistake, Permitted::ALL).into_string();
         assert!(text.contains(r#"value="&lt;unknown&gt;""#) && text.contains("column 1: &lt;unknown&gt;"), "{text}");
+    }
+
+    #[test]
+    fn only_permitted_changes_have_a_link() {
+        let links = |start, repair| {
+            let found = Ok(Found { listed: listed(1), ..Found::default() });
+            let text = body(&Params::default(), &Options::default(), &found, Permitted { start, repair, approve: false }).into_string();
+            ["Start a run", "Change all", "change=signal", "change=cancel"].map(|link| text.contains(link))
+        };
+        assert_eq!([links(false, false), links(true, false), links(true, true)], [[false; 4], [true, true, true, false], [true; 4]]);
     }
 }

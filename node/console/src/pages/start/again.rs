@@ -27,14 +27,27 @@ impl Earlier {
         let (namespace, run_id, run_uid) = (params.namespace().to_owned(), params.get("again").to_owned(), params.get("uid").to_owned());
         let request = v1::GetRunRequest { namespace: namespace.clone(), run_id, run_uid, ..Default::default() };
         let run = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default();
-        let request = v1::GetWorkflowRequest { namespace, name: run.workflow, version: run.workflow_version };
+        let request = v1::GetWorkflowRequest { namespace, name: run.workflow.clone(), version: run.workflow_version };
         // If that version was deleted, its labels count as those of the start.
         let version = visitor.api.workflows().get_workflow(request).await.ok().and_then(|answer| answer.into_inner().workflow);
         let of_workflow = version.and_then(|version| version.workflow?.metadata).unwrap_or_default().labels;
-        let mut labels = labels::inherited(&run.labels);
-        labels.retain(|name, value| of_workflow.get(name) != Some(value));
+        let labels = own_labels(&run, &of_workflow);
         Ok(Self { version: run.workflow_version, input: value(visitor, run.input.unwrap_or_default()).await?, labels })
     }
+}
+
+/// The labels that a run got from its start.
+pub(crate) fn own_labels(run: &v1::Run, of_workflow: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut labels = labels::inherited(&run.labels);
+    labels.retain(|name, value| of_workflow.get(name) != Some(value));
+    labels
+}
+
+/// True if the run has its input itself, as JSON without hidden values.
+pub(crate) fn shows_whole_input(run: &v1::Run) -> bool {
+    run.input.as_ref().filter(|input| !input.data.is_empty()).is_none_or(|input| {
+        matches!(input.encoding.as_str(), "" | "json") && serde_json::from_slice(&input.data).is_ok_and(|value| !has_hidden(&value))
+    })
 }
 
 async fn value(visitor: &Visitor, mut payload: v1::Payload) -> Result<Option<Value>, Status> {

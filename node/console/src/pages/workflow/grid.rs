@@ -11,7 +11,10 @@ use tonic::{Request, Status, metadata::MetadataValue};
 use super::runs::{bar, scale, took_ms};
 use crate::{
     chart::{ms, percentile, span},
-    pages::{run::rollback::{self, Rollbacks}, runs::state::State},
+    pages::{
+        run::rollback::{self, Rollbacks},
+        runs::state::State,
+    },
     params::Params,
     parts::{Tone, missing, step_tone},
     visitor::Visitor,

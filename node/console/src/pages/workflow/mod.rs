@@ -28,6 +28,7 @@ use crate::{
     answer::{Page, Refusal, fingerprint},
     chart::span,
     graph,
+    offer::Permitted,
     params::Params,
     parts::{Tone, badge, icon, missing, web_link, when},
     visitor::Visitor,
@@ -49,7 +50,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     }
     let shown = read(&visitor, &params, number(&params, "version")?).await?;
     let latest = if params.get("version").is_empty() { shown.version } else { read(&visitor, &params, 0).await?.version };
-    let head = head(&params, &shown, latest);
+    let head = head(&params, &shown, latest, Permitted::read(&visitor, &params).await);
     let (view, version) = match params.get("tab") {
         "definition" if params.get("format") == "yaml" => return Ok(definition::download(&shown)),
         "definition" => (definition::view(&params, &shown), None),
@@ -107,7 +108,7 @@ fn version_of(visitor: &Visitor, other_parts: &str, runs: &[v1::Run]) -> String 
     format!("\"{}\"", fingerprint(format!("{} {period} {other_parts} {runs:?}", visitor.name).as_bytes()))
 }
 
-fn head(params: &Params, shown: &WorkflowVersion, latest: u64) -> Markup {
+fn head(params: &Params, shown: &WorkflowVersion, latest: u64, permitted: Permitted) -> Markup {
     let metadata = metadata(shown);
     let named = params.elsewhere().with("workflow", &metadata.name);
     let to_tab = |tab: &str| of_workflow(params).with("version", params.get("version")).with("tab", tab).link("workflow");
@@ -123,10 +124,13 @@ fn head(params: &Params, shown: &WorkflowVersion, latest: u64) -> Markup {
                     a class="button" href=(runs::link(params, &metadata.name, "")) { (icon("list")) "Runs" }
                     @if shown.version == latest {
                         a class="button" href=(named.link("try")) { (icon("code")) "Edit" }
-                        a class="button primary" href=(named.link("start")) { (icon("play")) "Start a run" }
                     } @else {
                         a class="button" href=(named.with("version", &shown.version.to_string()).link("try")) { (icon("code")) "Edit version " (shown.version) }
-                        a class="button primary" href=(named.link("start")) { (icon("play")) "Start the latest version (" (latest) ")" }
+                    }
+                    @if permitted.start {
+                        a class="button primary" href=(named.link("start")) {
+                            (icon("play")) @if shown.version == latest { "Start a run" } @else { "Start the latest version (" (latest) ")" }
+                        }
                     }
                 }
             }
@@ -196,7 +200,7 @@ mod tests {
     fn the_buttons_of_an_older_version_say_which_version_they_use() {
         let workflow = v1::Workflow { metadata: Some(Metadata { name: "shop".into(), ..Default::default() }), ..Default::default() };
         let shown = WorkflowVersion { version: 2, workflow: Some(workflow), ..Default::default() };
-        let [latest, older] = [2, 3].map(|latest| head(&Params::parse("name=shop&version=2"), &shown, latest).0);
+        let [latest, older] = [2, 3].map(|latest| head(&Params::parse("name=shop&version=2"), &shown, latest, Permitted::ALL).0);
         assert!(latest.contains("try?workflow=shop") && latest.contains("Start a run"), "{latest}");
         assert!(older.contains("try?version=2&amp;workflow=shop") && older.contains("Start the latest version (3)"), "{older}");
     }

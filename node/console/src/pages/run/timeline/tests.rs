@@ -7,7 +7,11 @@ use super::{
     tree::{LINES_MAX, Plan, Tree},
     tries::{self, Kind, Try},
 };
-use crate::{chart::timestamp, pages::run::{rollback, testing::partly_undone}, params::Params};
+use crate::{
+    chart::timestamp,
+    pages::run::{rollback, testing::partly_undone},
+    params::Params,
+};
 
 /// A history with times in seconds, and the plan of its run.
 #[derive(Default)]
