@@ -62,13 +62,26 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let api = &visitor.api;
     let (mut runs, mut index, mut queues) = (api.runs(), api.index(), api.queues());
     let (mut cluster, mut limits, mut firing, mut slos) = (api.cluster(), api.limits(), api.schedules(), api.slos());
+    // The page asks first, because each refused call of each update would be an entry of the audit log.
+    let check = v1::CheckAccessRequest { verb: "GetClusterStatus".to_owned(), namespace: namespace(), who: String::new() };
+    let denial = api.access().check_access(check).await.ok().map(tonic::Response::into_inner).filter(|answer| !answer.allowed);
+    let may_see_cluster = || denial.as_ref().map_or(Ok(()), |denial| Err(Status::permission_denied(&denial.reason)));
     let (attention, approvals, open, queues, cluster, limits, schedules, objectives) = tokio::join!(
         runs.list_runs(attention),
         approvals::all(&visitor, &params),
         index.count_runs(open),
-        queues.list_queues(v1::ListQueuesRequest::default()),
-        cluster.get_cluster_status(v1::GetClusterStatusRequest {}),
-        limits.list_limits(v1::ListLimitsRequest::default()),
+        async {
+            may_see_cluster()?;
+            queues.list_queues(v1::ListQueuesRequest::default()).await
+        },
+        async {
+            may_see_cluster()?;
+            cluster.get_cluster_status(v1::GetClusterStatusRequest {}).await
+        },
+        async {
+            may_see_cluster()?;
+            limits.list_limits(v1::ListLimitsRequest::default()).await
+        },
         firing.list_schedules(schedules),
         slos.list_slos(v1::ListSlosRequest { namespace: namespace(), name: String::new() }),
     );
