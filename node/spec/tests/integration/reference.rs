@@ -238,8 +238,10 @@ fn every_error_code_is_listed() {
     used.remove("max-interval");
     // And this is a format of OpenAPI.
     used.remove("date-time");
+    // The rules for applying name some of these.
+    let of_nodes = listed("## Further errors and warnings");
     let listed = listed("## Errors and warnings");
-    let missing: Vec<_> = used.difference(&listed).collect();
+    let missing: Vec<_> = used.difference(&listed).filter(|code| !of_nodes.contains(*code)).collect();
     assert!(missing.is_empty(), "codes that the reference does not list: {missing:?}");
     let gone: Vec<_> = listed.iter().filter(|code| code.contains('-')).filter(|code| !used.contains(*code)).collect();
     assert!(gone.is_empty(), "codes that nothing reports: {gone:?}");
