@@ -175,7 +175,8 @@ impl World {
     /// Stops the removed nodes whose issuer the cluster has dropped. Such a node and the cluster don't trust each other,
     /// so it waits and is never told of its removal. The manual leaves it to the operator.
     fn stop_untrusted(&mut self) -> anyhow::Result<()> {
-        let Some(cluster) = self.record()? else { return Ok(()) };
+        // The disks of the other machines still have the record of the cluster before the restore.
+        let Some(cluster) = self.record()?.filter(|_| !restore::has_begun()) else { return Ok(()) };
         let is_dropped = |issuer: &[u8]| cluster.trust.issuers.values().all(|known| known[..] != *issuer);
         let untrusted: Vec<u64> = self
             .inhabited()
