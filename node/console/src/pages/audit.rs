@@ -28,7 +28,7 @@ use crate::{
 const ENTRIES: usize = 100;
 /// The number of audit log entries in a read, and the largest number of reads for one span of time.
 const READ: usize = 1000;
-const READS: usize = 20;
+const READS: usize = 10;
 /// The lengths of the spans of time that are read one after the other, in milliseconds.
 const SPANS_MS: [i64; 4] = [10_000, 180_000, 3_600_000, 86_400_000];
 /// After this time, a search stops at the next place from which it can continue.
