@@ -183,11 +183,6 @@ impl Restores {
     }
 }
 
-/// True once a restored cluster has replaced the first one.
-pub(super) fn has_begun() -> bool {
-    RESTORES.lock().is_some()
-}
-
 /// True if the names of the files say that a time can be restored.
 fn covers(files: &Storages, shards: u32, mark: Mark) -> anyhow::Result<bool> {
     let names = block_on(files.open(backup::URL)?.list("", None))?;
