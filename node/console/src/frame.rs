@@ -88,12 +88,21 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
 
 /// Removes the sequences that set colours in a terminal. The message of a failure often has some, because it is a line
 /// of a command's output. A sequence that was cut off loses only its escape character.
-fn without_colours(text: &str) -> String {
-    let mut pieces = text.split('\x1b');
-    let mut clean = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let after = piece.strip_prefix('[').map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';'));
-        clean.push_str(after.and_then(|rest| rest.strip_prefix(['m', 'K'])).unwrap_or(piece));
+/// Attributes and text areas stay as they are, because forms send their values back.
+fn without_colours(html: &str) -> String {
+    let mut clean = String::with_capacity(html.len());
+    let (mut in_tag, mut in_text_area) = (false, false);
+    for (index, mut piece) in html.split('\x1b').enumerate() {
+        if index > 0 && (in_tag || in_text_area) {
+            clean.push('\x1b');
+        } else if index > 0 {
+            let after = piece.strip_prefix('[').map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';'));
+            piece = after.and_then(|rest| rest.strip_prefix(['m', 'K'])).unwrap_or(piece);
+        }
+        clean.push_str(piece);
+        // Texts and attributes are escaped, so only tags have angle brackets.
+        in_text_area = piece.rfind('<').map_or(in_text_area, |at| piece[at..].starts_with("<textarea"));
+        in_tag = piece.rfind(['<', '>']).map_or(in_tag, |at| piece[at..].starts_with('<'));
     }
     clean
 }
@@ -105,6 +114,13 @@ mod tests {
     #[test]
     fn colours_of_terminals_are_left_out_and_markup_stays() {
         assert_eq!(without_colours("\x1b[1;31merror\x1b[0m: 503 <b>\x1b[3</b>"), "error: 503 <b>[3</b>");
+    }
+
+    #[test]
+    fn the_values_of_forms_keep_their_colours() {
+        let red = "\x1b[31mno\x1b[0m";
+        let page = |shown: &str| html! { input value=(red); p { (shown) } textarea title=(red) { (red) } (shown) }.into_string();
+        assert_eq!(without_colours(&page(red)), page("no"));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The markup of the editor: the text at the left, and what follows from it at the right.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Markup, html};
 use quorus_proto::REASON_CHARS_MAX;
 use quorus_spec::{Diagnostic, text::plural};
 
@@ -28,8 +28,6 @@ pub(super) fn page(params: &Params, fields: &Params, text: &str, checked: &Check
     };
     // The script has the text, and asks for the rest.
     let text = if fields.get("only") == "results" { "" } else { text };
-    // The frame would remove colour codes, unless their first character is written as a reference.
-    let escaped = html! { (text) }.into_string().replace('\u{1b}', "&#27;");
     html! {
         form id="editor" method="post" action=(params.link("try")) {
             // The Enter key in the field for the reason must not press a button.
@@ -48,7 +46,7 @@ pub(super) fn page(params: &Params, fields: &Params, text: &str, checked: &Check
                             }
                             // Browsers drop a line break at the beginning.
                             textarea id="text" name="text" aria-label="Definitions in YAML or JSON" spellcheck="false" autocapitalize="off"
-                                autocomplete="off" { "\n" (PreEscaped(escaped)) }
+                                autocomplete="off" { "\n" (text) }
                         }
                     }
                     div id="findings" { (findings(checked)) }
