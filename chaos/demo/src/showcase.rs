@@ -35,7 +35,7 @@ const REGIONS: [(u64, &str); 3] = [(1, "eu-west"), (2, "eu-central"), (3, "us-ea
 const FILL_PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two checks of the processes.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// How long a node stays down after somebody has killed it. That is long enough to see the takeover.
+/// How long a killed node stays down, so that the console can show which nodes take over its shards.
 const ABSENCE: Duration = Duration::from_secs(20);
 /// Pause between two runs that the open cluster starts.
 const RUN_INTERVAL: Duration = Duration::from_secs(30);

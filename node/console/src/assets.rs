@@ -1,6 +1,6 @@
 //! The files that pages load: style sheet, scripts, fonts and icon. They are compiled into the program.
 //!
-//! They are served from a folder whose name contains a hash of them all, so browsers can cache them for ever.
+//! Their address contains a hash of all files. It changes when a file does, so browsers may cache them without a limit.
 //! `assets/vendor/` has the work of others, unchanged.
 
 use std::sync::LazyLock;
