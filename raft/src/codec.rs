@@ -10,7 +10,8 @@ use prost::Message;
 use quorus_proto::peer;
 
 use crate::{
-    ReplicaId, Term,
+    ReplicaId, ShardId, Term,
+    shards::Shards,
     types::{LogId, Membership, RaftEntry, Record, ReplicaLocation, StoredMembership, Vote, log_id},
 };
 
@@ -20,6 +21,7 @@ pub(crate) const ENTRY_HEADER: usize = 9;
 const KIND_BLANK: u8 = 1;
 const KIND_RECORD: u8 = 2;
 const KIND_MEMBERSHIP: u8 = 3;
+const KIND_SPLIT: u8 = 4;
 
 /// Version of the layout of votes, log ids and applied states.
 const FORMAT: u8 = 1;
@@ -39,6 +41,21 @@ pub(crate) fn encode_record(term: Term, record: &[u8]) -> Bytes {
     let mut bytes = header(KIND_RECORD, term, record.len());
     bytes.put_slice(record);
     bytes.freeze()
+}
+
+/// Encodes an entry that gives the shards from `at` on to a new group.
+pub(crate) fn encode_split(term: Term, at: ShardId) -> Bytes {
+    let mut bytes = header(KIND_SPLIT, term, 4);
+    bytes.put_u32(at);
+    bytes.freeze()
+}
+
+/// The first shard that an entry gives to a new group. `None` if the entry is no split.
+pub(crate) fn decode_split(encoded: &[u8]) -> Option<ShardId> {
+    match encoded.split_first_chunk::<ENTRY_HEADER>()? {
+        ([KIND_SPLIT, ..], at) => at.try_into().ok().map(ShardId::from_be_bytes),
+        _ => None,
+    }
 }
 
 fn header(kind: u8, term: Term, rest: usize) -> BytesMut {
@@ -70,6 +87,7 @@ pub(crate) fn decode_entry(index: u64, encoded: Bytes) -> Result<RaftEntry, Malf
     let payload = match kind {
         KIND_BLANK if encoded.len() == ENTRY_HEADER => EntryPayload::Blank,
         KIND_RECORD => EntryPayload::Normal(Record::from_encoded(encoded)),
+        KIND_SPLIT if decode_split(&encoded).is_some() => EntryPayload::Normal(Record::from_encoded(encoded)),
         KIND_MEMBERSHIP => {
             let membership = peer::RaftMembership::decode(encoded.slice(ENTRY_HEADER..)).map_err(|_| malformed("membership"))?;
             EntryPayload::Membership(membership_from_proto(&membership)?)
@@ -142,6 +160,16 @@ pub(crate) fn decode_applied(encoded: &[u8]) -> Result<(Option<LogId>, StoredMem
     };
     let membership = peer::RaftMembership::decode(rest).map_err(|_| malformed("applied state"))?;
     Ok((last, stored_membership_from_proto(&membership)?))
+}
+
+pub(crate) fn encode_shards(shards: Shards) -> Bytes {
+    [&shards.end.to_be_bytes()[..], &shards.split.map(encode_log_id).unwrap_or_default()].concat().into()
+}
+
+pub(crate) fn decode_shards(encoded: &[u8]) -> Result<Shards, Malformed> {
+    let (end, split) = encoded.split_first_chunk().ok_or(malformed("shards"))?;
+    let split = if split.is_empty() { None } else { Some(decode_log_id(split)?) };
+    Ok(Shards { end: ShardId::from_be_bytes(*end), split })
 }
 
 pub(crate) fn decode_replica(encoded: &[u8]) -> Result<ReplicaId, Malformed> {

@@ -41,6 +41,14 @@ pub enum Error {
         /// Id of the group.
         group: GroupId,
     },
+    /// The replica of another group has a shard of the new replica. That ends with its split or its deletion.
+    #[error("group {group}: the replica of group {other} still has one of its shards")]
+    Overlap {
+        /// Id of the group.
+        group: GroupId,
+        /// Id of the other group.
+        other: GroupId,
+    },
     /// The group is already open in this process.
     #[error("group {group} is open already")]
     AlreadyOpen {

@@ -84,7 +84,7 @@ impl Group {
     /// # Errors
     /// As [`Group::read_barrier`], if the leader must be asked.
     pub async fn read_within(&self, max_age: Duration) -> Result<Duration, ReadError> {
-        let known = self.inner().state().freshness().age().filter(|age| *age <= max_age);
+        let known = self.inner().state().freshness().age().filter(|age| *age <= max_age && !self.has_lost_shard());
         if let Some(age) = known {
             if age > max_age / 2 {
                 self.renew();

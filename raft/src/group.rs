@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -25,8 +25,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     GroupConfig, GroupId, GroupStatus, Index, Leadership, NodeId, Pending, ProposeError, Proposed, ReadError, ReplicaId, ReplicaStatus,
-    Term, TransferError,
+    ShardId, Term, TransferError,
     candidacy::Candidacy,
+    host::HostInner,
     shared::Shared,
     store::{LogStore, StateShared},
     types::{AppendRequest, Raft, Record, Types},
@@ -44,6 +45,8 @@ const FAILING_FOR: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Group {
     inner: Arc<GroupInner>,
+    /// The shard for which [`crate::Host::group_of`] has made this handle.
+    followed: Option<(ShardId, Weak<HostInner>)>,
 }
 
 /// See [`Group::await_commits`].
@@ -54,7 +57,15 @@ pub struct AwaitedCommits {
 
 impl Group {
     pub(crate) fn new(inner: Arc<GroupInner>) -> Self {
-        Self { inner }
+        Self { inner, followed: None }
+    }
+
+    pub(crate) fn following(inner: Arc<GroupInner>, shard: ShardId, host: Weak<HostInner>) -> Self {
+        Self { inner, followed: Some((shard, host)) }
+    }
+
+    pub(crate) fn followed(&self) -> Option<&(ShardId, Weak<HostInner>)> {
+        self.followed.as_ref()
     }
 
     pub(crate) fn inner(&self) -> &Arc<GroupInner> {
@@ -104,7 +115,7 @@ impl Group {
         self.queue(term, Record::new(term, &record).unawaited()).await
     }
 
-    async fn queue(&self, term: Term, record: Record) -> Result<Pending, ProposeError> {
+    pub(crate) async fn queue(&self, term: Term, record: Record) -> Result<Pending, ProposeError> {
         let raft = self.inner.raft().ok_or(ProposeError::Stopped)?;
         Pending::queue(raft, term, record, self.inner.host().options().quorum_patience()).await
     }
@@ -119,11 +130,24 @@ impl Group {
     /// everything that had committed before the call.
     ///
     /// It works on every replica, because a follower asks the leader. It costs one round of
-    /// heartbeats, which concurrent reads share.
+    /// heartbeats, which concurrent reads share. A handle that follows a shard does this for the group that has the shard.
     ///
     /// # Errors
     /// If no leader is confirmed by a quorum in time, or the group stopped.
     pub async fn read_barrier(&self) -> Result<Index, ReadError> {
+        let mut successor = self.successor();
+        loop {
+            let group = successor.as_ref().unwrap_or(self);
+            let index = Box::pin(group.own_barrier()).await?;
+            // A split that had committed before the call is applied by now.
+            if !group.has_lost_shard() {
+                return Ok(index);
+            }
+            successor = Some(Box::pin(self.await_successor()).await?);
+        }
+    }
+
+    async fn own_barrier(&self) -> Result<Index, ReadError> {
         let deadline = Instant::now() + self.inner.host().options().read_timeout;
         let mut leadership = self.leadership();
         loop {

@@ -3,10 +3,12 @@
 //!
 //! Reading delays nothing: the log may be purged while it is read, and a copy is a view of the disk.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use crate::{Entry, Error, Group, GroupId, Index, Term, applied_state, disk::View, store::SnapshotView};
+use crate::{Entry, Error, Group, GroupId, Index, ShardId, Term, applied_state, disk::View, store::SnapshotView};
 
 /// What a replica's log holds from an index on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,10 +39,10 @@ impl Group {
         let Some(entries) = read else { return Ok(History::Purged) };
         let next = entries.last().map_or(from, |last| last.log_id.index + 1);
         let records = entries.into_iter().filter_map(|entry| match entry.payload {
-            EntryPayload::Normal(record) => {
+            EntryPayload::Normal(record) if record.splits_at().is_none() => {
                 Some(Entry { index: entry.log_id.index, term: entry.log_id.leader_id.term, record: record.record() })
             }
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => None,
         });
         Ok(History::Records { records: records.collect(), next })
     }
@@ -58,7 +60,7 @@ impl Group {
     /// If the disk can't be read, or a snapshot is being installed.
     pub fn copy_state(&self) -> Result<StateCopy, Error> {
         let group = self.id();
-        let rows = SnapshotView::new(group, self.inner().host().disk().view());
+        let rows = SnapshotView::new(group, self.inner().host().disk().view()).map_err(|source| Error::Disk { group, source })?;
         let applied = applied_state(rows.view(), group)?;
         let (term, index) = applied.map_or((0, 0), |applied| (applied.term, applied.index));
         Ok(StateCopy { group, term, index, rows })
@@ -84,6 +86,11 @@ impl StateCopy {
         self.index
     }
 
+    /// The shards whose rows the copy has.
+    pub fn shards(&self) -> Range<ShardId> {
+        self.rows.shard_range()
+    }
+
     /// The disk as it was when the copy was made.
     pub fn view(&self) -> &dyn View {
         self.rows.view()
@@ -91,8 +98,8 @@ impl StateCopy {
 
     /// Returns the next chunk, of about 256 KiB, or `None` after the last one.
     ///
-    /// A chunk is a sequence of `[key length u32 BE][value length u32 BE][key][value]`. The keys are
-    /// without the group id.
+    /// A chunk is a sequence of `[key length u32 BE][value length u32 BE][key][value]`. The keys of the
+    /// first shard are without its number. Those of the others begin with the byte 0xff and the number.
     ///
     /// # Errors
     /// If the disk can't be read.

@@ -14,7 +14,7 @@ use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    Error, Fatal, Group, GroupId, Index, NodeId, Options, Peers, ReplicaId, StateMachine, agreement,
+    Error, Fatal, Group, GroupId, Index, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, agreement,
     disk::{Batch, Disk, Durability, Table},
     group::GroupInner,
     keys,
@@ -22,7 +22,7 @@ use crate::{
     older, pulse,
     shared::Shared,
     store::StateShared,
-    supervisor,
+    stored_shards, supervisor,
     threads::spawning_on,
     writer::{Alarm, Writer},
 };
@@ -39,6 +39,8 @@ pub struct GroupConfig {
     pub group: GroupId,
     /// Id of the replica on this node.
     pub replica: ReplicaId,
+    /// Number of the shards of a new replica, at least 1. Ignored if the replica exists.
+    pub shard_count: u32,
     /// Voters of a new group, and the nodes that they are on. Ignored if the group exists.
     pub members: BTreeMap<ReplicaId, NodeId>,
     /// Creates the group with these members if it does not exist. Every node of the group may set
@@ -121,8 +123,8 @@ impl Host {
 
     async fn start(&self, config: GroupConfig, machine: Box<dyn StateMachine>, even_if_damaged: bool) -> Result<Group, Error> {
         let group = config.group;
-        if group > keys::GROUP_MAX {
-            return Err(Error::Config { group, reason: format!("group ids are at most {}", keys::GROUP_MAX) });
+        if config.shard_count == 0 || group.saturating_add(config.shard_count - 1) > keys::GROUP_MAX {
+            return Err(Error::Config { group, reason: format!("a group needs a shard, and ids are at most {}", keys::GROUP_MAX) });
         }
         if config.initialize && !config.members.contains_key(&config.replica) {
             return Err(Error::Config { group, reason: "this replica is not among its members".to_owned() });
@@ -132,7 +134,9 @@ impl Host {
         let is_new = shared.bind_replica(&config).await?;
         // A new replica has granted no lease, so it may vote at once.
         let votes_from = if is_new { shared.started() } else { shared.started() + shared.options().election_max };
-        let state = StateShared::new(group, Arc::clone(shared.disk()), shared.writer().alarm().clone(), machine);
+        let shards = stored_shards(&*shared.disk().view(), group).map_err(|source| Error::Disk { group, source })?;
+        let (disk, alarm) = (Arc::clone(shared.disk()), shared.writer().alarm().clone());
+        let state = StateShared::new(shards, disk, alarm, machine, shared.split_off.clone());
         let differs = agreement::load(shared.disk().as_ref(), group).map_err(|source| Error::Disk { group, source })?;
         let inner = Arc::new(GroupInner::new(config, Arc::clone(shared), state, votes_from, differs));
         let raft = match supervisor::start(&inner).await {
@@ -146,6 +150,7 @@ impl Host {
         };
         inner.set_raft(raft.clone());
         self.inner.groups.write().insert(group, Arc::clone(&inner));
+        self.inner.forget_split(group);
         *inner.supervisor.lock() = Some(self.inner.tasks.spawn(supervisor::run(Arc::clone(&inner), raft)));
         Ok(Group::new(inner))
     }
@@ -178,7 +183,14 @@ impl Host {
         let _opening = Opening::begin(&self.inner, group)?;
         let shared = &self.inner.shared;
         let mut batch = Batch::new();
-        for of in [group, keys::applied(group), keys::staging(group)] {
+        let shards = stored_shards(&*shared.disk().view(), group).map_err(|source| Error::Disk { group, source })?;
+        // Without a replica, the rows with the number of the group may be those of another one.
+        if matches!(shared.stored_replica(group), Ok(None)) {
+            return Ok(());
+        }
+        self.inner.forget_split(group);
+        batch.delete_range(Table::State, keys::state(shards.start), keys::state(shards.end));
+        for of in [keys::applied(group), keys::staging(group)] {
             batch.delete_range(Table::State, keys::state(of), keys::state_end(of));
         }
         for table in [Table::Log, Table::Meta] {
@@ -192,6 +204,17 @@ impl Host {
     /// A group that is open on this node.
     pub fn group(&self, group: GroupId) -> Option<Group> {
         self.inner.find(group).map(Group::new)
+    }
+
+    /// The open group that has a shard on this node. The handle follows the shard through splits: see
+    /// [`Group::read_barrier`] and [`Group::successor`].
+    pub fn group_of(&self, shard: ShardId) -> Option<Group> {
+        self.inner.group_of(shard)
+    }
+
+    /// Watches the replicas that splits have stored. The node has to open or delete each of them.
+    pub fn split_off(&self) -> watch::Receiver<SplitOff> {
+        self.inner.shared.split_off.subscribe()
     }
 
     /// All groups that are open on this node.
@@ -281,6 +304,18 @@ impl HostInner {
 
     pub(crate) fn find(&self, group: GroupId) -> Option<Arc<GroupInner>> {
         self.groups.read().get(&group).cloned()
+    }
+
+    pub(crate) fn group_of(self: &Arc<Self>, shard: ShardId) -> Option<Group> {
+        let is_split_off = || self.shared.split_off.borrow().iter().any(|(group, end)| (*group..*end).contains(&shard));
+        let groups = self.groups.read();
+        let (_, inner) = groups.range(..=shard).next_back()?;
+        let is_here = inner.state().shards().borrow().stored.contains(&shard);
+        (is_here || is_split_off()).then(|| Group::following(Arc::clone(inner), shard, Arc::downgrade(self)))
+    }
+
+    fn forget_split(&self, group: GroupId) {
+        self.shared.split_off.send_if_modified(|groups| groups.remove(&group).is_some());
     }
 
     pub(crate) fn groups(&self) -> Vec<Arc<GroupInner>> {

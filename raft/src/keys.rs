@@ -4,7 +4,7 @@
 //! |-------|-----------------------------------|-------------------------------|-----------------------------------------|
 //! | Log   | `[group u32][index u64]`          | an entry                      | until purged or truncated               |
 //! | Meta  | `[group u32][kind u8]`            | see [`Meta`]                  | as long as the replica                  |
-//! | State | `[group u32][..]`                 | the state machine's           | as the state machine says               |
+//! | State | `[shard u32][..]`                 | the state machine's           | as the state machine says               |
 //! | State | `[group + 2^30 u32][replica u64]` | the same as [`Meta::Applied`] | as long as the state is unlogged        |
 //! | State | `[group + 2^31 u32][..]`          | an arriving snapshot          | until it is installed, or the next open |
 //!
@@ -40,6 +40,8 @@ pub(crate) enum Meta {
     /// Index of the first entry at which this replica has applied another entry than its leader
     /// has.
     Differs = 7,
+    /// The shards of this replica, see [`crate::shards`]. Missing if it has only the shard with the number of its group.
+    Shards = 8,
 }
 
 pub(crate) fn meta(group: GroupId, kind: Meta) -> Bytes {
@@ -64,12 +66,12 @@ pub(crate) fn log_index(key: &[u8]) -> Option<Index> {
     }
 }
 
-/// Common prefix of all keys of a group's state.
+/// Common prefix of all keys of a shard, or of the other rows of a group.
 pub(crate) fn state(group: GroupId) -> Bytes {
     Bytes::copy_from_slice(&group.to_be_bytes())
 }
 
-/// First key after all keys of a group's state.
+/// First key after all keys with that prefix.
 pub(crate) fn state_end(group: GroupId) -> Bytes {
     match group.checked_add(1) {
         Some(next) => state(next),

@@ -5,6 +5,7 @@
 //! interpret records. A [`StateMachine`] gets committed records in order and writes the state that
 //! follows from them. [`Group::propose`] puts a record into the log of one term.
 //! [`Group::read_barrier`] makes a read linearizable, [`Group::read_within`] makes it fresh enough.
+//! The state of a group consists of shards, and [`Group::split`] gives some of them to a new group.
 //!
 //! Invariants:
 //! - A proposal is answered only after a quorum has committed it (each replica with a real fsync)
@@ -48,7 +49,9 @@ mod peers;
 mod proposal;
 mod pulse;
 mod runtime;
+mod shards;
 mod shared;
+mod split;
 mod status;
 mod store;
 mod succession;
@@ -66,7 +69,7 @@ pub use error::{Error, Fatal, NoAddress, ProposeError, ReadError, TransferError}
 pub use group::{AwaitedCommits, Group};
 pub use history::{History, StateCopy};
 pub use host::{GroupConfig, Host};
-pub use ids::{GroupId, Index, NodeId, ReplicaId, Term};
+pub use ids::{GroupId, Index, NodeId, ReplicaId, ShardId, Term};
 pub use machine::{ApplyError, Entry, StateMachine};
 pub use membership::MembershipError;
 pub use network::Endpoint;
@@ -74,5 +77,8 @@ pub use options::{Options, WriterMode};
 pub use peers::{CLUSTER_AUTHORITY, NODE_AGENT, Net, Peers};
 pub use proposal::{Pending, Proposed};
 pub use runtime::seed_thread;
+pub use shards::{stored_group, stored_shards};
+pub use shared::SplitOff;
+pub use split::GroupShards;
 pub use status::{GroupStatus, Leadership, ReplicaStatus};
 pub use threads::LANE_HEADER_LIST_SIZE;

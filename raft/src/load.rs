@@ -6,14 +6,18 @@
 //! Invariant: until [`Loader::finish`], the disk has no replica of the group, so an interrupted load can't be
 //! taken for a replica. A later load deletes what it has left.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use bytes::Bytes;
 
 use crate::{
-    ApplyError, Entry, Error, GroupId, Index, NodeId, ReplicaId, StateMachine, Term, codec,
+    ApplyError, Entry, Error, Index, NodeId, ReplicaId, ShardId, StateMachine, Term, codec,
     disk::{Batch, Disk, DiskError, Durability, Table},
     keys::{self, Meta},
+    shards::{Shards, overlapping, stored_key},
     types::{Membership, ReplicaLocation, StoredMembership, Vote, log_id},
 };
 
@@ -25,7 +29,7 @@ const BATCH_ENTRIES_MAX: usize = 512;
 /// Writes the state of one group.
 pub struct Loader<'a> {
     disk: &'a dyn Disk,
-    group: GroupId,
+    shards: Range<ShardId>,
     /// Rows that are not written yet.
     rows: Batch,
     /// Term and index of the last entry that the state includes.
@@ -33,28 +37,33 @@ pub struct Loader<'a> {
 }
 
 impl<'a> Loader<'a> {
-    /// Begins to load a group. `last` is the term and the index of the last entry that the saved rows
+    /// Begins to load the group with these shards. `last` is the term and the index of the last entry that the saved rows
     /// include. Deletes what an interrupted load has left.
     ///
     /// # Errors
-    /// If the disk has a replica of the group, or fails.
-    pub fn begin(disk: &'a dyn Disk, group: GroupId, last: (Term, Index)) -> Result<Self, Error> {
+    /// If the disk has a replica with one of the shards, or fails.
+    pub fn begin(disk: &'a dyn Disk, shards: Range<ShardId>, last: (Term, Index)) -> Result<Self, Error> {
+        let group = shards.start;
         let failed = |source| Error::Disk { group, source };
-        if disk.get(Table::Meta, &keys::meta(group, Meta::Replica)).map_err(failed)?.is_some() {
+        if overlapping(&*disk.view(), shards.clone()).map_err(failed)?.is_some() {
             return Err(Error::Config { group, reason: "the disk has a replica of the group".to_owned() });
         }
         let mut batch = Batch::new();
-        batch.delete_range(Table::State, keys::state(group), keys::state_end(group));
+        batch.delete_range(Table::State, keys::state(group), keys::state(shards.end));
+        // The state machine reads them when it applies records.
+        Shards { end: shards.end, split: None }.write(group, &mut batch);
         disk.write(batch, Durability::Buffered).map_err(failed)?;
-        Ok(Self { disk, group, rows: Batch::new(), last })
+        Ok(Self { disk, shards, rows: Batch::new(), last })
     }
 
-    /// Adds a row of the saved state. The key is without the group's id, as in a snapshot.
+    /// Adds a row of the saved state. The key is as in a snapshot. Rows of other shards are left out.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn row(&mut self, key: &[u8], value: Bytes) -> Result<(), DiskError> {
-        self.rows.put(Table::State, [&self.group.to_be_bytes()[..], key].concat(), value);
+        if let Some(key) = stored_key(&self.shards, key) {
+            self.rows.put(Table::State, key, value);
+        }
         if self.rows.len_bytes() >= BATCH_BYTES_MAX { self.write_rows() } else { Ok(()) }
     }
 
@@ -100,7 +109,7 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// If the disk fails.
     pub fn finish(mut self, replica: ReplicaId, node: NodeId, batch: &mut Batch) -> Result<(), Error> {
-        let group = self.group;
+        let group = self.shards.start;
         self.write_rows().map_err(|source| Error::Disk { group, source })?;
         let (term, index) = self.last;
         let last = log_id(term, index);

@@ -18,8 +18,9 @@ pub struct Entry {
 
 /// Turns the records of a group into state.
 ///
-/// The machine owns its keys in [`crate::disk::Table::State`]. They must start with the group id as
-/// 4 big-endian bytes, because a snapshot contains exactly the keys with this prefix. Everything
+/// The machine owns its keys in [`crate::disk::Table::State`]. They must start with the number of a shard as
+/// 4 big-endian bytes, and the next byte must not be 0xff. The machine changes only the shards that its replica has
+/// ([`crate::stored_shards`]), even if a record is about others. Everything
 /// that must survive a restart goes into the batch. The group adds the applied index to the batch
 /// and writes both at once, unsynced. After a crash the state can be older. Then the group applies the
 /// entries after it again.
@@ -61,8 +62,8 @@ pub trait StateMachine: Send + 'static {
     /// includes the entry `index`.
     fn applied(&mut self, index: Index);
 
-    /// Called after the state on disk was replaced: by a snapshot, or because the group was opened
-    /// again. The machine must drop its caches.
+    /// Called after the state on disk was replaced: by a snapshot, by a split, or because the group was opened
+    /// again. The machine must drop its caches. The replica may have fewer shards now.
     ///
     /// # Errors
     /// If the state can't be read.

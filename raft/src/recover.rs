@@ -139,10 +139,10 @@ pub fn visit_records(disk: &dyn Disk, group: GroupId, visit: &mut dyn FnMut(Entr
         return Ok(());
     }
     visit_log(&*view, group, &mut |entry| match entry.payload {
-        EntryPayload::Normal(record) => {
+        EntryPayload::Normal(record) if record.splits_at().is_none() => {
             visit(Entry { index: entry.log_id.index, term: entry.log_id.leader_id.term, record: record.record() })
         }
-        EntryPayload::Blank | EntryPayload::Membership(_) => ControlFlow::Continue(()),
+        EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => ControlFlow::Continue(()),
     })
 }
 

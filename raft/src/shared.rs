@@ -1,17 +1,24 @@
 //! Resources that all groups of a process share: options, disk, writer, connections and permits.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Error, GroupConfig, GroupId, Options, Peers, ReplicaId, codec,
+    Error, GroupConfig, GroupId, Options, Peers, ReplicaId, ShardId, codec,
     disk::{Batch, Disk, Durability, Table},
     keys::{self, Meta},
     network::{Links, Sending},
+    shards::{Shards, overlapping},
     writer::Writer,
 };
+
+/// The groups whose replicas a split has stored, and that were not opened or deleted since. Each with the end of its shards.
+pub type SplitOff = BTreeMap<GroupId, ShardId>;
 
 /// Resources that all groups of a process share.
 pub(crate) struct Shared {
@@ -24,6 +31,7 @@ pub(crate) struct Shared {
     pub(crate) sending: Arc<Sending>,
     /// Permits to receive a snapshot.
     pub(crate) receiving: Arc<Semaphore>,
+    pub(crate) split_off: watch::Sender<SplitOff>,
     started: Instant,
     stop: CancellationToken,
 }
@@ -33,7 +41,8 @@ impl Shared {
         let sending = Arc::new(Sending::new(options.snapshots_at_once, options.snapshot_bytes_per_second));
         let receiving = Arc::new(Semaphore::new(options.snapshots_at_once));
         let (started, stop) = (Instant::now(), CancellationToken::new());
-        Self { options: Arc::new(options), raft_config: Arc::new(raft_config), disk, writer, links, sending, receiving, started, stop }
+        let (options, raft_config, split_off) = (Arc::new(options), Arc::new(raft_config), watch::Sender::default());
+        Self { options, raft_config, disk, writer, links, sending, receiving, split_off, started, stop }
     }
 
     pub(crate) fn options(&self) -> &Arc<Options> {
@@ -76,11 +85,16 @@ impl Shared {
     }
 
     /// Binds the group's data on this disk to one replica id. The first call for a group stores the
-    /// id and returns true. Later calls return false, or an error if another replica id is stored.
+    /// id and the shards, and returns true. Later calls return false, or an error if another replica id is stored.
     pub(crate) async fn bind_replica(&self, config: &GroupConfig) -> Result<bool, Error> {
         let group = config.group;
         let Some(found) = self.stored_replica(group)? else {
+            let end = group + config.shard_count;
+            if let Some(other) = overlapping(&*self.disk.view(), group..end).map_err(|source| Error::Disk { group, source })? {
+                return Err(Error::Overlap { group, other });
+            }
             let mut batch = Batch::new();
+            Shards { end, split: None }.write(group, &mut batch);
             batch.put(Table::Meta, keys::meta(group, Meta::Replica), config.replica.to_be_bytes().to_vec());
             let written = self.writer.write(batch, Durability::Synced).await;
             return written.map(|()| true).map_err(|error| Error::Stopped { group, reason: error.to_string() });

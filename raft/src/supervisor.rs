@@ -19,6 +19,7 @@ use crate::{
     disk::{Batch, Durability},
     group::GroupInner,
     network::ClientFactory,
+    split,
     store::{DeferralTimer, LogStore, StateStore, StoreError},
     trim,
     types::{Raft, ReplicaLocation},
@@ -117,6 +118,9 @@ pub(crate) async fn start(group: &Arc<GroupInner>) -> Result<Raft, Error> {
     raft.run();
     tokio::spawn(apply_deferred(deferral, raft.clone()));
     initialize(group, &raft).await?;
+    if is_first_of_split(&raft, replica).await && wait.is_zero() {
+        tokio::spawn(lead_first(group.leadership.subscribe(), raft.clone()));
+    }
     tokio::spawn(trim::run(Arc::downgrade(group), raft.clone()));
     Ok(raft)
 }
@@ -164,6 +168,14 @@ async fn initialize(group: &GroupInner, raft: &Raft) -> Result<(), Error> {
         Err(openraft::errors::RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(stopped(error.to_string())),
     }
+}
+
+/// True if a split has made this replica, no election has reached it, and it has the lowest id of the voters.
+async fn is_first_of_split(raft: &Raft, replica: ReplicaId) -> bool {
+    let is_first = raft.with_raft_state(move |state| {
+        split::is_first_vote(state.vote_ref()) && state.membership_state.effective().voter_ids().min() == Some(replica)
+    });
+    is_first.await.unwrap_or(false)
 }
 
 /// Lets the first member of a new group stand for election at once. This is safe because there is

@@ -71,7 +71,7 @@ pub(crate) fn host(disk: &Arc<dyn Disk>) -> Host {
 
 /// The replica 10 of the group on node 1. If the disk has none, the group is created with this replica as its only voter.
 pub(crate) fn only_voter() -> GroupConfig {
-    GroupConfig { group: GROUP, replica: 10, members: BTreeMap::from([(10, 1)]), initialize: true }
+    GroupConfig { group: GROUP, replica: 10, members: BTreeMap::from([(10, 1)]), shard_count: 1, initialize: true }
 }
 
 /// Opens the replica [`only_voter`] on a new host.

@@ -21,6 +21,8 @@ use crate::{
 
 /// Longest time between two checks. In addition, the log is checked after each snapshot.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The limits of [`Options`] are for a group with up to this many shards.
+const SHARDS_PER_LIMIT: usize = 8;
 
 /// Trims the log, until the Raft core of the group has ended.
 pub(crate) async fn run(group: Weak<GroupInner>, raft: Raft) {
@@ -82,6 +84,7 @@ fn check(group: &GroupInner, raft: &Raft, snapshot: Option<LogId>) -> Option<Pla
     };
     let others = metrics.replication.iter().flatten().filter(|(replica, _)| **replica != group.replica() && in_contact(replica));
     let lagging = others.map(|(_, matched)| next(*matched));
+    let shard_count = group.state().shards().borrow().stored.len();
     let log = group.log.read();
     let log = log.as_ref()?;
     if let Some(last) = log.left_out() {
@@ -93,8 +96,19 @@ fn check(group: &GroupInner, raft: &Raft, snapshot: Option<LogId>) -> Option<Pla
     log.measure(|first, sizes| {
         // Nobody can use a log that begins too late. Then only a snapshot helps.
         let needed = lagging.chain(group.state().outbox().needed_from()).filter(|index| *index >= first).min();
-        Some(plan(first, sizes, Progress { snapshot, applied, needed }, options))
+        Some(plan(first, sizes, Progress { snapshot, applied, needed }, &for_shards(options, shard_count)))
     })
+}
+
+/// The limits for the log of a group with this number of shards. Its log grows faster, and its snapshot takes longer.
+fn for_shards(options: &Options, shard_count: usize) -> Options {
+    let times = |limit: u64| limit.saturating_mul(shard_count.div_ceil(SHARDS_PER_LIMIT) as u64);
+    Options {
+        keep_logs: times(options.keep_logs),
+        log_bytes_max: times(options.log_bytes_max),
+        needed_log_bytes_max: times(options.needed_log_bytes_max),
+        ..options.clone()
+    }
 }
 
 /// Decides what is to be done with a log whose first entry is `first`.

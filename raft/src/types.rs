@@ -7,7 +7,7 @@ use bytes::Bytes;
 use openraft::{impls::leader_id_std, raft::responder::Responder, vote::RaftLeaderId};
 
 use crate::{
-    NodeId, ReplicaId, Term, codec,
+    NodeId, ReplicaId, ShardId, Term, codec,
     runtime::Runtime,
     store::{SnapshotData, StateStore},
 };
@@ -61,7 +61,7 @@ pub(crate) struct ReplicaLocation {
     pub(crate) node: NodeId,
 }
 
-/// A record in its stored form, which is also the form on the wire: see [`codec`]. The proposer
+/// A record or a split in its stored form, which is also the form on the wire: see [`codec`]. The proposer
 /// encodes it, because it knows the term.
 #[derive(Clone)]
 pub(crate) struct Record {
@@ -84,7 +84,17 @@ impl Record {
         Self::from_encoded(codec::encode_record(term, record))
     }
 
-    /// `encoded` is a whole entry whose kind is "record", as [`codec`] writes it.
+    /// An entry that gives the shards from `at` on to a new group.
+    pub(crate) fn split(term: Term, at: ShardId) -> Self {
+        Self::from_encoded(codec::encode_split(term, at))
+    }
+
+    /// The first shard of the new group, if this is a split. The state machine never gets a split.
+    pub(crate) fn splits_at(&self) -> Option<ShardId> {
+        codec::decode_split(&self.encoded)
+    }
+
+    /// `encoded` is a whole entry whose kind is "record" or "split", as [`codec`] writes it.
     pub(crate) fn from_encoded(encoded: Bytes) -> Self {
         Self { encoded, is_awaited: true }
     }

@@ -71,7 +71,7 @@ impl Running {
     /// replica waits until the leader adds it as a learner.
     pub(crate) async fn open(&self, group: GroupId, node: NodeId, voters: u64) -> anyhow::Result<Group> {
         let members = (1..=voters).map(|node| (node, node)).collect();
-        let config = GroupConfig { group, replica: node, members, initialize: node <= voters };
+        let config = GroupConfig { group, replica: node, members, shard_count: 1, initialize: node <= voters };
         Ok(self.host.open(config, Box::new(Records(group))).await?)
     }
 

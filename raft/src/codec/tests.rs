@@ -24,6 +24,7 @@ fn golden_bytes() {
     let entry = |payload| hex(&encode_entry(&RaftEntry { log_id: id, payload }));
     assert_eq!(entry(EntryPayload::Blank), "010000000000000002");
     assert_eq!(entry(EntryPayload::Normal(Record::new(2, b"quorus"))), "02000000000000000271756f727573");
+    assert_eq!(entry(EntryPayload::Normal(Record::split(2, 33))), "04000000000000000200000021");
     assert_eq!(entry(EntryPayload::Membership(voters.clone())), "03000000000000000212050a030102031a040801100b1a040802100c1a040803100d");
     assert_eq!(hex(&encode_vote(&Vote::new_committed(2, 3))), "010000000000000002000000000000000301");
     assert_eq!(hex(&encode_vote(&Vote::new(2, 3))), "010000000000000002000000000000000300");

@@ -53,7 +53,8 @@ impl NeededRows {
                 needed.ranges.push((keys::log(group, purged.map_or(0, |purged| purged.index + 1)), keys::state_end(group)));
                 continue;
             }
-            needed.ranges.push(state_rows(group));
+            let shards = meta.get(&keys::meta(group, Meta::Shards)).and_then(|shards| codec::decode_shards(shards).ok());
+            needed.ranges.push((state_rows(group).0, keys::state(shards.map_or(group + 1, |shards| shards.end))));
             needed.keys.push(keys::unlogged_applied(group, replica));
             if meta.contains_key(&keys::meta(group, Meta::Installing)) {
                 needed.ranges.push(state_rows(keys::staging(group)));
@@ -70,7 +71,7 @@ fn group_of_replica(key: &[u8]) -> Option<GroupId> {
     (kind == [Meta::Replica as u8] && group <= GROUP_MAX).then_some(group)
 }
 
-/// All rows of a group in the table `State`. The range does not begin with the bare id of the group, because RocksDB would
+/// All rows with one prefix in the table `State`. The range does not begin with the bare id of the group, because RocksDB would
 /// then read a block that ends with rows of the group before: its index has shortened keys for the ends of blocks.
 fn state_rows(group: GroupId) -> (Bytes, Bytes) {
     ([&group.to_be_bytes()[..], &[0]].concat().into(), keys::state_end(group))

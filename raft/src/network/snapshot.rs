@@ -35,6 +35,8 @@ use crate::{
     GroupId, NodeId, codec,
     disk::{Batch, Durability},
     group::GroupInner,
+    shards::Shards,
+    split,
     store::{Arrival, Position, Progress, SnapshotData, StoreError, Transfer},
     types::{Snapshot, SnapshotMeta, Vote},
 };
@@ -73,6 +75,8 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
         snapshot: outgoing.id(),
         asks: false,
         left_out: None,
+        shards_end: outgoing.shards().end,
+        split: outgoing.shards().split.as_ref().map(codec::log_id_to_proto),
     };
     // A connection that was kept from an earlier try may lead to another node.
     let channel = factory.links.peers().dial(node).map_err(|error| unreachable(&error))?;
@@ -258,6 +262,11 @@ pub(super) async fn receive(
         }
     }
     let raft = group.raft().ok_or_else(|| Status::unavailable("the group is not running"))?;
+    let shards = Shards { end: header.shards_end.max(group.id() + 1), split: header.split.as_ref().map(codec::log_id_from_proto) };
+    if let Some(split) = shards.split.filter(|_| shards.end < group.state().shards().borrow().stored.end) {
+        split::apply_if_logged(group, &raft, vote, split).await.map_err(Status::unavailable)?;
+    }
+    arrival.shards = Some(shards);
     tracing::info!(group = group.id(), %meta, "installing a snapshot");
     let committed = raft.data_metrics().borrow_watched().local_committed;
     let is_newer = meta.last_log_id > committed;

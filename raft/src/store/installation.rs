@@ -12,6 +12,8 @@
 //! meanwhile, because openraft applies and installs in the same task. If the group is opened again,
 //! the old core can't write any more, and the new one finishes the installation.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use tokio::task::yield_now;
 
@@ -19,13 +21,15 @@ use super::{
     Arrival, Contents, LogStore, StateShared, StoreError,
     loading::Loading,
     snapshot::{SnapshotView, read_chunk},
-    staging::{Staged, clear, remove_state, with_prefix},
+    staging::{Staged, clear, remove_state},
     state::rest,
 };
 use crate::{
-    GroupId,
+    GroupId, ShardId,
     disk::{Batch, Disk, Durability, Table},
     keys::{self, Meta},
+    shards::{Shards, stored_key},
+    stored_shards,
 };
 
 /// Installs snapshots for one run of the Raft core.
@@ -43,7 +47,7 @@ impl Installation<'_> {
         self.state.check(arrival.write_rest(&*self.state.disk))?;
         let arrived = arrival.close();
         let mut found = Contents::default();
-        let mut rows = self.view(keys::staging(group));
+        let mut rows = SnapshotView::staged(group, self.state.disk.view());
         while let Some(chunk) = self.next_chunk(&mut rows)? {
             found.add(&chunk);
             yield_now().await;
@@ -51,6 +55,15 @@ impl Installation<'_> {
         arrived.compare_with_disk(&found)?;
         let mut batch = Batch::new();
         batch.put(Table::Meta, keys::meta(group, Meta::Installing), applied.clone());
+        if let Some(sent) = arrival.shards {
+            // A snapshot from before a split can have more shards than a replica that was made after it.
+            let own = Shards::read(&*self.state.disk.view(), group)?;
+            let kept = Shards { end: own.end.min(sent.end), split: own.split.max(sent.split) };
+            kept.write(group, &mut batch);
+            if kept.end < own.end {
+                batch.delete_range(Table::State, keys::state(kept.end), keys::state(own.end));
+            }
+        }
         self.write_synced(batch).await?;
         self.finish(applied).await
     }
@@ -76,7 +89,8 @@ impl Installation<'_> {
     async fn finish(&self, applied: Bytes) -> Result<(), StoreError> {
         // After an error the state stays incomplete, until the next open finishes the installation.
         self.state.freshness().replacement_begins();
-        let mut replacement = Replacement::new(self.state.group, &*self.state.disk, applied);
+        let mut replacement = Replacement::new(self.state.group, &*self.state.disk, applied)?;
+        self.state.set_shards(replacement.shards.end);
         loop {
             // This fails if the Raft core was abandoned. Then it must not change the state any more.
             let step = {
@@ -92,10 +106,6 @@ impl Installation<'_> {
                 }
             }
         }
-    }
-
-    fn view(&self, group: GroupId) -> SnapshotView {
-        SnapshotView::new(group, self.state.disk.view())
     }
 
     fn next_chunk(&self, rows: &mut SnapshotView) -> Result<Option<Bytes>, StoreError> {
@@ -117,7 +127,7 @@ impl Installation<'_> {
 /// Replaces the state of a group by the staged one, step by step. The steps can be taken again after a crash, until the
 /// batch of the last one has removed the marker.
 struct Replacement<'a> {
-    group: GroupId,
+    shards: Range<ShardId>,
     disk: &'a dyn Disk,
     applied: Bytes,
     /// The staged rows. `None` before the old state is removed.
@@ -133,25 +143,29 @@ enum Step {
 }
 
 impl<'a> Replacement<'a> {
-    fn new(group: GroupId, disk: &'a dyn Disk, applied: Bytes) -> Self {
-        Self { group, disk, applied, staged: None, rows: Loading::default() }
+    fn new(group: GroupId, disk: &'a dyn Disk, applied: Bytes) -> Result<Self, StoreError> {
+        Ok(Self { shards: stored_shards(&*disk.view(), group)?, disk, applied, staged: None, rows: Loading::default() })
     }
 
     fn next(&mut self) -> Result<Step, StoreError> {
-        let (group, staging) = (self.group, keys::staging(self.group));
+        let (group, staging) = (self.shards.start, keys::staging(self.shards.start));
         let mut batch = Batch::new();
         let Some(staged) = &mut self.staged else {
             batch.delete(Table::Meta, keys::meta(group, Meta::Applied));
-            for of in [group, keys::applied(group)] {
+            for of in [self.shards.clone(), keys::applied(group)..keys::applied(group) + 1] {
                 remove_state(of, self.disk, &mut batch)?;
             }
             self.disk.write(batch, Durability::Buffered)?;
-            self.staged = Some(SnapshotView::new(staging, self.disk.view()));
+            self.staged = Some(SnapshotView::staged(group, self.disk.view()));
             return Ok(Step::Rows { bytes: 0 });
         };
         if let Some(chunk) = staged.next_chunk()? {
-            let (bytes, prefix) = (chunk.len(), group.to_be_bytes());
-            read_chunk(chunk, |key, value| self.rows.add(with_prefix(prefix, &key), value))?;
+            let bytes = chunk.len();
+            read_chunk(chunk, |key, value| {
+                if let Some(key) = stored_key(&self.shards, &key) {
+                    self.rows.add(key, value);
+                }
+            })?;
             if self.rows.is_full() {
                 self.rows.write(self.disk)?;
             }
@@ -168,7 +182,7 @@ impl<'a> Replacement<'a> {
 /// Finishes an interrupted installation while the group is not open. Does nothing if there is none.
 pub(crate) fn finish_installation(group: GroupId, disk: &dyn Disk) -> Result<(), StoreError> {
     let Some(applied) = disk.get(Table::Meta, &keys::meta(group, Meta::Installing))? else { return Ok(()) };
-    let mut replacement = Replacement::new(group, disk, applied);
+    let mut replacement = Replacement::new(group, disk, applied)?;
     loop {
         if let Step::Last(batch) = replacement.next()? {
             return Ok(disk.write(batch, Durability::Synced)?);

@@ -20,6 +20,7 @@ use crate::{
     GroupId, Index, ReplicaId,
     disk::{Disk, DiskError},
     runtime,
+    shards::Shards,
     types::{Snapshot, SnapshotMeta},
 };
 
@@ -89,6 +90,11 @@ impl Outgoing {
 
     pub(crate) fn id(&self) -> u64 {
         self.id
+    }
+
+    /// The shards whose rows it has.
+    pub(crate) fn shards(&self) -> Shards {
+        self.start.rest.shards()
     }
 
     /// The place before the first chunk.
@@ -205,7 +211,7 @@ impl Outbox {
         }
         // The view is made while `current` is locked. So `needed_from` either knows it, or was
         // called before it was made.
-        let outgoing = Outgoing::new(SnapshotView::new(group, disk.view()), Arc::downgrade(self))?;
+        let outgoing = Outgoing::new(SnapshotView::new(group, disk.view())?, Arc::downgrade(self))?;
         (current.outgoing, current.kept) = (Arc::downgrade(&outgoing), None);
         Ok(outgoing.into_snapshot())
     }

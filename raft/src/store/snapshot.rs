@@ -3,12 +3,12 @@
 //! Sending needs no copy of the state. A snapshot is a view of the disk, and its chunks are made
 //! while they are sent, see [`super::outgoing`]. For arriving snapshots see [`super::staging`].
 //!
-//! A chunk is a sequence of `[key length u32 BE][value length u32 BE][key][value]`. The keys are
-//! without the group id.
+//! A chunk is a sequence of `[key length u32 BE][value length u32 BE][key][value]`. The keys of the
+//! group's first shard are without its number, see [`snapshot_key`].
 
 use std::{
     io,
-    ops::ControlFlow,
+    ops::{ControlFlow, Range},
     sync::{Arc, Weak},
 };
 
@@ -18,11 +18,12 @@ use parking_lot::Mutex;
 
 use super::{Arrival, Outgoing, StoreError};
 use crate::{
-    GroupId,
+    GroupId, ShardId,
     applied::stored_applied,
     codec,
     disk::{DiskError, Order, Table, View},
     keys,
+    shards::{Shards, snapshot_key},
     types::{Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 
@@ -42,14 +43,30 @@ pub(crate) enum SnapshotData {
 #[derive(Clone)]
 pub(crate) struct SnapshotView {
     group: GroupId,
+    shards: Shards,
     view: Arc<dyn View>,
     /// First key of the next chunk. `None` after the last chunk.
     next: Option<Bytes>,
 }
 
 impl SnapshotView {
-    pub(crate) fn new(group: GroupId, view: Box<dyn View>) -> Self {
-        Self { group, view: Arc::from(view), next: Some(keys::state(group)) }
+    /// The state of the replica of a group.
+    pub(crate) fn new(group: GroupId, view: Box<dyn View>) -> Result<Self, DiskError> {
+        Ok(Self { group, shards: Shards::read(&*view, group)?, view: Arc::from(view), next: Some(keys::state(group)) })
+    }
+
+    /// The snapshot that is staged for a group.
+    pub(super) fn staged(group: GroupId, view: Box<dyn View>) -> Self {
+        let staging = keys::staging(group);
+        Self { group: staging, shards: Shards::single(staging), view: Arc::from(view), next: Some(keys::state(staging)) }
+    }
+
+    pub(crate) fn shards(&self) -> Shards {
+        self.shards
+    }
+
+    pub(crate) fn shard_range(&self) -> Range<ShardId> {
+        self.group..self.shards.end
     }
 
     pub(crate) fn view(&self) -> &dyn View {
@@ -70,12 +87,12 @@ impl SnapshotView {
         let Some(next) = &self.next else { return Ok(None) };
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
         let mut rest = None;
-        self.view.scan(Table::State, next, &keys::state_end(self.group), Order::Forward, &mut |key, value| {
+        self.view.scan(Table::State, next, &keys::state(self.shards.end), Order::Forward, &mut |key, value| {
             if chunk.len() >= CHUNK_BYTES {
                 rest = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
-            put_row(&mut chunk, &key[4..], value);
+            put_row(&mut chunk, snapshot_key(self.group, key), value);
             ControlFlow::Continue(())
         })?;
         self.next = rest;
@@ -84,9 +101,10 @@ impl SnapshotView {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "keys and values are far below 4 GiB; RocksDB refuses larger ones")]
-fn put_row(chunk: &mut BytesMut, key: &[u8], value: &[u8]) {
-    chunk.put_u32(key.len() as u32);
+fn put_row(chunk: &mut BytesMut, [prefix, key]: [&[u8]; 2], value: &[u8]) {
+    chunk.put_u32((prefix.len() + key.len()) as u32);
     chunk.put_u32(value.len() as u32);
+    chunk.put_slice(prefix);
     chunk.put_slice(key);
     chunk.put_slice(value);
 }

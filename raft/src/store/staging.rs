@@ -8,7 +8,10 @@
 //! in memory. Only one [`Arrival`] at a time adds to them, and nothing else removes them while it
 //! exists. The Raft core may restart while a snapshot arrives. The new core then installs it.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::{
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorus_proto::peer::RaftSnapshotEnd;
@@ -20,9 +23,10 @@ use tokio::{
 
 use super::{StoreError, loading::Loading, outgoing::KEPT_FOR, snapshot::read_chunk};
 use crate::{
-    GroupId,
+    GroupId, ShardId,
     disk::{Batch, Disk, DiskError, Durability, Order, Table},
     keys::{self, Meta},
+    shards::Shards,
 };
 
 /// Lock for the staging area of a group, which has room for one snapshot.
@@ -110,6 +114,8 @@ impl Staged {
 #[derive(Debug)]
 pub(crate) struct Arrival {
     staged: OwnedMutexGuard<Staged>,
+    /// The shards of the sender. `None` if they are those of this replica.
+    pub(crate) shards: Option<Shards>,
 }
 
 impl Arrival {
@@ -127,7 +133,7 @@ impl Arrival {
         }
         clear(group, disk)?;
         *staged = Staged { snapshot, ..Staged::default() };
-        Ok(Some(Self { staged }))
+        Ok(Some(Self { staged, shards: None }))
     }
 
     /// Continues after the chunks that an earlier transfer of the same snapshot has staged. `None`
@@ -135,7 +141,7 @@ impl Arrival {
     pub(super) fn resume(staging_lock: &StagingLock, snapshot: u64, left_out: &RaftSnapshotEnd) -> Option<Self> {
         let staged = Arc::clone(staging_lock).try_lock_owned().ok()?;
         let same = snapshot != 0 && staged.snapshot == snapshot && staged.contents.is_sealed_by(left_out);
-        same.then_some(Self { staged })
+        same.then_some(Self { staged, shards: None })
     }
 
     /// Count and hash of the chunks that have arrived.
@@ -170,7 +176,7 @@ impl Arrival {
     }
 }
 
-pub(super) fn with_prefix(prefix: [u8; 4], key: &[u8]) -> Bytes {
+fn with_prefix(prefix: [u8; 4], key: &[u8]) -> Bytes {
     let mut whole = BytesMut::with_capacity(4 + key.len());
     whole.put_slice(&prefix);
     whole.put_slice(key);
@@ -180,14 +186,15 @@ pub(super) fn with_prefix(prefix: [u8; 4], key: &[u8]) -> Bytes {
 /// Removes the staged data of a group.
 pub(super) fn clear(group: GroupId, disk: &dyn Disk) -> Result<(), DiskError> {
     let mut batch = Batch::new();
-    remove_state(keys::staging(group), disk, &mut batch)?;
+    let staging = keys::staging(group);
+    remove_state(staging..staging + 1, disk, &mut batch)?;
     disk.write(batch, Durability::Buffered)
 }
 
-/// Adds the removal of all rows of a group's state to the batch, if there are any. A needless removal would cost much: the
+/// Adds the removal of all rows with these prefixes to the batch, if there are any. A needless removal would cost much: the
 /// disk keeps a marker for it, and would have to merge the marker with new rows.
-pub(super) fn remove_state(group: GroupId, disk: &dyn Disk, batch: &mut Batch) -> Result<(), DiskError> {
-    let (from, to) = (keys::state(group), keys::state_end(group));
+pub(super) fn remove_state(prefixes: Range<ShardId>, disk: &dyn Disk, batch: &mut Batch) -> Result<(), DiskError> {
+    let (from, to) = (keys::state(prefixes.start), keys::state(prefixes.end));
     let mut is_empty = true;
     disk.scan(Table::State, &from, &to, Order::Forward, &mut |_, _| {
         is_empty = false;

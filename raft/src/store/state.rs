@@ -21,6 +21,7 @@
 
 use std::{
     io,
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
@@ -48,7 +49,7 @@ use super::{
     staging::{Staged, StagingLock},
 };
 use crate::{
-    ApplyError, Entry, GroupId, Index, StateMachine,
+    ApplyError, Entry, GroupId, GroupShards, Index, ShardId, SplitOff, StateMachine,
     applied::{stored_applied, unlogged_key},
     codec,
     disk::{Batch, Disk, Durability, Table},
@@ -56,6 +57,8 @@ use crate::{
     keys::{self, Meta},
     metric_handles::STATE_BYTES,
     runtime::blocking,
+    shards::Shards,
+    split,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
     writer::Alarm,
 };
@@ -74,6 +77,8 @@ pub(crate) struct StateShared {
     alarm: Alarm,
     machine: Mutex<Box<dyn StateMachine>>,
     applied: watch::Sender<Index>,
+    shards: watch::Sender<GroupShards>,
+    split_off: watch::Sender<SplitOff>,
     pub(super) demand: Demand,
     freshness: Freshness,
     /// Held while a snapshot arrives, so that only one is staged at a time.
@@ -85,10 +90,29 @@ pub(crate) struct StateShared {
 }
 
 impl StateShared {
-    pub(crate) fn new(group: GroupId, disk: Arc<dyn Disk>, alarm: Alarm, machine: Box<dyn StateMachine>) -> Arc<Self> {
+    pub(crate) fn new(
+        shards: Range<ShardId>,
+        disk: Arc<dyn Disk>,
+        alarm: Alarm,
+        machine: Box<dyn StateMachine>,
+        split_off: watch::Sender<SplitOff>,
+    ) -> Arc<Self> {
+        let (group, shards) = (shards.start, watch::Sender::new(GroupShards { stored: shards.clone(), led: shards }));
         let (machine, applied, generation) = (Mutex::new(machine), watch::Sender::new(0), AtomicU64::new(0));
         let (demand, freshness, staging_lock, outbox) = (Demand::default(), Freshness::default(), StagingLock::default(), Arc::default());
-        Arc::new(Self { group, disk, alarm, machine, applied, demand, freshness, staging_lock, outbox, generation })
+        Arc::new(Self { group, disk, alarm, machine, applied, shards, split_off, demand, freshness, staging_lock, outbox, generation })
+    }
+
+    pub(crate) fn shards(&self) -> &watch::Sender<GroupShards> {
+        &self.shards
+    }
+
+    /// Publishes the end of the shards. This must come before the applied index that goes with it.
+    pub(super) fn set_shards(&self, end: ShardId) {
+        self.shards.send_if_modified(|shards| {
+            shards.led.end = shards.led.end.min(end);
+            std::mem::replace(&mut shards.stored.end, end) != end
+        });
     }
 
     /// Watches the index of the last entry that the state includes. Deferred entries are not included.
@@ -387,6 +411,43 @@ impl StateStore {
         Ok(answers)
     }
 
+    /// Applies a split, see [`crate::split`]. All earlier entries are applied or deferred.
+    async fn split(&mut self, id: LogId, at: ShardId) -> Result<(), StoreError> {
+        self.log.written(id.index).await?;
+        self.apply_deferred()?;
+        if std::mem::replace(&mut self.failed, true) {
+            return Err(StoreError::Corrupt("an earlier entry could not be applied".to_owned()));
+        }
+        let (shared, mut batch) = (&self.shared, Batch::new());
+        let (group, applied) = (shared.group, codec::encode_applied_with(Some(id), &self.encoded_membership));
+        if self.is_unlogged {
+            // Otherwise a crash could keep the logged batch below, and lose rows that the new group begins with.
+            shared.check(blocking(|| shared.disk.write(Batch::new(), Durability::Flushed)).map_err(StoreError::from))?;
+            batch.put(Table::State, self.unlogged_key.clone(), applied);
+        } else {
+            batch.put(Table::Meta, keys::meta(group, Meta::Applied), applied);
+        }
+        let mut machine = shared.lock(self.generation)?;
+        let before = Shards::read(&*shared.disk.view(), group)?.end;
+        let end = if at > group { before.min(at) } else { before };
+        Shards { end, split: Some(id) }.write(group, &mut batch);
+        if end < before {
+            let replica = shared.disk.get(Table::Meta, &keys::meta(group, Meta::Replica))?.unwrap_or_default();
+            split::seed(end..before, &replica, id, &self.membership, &mut batch);
+        }
+        shared.check(shared.disk.write(batch, Durability::Buffered).map_err(StoreError::from))?;
+        if end < before {
+            tracing::info!(group, new_group = end, shards = before - end, "the group is split");
+            shared.split_off.send_modify(|groups| groups.extend([(end, before)]));
+        }
+        shared.set_shards(end);
+        restore(machine.as_mut())?;
+        drop(machine);
+        shared.applied.send_replace(id.index);
+        (self.last, self.failed) = (Some(id), false);
+        Ok(())
+    }
+
     async fn install(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let arrival = match data {
@@ -394,6 +455,7 @@ impl StateStore {
             SnapshotData::View(outgoing) => {
                 let busy = || StoreError::Corrupt("another snapshot is arriving".to_owned());
                 let mut arrival = shared.receive(0)?.ok_or_else(busy)?;
+                arrival.shards = Some(outgoing.shards());
                 let mut position = outgoing.start();
                 while let Some(chunk) = position.next_chunk()? {
                     shared.stage(&mut arrival, chunk).await?;
@@ -443,6 +505,16 @@ impl RaftStateMachine<Types> for StateStore {
         while let Some(item) = entries.next().await {
             let item = item?;
             if let EntryPayload::Normal(record) = &item.0.payload {
+                if let Some(at) = record.splits_at() {
+                    self.apply_batch(&mut batch).await?;
+                    bytes = 0;
+                    let (entry, responder) = item;
+                    self.split(entry.log_id, at).await?;
+                    if let Some(responder) = responder {
+                        responder.send(Bytes::new());
+                    }
+                    continue;
+                }
                 bytes += record.encoded().len();
             }
             batch.push(item);
@@ -459,7 +531,7 @@ impl RaftStateMachine<Types> for StateStore {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         // This function can't fail, so the builder returns the error.
-        SnapshotBuilder::new(self.apply_deferred().map(|()| SnapshotView::new(self.shared.group, self.shared.disk.view())))
+        SnapshotBuilder::new(self.apply_deferred().and_then(|()| Ok(SnapshotView::new(self.shared.group, self.shared.disk.view())?)))
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {

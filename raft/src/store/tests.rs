@@ -48,7 +48,7 @@ async fn stores_of(
     let alarm = Alarm::new();
     let writer = Writer::start(Arc::clone(&disk), options.writer, alarm.clone()).unwrap();
     let log = LogStore::open(GROUP, Arc::clone(&disk), writer, options)?;
-    let shared = StateShared::new(GROUP, disk, alarm, machine);
+    let shared = StateShared::new(GROUP..GROUP + 1, disk, alarm, machine, Default::default());
     let state = StateStore::open(&shared, log.clone()).await?;
     Ok((shared, log, state))
 }
@@ -463,7 +463,7 @@ async fn only_state_waits_for_a_disk_that_lags() {
 
 #[tokio::test]
 async fn a_replica_that_is_deleted_takes_no_snapshot_any_more() {
-    let state = StateShared::new(GROUP, Arc::new(MemoryDisk::new()), Alarm::new(), Box::new(Records));
+    let state = StateShared::new(GROUP..GROUP + 1, Arc::new(MemoryDisk::new()), Alarm::new(), Box::new(Records), Default::default());
     let arrival = state.receive(1).unwrap().unwrap();
     let mut closing = Box::pin(state.close());
     assert!(futures::poll!(&mut closing).is_pending(), "one is arriving");

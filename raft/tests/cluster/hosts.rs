@@ -337,7 +337,7 @@ async fn a_core_that_stops_is_started_again_and_nothing_is_applied_twice() {
 async fn a_follower_that_could_not_apply_what_it_deferred_tries_it_again() {
     let cluster = Cluster::start(Options::default()).await;
     let group = GROUP + 1;
-    let config = GroupConfig { group, replica: 1, members: BTreeMap::from([(1, 1)]), initialize: true };
+    let config = GroupConfig { group, replica: 1, members: BTreeMap::from([(1, 1)]), shard_count: 1, initialize: true };
     let leading = cluster.nodes[&1].host.open(config.clone(), Box::new(Records { group })).await.unwrap();
     let term = leading.leadership().wait_for(|leadership| leadership.here).await.unwrap().term;
     let failures = Arc::<Mutex<Vec<_>>>::default();
@@ -364,7 +364,7 @@ async fn a_follower_that_could_not_apply_what_it_deferred_tries_it_again() {
 async fn a_group_moves_from_one_node_to_others() {
     let cluster = Cluster::start(Options::default()).await;
     let group = GROUP + 1;
-    let first = GroupConfig { group, replica: 1, members: BTreeMap::from([(1, 1)]), initialize: true };
+    let first = GroupConfig { group, replica: 1, members: BTreeMap::from([(1, 1)]), shard_count: 1, initialize: true };
     let open = async |node: NodeId, config: &GroupConfig| {
         cluster.nodes[&node].host.open(config.clone(), Box::new(Records { group })).await.unwrap()
     };

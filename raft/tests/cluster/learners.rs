@@ -14,8 +14,13 @@ use crate::support::{Addresses, GROUP, Records, Running, open_disk};
 async fn a_learner_follows_and_a_replica_keeps_its_identity() {
     let addresses = Arc::<Addresses>::default();
     let folders: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
-    let config =
-        |node: NodeId, replica| GroupConfig { group: GROUP + 1, replica, members: BTreeMap::from([(10, 1)]), initialize: node == 1 };
+    let config = |node: NodeId, replica| GroupConfig {
+        group: GROUP + 1,
+        replica,
+        members: BTreeMap::from([(10, 1)]),
+        shard_count: 1,
+        initialize: node == 1,
+    };
     let mut nodes = Vec::new();
     for node in 1..=2 {
         let disk = open_disk(folders[node as usize - 1].path()).await;

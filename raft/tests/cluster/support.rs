@@ -131,7 +131,7 @@ pub const GROUP: GroupId = 3;
 
 pub fn config(node: NodeId, voters: u64) -> GroupConfig {
     let members = (1..=voters).map(|node| (node * 100, node)).collect();
-    GroupConfig { group: GROUP, replica: node * 100, members, initialize: true }
+    GroupConfig { group: GROUP, replica: node * 100, members, shard_count: 1, initialize: true }
 }
 
 impl Running {
