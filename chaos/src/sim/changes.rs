@@ -177,7 +177,7 @@ impl Crashes {
             None => {
                 let Some(delay) = self.delays.front().copied() else { return };
                 let Ok(Some(cluster)) = world.record() else { return };
-                if let Some((shard, _)) = cluster.shards().find(|(_, placement)| placement.is_moving()) {
+                if let Some((shard, _)) = cluster.groups().find(|(_, placement)| placement.is_moving()) {
                     self.delays.pop_front();
                     self.next = Some((now + delay, shard));
                 }

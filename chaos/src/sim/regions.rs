@@ -172,7 +172,7 @@ pub(super) fn not_spread(world: &World, cluster: &ClusterInfo, voters: &BTreeSet
             missing.push(format!("node {node} is in region {region:?}, and is recorded in {recorded:?}"));
         }
     }
-    for (shard, placement) in cluster.shards() {
+    for (shard, placement) in cluster.groups() {
         let used: BTreeSet<&str> = placement.staying().filter_map(|(_, node)| region_of(node)).collect();
         if used.len() < NAMES.len() {
             missing.push(format!("shard {shard} has replicas only in {used:?}"));

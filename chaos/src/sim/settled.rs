@@ -68,7 +68,7 @@ fn placements(cluster: &ClusterInfo) -> Vec<String> {
     let mut missing = Vec::new();
     let wanted = (cluster.replication_factor as usize).min(cluster.nodes.len());
     let mut load: BTreeMap<NodeId, usize> = cluster.nodes.keys().map(|node| (*node, 0)).collect();
-    for (shard, placement) in cluster.shards() {
+    for (shard, placement) in cluster.groups() {
         if placement.is_moving() || placement.replicas.len() != wanted {
             missing.push(format!("shard {shard} should have {wanted} replicas that stay: {:?}", placement.replicas));
         }

@@ -36,6 +36,14 @@ pub enum CrashPoint {
     VotersReplaced,
     /// Group 0 has recorded the end of a move, but the old replica is not deleted yet.
     MoveRecorded,
+    /// Group 0 has recorded a new group, but the old one is not split yet.
+    SplitBegun,
+    /// The leader of the old group has applied the split, but the new group may have no leader yet.
+    SplitApplied,
+    /// The new group has committed an entry, but group 0 has not recorded this yet.
+    NewGroupElected,
+    /// Group 0 has recorded the end of a split, but no replica has moved yet.
+    SplitRecorded,
 }
 
 /// Aborts the process if a test has chosen this crash point.
@@ -61,6 +69,10 @@ pub fn reached(point: CrashPoint) {
         CrashPoint::LearnerCaughtUp => "learner-caught-up",
         CrashPoint::VotersReplaced => "voters-replaced",
         CrashPoint::MoveRecorded => "move-recorded",
+        CrashPoint::SplitBegun => "split-begun",
+        CrashPoint::SplitApplied => "split-applied",
+        CrashPoint::NewGroupElected => "new-group-elected",
+        CrashPoint::SplitRecorded => "split-recorded",
     };
     if wanted == name && std::fs::File::create_new(marker).is_ok() {
         std::process::abort();

@@ -179,7 +179,7 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let peers = Arc::new(Peers::new(Arc::new(AddressBook::new(BTreeMap::new()))));
         let host = Host::new(Options::default(), disk.clone(), peers).unwrap();
-        let config = GroupConfig { group: 1, replica: 10, members: BTreeMap::from([(10, 1)]), initialize: true };
+        let config = GroupConfig { group: 1, replica: 10, members: BTreeMap::from([(10, 1)]), shard_count: 1, initialize: true };
         let group = host.open(config, Box::new(ShardReplica::new(disk.clone(), 1, Box::new(NoSink)))).await.unwrap();
         group.leadership().wait_for(|now| now.here).await.unwrap();
         // This is refused until the first membership is committed.

@@ -20,7 +20,10 @@ use quorus_node_base::{clock::Clock, config::Config, folder::identity::Identity,
 use quorus_node_state::{
     formats,
     formats::{Format, OwnSupport},
-    system::{ClusterInfo, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, replicas_wanted},
+    system::{
+        ClusterInfo, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, groups_needed, numbered,
+        replicas_wanted,
+    },
 };
 use quorus_proto::peer::{ProbeRequest, ProbeResponse};
 use quorus_raft::{Group, Peers, ProposeError};
@@ -35,6 +38,8 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// After this many rounds, a log line names the missing nodes. It is repeated after as many rounds.
 const MENTION_EVERY: u32 = 50;
+/// The default number of shards if a founder is too old for groups with several shards.
+const SHARDS_AS_GROUPS: u32 = 16;
 
 /// Why a node can't create or join a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -147,13 +152,15 @@ fn cluster_id(incarnations: &BTreeMap<u64, String>) -> String {
     HEXLOWER.encode(&hash.finalize()[..16])
 }
 
-/// A new cluster of these nodes.
+/// A new cluster of these nodes, in which each shard is a group.
 pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u32, replication: usize) -> ClusterInfo {
     let ids: Vec<u64> = nodes.keys().copied().collect();
     let replication = replication.clamp(1, ids.len());
     ClusterInfo {
         cluster_id: cluster_id.to_owned(),
         placements: first_placements(&ids, shards, replication),
+        first_group_count: 0,
+        new_groups: BTreeSet::new(),
         nodes,
         shard_count: shards,
         replication_factor: u32::try_from(replication).unwrap_or(u32::MAX),
@@ -169,6 +176,14 @@ pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u
         timer_shifts: TimerShifts::default(),
         trust: TrustInfo::default(),
     }
+}
+
+/// Places the shards of a new cluster in this number of groups.
+pub(crate) fn place_in_groups(cluster: &mut ClusterInfo, groups: u32, replication: usize) {
+    let nodes: Vec<u64> = cluster.nodes.keys().copied().collect();
+    cluster.first_group_count = groups;
+    let placements = first_placements(&nodes, cluster.first_groups(), replication.clamp(1, nodes.len()));
+    cluster.placements = numbered(placements, cluster.shard_count);
 }
 
 /// The dependencies for creating a new cluster together with other nodes.
@@ -214,14 +229,19 @@ pub async fn register(
                 let nodes: BTreeMap<u64, NodeInfo> = incarnations.into_iter().map(info).collect();
                 let founders = nodes.len().max(config.nodes);
                 let awaits = nodes.len() < founders;
+                let shards = if format >= Format::V4 || config.shards_are_given { config.shards } else { SHARDS_AS_GROUPS };
                 let mut cluster = ClusterInfo {
                     allow_unverified_approvals: config.allow_unverified_approvals,
                     format,
-                    ..first_cluster(cluster_id, nodes, config.shards, config.replication_factor)
+                    ..first_cluster(cluster_id, nodes, shards, config.replication_factor)
                 };
                 if format >= Format::V3 {
                     cluster.trust = TrustInfo::of_founders(bootstrap.trust, cluster.nodes.keys().copied());
                     cluster.replication_factor = replicas_wanted(u32::try_from(config.replication_factor).unwrap_or(u32::MAX), founders);
+                    if format >= Format::V4 {
+                        let groups = config.groups.max(groups_needed(founders, cluster.replication_factor));
+                        place_in_groups(&mut cluster, groups, config.replication_factor);
+                    }
                     if awaits {
                         cluster.nodes_awaited = u32::try_from(founders).unwrap_or(u32::MAX);
                         cluster.placements.clear();

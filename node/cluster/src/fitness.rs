@@ -13,15 +13,21 @@
 //! Invariant: a replica that could not be read leads again only after all of it was read, or if no other node
 //! can lead the shard.
 
-use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::{ControlFlow, Range},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use quorus_node_base::observe::Check;
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::store::{ShardStore, StoreError};
 use quorus_raft::{
-    Group, GroupId,
+    Group, GroupId, ShardId,
     disk::{Disk, DiskError, Order, Table},
+    stored_shards,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -193,29 +199,38 @@ fn warning(unfit: &BTreeMap<GroupId, String>) -> Option<String> {
 }
 
 /// Reads a whole replica, beginning with the run that could not be read before.
-async fn read_all(disk: &Arc<dyn Disk>, shard: GroupId, run: Option<&RunKey>) -> Result<(), StoreError> {
-    let store = ShardStore::new(disk.clone(), shard);
-    if let Some(RunKey { namespace, run_id }) = run
-        && let Some(uid) = store.current_uid(namespace, run_id)?
-    {
-        store.load_run(uid)?;
-    }
-    store.read_indexes()?;
-    let mut after = None;
-    loop {
-        after = store.read_runs_after(after)?;
-        if after.is_none() {
-            break;
+async fn read_all(disk: &Arc<dyn Disk>, group: GroupId, run: Option<&RunKey>) -> Result<(), StoreError> {
+    let shards = stored_shards(&*disk.view(), group)?;
+    let stores = || shards.clone().map(|shard| ShardStore::new(disk.clone(), shard));
+    if let Some(RunKey { namespace, run_id }) = run {
+        for store in stores() {
+            store.current_uid(namespace, run_id)?.map(|uid| store.load_run(uid)).transpose()?;
         }
-        tokio::task::yield_now().await;
     }
-    read_state(&**disk, shard).await.map_err(StoreError::from)
+    for store in stores() {
+        store.read_indexes()?;
+        let mut after = None;
+        loop {
+            after = store.read_runs_after(after)?;
+            tokio::task::yield_now().await;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    read_shards(&**disk, shards).await.map_err(StoreError::from)
 }
 
 /// Reads all rows of a replica's state, without decoding them.
-pub async fn read_state(disk: &dyn Disk, shard: GroupId) -> Result<(), DiskError> {
+pub(crate) async fn read_state(disk: &dyn Disk, group: GroupId) -> Result<(), DiskError> {
+    let shards = stored_shards(&*disk.view(), group)?;
+    read_shards(disk, shards).await
+}
+
+/// Reads all rows of these shards, without decoding them.
+pub async fn read_shards(disk: &dyn Disk, shards: Range<ShardId>) -> Result<(), DiskError> {
     // No row has the bare number of the shard as its key. With that, RocksDB can also read rows of the shard before.
-    read_rows(disk, Table::State, &[&shard.to_be_bytes()[..], &[0]].concat(), &(shard + 1).to_be_bytes()).await
+    read_rows(disk, Table::State, &[&shards.start.to_be_bytes()[..], &[0]].concat(), &shards.end.to_be_bytes()).await
 }
 
 /// Reads all rows of a table from `from` (included) to `to` (excluded).

@@ -5,6 +5,8 @@
 //!
 //! The first replicas of a shard create its Raft group. So does the only voter of a shard that lost all of its
 //! data ([`quorus_node_cluster::recover`]). All other replicas wait until the group's leader adds them.
+//!
+//! The replica of a group that is split off is stored by the replica that had its shards. It is opened after that.
 
 use std::{collections::BTreeMap, panic::resume_unwind, sync::Arc, time::Duration};
 
@@ -12,11 +14,12 @@ use quorus_node_cluster::{fitness, fitness::Fitness};
 use quorus_node_state::{
     changes::Changes,
     replica::ShardReplica,
-    system::{ClusterInfo, PlacementInfo, SystemStore},
+    system::{ClusterInfo, SystemStore},
 };
 use quorus_raft::{
-    Group, GroupConfig, GroupId, Host, NodeId, ReplicaId,
+    Group, GroupConfig, GroupId, Host, NodeId,
     disk::{Disk, DiskError},
+    stored_group,
 };
 use ractor::ActorRef;
 use tokio::{runtime::Handle, task::JoinSet};
@@ -54,6 +57,8 @@ pub struct ChangedReplicas {
     pub opened: Vec<Group>,
     /// The shards whose replica was deleted.
     pub deleted: Vec<GroupId>,
+    /// True if a new replica has to wait, because another one still has its shards.
+    pub waits: bool,
 }
 
 impl LocalReplicas {
@@ -62,21 +67,20 @@ impl LocalReplicas {
     ///
     /// # Errors
     /// If a replica can't be opened or deleted. The others match the record then.
-    pub async fn match_record(&self, cluster: &ClusterInfo, changed: &mut ChangedReplicas) -> Result<(), quorus_raft::Error> {
+    pub async fn match_record(&self, cluster: &Arc<ClusterInfo>, changed: &mut ChangedReplicas) -> Result<(), quorus_raft::Error> {
         // After a crash, a replica keeps a thread busy while it applies its log again. The other half of the threads is left
         // for heartbeats.
         let at_once = Handle::current().metrics().num_workers().div_ceil(2);
-        let (mut waiting, mut matching) = (cluster.shards(), JoinSet::new());
+        let (mut waiting, mut matching) = (cluster.groups(), JoinSet::new());
         let mut failed = None;
         loop {
             while matching.len() < at_once
-                && let Some((shard, placement)) = waiting.next()
+                && let Some((shard, _)) = waiting.next()
             {
-                let wanted = cluster.replica_on(shard, self.me).map(|(replica, _)| replica);
-                let (replicas, placement) = (self.clone(), placement.clone());
+                let (replicas, cluster) = (self.clone(), cluster.clone());
                 matching.spawn(async move {
                     let mut changed = ChangedReplicas::default();
-                    let matched = replicas.match_shard(shard, &placement, wanted, &mut changed).await;
+                    let matched = replicas.match_group(&cluster, shard, &mut changed).await;
                     (shard, changed, matched)
                 });
             }
@@ -84,6 +88,7 @@ impl LocalReplicas {
             let (shard, of_shard, matched) = done.unwrap_or_else(|error| resume_unwind(error.into_panic()));
             changed.opened.extend(of_shard.opened);
             changed.deleted.extend(of_shard.deleted);
+            changed.waits |= of_shard.waits;
             if let Err(error) = matched {
                 tracing::error!(shard, %error, "the replica on this node can't be opened or deleted");
                 failed.get_or_insert(error);
@@ -92,13 +97,9 @@ impl LocalReplicas {
         failed.map_or(Ok(()), Err)
     }
 
-    async fn match_shard(
-        &self,
-        shard: GroupId,
-        placement: &PlacementInfo,
-        wanted: Option<ReplicaId>,
-        changed: &mut ChangedReplicas,
-    ) -> Result<(), quorus_raft::Error> {
+    async fn match_group(&self, cluster: &ClusterInfo, shard: GroupId, changed: &mut ChangedReplicas) -> Result<(), quorus_raft::Error> {
+        let Some(placement) = cluster.placements.get(&shard) else { return Ok(()) };
+        let wanted = cluster.replica_on(shard, self.me).map(|(replica, _)| replica);
         let stored = self.host.stored_replica(shard)?;
         if stored.is_some() && stored != wanted {
             tracing::info!(shard, replica = stored, "deletes a replica that has left the shard");
@@ -106,30 +107,52 @@ impl LocalReplicas {
             changed.deleted.push(shard);
         }
         let Some(replica) = wanted.filter(|_| self.host.group(shard).is_none()) else { return Ok(()) };
-        if stored != wanted
-            && let Err(error @ DiskError::Damaged { .. }) = fitness::read_state(&*self.disk, shard).await
-        {
-            // The rows of the earlier replica are deleted. But whoever reads rows of the new one also reads the damaged block.
-            tracing::warn!(shard, replica, %error, "the new replica is opened once a start of this node has removed the damaged file");
-            self.needs_restart.cancel();
-            return Ok(());
+        // The log of the group may not have the split yet. So a new replica begins with the shards that it may give away.
+        let shards = shard..cluster.shards_of(cluster.splits_off(shard).unwrap_or(shard)).end;
+        if stored != wanted {
+            if self.waits_for_split(cluster, shard)? {
+                changed.waits = true;
+                return Ok(());
+            }
+            if let Err(error @ DiskError::Damaged { .. }) = fitness::read_shards(&*self.disk, shards.clone()).await {
+                // The rows of the earlier replica are deleted. But whoever reads rows of the new one also reads the damaged block.
+                tracing::warn!(shard, replica, %error, "the new replica is opened once a start of this node has removed the damaged file");
+                self.needs_restart.cancel();
+                return Ok(());
+            }
         }
         let voters = placement.replicas.iter().filter(|(_, info)| !info.learner);
         let members: BTreeMap<u64, u64> = voters.map(|(replica, info)| (*replica, info.node)).collect();
         let is_only_voter = members.keys().eq([&replica]);
         let system = self.system.clone();
         let machine = ShardReplica::new(self.disk.clone(), shard, Box::new(self.changes.clone())).in_format(move || system.format());
-        let config = GroupConfig { group: shard, replica, members, initialize: placement.epoch == FIRST_EPOCH || is_only_voter };
-        changed.opened.push(self.host.open_even_if_damaged(config, Box::new(machine)).await?);
+        let initialize = placement.epoch == FIRST_EPOCH || is_only_voter;
+        let config = GroupConfig { group: shard, replica, shard_count: shards.end - shard, members, initialize };
+        match self.host.open_even_if_damaged(config, Box::new(machine)).await {
+            Ok(group) => changed.opened.push(group),
+            Err(quorus_raft::Error::Overlap { .. }) => changed.waits = true,
+            Err(error) => return Err(error),
+        }
         Ok(())
+    }
+
+    /// True if the shards of a group are still those of another replica on this node, or will be when that is opened.
+    fn waits_for_split(&self, cluster: &ClusterInfo, group: GroupId) -> Result<bool, quorus_raft::Error> {
+        let old = cluster.group_of(group - 1);
+        if cluster.new_groups.contains(&group) && cluster.replica_on(old, self.me).is_some() && self.host.stored_replica(old)?.is_none() {
+            return Ok(true);
+        }
+        let has_shard = stored_group(&*self.disk.view(), group).map_err(|source| quorus_raft::Error::Disk { group, source })?;
+        Ok(has_shard.is_some_and(|other| other != group))
     }
 
     /// Follows the record in group 0 until `stop` is cancelled. Tells the root actor of replicas that come and go.
     pub fn follow(self, fitness: Fitness, root: ActorRef<NodeMessage>, stop: CancellationToken) {
-        let mut record = self.system.watch_cluster();
+        let (mut record, mut split_off) = (self.system.watch_cluster(), self.host.split_off());
         let follow = async move {
             loop {
                 let cluster = record.borrow_and_update().clone();
+                split_off.mark_unchanged();
                 let mut changed = ChangedReplicas::default();
                 let matched = match &cluster {
                     Some(cluster) => self.match_record(cluster, &mut changed).await,
@@ -144,11 +167,12 @@ impl LocalReplicas {
                     root.cast(NodeMessage::Opened(group)).ok();
                 }
                 match matched {
-                    Ok(()) => {
-                        if record.changed().await.is_err() {
-                            break;
-                        }
-                    }
+                    Ok(()) => tokio::select! {
+                        biased;
+                        next = record.changed() => if next.is_err() { break },
+                        Ok(()) = split_off.changed() => {}
+                        () = tokio::time::sleep(TRY_AGAIN), if changed.waits => {}
+                    },
                     Err(_) => tokio::time::sleep(TRY_AGAIN).await,
                 }
             }

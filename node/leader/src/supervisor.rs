@@ -1,4 +1,4 @@
-//! The root actor of a node: starts the supervisor of a shard when this node becomes its leader,
+//! The root actor of a node: starts a supervisor for each shard of a group when this node becomes the group's leader,
 //! and kills it when this node no longer leads the shard.
 //!
 //! A supervisor that can't read its shard's replica fails again at each retry. So the root offers
@@ -7,17 +7,21 @@
 //!
 //! Invariant: a node has at most one supervisor for each shard, which belongs to one Raft term.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use quorus_node_base::causes::with_causes;
 use quorus_node_cluster::balance;
 use quorus_node_state::{store::StoreError, system::SystemStore};
-use quorus_raft::{Group, GroupId, Leadership};
+use quorus_raft::{Group, GroupId, Leadership, ShardId};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
 use crate::{
-    actors::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor},
+    actors::{ActorFailed, LeaderContext, LedGroup, ShardArguments, ShardSupervisor},
     dispatch::Ticker,
     mailboxes::ShardMessage,
 };
@@ -38,17 +42,17 @@ pub fn start(context: LeaderContext) -> BoxFuture<'static, Result<Root, SpawnErr
 
 /// A message to the root actor.
 pub enum NodeMessage {
-    /// This node has opened its replica of a shard.
+    /// This node has opened its replica of a group.
     Opened(Group),
-    /// This node has deleted its replica of a shard.
+    /// This node has deleted its replica of a group.
     Closed(GroupId),
-    /// The leadership of a shard changed.
-    Changed(GroupId, Leadership),
-    /// The pause after a failure is over: start the supervisor of this shard again, if this node
+    /// The leadership or the shards of a group changed.
+    Changed(GroupId),
+    /// The pause after a failure is over: start the missing supervisors of this group again, if this node
     /// still leads it.
     Retry(GroupId),
     /// This message is sent after the leadership was offered to other nodes, since the replica can't be read here. If
-    /// this node still leads the shard in this term, no other node took over.
+    /// this node still leads the group in this term, no other node took over.
     Offered(GroupId, u64),
     /// This node's clock left the allowed bound (true) or is within it again (false). While the
     /// clock is outside, and before the first of these messages, the node runs no shard
@@ -66,7 +70,7 @@ struct NodeSupervisor;
 struct NodeState {
     context: Arc<LeaderContext>,
     groups: BTreeMap<GroupId, Group>,
-    led: BTreeMap<GroupId, (u64, ActorRef<ShardMessage>)>,
+    led: BTreeMap<GroupId, Led>,
     /// The terms of the leaderships that are being offered to other nodes.
     offered: BTreeMap<GroupId, u64>,
     /// The terms in which the end of a supervisor was logged as a warning. Without a majority, a supervisor
@@ -75,6 +79,12 @@ struct NodeState {
     ticker: ActorId,
     clock_outside: bool,
     held: bool,
+}
+
+/// A group that this node leads.
+struct Led {
+    shared: Arc<LedGroup>,
+    supervisors: BTreeMap<ShardId, ActorRef<ShardMessage>>,
 }
 
 impl Actor for NodeSupervisor {
@@ -98,17 +108,12 @@ impl Actor for NodeSupervisor {
                 state.groups.insert(group.id(), group);
                 Ok(())
             }
-            NodeMessage::Closed(shard) => {
-                state.groups.remove(&shard);
-                state.changed(&myself, shard, &Leadership::default()).await
+            NodeMessage::Closed(group) => {
+                state.groups.remove(&group);
+                state.changed(&myself, group).await
             }
-            NodeMessage::Changed(shard, leadership) => state.changed(&myself, shard, &leadership).await,
-            NodeMessage::Retry(shard) => {
-                let Some(group) = state.groups.get(&shard) else { return Ok(()) };
-                let leadership = *group.leadership().borrow();
-                state.changed(&myself, shard, &leadership).await
-            }
-            NodeMessage::Offered(shard, term) => state.kept(&myself, shard, term).await,
+            NodeMessage::Changed(group) | NodeMessage::Retry(group) => state.changed(&myself, group).await,
+            NodeMessage::Offered(group, term) => state.kept(&myself, group, term).await,
             NodeMessage::ClockOutside(outside) => {
                 state.clock_outside = outside;
                 state.look_at_all(&myself).await
@@ -147,46 +152,70 @@ impl Actor for NodeSupervisor {
 impl NodeState {
     /// Starts and stops supervisors after a change that concerns all shards.
     async fn look_at_all(&mut self, myself: &ActorRef<NodeMessage>) -> Result<(), ActorProcessingErr> {
-        let leaderships: Vec<_> = self.groups.iter().map(|(shard, group)| (*shard, *group.leadership().borrow())).collect();
-        for (shard, leadership) in leaderships {
-            self.changed(myself, shard, &leadership).await?;
+        for group in self.groups.keys().copied().collect::<Vec<_>>() {
+            self.changed(myself, group).await?;
         }
         Ok(())
     }
 
-    async fn changed(&mut self, myself: &ActorRef<NodeMessage>, shard: GroupId, leadership: &Leadership) -> Result<(), ActorProcessingErr> {
-        let leads = leadership.here && !self.clock_outside && !self.held;
-        let stays = |term: u64| leads && leadership.term == term;
-        if self.led.get(&shard).is_some_and(|(term, _)| stays(*term)) {
+    /// The term in which this node may run the supervisors of a group now.
+    fn term_of(&self, group: GroupId) -> Option<u64> {
+        let Leadership { term, here, .. } = *self.groups.get(&group)?.leadership().borrow();
+        (here && !self.clock_outside && !self.held).then_some(term)
+    }
+
+    async fn changed(&mut self, myself: &ActorRef<NodeMessage>, group: GroupId) -> Result<(), ActorProcessingErr> {
+        let term = self.term_of(group);
+        self.stop_outdated(group, term);
+        let Some(term) = term else { return Ok(()) };
+        if self.context.fitness.is_unreadable(group) {
+            if self.led.get(&group).is_none_or(|led| led.supervisors.len() < led.shared.group.watch_shards().borrow().led.len()) {
+                self.offer(myself, group, term);
+            }
             return Ok(());
         }
-        if let Some((term, supervisor)) = self.led.remove(&shard) {
-            tracing::info!(shard, term, "no longer leads the shard");
-            self.context.dispatcher.abandon_shard(shard, term);
+        self.lead(myself, group, term).await
+    }
+
+    /// Kills the supervisors of another term, and those of shards that the group gives away.
+    fn stop_outdated(&mut self, group: GroupId, term: Option<u64>) {
+        let Some(Led { shared, supervisors }) = self.led.get_mut(&group) else { return };
+        let is_over = term != Some(shared.term);
+        for (shard, supervisor) in supervisors.extract_if(.., |shard, _| is_over || !shared.group.may_lead(*shard)) {
+            self.context.dispatcher.abandon_shard(shard, shared.term);
             supervisor.kill();
         }
-        if !leads {
-            return Ok(());
+        if is_over {
+            tracing::info!(group, term = shared.term, "no longer leads the group");
+            self.led.remove(&group);
         }
-        if self.context.fitness.is_unreadable(shard) {
-            self.offer(myself, shard, leadership.term);
-            return Ok(());
-        }
-        self.lead(myself, shard, leadership.term).await
     }
 
-    async fn lead(&mut self, myself: &ActorRef<NodeMessage>, shard: GroupId, term: u64) -> Result<(), ActorProcessingErr> {
-        let Some(group) = self.groups.get(&shard) else { return Ok(()) };
-        let with = ShardArguments { shard, term, group: group.clone(), context: self.context.clone() };
-        let (supervisor, _) = Actor::spawn_linked(None, ShardSupervisor, with, myself.get_cell()).await?;
-        self.led.insert(shard, (term, supervisor));
+    /// Starts the supervisors that a group lacks.
+    async fn lead(&mut self, myself: &ActorRef<NodeMessage>, id: GroupId, term: u64) -> Result<(), ActorProcessingErr> {
+        let Some(group) = self.groups.get(&id).cloned() else { return Ok(()) };
+        // The group that had these shards before a split may still have supervisors for them.
+        if let Some(before) = self.led.range(..id).next_back().map(|(before, _)| *before) {
+            self.stop_outdated(before, self.term_of(before));
+        }
+        let shards = group.watch_shards().borrow().led.clone();
+        let led = self.led.entry(id).or_insert_with(|| {
+            tracing::info!(group = id, term, shards = shards.len(), "leads the group");
+            Led { shared: Arc::new(LedGroup::start(group, term, &self.context)), supervisors: BTreeMap::new() }
+        });
+        for shard in shards {
+            if let Entry::Vacant(missing) = led.supervisors.entry(shard) {
+                let with = ShardArguments { shard, led_group: led.shared.clone(), context: self.context.clone() };
+                missing.insert(Actor::spawn_linked(None, ShardSupervisor, with, myself.get_cell()).await?.0);
+            }
+        }
         Ok(())
     }
 
-    /// Offers a leadership to the nodes that can read their replica of the shard.
-    fn offer(&mut self, myself: &ActorRef<NodeMessage>, shard: GroupId, term: u64) {
-        let Some(group) = self.groups.get(&shard).cloned() else { return };
-        if self.offered.insert(shard, term) == Some(term) {
+    /// Offers a leadership to the nodes that can read their replica of the group.
+    fn offer(&mut self, myself: &ActorRef<NodeMessage>, id: GroupId, term: u64) {
+        let Some(group) = self.groups.get(&id).cloned() else { return };
+        if self.offered.insert(id, term) == Some(term) {
             return;
         }
         let (context, root) = (self.context.clone(), myself.clone());
@@ -194,27 +223,20 @@ impl NodeState {
             balance::give_away(context.node_id, &group, &context.liveness, None).await;
             tokio::time::sleep(RETRY).await;
             // If the root actor has stopped, the node is shutting down.
-            root.cast(NodeMessage::Offered(shard, term)).ok();
+            root.cast(NodeMessage::Offered(id, term)).ok();
         });
     }
 
-    /// Starts the supervisor of the shard on this node after all, because no other node has taken over the
+    /// Starts the supervisors of the group on this node after all, because no other node has taken over the
     /// leadership. Perhaps only a few runs have unreadable data.
-    async fn kept(&mut self, myself: &ActorRef<NodeMessage>, shard: GroupId, term: u64) -> Result<(), ActorProcessingErr> {
-        if self.offered.get(&shard) != Some(&term) {
+    async fn kept(&mut self, myself: &ActorRef<NodeMessage>, group: GroupId, term: u64) -> Result<(), ActorProcessingErr> {
+        if self.offered.get(&group) != Some(&term) {
             return Ok(());
         }
-        self.offered.remove(&shard);
-        let here = self.groups.get(&shard).is_some_and(|group| {
-            let leadership = group.leadership();
-            let now = leadership.borrow();
-            now.here && now.term == term
-        });
-        if here && !self.clock_outside && !self.held && !self.led.contains_key(&shard) {
-            self.lead(myself, shard, term).await
-        } else {
-            Ok(())
-        }
+        self.offered.remove(&group);
+        let now = self.term_of(group);
+        self.stop_outdated(group, now);
+        if now == Some(term) { self.lead(myself, group, term).await } else { Ok(()) }
     }
 
     /// Handles the end of a child actor. A failed supervisor is started again after a pause; one
@@ -228,24 +250,26 @@ impl NodeState {
         if child == self.ticker {
             return Err(error.unwrap_or_else(|| "the dispatcher's ticker stopped".into()));
         }
-        let Some(shard) = self.led.iter().find(|(_, (_, actor))| actor.get_id() == child).map(|(shard, _)| *shard) else { return Ok(()) };
-        if let Some((term, _)) = self.led.remove(&shard) {
-            self.context.dispatcher.abandon_shard(shard, term);
-            if let Some(error) = error.as_deref().filter(|error| StoreError::is_behind(*error)) {
-                let run = error.downcast_ref::<ActorFailed>().and_then(|failed| failed.run.clone());
-                tracing::error!(shard, term, error = with_causes(error), "the shard's replica can't be read; another node has to lead");
-                self.context.fitness.lost(shard, with_causes(error), run);
-                self.offer(myself, shard, term);
-                return Ok(());
-            }
-            let error = error.as_deref().map(|error| with_causes(error));
-            if self.warned.insert(shard, term) == Some(term) {
-                tracing::debug!(shard, term, error, "the shard's supervisor ended again");
-            } else {
-                tracing::warn!(shard, term, error, "the shard's supervisor ended; it is started again unless the leadership is over");
-            }
+        let ended = self.led.iter_mut().find_map(|(group, led)| {
+            let (shard, _) = led.supervisors.extract_if(.., |_, actor| actor.get_id() == child).next()?;
+            Some((*group, shard, led.shared.term))
+        });
+        let Some((group, shard, term)) = ended else { return Ok(()) };
+        self.context.dispatcher.abandon_shard(shard, term);
+        if let Some(error) = error.as_deref().filter(|error| StoreError::is_behind(*error)) {
+            let run = error.downcast_ref::<ActorFailed>().and_then(|failed| failed.run.clone());
+            tracing::error!(shard, term, error = with_causes(error), "the shard's replica can't be read; another node has to lead");
+            self.context.fitness.lost(group, with_causes(error), run);
+            self.offer(myself, group, term);
+            return Ok(());
         }
-        myself.send_after(RETRY, move || NodeMessage::Retry(shard));
+        let error = error.as_deref().map(|error| with_causes(error));
+        if self.warned.insert(group, term) == Some(term) {
+            tracing::debug!(shard, term, error, "the shard's supervisor ended again");
+        } else {
+            tracing::warn!(shard, term, error, "the shard's supervisor ended; it is started again unless the leadership is over");
+        }
+        myself.send_after(RETRY, move || NodeMessage::Retry(group));
         Ok(())
     }
 }
@@ -271,14 +295,17 @@ fn follow_hold(system: &SystemStore, root: ActorRef<NodeMessage>) {
     });
 }
 
-/// Tells the root actor about every change of a shard's leadership.
+/// Tells the root actor about every change of a group's leadership and of its shards.
 fn watch(group: &Group, root: ActorRef<NodeMessage>) {
-    let shard = group.id();
-    let mut leadership = group.leadership();
+    let (id, mut leadership, mut shards) = (group.id(), group.leadership(), group.watch_shards());
     tokio::spawn(async move {
-        loop {
-            let now = *leadership.borrow_and_update();
-            if root.cast(NodeMessage::Changed(shard, now)).is_err() || leadership.changed().await.is_err() {
+        while root.cast(NodeMessage::Changed(id)).is_ok() {
+            let changed = tokio::select! {
+                biased;
+                changed = leadership.changed() => changed,
+                changed = shards.changed() => changed,
+            };
+            if changed.is_err() {
                 break;
             }
         }

@@ -29,7 +29,7 @@ impl fmt::Display for RunKey {
     }
 }
 
-/// The group of a run, from 1 to `shards`: FNV-1a over `namespace NUL run_id`, then the finalizer
+/// The shard of a run, from 1 to `shards`: FNV-1a over `namespace NUL run_id`, then the finalizer
 /// of MurmurHash3.
 ///
 /// FNV alone is not enough: ids that differ only in their last characters, such as numbered ones,

@@ -1,7 +1,10 @@
 //! The dependencies of the service layer: one context for each node.
 
 use std::{
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize},
+    },
     time::Duration,
 };
 
@@ -33,7 +36,7 @@ use quorus_node_state::{
     system::{SystemPort, SystemStore},
 };
 use quorus_node_workers::gateway::Gateway;
-use quorus_raft::{Group, GroupId, Host, NodeId, Peers, disk::Disk};
+use quorus_raft::{Group, GroupId, Host, NodeId, Peers, ShardId, disk::Disk};
 use quorus_secrets::Secrets;
 use tonic::{Request, Status, transport::Channel};
 
@@ -121,6 +124,7 @@ impl ServiceContext {
             liveness: self.liveness.clone(),
             traces,
             seeds: AtomicU64::new(u64::try_from(self.clock.unique() >> 64).unwrap_or(0)),
+            run_actors: AtomicUsize::new(0),
         }
     }
 
@@ -138,13 +142,20 @@ impl ServiceContext {
     /// The shard of a run, and the shard's replica on this node if there is one.
     pub fn shard_of(&self, namespace: &str, run_id: &str) -> Result<(GroupId, Option<Group>), Status> {
         let shard = routing::shard_of(namespace, run_id, self.shards()?);
-        // A replica that joins the shard knows neither its leader nor its runs yet.
+        Ok((shard, self.group_of(shard)))
+    }
+
+    /// The replica with a shard on this node, if it can answer for the shard.
+    pub fn group_of(&self, shard: ShardId) -> Option<Group> {
+        // A replica that joins its group knows neither its leader nor its runs yet. Nor does one that has missed the split
+        // which made its group.
         let joins = |group: &Group| {
-            let cluster = self.system.cluster();
-            let own = cluster.and_then(|cluster| cluster.replica_on(shard, self.node_id));
-            own.is_some_and(|(_, replica)| replica.learner) && group.leadership().borrow().leader.is_none()
+            let Some(cluster) = self.system.cluster() else { return false };
+            let is_learner = || cluster.replica_on(group.id(), self.node_id).is_some_and(|(_, replica)| replica.learner);
+            let is_older = || cluster.placements.get(&group.id()).is_some_and(|placement| placement.epoch > 1);
+            (group.leadership().borrow().leader.is_none() && is_learner()) || (*group.applied().borrow() == 0 && is_older())
         };
-        Ok((shard, self.host.group(shard).filter(|group| !joins(group))))
+        self.host.group_of(shard).filter(|group| !joins(group))
     }
 
     /// The replica of group 0 on this node.
@@ -156,8 +167,9 @@ impl ServiceContext {
     /// and then one in the same region.
     pub fn holder_of(&self, shard: GroupId) -> Option<NodeId> {
         let cluster = self.system.cluster()?;
-        let placement = cluster.placements.get(&shard)?;
-        let nodes = || placement.replicas.values().filter(|replica| !replica.learner).map(|replica| replica.node);
+        let placement = cluster.placements.get(&cluster.group_of(shard))?;
+        let nodes =
+            || placement.replicas.values().filter(|replica| !replica.learner && replica.node != self.node_id).map(|replica| replica.node);
         let region = |node: NodeId| cluster.nodes.get(&node).and_then(|node| node.labels.get("region"));
         let is_far = |node: &NodeId| region(*node) != region(self.node_id);
         nodes().filter(|node| self.liveness.seen(*node).is_some()).min_by_key(is_far).or_else(|| nodes().next())

@@ -45,7 +45,8 @@ impl Node {
         follow_members(config.node.id, system, peers, clock_bound, folder, recovery.lost.clone(), stop);
         // The first nodes create group 0 together. A node that joins later receives group 0 from its leader.
         let members = nodes.iter().map(|node| (*node, *node)).collect();
-        let group = GroupConfig { group: SYSTEM_GROUP, replica: config.node.id, members, initialize: config.join.is_empty() };
+        let group =
+            GroupConfig { group: SYSTEM_GROUP, replica: config.node.id, members, shard_count: 1, initialize: config.join.is_empty() };
         let group = host.open(group, Box::new(SystemReplica::new(system.clone()))).await?;
         // The cluster replaces damaged replicas of shards, but not those of group 0.
         group.read_log().await?;

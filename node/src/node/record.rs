@@ -138,7 +138,7 @@ mod tests {
         let peers = Arc::new(Peers::new(Arc::new(AddressBook::new(BTreeMap::new()))));
         let host = Host::new(Options::default(), disk.clone(), peers).unwrap();
         let system = SystemStore::open(disk.clone()).unwrap();
-        let config = GroupConfig { group: 1, replica: 10, members: BTreeMap::from([(20, 2)]), initialize: false };
+        let config = GroupConfig { group: 1, replica: 10, members: BTreeMap::from([(20, 2)]), shard_count: 1, initialize: false };
         let group = host.open(config, Box::new(ShardReplica::new(disk, 1, Box::new(NoSink)))).await.unwrap();
         let (groups, shutdown) = ([group], CancellationToken::new());
         let (_recorder, described) = watch::channel(true);

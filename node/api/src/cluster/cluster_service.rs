@@ -39,9 +39,10 @@ impl ClusterService for Api {
             let own = (*node_id == context.node_id).then(|| (env!("CARGO_PKG_VERSION").to_owned(), zones::version().to_owned()));
             let (version, time_zone_data) = own.or(seen.map(|seen| (seen.version, seen.time_zone_data))).unwrap_or_default();
             let silent = context.liveness.silent_since(*node_id).map(|since| i64::try_from(since.elapsed().as_millis()).unwrap_or(0));
-            let led = shards.iter().filter(|shard| shard.shard > 0 && shard.leader_node == *node_id).count();
-            let replicas = cluster.iter().flat_map(|cluster| cluster.shards());
-            let replicas = replicas.filter(|(_, placement)| placement.replicas.values().any(|replica| replica.node == *node_id)).count();
+            let led = shards.iter().filter(|shard| shard.shard > 0 && shard.leader_node == *node_id);
+            let (groups_led, led) = (led.clone().filter(|shard| shard.group() == shard.shard).count(), led.count());
+            let has = |cluster: &ClusterInfo, shard| cluster.replica_on(cluster.group_of(shard), *node_id).is_some();
+            let replicas = cluster.as_ref().map_or(0, |cluster| (1..=cluster.shard_count).filter(|shard| has(cluster, *shard)).count());
             let workers = context.liveness.seen(*node_id).map_or(0, |seen| seen.workers);
             let own_workers = (*node_id == context.node_id).then(|| u32::try_from(context.gateway.view().len()).unwrap_or(u32::MAX));
             v1::NodeStatus {
@@ -55,6 +56,7 @@ impl ClusterService for Api {
                 reachable: reachable(*node_id),
                 version,
                 shards_led: u32::try_from(led).unwrap_or(0),
+                groups_led: u32::try_from(groups_led).ok(),
                 silent_since: silent.map(|silent| to_proto::time(Timestamp(now.0.saturating_sub(silent)))),
                 time_zone_data,
             }
@@ -78,7 +80,10 @@ impl ClusterService for Api {
                 changed: cluster.approvals_changed.as_ref().map(switched),
             }),
             held: context.system.held().as_ref().map(switched),
-            moves: cluster.iter().flat_map(|cluster| context.planner.moves(cluster)).map(node_change::move_to_proto).collect(),
+            moves: cluster
+                .iter()
+                .flat_map(|cluster| context.planner.moves(cluster).into_iter().map(|planned| node_change::move_to_proto(cluster, planned)))
+                .collect(),
             leader_regions: cluster.as_ref().map(|cluster| cluster.leader_regions.clone()).unwrap_or_default(),
             nodes_awaited: cluster.as_ref().map_or(0, |cluster| cluster.nodes_awaited),
         }))

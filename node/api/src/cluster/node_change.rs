@@ -121,7 +121,7 @@ pub(crate) fn state_to_proto(cluster: &ClusterInfo, node: u64) -> v1::NodeState 
 }
 
 /// Converts a move of a replica.
-pub(crate) fn move_to_proto(planned: Move) -> v1::ReplicaMove {
+pub(crate) fn move_to_proto(cluster: &ClusterInfo, planned: Move) -> v1::ReplicaMove {
     let reason = match planned.reason {
         Reason::Removed => MoveReason::Removed,
         Reason::Silent => MoveReason::Silent,
@@ -132,6 +132,7 @@ pub(crate) fn move_to_proto(planned: Move) -> v1::ReplicaMove {
     };
     v1::ReplicaMove {
         shard: planned.shard,
+        shard_count: cluster.shards_of(planned.shard).end - planned.shard,
         from_node: planned.from.map_or(0, |(_, node)| node),
         to_node: planned.to.unwrap_or(0),
         begun: planned.begun,

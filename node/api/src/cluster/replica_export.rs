@@ -27,6 +27,7 @@ use quorus_proto::v1::{self, export_replica_response::Part};
 use quorus_raft::{
     AppliedState, GroupId, NodeId, applied_state,
     disk::{Disk, View},
+    stored_group,
 };
 use sha2::{Digest, Sha256};
 
@@ -105,7 +106,8 @@ impl ReplicaExport {
     /// Begins an export of a shard's replica, as it is on disk now.
     pub fn open(disk: Arc<dyn Disk>, plans: PlanCache, node: NodeId, shard: GroupId) -> Result<Self, ExportError> {
         let view = disk.view();
-        let applied = applied_state(&*view, shard)?.ok_or(ExportError::NoReplica { shard })?;
+        let group = stored_group(&*view, shard).map_err(StoreError::from)?.ok_or(ExportError::NoReplica { shard })?;
+        let applied = applied_state(&*view, group)?.ok_or(ExportError::NoReplica { shard })?;
         let stage = Stage::Hashing { hash: Sha256::new(), next: Bytes::copy_from_slice(&shard.to_be_bytes()), runs: 0 };
         Ok(Self { view, store: ShardStore::new(disk, shard), plans, node, applied, stage })
     }

@@ -19,15 +19,21 @@ const TELLS_WITHIN: Duration = Duration::from_secs(1);
 /// are used.
 pub(crate) async fn all(context: &ServiceContext, request_context: &RequestContext, cluster: Option<&ClusterInfo>) -> Vec<v1::ShardStatus> {
     let count = cluster.map_or(0, |cluster| cluster.shard_count);
-    let mut shards: Vec<_> = (0..=count).map(|number| shard(context, cluster, number)).collect();
+    let mut shards: Vec<v1::ShardStatus> = Vec::new();
+    for number in 0..=count {
+        // Before the shards are placed, they have no groups.
+        let group = cluster.map(|cluster| cluster.group_of(number)).filter(|group| *group != 0).unwrap_or(number);
+        let known = shards.last().filter(|before| before.group == Some(group)).cloned();
+        shards.push(v1::ShardStatus { shard: number, ..known.unwrap_or_else(|| of_group(context, cluster, group)) });
+    }
     if !request_context.forwarded {
         complete(context, request_context, &mut shards).await;
     }
     shards
 }
 
-/// The state of a shard. Without a replica on this node, it is known only which nodes answer.
-fn shard(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: GroupId) -> v1::ShardStatus {
+/// The state of the first shard of a group. Without a replica on this node, it is known only which nodes answer.
+fn of_group(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: GroupId) -> v1::ShardStatus {
     let replica_nodes: Vec<NodeId> = match cluster.map(|cluster| (cluster, cluster.placements.get(&shard))) {
         Some((_, Some(placement))) => placement.replicas.values().map(|replica| replica.node).collect(),
         Some((cluster, None)) => cluster.nodes.keys().copied().collect(),
@@ -63,12 +69,14 @@ fn shard(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: GroupId
         healthy: state == ShardState::Led,
         state: state.into(),
         unfit_nodes,
+        group: Some(shard),
+        splitting: cluster.is_some_and(|cluster| cluster.new_groups.contains(&shard)),
     }
 }
 
 /// Asks other nodes about the shards without a replica on this node.
 async fn complete(context: &ServiceContext, request_context: &RequestContext, shards: &mut [v1::ShardStatus]) {
-    let elsewhere: Vec<_> = shards.iter_mut().filter(|status| context.host.group(status.shard).is_none()).collect();
+    let elsewhere: Vec<_> = shards.iter_mut().filter(|status| context.host.group(status.group()).is_none()).collect();
     let holders: BTreeSet<NodeId> = elsewhere.iter().filter_map(|status| context.holder_of(status.shard)).collect();
     let asked = holders.into_iter().filter(|node| *node != context.node_id).filter_map(|node| {
         let channel = context.peers.channel(node).ok()?;

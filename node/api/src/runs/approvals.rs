@@ -80,7 +80,7 @@ async fn gather(
     let mut approvals = Vec::new();
     while cursor.shard <= context.shards()? && only.is_none_or(|only| only == cursor.shard) {
         let left = limit - approvals.len();
-        let next = if context.host.group(cursor.shard).is_some() {
+        let next = if context.group_of(cursor.shard).is_some() {
             apply_known(context, &[cursor.shard]).await;
             of_shard(context, &message, &cursor, left, &mut approvals)?
         } else {

@@ -92,7 +92,8 @@ impl Api {
     async fn open_ends(&self, uid: RunUid, asked: &v1::GetRunLogsRequest) -> Result<Vec<v1::StepLogLine>, Status> {
         let is_led_elsewhere = |status: GroupStatus| status.healthy && status.leader != Some(self.context.node_id);
         let shards = self.context.host.groups().into_iter().filter(|group| group.id() > 0 && !is_led_elsewhere(group.status()));
-        let (stores, asked): (Vec<_>, _) = (shards.map(|group| self.context.store(group.id())).collect(), asked.clone());
+        let (stores, asked): (Vec<_>, _) =
+            (shards.flat_map(|group| group.shards()).map(|shard| self.context.store(shard)).collect(), asked.clone());
         let found = tokio::task::spawn_blocking(move || open_ends(&stores, uid, &asked)).await;
         found.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))
     }

@@ -55,7 +55,7 @@ pub(crate) fn watch(
     }
     let (next, wants_whole) = (message.from_sequence.max(1), message.whole_run);
     let receiver = Some(context.changes.watch(uid, next));
-    let commits = context.host.group(shard).filter(|_| next < u64::MAX).map(|group| group.await_commits());
+    let commits = context.host.group_of(shard).filter(|_| next < u64::MAX).map(|group| group.await_commits());
     let watching = Watching { context, uid, receiver, _commits: commits, _permit: permit };
     let stream = futures::stream::try_unfold(
         (watching, store, next, false, true),

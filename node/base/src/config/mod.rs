@@ -84,6 +84,8 @@ pub struct Config {
     pub shards: u32,
     /// True if a setting gives `shards`. Otherwise it is the default, which an existing cluster need not have.
     pub shards_are_given: bool,
+    /// A new cluster begins with at least this many Raft groups for its shards.
+    pub groups: u32,
     /// Replicas per shard. If the cluster begins with fewer than 3 nodes, and each of them has a replica of every
     /// shard, shards get 3 replicas as soon as there are 3 nodes.
     pub replication_factor: usize,
@@ -274,8 +276,9 @@ impl Config {
             nodes: 1,
             restore: None,
             allow_unverified_approvals: false,
-            shards: 16,
+            shards: 64,
             shards_are_given: false,
+            groups: 1,
             replication_factor: 1,
             lease: Duration::from_secs(30),
             cancel_grace: Duration::from_secs(10),

@@ -165,6 +165,7 @@ impl Reader {
             restore: self.restore(init),
             allow_unverified_approvals: self.value("unverified_approvals", |text| choice("unverified_approvals", text)) == "allow",
             shards: self.integer("shards") as u32,
+            groups: self.integer("groups") as u32,
             shards_are_given: self.given.contains_key("shards"),
             replication_factor,
             lease: self.value("lease", |text| duration("lease", text)),

@@ -243,7 +243,14 @@ pub static SETTINGS: &[Setting] = &[
         Some("refuse"),
         "Whether approvals count in a new cluster although nobody vouches for the person; later: quorus cluster set",
     ),
-    setting("shards", "shards", Kind::Integer(1, SHARDS_MAX), Some("16"), "Number of shards. Fixed when the cluster is made"),
+    setting("shards", "shards", Kind::Integer(1, SHARDS_MAX), Some("64"), "Number of shards. Fixed when the cluster is made"),
+    setting(
+        "groups",
+        "groups",
+        Kind::Integer(1, SHARDS_MAX),
+        Some("1"),
+        "A new cluster has its shards in at least this many Raft groups. Groups are split when nodes join",
+    ),
     setting("replication_factor", "replication-factor", Kind::Integer(1, 9), None, "Replicas per shard. Default: 3, or all nodes if fewer"),
     setting(
         "lease",

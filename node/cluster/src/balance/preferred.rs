@@ -15,7 +15,7 @@ use quorus_raft::{GroupId, NodeId};
 /// the first leader region, the next region counts.
 pub fn preferred_leaders(cluster: &ClusterInfo, answers: impl Fn(NodeId) -> bool) -> BTreeMap<GroupId, NodeId> {
     let candidates: BTreeMap<GroupId, Vec<NodeId>> =
-        cluster.shards().map(|(shard, placement)| (shard, candidates(cluster, placement, &answers))).collect();
+        cluster.groups().map(|(shard, placement)| (shard, candidates(cluster, placement, &answers))).collect();
     let first = candidates.iter().filter_map(|(shard, nodes)| Some((*shard, *nodes.first()?)));
     let mut leaders: BTreeMap<GroupId, NodeId> = first.collect();
     // Programs that read only older formats prefer the replica with the lowest number.
@@ -30,7 +30,7 @@ pub fn preferred_leaders(cluster: &ClusterInfo, answers: impl Fn(NodeId) -> bool
 pub(super) fn successors(cluster: &ClusterInfo, leaving: NodeId, answers: impl Fn(NodeId) -> bool) -> BTreeMap<GroupId, NodeId> {
     let mut leaders = preferred_leaders(cluster, &answers);
     let others_answer = |node: NodeId| node != leaving && answers(node);
-    for (shard, placement) in cluster.shards().filter(|(shard, _)| leaders.get(shard) == Some(&leaving)).collect::<Vec<_>>() {
+    for (shard, placement) in cluster.groups().filter(|(shard, _)| leaders.get(shard) == Some(&leaving)).collect::<Vec<_>>() {
         leaders.remove(&shard);
         let load = |node: &NodeId| leaders.values().filter(|leader| *leader == node).count();
         let others = candidates(cluster, placement, &others_answer).into_iter().filter(|node| *node != leaving);

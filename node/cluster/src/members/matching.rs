@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_node_state::system::{ClusterInfo, PlacementInfo};
-use quorus_raft::{GroupStatus, NodeId, ReplicaId};
+use quorus_raft::{GroupStatus, NodeId, ReplicaId, ShardId};
 
 use super::voters::{self, Contact};
 
@@ -34,6 +34,10 @@ pub(super) enum Step {
     SetVoters(BTreeSet<ReplicaId>),
     /// Record that the moves of the shard's replicas have ended.
     Record,
+    /// Give the shards from this one on to a new group.
+    Split(ShardId),
+    /// Record that this group, which was split off, has committed an entry.
+    RecordSplit,
     /// Wait until this condition is met, and then decide again.
     Wait(String),
     /// The shard has the replicas that it should have.

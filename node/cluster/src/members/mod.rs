@@ -9,6 +9,9 @@
 //! 4. Each node opens the replicas that are recorded for it, and deletes those that are not any more
 //!    (`local_replicas`).
 //!
+//! Before replicas move to new nodes, groups are split until each node can lead one: [`splits`] decides, [`planner`] records
+//! the new group, and [`mover`] takes the other two steps.
+//!
 //! No part keeps the progress of a move in memory: each compares the record with the replicas that exist.
 //! So if a node dies in the middle of a move, its successor continues.
 //!
@@ -27,6 +30,7 @@ mod plan;
 mod planner;
 mod refusal;
 mod settled;
+mod splits;
 mod voters;
 
 pub use join::Registrar;

@@ -1,4 +1,4 @@
-//! Makes the Raft groups that this node leads have the replicas that group 0 records.
+//! Makes the Raft groups that this node leads have the replicas that group 0 records, and splits them where it records a new group.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -92,6 +92,12 @@ impl Mover {
     /// The next step of a group that this node leads. `None` if its placement is not known.
     fn step(&self, cluster: &ClusterInfo, group: &Group) -> Option<Step> {
         let Inner { me, liveness, repair_after, .. } = &*self.inner;
+        if cluster.new_groups.contains(&group.id()) {
+            return Some(Step::RecordSplit);
+        }
+        if let Some(at) = cluster.splits_off(group.id()).filter(|at| group.shards().contains(at)) {
+            return Some(Step::Split(at));
+        }
         let status = group.status();
         let wanted = if group.id() == SYSTEM_GROUP {
             Wanted::of_system(cluster, &status, |node| match liveness.silent_since(node) {
@@ -117,9 +123,19 @@ impl Mover {
             Step::HandOver(node) => group.transfer_leader(*node).await.map_err(|error| error.to_string()),
             Step::Record => {
                 let epoch = cluster.placements.get(&id).map_or(0, |placement| placement.epoch);
-                let command = SystemCommand::ChangeMembers(MembersChange::EndMove { shard: id, epoch });
-                self.inner.port.propose(&command).await.map(drop).map_err(|status| status.message().to_owned())
+                self.record(MembersChange::EndMove { shard: id, epoch }).await
             }
+            Step::Split(at) => {
+                let term = group.leadership().borrow().term;
+                group.split(term, *at).await.map_err(|error| error.to_string())
+            }
+            Step::RecordSplit => match group.read_barrier().await {
+                Ok(_) => {
+                    crash_point::reached(CrashPoint::NewGroupElected);
+                    self.record(MembersChange::EndSplit { group: id }).await
+                }
+                Err(error) => Err(error.to_string()),
+            },
             Step::Wait(reason) => {
                 tracing::debug!(group = id, reason, "the replicas of the group are not changed yet");
                 return;
@@ -136,6 +152,10 @@ impl Mover {
             Err(error) => tracing::debug!(group = id, ?step, error, "the replicas of the group can't be changed now"),
         }
     }
+
+    async fn record(&self, change: MembersChange) -> Result<(), String> {
+        self.inner.port.propose(&SystemCommand::ChangeMembers(change)).await.map(drop).map_err(|status| status.message().to_owned())
+    }
 }
 
 /// The crash point after a step, for tests.
@@ -144,6 +164,8 @@ fn crash_point_after(step: &Step) -> Option<CrashPoint> {
         Step::AddLearner(..) => Some(CrashPoint::LearnerAdded),
         Step::SetVoters(_) => Some(CrashPoint::VotersReplaced),
         Step::Record => Some(CrashPoint::MoveRecorded),
+        Step::Split(_) => Some(CrashPoint::SplitApplied),
+        Step::RecordSplit => Some(CrashPoint::SplitRecorded),
         Step::HandOver(_) | Step::RemoveLearners(_) | Step::Wait(_) | Step::Done => None,
     }
 }

@@ -10,6 +10,8 @@ use std::{
 use quorus_node_state::system::{ClusterInfo, Crowding, NodeState, PlacementInfo, crowding};
 use quorus_raft::{GroupId, NodeId, ReplicaId};
 
+use super::splits;
+
 /// If more than a third of the nodes is silent, the network may be the reason. Then repairs begin
 /// this many times later.
 const MANY_SILENT_FACTOR: u32 = 6;
@@ -82,15 +84,22 @@ impl Move {
 
 /// All moves of replicas: those that have begun, then those that will.
 pub fn moves(cluster: &ClusterInfo, health: impl Fn(NodeId) -> Health, rules: Rules) -> Vec<Move> {
+    let is_growing = !cluster.new_groups.is_empty() || splits::lacking(cluster, &health) > 0;
     let mut plan = Plan::new(cluster, health, rules);
-    for (shard, placement) in cluster.shards().filter(|(_, placement)| placement.is_moving()) {
+    for (shard, placement) in cluster.groups().filter(|(_, placement)| placement.is_moving()) {
         plan.show_begun(shard, placement);
     }
-    for (shard, placement) in cluster.shards().filter(|(_, placement)| !placement.is_moving()) {
+    for (shard, placement) in cluster.groups().filter(|(_, placement)| !placement.is_moving()) {
         plan.repair(shard, placement);
     }
-    plan.spread();
-    plan.balance();
+    // The groups that the splits leave are quicker to copy.
+    if !is_growing {
+        plan.spread();
+        plan.balance();
+    }
+    for planned in plan.moves.iter_mut().filter(|planned| !planned.begun && cluster.is_splitting(planned.shard)) {
+        planned.waits_for.get_or_insert_with(|| "the split of its group".to_owned());
+    }
     plan.moves
 }
 
@@ -102,7 +111,7 @@ pub(super) fn stuck(cluster: &ClusterInfo, health: impl Fn(NodeId) -> Health) ->
     };
     let joins_lost =
         |placement: &PlacementInfo| placement.replicas.values().any(|replica| replica.learner && !replica.leaving && is_lost(replica.node));
-    cluster.shards().filter(|(_, placement)| joins_lost(placement)).map(|(shard, placement)| (shard, placement.epoch)).collect()
+    cluster.groups().filter(|(_, placement)| joins_lost(placement)).map(|(shard, placement)| (shard, placement.epoch)).collect()
 }
 
 struct Plan<'a> {
@@ -122,7 +131,7 @@ impl<'a> Plan<'a> {
         let repair_after = if many { rules.repair_after * MANY_SILENT_FACTOR } else { rules.repair_after };
         let takes = |node: &NodeId| cluster.state_of(*node) == Some(NodeState::Active) && health[node].silent_for.is_none();
         let mut load: BTreeMap<NodeId, usize> = health.keys().copied().filter(takes).map(|node| (node, 0)).collect();
-        for (_, node) in cluster.shards().flat_map(|(_, placement)| placement.staying()) {
+        for (_, node) in cluster.groups().flat_map(|(_, placement)| placement.staying()) {
             load.entry(node).and_modify(|count| *count += 1);
         }
         Self { cluster, health, repair_after, load, moves: Vec::new() }
@@ -243,7 +252,7 @@ impl<'a> Plan<'a> {
     /// Moves replicas to other regions, zones and hosts if that separates them from each other.
     fn spread(&mut self) {
         let planned: BTreeSet<GroupId> = self.moves.iter().map(|planned| planned.shard).collect();
-        let resting = self.cluster.shards().filter(|(shard, placement)| !placement.is_moving() && !planned.contains(shard));
+        let resting = self.cluster.groups().filter(|(shard, placement)| !placement.is_moving() && !planned.contains(shard));
         for (shard, placement) in resting.collect::<Vec<_>>() {
             let nodes: Vec<NodeId> = placement.staying().map(|(_, node)| node).collect();
             let taken: BTreeSet<NodeId> = nodes.iter().copied().collect();
@@ -269,7 +278,7 @@ impl<'a> Plan<'a> {
             let mut by_load: Vec<(usize, NodeId)> = self.load.iter().map(|(node, load)| (*load, *node)).collect();
             by_load.sort_unstable();
             let movable = |node: NodeId, low: NodeId| {
-                let mut shards = self.cluster.shards().filter(|(shard, placement)| !placement.is_moving() && !planned.contains(shard));
+                let mut shards = self.cluster.groups().filter(|(shard, placement)| !placement.is_moving() && !planned.contains(shard));
                 shards.find_map(|(shard, placement)| {
                     let is_on = |at: NodeId| placement.staying().find(|(_, node)| *node == at);
                     let from = is_on(node).filter(|_| is_on(low).is_none())?;

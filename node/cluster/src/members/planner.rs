@@ -1,4 +1,4 @@
-//! Carries out the planned moves of replicas, on the node that leads group 0.
+//! Begins the planned splits of groups and moves of replicas, on the node that leads group 0.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Health, Move, Rules,
     plan::{moves, stuck},
+    splits,
 };
 use crate::{fitness::Fitness, liveness::Liveness};
 
@@ -100,13 +101,17 @@ impl Planner {
                     let voters: Vec<NodeId> = group.status().voters.into_iter().map(|(_, node)| node).collect();
                     for change in planner.changes(&cluster, &voters) {
                         tracing::info!(?change, "changes the members of the cluster");
-                        let begins = matches!(change, MembersChange::BeginMove { .. });
+                        let point = match change {
+                            MembersChange::BeginMove { .. } => Some(CrashPoint::MoveBegun),
+                            MembersChange::BeginSplit { .. } => Some(CrashPoint::SplitBegun),
+                            _ => None,
+                        };
                         if let Err(status) = planner.change(change).await {
                             tracing::debug!(%status, "the members are not changed now");
                             break;
                         }
-                        if begins {
-                            crash_point::reached(CrashPoint::MoveBegun);
+                        if let Some(point) = point {
+                            crash_point::reached(point);
                         }
                     }
                 }
@@ -132,7 +137,7 @@ impl Planner {
                     changes.push(MembersChange::EndDrain { node: *node, boot_id });
                 }
                 NodeState::Removing => {
-                    let has_replica = cluster.shards().any(|(shard, _)| cluster.replica_on(shard, *node).is_some());
+                    let has_replica = cluster.groups().any(|(shard, _)| cluster.replica_on(shard, *node).is_some());
                     if !has_replica && !system_voters.contains(node) {
                         changes.push(MembersChange::RemoveNode { node: *node });
                     }
@@ -142,6 +147,13 @@ impl Planner {
         }
         let is_stuck = stuck(cluster, |node| self.health(node)).into_iter();
         changes.extend(is_stuck.map(|(shard, epoch)| MembersChange::CancelMove { shard, epoch }));
+
+        // A node that has only just come may be gone again soon, and groups are never merged.
+        let steady = |node| match self.health(node) {
+            Health { silent_for: None, .. } if !self.is_steady(node) => Health { silent_for: Some(Duration::ZERO), ..Health::default() },
+            health => health,
+        };
+        changes.extend(splits::due(cluster, &steady).into_iter().map(|at| MembersChange::BeginSplit { at }));
 
         let planned = moves(cluster, |node| self.health(node), self.inner.rules);
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();

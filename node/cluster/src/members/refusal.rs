@@ -112,7 +112,7 @@ pub fn refuse(cluster: &ClusterInfo, node: NodeId, state: NodeState, is_lost: bo
         (_, Some(silent_for)) if !is_lost => return Some(Refusal::Silent { node, silent_for }),
         _ => {}
     }
-    let placements = || cluster.shards().map(|(shard, placement)| (shard, placement.staying().map(|(_, node)| node).collect::<Vec<_>>()));
+    let placements = || cluster.groups().map(|(shard, placement)| (shard, placement.staying().map(|(_, node)| node).collect::<Vec<_>>()));
     let needs_majority = placements().filter(|(_, nodes)| nodes.contains(&node)).find_map(|(shard, nodes)| {
         let there = nodes.iter().filter(|node| answers(**node)).count();
         let without = there - usize::from(answers(node));

@@ -28,7 +28,7 @@ pub fn unsettled(cluster: &ClusterInfo, me: NodeId, replica: impl Fn(GroupId) ->
     }
     let factor = cluster.replication_factor as usize;
     let staying = cluster.nodes.values().filter(|info| info.state != NodeState::Removing).count();
-    cluster.shards().find_map(|(shard, placement)| match cluster.replica_on(shard, me) {
+    cluster.groups().find_map(|(shard, placement)| match cluster.replica_on(shard, me) {
         Some((_, own)) if own.leaving => None,
         Some(_) => lacks(replica(shard), me, true).map(|what| format!("the replica of shard {shard} {what}")),
         None if placement.staying().count() < factor && staying >= factor => Some(format!("shard {shard} lacks a replica")),

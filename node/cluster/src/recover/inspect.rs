@@ -109,7 +109,7 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> anyhow::Result<Inspection> {
     let cluster = recorded_cluster(disk)?
         .context("the data folder does not know the nodes of its cluster yet: leave it out, and let its machine join again")?;
     let mut groups = BTreeMap::new();
-    for group in std::iter::once(SYSTEM_GROUP).chain(cluster.shards().map(|(shard, _)| shard)) {
+    for group in std::iter::once(SYSTEM_GROUP).chain(cluster.groups().map(|(shard, _)| shard)) {
         if let Some(replica) = stored(&**disk, group)? {
             groups.insert(group, describe(&**disk, group, replica)?);
         }
@@ -120,7 +120,7 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> anyhow::Result<Inspection> {
         incarnation: identity.incarnation,
         reads_format: Format::NEWEST.number(),
         nodes: cluster.nodes.iter().map(|(node, info)| (*node, info.address.clone())).collect(),
-        placements: cluster.shards().map(|(shard, placement)| (shard, placement.replicas.keys().copied().collect())).collect(),
+        placements: cluster.groups().map(|(shard, placement)| (shard, placement.replicas.keys().copied().collect())).collect(),
         groups,
     })
 }

@@ -48,7 +48,7 @@ impl Restoring<'_> {
         tell("looks for what is in doubt".to_owned());
         let system = SystemStore::open(disk.clone())?;
         let old = system.cluster().ok_or_else(|| RestoreError::Group { group: SYSTEM_GROUP, reason: "it knows no cluster".to_owned() })?;
-        let mut report = doubt::report(disk, old.shards().map(|(shard, _)| shard))?;
+        let mut report = doubt::report(disk, old.groups().map(|(shard, _)| shard))?;
         report.source = archive.url().to_owned();
         (report.mark, report.mark_time_ms, report.restored_at_ms) = (mark, time_of(mark).0, self.clock.now().0);
 
@@ -109,7 +109,7 @@ impl<'a> Loading<'a> {
     /// Writes the rows of a backup copy, in place of those that the disk has of the group.
     pub(super) async fn load_copy(&self, group: GroupId, copy: CopyName, done: &CopyFile) -> Result<Loader<'a>, RestoreError> {
         let disk: &'a dyn Disk = &**self.disk;
-        let mut loader = Loader::begin(disk, group, (done.term, done.index))?;
+        let mut loader = Loader::begin(disk, group..group + 1, (done.term, done.index))?;
         for number in 0..done.parts.len() {
             let part = self.archive.part(group, copy, done, number).await?;
             read_rows(part, |key, value| loader.row(&key, value).map_err(RestoreError::from))?;
@@ -147,7 +147,7 @@ fn renewed(old: &ClusterInfo, identity: &Identity, address: &str, held: Switch) 
         let replicas = BTreeMap::from([(last_replica, ReplicaInfo { node, ..ReplicaInfo::default() })]);
         (shard, PlacementInfo { epoch: placement.epoch + 1, replicas })
     };
-    let placements = old.shards().map(place).collect();
+    let placements = old.groups().map(place).collect();
     ClusterInfo {
         cluster_id: identity.cluster_id.clone().unwrap_or_default(),
         nodes: BTreeMap::from([(node, info)]),

@@ -1,4 +1,4 @@
-//! The proposer of a shard: puts the decisions of many runs into one record, and appends record
+//! The proposer of a group: puts the decisions of many runs, of all its shards, into one record, and appends record
 //! after record to the Raft log.
 //!
 //! There is no timer that waits for a fuller record. While [`RECORDS_MAX`] records are being
@@ -14,7 +14,7 @@ use quorus_node_state::{
     system::SystemStore,
 };
 use quorus_proto::log;
-use quorus_raft::{Group, ProposeError};
+use quorus_raft::{Group, ProposeError, ShardId};
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of records that are replicated at a time. While one record is synced to disk, the
@@ -41,9 +41,10 @@ pub(crate) struct Proposal {
     pub done: oneshot::Sender<Result<bool, ProposeError>>,
 }
 
-/// Sends decisions to the proposer of a shard. Cheap to clone.
+/// Sends decisions to the proposer of a group. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
+    first_shard: ShardId,
     proposals: mpsc::UnboundedSender<Proposal>,
 }
 
@@ -51,18 +52,23 @@ impl Proposer {
     /// Starts the proposer of a leadership. It ends when the last handle is dropped.
     pub(crate) fn start(group: Group, term: u64, system: SystemStore) -> Self {
         let (proposals, receiver) = mpsc::unbounded_channel();
+        let first_shard = group.id();
         tokio::spawn(run(group, term, system, receiver));
-        Self { proposals }
+        Self { first_shard, proposals }
     }
 
     /// Proposes decisions, and waits until this node has applied them. `ends_run` says whether one of
     /// them ends its run. Returns false if one was stale.
     pub(crate) async fn propose(
         &self,
-        batches: Vec<log::RunBatch>,
+        shard: ShardId,
+        mut batches: Vec<log::RunBatch>,
         definition: Option<log::StoredDefinition>,
         ends_run: bool,
     ) -> Result<bool, ProposeError> {
+        let shard_offset = shard - self.first_shard;
+        batches.iter_mut().for_each(|batch| batch.shard_offset = shard_offset);
+        let definition = definition.map(|definition| log::StoredDefinition { shard_offset, ..definition });
         let (done, answer) = oneshot::channel();
         // This channel is unbounded but stays short: each run actor has at most one proposal under
         // way.
@@ -97,7 +103,7 @@ async fn run(group: Group, term: u64, system: SystemStore, mut proposals: mpsc::
                     in_flight.push(applied);
                 }
             }
-            // A shard without decisions also needs a record with each new backup mark. Otherwise the cluster could not
+            // A group without decisions also needs a record with each new backup mark. Otherwise the cluster could not
             // be restored to the mark.
             Ok(()) = marks.changed(), if in_flight.len() < RECORDS_MAX => {
                 if system.marks().current() > 0 {
@@ -133,7 +139,9 @@ async fn send(group: &Group, term: u64, system: &SystemStore, proposals: Vec<Pro
     for proposal in proposals {
         waiters.push((proposal.batches.len(), proposal.done));
         record.batches.extend(proposal.batches);
-        record.definitions.extend(proposal.definition.filter(|definition| digests.insert(definition.digest.clone())));
+        record
+            .definitions
+            .extend(proposal.definition.filter(|definition| digests.insert((definition.shard_offset, definition.digest.clone()))));
     }
     if !record.batches.is_empty() {
         RECORD_BATCHES.record(record.batches.len() as f64);

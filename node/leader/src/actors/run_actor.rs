@@ -162,7 +162,7 @@ impl RunState {
             // An error ends the run actor and with it the leadership. Records that are under way may still commit. Only
             // when a new epoch is open is it certain which of them did. The requests are dropped, which answers them
             // with "unknown".
-            if !self.with.proposer.propose(records, turn.definition.take(), turn.ends_run()).await? {
+            if !self.with.proposer.propose(self.with.led.shard, records, turn.definition.take(), turn.ends_run()).await? {
                 drop(draw);
                 self.load()?;
                 return Ok(self.requests_to_repeat(decided));
@@ -348,7 +348,7 @@ impl RunState {
         let found = self.with.context.system.workflow(&self.with.key.namespace, workflow, version).map_err(broken)?;
         let found = found.filter(|found| found.digest == *digest);
         let found = found.ok_or_else(|| Refusal::Broken(format!("version {version} of workflow {workflow} is not there any more")))?;
-        Ok(Some(log::StoredDefinition { digest: Bytes::copy_from_slice(digest), workflow: found.workflow }))
+        Ok(Some(log::StoredDefinition { digest: Bytes::copy_from_slice(digest), workflow: found.workflow, shard_offset: 0 }))
     }
 
     /// Carries out the effects of a turn whose events are applied.

@@ -10,7 +10,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -27,16 +27,14 @@ use quorus_node_state::{
     system::{SystemPort, SystemStore},
 };
 use quorus_proto::log;
-use quorus_raft::{Group, disk::Disk};
+use quorus_raft::disk::Disk;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::Instant;
 
 use super::{
-    OutboxSender, PlanCache, PlanError, RunMessages,
+    LedGroup, OutboxSender, PlanCache, PlanError, RunMessages,
     courier::{Courier, CourierArguments, ShardClients},
     meters::{MeterSender, MeterTask},
-    pauses::{PauseTask, Pauses},
-    proposer::Proposer,
     retention::{Purger, PurgerState, Retention},
     run_actor::{RunActor, RunArguments},
     timers::{TimerMessage, Timers, TimersArguments},
@@ -44,16 +42,16 @@ use super::{
 use crate::{
     dispatch::{Dispatcher, LeaseEntry, LeaseName, WaitingTask},
     mailboxes::{LedShard, ShardMessage},
-    traces::{ShardTraces, Traces},
+    traces::{ShardTraces, Traces, repeat_ended},
 };
 
 /// A run actor that gets no request for this long is stopped.
 const IDLE: Duration = Duration::from_secs(10);
-/// While a shard has more than [`CROWD`] run actors, idle ones are stopped after this time, because
+/// While a node has more than [`CROWD`] run actors, idle ones are stopped after this time, because
 /// each takes 10 KiB.
 const IDLE_IN_CROWD: Duration = Duration::from_secs(2);
-/// Run actors of a shard that may stay idle for [`IDLE`].
-const CROWD: usize = 250;
+/// Run actors of a node that may stay idle for [`IDLE`].
+const CROWD: usize = 1_500;
 /// How often the supervisor looks for idle run actors.
 const SWEEP: Duration = Duration::from_secs(1);
 /// Maximum number of run actors that are stopped at a time.
@@ -97,6 +95,8 @@ pub struct LeaderContext {
     pub traces: Traces,
     /// The next seed for the random choices of the engine.
     pub seeds: AtomicU64,
+    /// The number of run actors on this node.
+    pub run_actors: AtomicUsize,
 }
 
 impl LeaderContext {
@@ -127,10 +127,8 @@ pub struct ShardSupervisor;
 pub struct ShardArguments {
     /// The shard to lead.
     pub shard: u32,
-    /// The Raft term of the leadership.
-    pub term: u64,
-    /// The Raft group of the shard.
-    pub group: Group,
+    /// The leadership of the shard's group.
+    pub led_group: Arc<LedGroup>,
     /// What all leaderships of this node share.
     pub context: Arc<LeaderContext>,
 }
@@ -138,8 +136,7 @@ pub struct ShardArguments {
 /// The state of the supervisor.
 pub struct ShardState {
     shard: u32,
-    term: u64,
-    group: Group,
+    led_group: Arc<LedGroup>,
     context: Arc<LeaderContext>,
     open: Option<Open>,
     runs: BTreeMap<ActorId, RunKey>,
@@ -151,20 +148,18 @@ type Outstanding = (Vec<WaitingTask>, Vec<(LeaseEntry, LimitRefs)>);
 /// The actors and tasks of a leadership. They exist only while its epoch is open.
 struct Open {
     led: LedShard,
-    proposer: Proposer,
     timers: ActorRef<TimerMessage>,
     outbox: OutboxSender,
     meters: MeterSender,
     _meter_task: MeterTask,
-    pauses: Pauses,
-    _pause_task: PauseTask,
     traces: ShardTraces,
 }
 
 impl Drop for ShardState {
     /// Ends the leadership in the dispatcher, whether the supervisor stopped, failed or was killed.
     fn drop(&mut self) {
-        self.context.dispatcher.abandon_shard(self.shard, self.term);
+        self.context.dispatcher.abandon_shard(self.shard, self.led_group.term);
+        self.context.run_actors.fetch_sub(self.runs.len(), Ordering::Relaxed);
         metrics::gauge!(names::RUN_ACTORS).decrement(self.runs.len() as f64);
     }
 }
@@ -176,8 +171,8 @@ impl Actor for ShardSupervisor {
 
     async fn pre_start(&self, myself: ActorRef<ShardMessage>, with: ShardArguments) -> Result<ShardState, ActorProcessingErr> {
         myself.cast(ShardMessage::Open)?;
-        let ShardArguments { shard, term, group, context } = with;
-        Ok(ShardState { shard, term, group, context, open: None, runs: BTreeMap::new() })
+        let ShardArguments { shard, led_group, context } = with;
+        Ok(ShardState { shard, led_group, context, open: None, runs: BTreeMap::new() })
     }
 
     async fn handle(
@@ -218,16 +213,14 @@ impl Actor for ShardSupervisor {
 impl ShardState {
     async fn open(&mut self, myself: &ActorRef<ShardMessage>) -> Result<(), ActorProcessingErr> {
         let began = Instant::now();
-        let (shard, term) = (self.shard, self.term);
-        // Read the pauses from group 0 while the epoch is being opened, which takes longer.
-        let (pauses, pause_task) = Pauses::start(self.context.system.clone(), self.context.port.clone());
+        let (shard, term, group) = (self.shard, self.led_group.term, self.led_group.group.clone());
         let since = self.context.clock.now();
         let epoch = log::OpenEpoch { node_id: self.context.node_id, boot_id: self.context.boot_id.clone(), time_ms: since.0 };
-        let record = log::Record { term, open_epoch: Some(epoch), ..log::Record::default() };
-        let opened = self.group.propose(term, self.context.system.encode_record(record)).await?;
+        let record = log::Record { term, open_epoch: Some(epoch), shard_offset: shard - group.id(), ..log::Record::default() };
+        let opened = group.propose(term, self.context.system.encode_record(record)).await?;
         let epoch_in = began.elapsed();
         if RecordAnswer::decode(&opened.answer) != Some(RecordAnswer::Epoch { opened: true }) {
-            return Err("a newer leadership is open".into());
+            return Err("a newer leadership is open, or another group has the shard".into());
         }
 
         let store = ShardStore::new(self.context.disk.clone(), shard);
@@ -236,10 +229,10 @@ impl ShardState {
         let (waiting, leases) = outstanding(shard, &self.context, &store).await?;
         // This node may have missed a change of the policies. But shards must work while group 0 has no leader.
         if !self.context.system.policies().is_empty() {
-            pauses.catch_up(POLICIES_WITHIN).await;
+            self.led_group.pauses.catch_up(POLICIES_WITHIN).await;
         }
         let (queued, leased) = (waiting.len(), leases.len());
-        let led = LedShard::new(shard, term, self.group.clone(), self.context.system.clone(), myself.clone());
+        let led = LedShard::new(shard, term, group.clone(), self.context.system.clone(), myself.clone());
         let dispatcher = self.context.dispatcher.clone();
         let with = PurgerState {
             led: led.clone(),
@@ -260,23 +253,16 @@ impl ShardState {
         Actor::spawn_linked(None, Courier, with, myself.get_cell()).await?;
         let (meters, meter_task) = MeterSender::start(ShardStore::new(self.context.disk.clone(), shard), self.context.port.clone())?;
         let runs = ShardStore::new(self.context.disk.clone(), shard);
-        let traces = ShardTraces::begin(self.context.traces.clone(), runs, self.group.clone(), opened.index, since);
-        self.open = Some(Open {
-            led: led.clone(),
-            proposer: Proposer::start(self.group.clone(), term, self.context.system.clone()),
-            timers,
-            outbox,
-            meters,
-            _meter_task: meter_task,
-            pauses,
-            _pause_task: pause_task,
-            traces,
-        });
+        let traces = ShardTraces::new(self.context.traces.clone(), runs, since);
+        self.open = Some(Open { led: led.clone(), timers, outbox, meters, _meter_task: meter_task, traces });
         self.context.dispatcher.adopt(led, waiting, leases);
         myself.send_interval(SWEEP, || ShardMessage::Sweep);
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (epoch_in_ms, opened_in_ms) = (millis(epoch_in), millis(began.elapsed()));
-        tracing::info!(shard, term, queued, leased, epoch_in_ms, opened_in_ms, "leads the shard");
+        tracing::debug!(shard, term, queued, leased, epoch_in_ms, opened_in_ms, "leads the shard");
+        if shard == group.id() {
+            repeat_ended(&self.context.traces, &self.context.disk, group, opened.index);
+        }
         Ok(())
     }
 
@@ -287,17 +273,18 @@ impl ShardState {
             key: key.clone(),
             mailbox,
             led: open.led.clone(),
-            proposer: open.proposer.clone(),
+            proposer: self.led_group.proposer.clone(),
             timers: open.timers.clone(),
             outbox: open.outbox.clone(),
             meters: open.meters.clone(),
-            pauses: open.pauses.clone(),
+            pauses: self.led_group.pauses.clone(),
             traces: open.traces.clone(),
             store: ShardStore::new(self.context.disk.clone(), self.shard),
             context: self.context.clone(),
         };
         let (actor, _) = Actor::spawn_linked(None, RunActor, with, myself.get_cell()).await?;
         self.runs.insert(actor.get_id(), key);
+        self.context.run_actors.fetch_add(1, Ordering::Relaxed);
         metrics::gauge!(names::RUN_ACTORS).increment(1.0);
         Ok(())
     }
@@ -305,7 +292,7 @@ impl ShardState {
     /// Stops idle run actors.
     fn sweep(&self) {
         let Some(open) = &self.open else { return };
-        let idle = if self.runs.len() > CROWD { IDLE_IN_CROWD } else { IDLE };
+        let idle = if self.context.run_actors.load(Ordering::Relaxed) > CROWD { IDLE_IN_CROWD } else { IDLE };
         let Some(before) = Instant::now().checked_sub(idle) else { return };
         open.led.close_idle(before, SWEPT_AT_ONCE);
     }
@@ -314,6 +301,7 @@ impl ShardState {
         if self.runs.remove(&actor).is_none() {
             return Err("the shard's timer actor, courier or retention actor stopped".into());
         }
+        self.context.run_actors.fetch_sub(1, Ordering::Relaxed);
         metrics::gauge!(names::RUN_ACTORS).decrement(1.0);
         Ok(())
     }

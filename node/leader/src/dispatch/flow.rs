@@ -180,7 +180,7 @@ impl Dispatcher {
     /// The shards that this node leads and for which a quorum acknowledged it lately.
     pub fn confirmed_shards(&self) -> Vec<u32> {
         let led = self.inner.shards.terms().into_iter().filter_map(|(shard, _)| self.inner.shards.get(shard));
-        led.filter(|led| led.group.quorum_acked_within(self.inner.times.election_max)).map(|led| led.shard).collect()
+        led.filter(|led| led.is_acked_within(self.inner.times.election_max)).map(|led| led.shard).collect()
     }
 
     /// The returned value wakes its waiters when there is something to report to the limit coordinator.

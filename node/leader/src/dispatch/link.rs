@@ -80,7 +80,7 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         // If no quorum has acknowledged this leader lately, another node may lead the shard by now:
         // don't renew the lease, and don't answer.
         let led = dispatcher.shards().get(name.shard);
-        if led.is_some_and(|led| led.group.quorum_acked_within(election_max)) {
+        if led.is_some_and(|led| led.is_acked_within(election_max)) {
             names.push(name);
         }
     }

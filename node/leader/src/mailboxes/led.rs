@@ -63,7 +63,7 @@ impl LedShard {
 
     /// Appends a record in this leadership's term, and waits until this node has applied it.
     pub async fn propose(&self, record: log::Record) -> Result<Option<RecordAnswer>, ProposeError> {
-        let record = self.system.encode_record(log::Record { term: self.term, ..record });
+        let record = self.system.encode_record(log::Record { term: self.term, shard_offset: self.shard - self.group.id(), ..record });
         let proposed = self.group.propose(self.term, record).await?;
         Ok(RecordAnswer::decode(&proposed.answer))
     }
@@ -75,7 +75,12 @@ impl LedShard {
             return false;
         }
         let now = *self.group.leadership().borrow();
-        now.here && now.term == self.term
+        now.here && now.term == self.term && self.group.may_lead(self.shard)
+    }
+
+    /// Returns true if this node still leads the shard, and a quorum has answered a message that it sent within this time.
+    pub(crate) fn is_acked_within(&self, age: std::time::Duration) -> bool {
+        self.group.quorum_acked_within(age) && self.group.may_lead(self.shard)
     }
 
     /// Answers requests for which no record was proposed: there was nothing to do, the same request
@@ -107,7 +112,7 @@ impl LedShard {
     /// node may lead by then, and nothing that this leader decides would commit. So callers put no
     /// further requests into the mailboxes.
     pub(crate) fn has_quorum(&self, election_max: std::time::Duration) -> bool {
-        self.group.quorum_acked_within(election_max * 8)
+        self.is_acked_within(election_max * 8)
     }
 
     /// Puts a request into the mailbox of a run. Starts a run actor if the run has none.

@@ -24,4 +24,4 @@ mod span;
 pub use collector::Error;
 pub use context::trace_id;
 pub use queue::Traces;
-pub(crate) use shard::{ShardTraces, Traced};
+pub(crate) use shard::{ShardTraces, Traced, repeat_ended};

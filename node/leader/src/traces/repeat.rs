@@ -12,7 +12,7 @@ use quorus_node_state::{
     codec::CodecError,
     store::{ShardStore, StoreError},
 };
-use quorus_raft::{Group, History, Index};
+use quorus_raft::{Group, History, Index, ShardId};
 
 use super::{
     context::{RunTrace, Sampling},
@@ -23,7 +23,7 @@ use super::{
 const EVENTS_AT_ONCE: usize = 500;
 const BYTES_AT_ONCE: usize = 1024 * 1024;
 /// The number of records at the end of the log that are searched for runs that have just ended.
-const RECORDS_MAX: Index = 1_000;
+const RECORDS_MAX: Index = 5_000;
 /// The longest time that a leader may have had unsent spans in memory when it died.
 const UNSENT: Millis = Millis(5_000);
 
@@ -104,7 +104,7 @@ impl Past {
 
 /// Returns the runs that ended shortly before the record `opened`, as far as the log still has them. Blocks the
 /// thread.
-pub(super) fn ended_lately(group: &Group, opened: Index) -> Result<Vec<RunUid>, RecordError> {
+pub(super) fn ended_lately(group: &Group, opened: Index) -> Result<Vec<(ShardId, RunUid)>, RecordError> {
     let mut back = RECORDS_MAX;
     // A log that was truncated recently has fewer records.
     while back > 0 && group.history(opened.saturating_sub(back).max(1), 1)? == History::Purged {
@@ -124,14 +124,14 @@ pub(super) fn ended_lately(group: &Group, opened: Index) -> Result<Vec<RunUid>, 
                     let event = codec::decode_event(event)?;
                     latest = latest.max(event.time);
                     if matches!(event.kind, EventKind::RunEnded { .. }) {
-                        ended.extend(RunUid::from_bytes(&batch.run_uid).map(|uid| (event.time, uid)));
+                        ended.extend(RunUid::from_bytes(&batch.run_uid).map(|uid| (event.time, (group.id() + batch.shard_offset, uid))));
                     }
                 }
             }
         }
     }
-    ended.retain(|(time, _)| *time >= latest.minus(UNSENT));
-    Ok(ended.into_iter().map(|(_, uid)| uid).collect())
+    ended.retain(|(time, (shard, _))| *time >= latest.minus(UNSENT) && group.may_lead(*shard));
+    Ok(ended.into_iter().map(|(_, run)| run).collect())
 }
 
 #[cfg(test)]

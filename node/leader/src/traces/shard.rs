@@ -4,11 +4,13 @@
 //! and its successor does not know which ones those are. So the successor repeats all spans of the runs that had just
 //! ended. When a run ends that began under an earlier leader, all spans of this run are repeated, too.
 
+use std::sync::Arc;
+
 use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{Event, EventKind, Millis, Run, RunInfo, RunUid, Timestamp};
 use quorus_node_base::causes::with_causes;
 use quorus_node_state::store::ShardStore;
-use quorus_raft::{Group, Index};
+use quorus_raft::{Group, Index, disk::Disk};
 
 use super::{Traces, repeat::ended_lately, span};
 
@@ -24,6 +26,18 @@ pub(crate) enum Traced {
     Run(RunUid),
 }
 
+/// Repeats the traces of a group's runs that had just ended when this leadership began with the record `opened`.
+pub(crate) fn repeat_ended(traces: &Traces, disk: &Arc<dyn Disk>, group: Group, opened: Index) {
+    if !traces.are_on() {
+        return;
+    }
+    let (traces, disk) = (traces.clone(), disk.clone());
+    tokio::task::spawn_blocking(move || match ended_lately(&group, opened) {
+        Ok(runs) => runs.into_iter().for_each(|(shard, uid)| traces.repeat(ShardStore::new(disk.clone(), shard), uid)),
+        Err(error) => tracing::warn!(group = group.id(), error = with_causes(&error), "traces of runs that just ended may lack spans"),
+    });
+}
+
 /// Creates the traces of the runs of a shard. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ShardTraces {
@@ -34,18 +48,8 @@ pub(crate) struct ShardTraces {
 }
 
 impl ShardTraces {
-    /// Repeats the traces of runs that had just ended when this leadership began. It began with the record `opened`,
-    /// at the time `since`.
-    pub(crate) fn begin(traces: Traces, store: ShardStore, group: Group, opened: Index, since: Timestamp) -> Self {
-        if traces.are_on() {
-            let (traces, store) = (traces.clone(), store.clone());
-            tokio::task::spawn_blocking(move || match ended_lately(&group, opened) {
-                Ok(runs) => runs.into_iter().for_each(|uid| traces.repeat(store.clone(), uid)),
-                Err(error) => {
-                    tracing::warn!(shard = store.group(), error = with_causes(&error), "traces of runs that just ended may lack spans");
-                }
-            });
-        }
+    /// The traces of a leadership that began at the time `since`.
+    pub(crate) fn new(traces: Traces, store: ShardStore, since: Timestamp) -> Self {
         Self { traces, store, since }
     }
 

@@ -143,6 +143,8 @@ struct Tries<'a> {
     route: Route<'a>,
     request_context: &'a RequestContext,
     idempotent: bool,
+    /// The group that has the shard of the request now, if a split gave it away.
+    successor: Option<Group>,
     leadership: watch::Receiver<Leadership>,
     /// The leader when the current try began.
     leader: Option<NodeId>,
@@ -160,6 +162,7 @@ impl<'a> Tries<'a> {
             route,
             request_context,
             idempotent,
+            successor: None,
             leadership,
             leader: None,
             give_up,
@@ -169,6 +172,10 @@ impl<'a> Tries<'a> {
     }
 
     fn begin(&mut self) {
+        if let Some(group) = self.successor.as_ref().unwrap_or(self.route.group).successor() {
+            self.leadership = group.leadership();
+            self.successor = Some(group);
+        }
         self.leader = self.leadership.borrow_and_update().leader;
         // Mark this before asking, so that no later change is missed.
         self.route.opened.iter_mut().for_each(watch::Receiver::mark_unchanged);

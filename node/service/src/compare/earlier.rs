@@ -76,7 +76,7 @@ impl<'a> EarlierRuns<'a> {
     }
 
     async fn step_times_of(&self, run: &v1::Run, steps: &[StepId]) -> Result<Vec<StepTime>, Status> {
-        if self.context.host.group(run.shard).is_none() {
+        if self.context.group_of(run.shard).is_none() {
             let found = self.remote_steps(run).await?;
             return Ok(steps
                 .iter()

@@ -117,7 +117,7 @@ pub async fn read_fresh_shards(
         apply_known(context, shards).await;
         return Ok(Vec::new());
     }
-    let groups = shards.iter().map(|shard| context.host.group(*shard).ok_or_else(|| errors::no_leader(*shard)));
+    let groups = shards.iter().map(|shard| context.host.group_of(*shard).ok_or_else(|| errors::no_leader(*shard)));
     let groups: Vec<Group> = groups.collect::<Result<_, _>>()?;
     futures::future::try_join_all(groups.iter().map(|group| read_fresh(context, group, request_context, max_staleness))).await
 }
@@ -125,8 +125,9 @@ pub async fn read_fresh_shards(
 /// Lets this node's replicas of these shards apply the entries that they have deferred. Each read that promises no
 /// freshness must call this. Otherwise it could miss what happened a second ago.
 pub async fn apply_known(context: &ServiceContext, shards: &[GroupId]) {
-    let groups = shards.iter().filter_map(|shard| context.host.group(*shard));
-    let applied = join_all(groups.map(|group| async move { group.apply_known().await }));
+    let mut groups: Vec<Group> = shards.iter().filter_map(|shard| context.host.group_of(*shard)).collect();
+    groups.dedup_by_key(|group| group.id());
+    let applied = join_all(groups.into_iter().map(|group| async move { group.apply_known().await }));
     // A replica that can't apply them at the moment is read as it is.
     let _late = timeout(APPLY_KNOWN_MAX, applied).await;
 }
@@ -146,6 +147,7 @@ where
     loop {
         match timeout_at(request_context.deadline, read()).await {
             Ok(Ok(confirmed)) => return Ok(confirmed),
+            Ok(Err(ReadError::Stopped)) | Err(_) => return Err(errors::no_leader(group.id())),
             Ok(Err(error)) => {
                 tracing::debug!(group = group.id(), %error, "read barrier");
                 tokio::time::sleep(ASK_AGAIN).await;
@@ -153,7 +155,6 @@ where
                     return Err(errors::no_leader(group.id()));
                 }
             }
-            Err(_) => return Err(errors::no_leader(group.id())),
         }
     }
 }

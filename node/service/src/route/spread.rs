@@ -41,11 +41,11 @@ impl Spread {
             if only.as_ref().is_some_and(|only| !only.contains(&shard)) || of_run.is_some_and(|of_run| of_run != shard) {
                 continue;
             }
-            if context.host.group(shard).is_some() {
+            if context.group_of(shard).is_some() {
                 spread.here.push(shard);
-            } else if !request_context.forwarded
-                && let Some(node) = context.holder_of(shard)
-            {
+            } else if !request_context.forwarded || only.is_some() {
+                // If the shard has just left this node, the answer must not lack its runs.
+                let node = context.holder_of(shard).filter(|_| !request_context.forwarded).ok_or_else(|| errors::no_leader(shard))?;
                 spread.elsewhere.entry(node).or_default().push(shard);
             }
         }

@@ -77,7 +77,7 @@ pub async fn learn_revision(
     message: peer::LearnRevisionRequest,
 ) -> Result<peer::LearnRevisionResponse, Status> {
     let peer::LearnRevisionRequest { shard, revision } = message;
-    let group = context.host.group(shard);
+    let group = context.group_of(shard);
     let here = || async {
         let led = context.led.get(shard)?;
         context.system.subscribe().wait_for(|view| view.revision >= revision).await.ok()?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 pub enum RecordAnswer {
     /// Result of a record that opens an epoch.
     Epoch {
-        /// False if a newer epoch is already open.
+        /// False if a newer epoch is already open, or if the shard belongs to another group now.
         opened: bool,
     },
     /// One answer for each batch, then one for each purge, then one for each discard, in the order
@@ -24,8 +24,8 @@ pub enum RecordAnswer {
 pub enum BatchAnswer {
     /// The batch was folded, the run was removed, or the dead letter was discarded.
     Applied,
-    /// Nothing changed: the record does not have the term of the open epoch. Its leader was deposed
-    /// and must stop deciding.
+    /// Nothing changed: the record does not have the term of the open epoch, or the shard belongs to another
+    /// group now. Its leader must stop deciding.
     StaleTerm,
     /// Nothing changed: the run has another sequence than the decision was made on, or there is no
     /// such run. The leader has to load the run and decide again. A purge also gets this answer if

@@ -1,7 +1,7 @@
-//! The state machine of a shard: folds committed records into the state on disk, in the same way on
+//! The state machine of a group with shards: folds committed records into the state on disk, in the same way on
 //! every replica.
 //!
-//! A record either opens a leader's epoch or holds the decisions of many runs. A decision is folded
+//! A record either opens a leader's epoch of one shard, or holds the decisions of many runs in any shards. A decision is folded
 //! only if the record has the term of the open epoch, and if the run still has the sequence that
 //! the decision was made on. Otherwise the decision changes nothing, and the answer says why. This
 //! is the only fencing: two nodes may believe that they lead, but only one of them can change the
@@ -17,12 +17,13 @@
 //! - The history is stored in the encoding of the record. The state that is derived from it (head,
 //!   steps, indexes) is written in the same batch.
 //!
-//! Read in this order: [`ShardReplica`], `overlay`, `run`, `index`; beside them `requests` and
+//! Read in this order: [`ShardReplica`], `folding`, `overlay`, `run`, `index`; beside them `requests` and
 //! `cache`.
 
 mod answer;
 mod cache;
 mod digest;
+mod folding;
 mod index;
 mod overlay;
 mod requests;

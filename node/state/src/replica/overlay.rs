@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// The changes of one apply call.
+/// The changes of one shard in one apply call.
 pub(super) struct Overlay<'a> {
     store: &'a ShardStore,
     cache: &'a mut RunCache,
@@ -44,11 +44,18 @@ pub(super) struct Overlay<'a> {
     meters: RowOverlay<'a>,
     /// Changed starts of removed runs.
     removed: RowOverlay<'a>,
-    changes: Vec<RunChange>,
+    /// Gets the runs that have new events.
+    changes: &'a mut Vec<RunChange>,
 }
 
 impl<'a> Overlay<'a> {
-    pub(super) fn new(store: &'a ShardStore, cache: &'a mut RunCache, requests: &'a mut Requests, batch: &'a mut Batch) -> Self {
+    pub(super) fn new(
+        store: &'a ShardStore,
+        cache: &'a mut RunCache,
+        requests: &'a mut Requests,
+        batch: &'a mut Batch,
+        changes: &'a mut Vec<RunChange>,
+    ) -> Self {
         Self {
             store,
             cache,
@@ -60,7 +67,7 @@ impl<'a> Overlay<'a> {
             definitions: HashSet::new(),
             meters: RowOverlay::new(store.disk()),
             removed: RowOverlay::new(store.disk()),
-            changes: Vec::new(),
+            changes,
         }
     }
 
@@ -120,19 +127,19 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Writes all changes to the batch, and returns the runs that have new events.
-    pub(super) fn finish(mut self) -> Result<Vec<RunChange>, StoreError> {
+    /// Writes all changes to the batch.
+    pub(super) fn finish(mut self) -> Result<(), StoreError> {
         for uid in self.order {
             let Some(Some(mut run)) = self.runs.remove(&uid) else { continue };
             run.write(self.store, self.batch)?;
             if run.is_hot() {
-                self.cache.put(run);
+                self.cache.put(self.store.group(), run);
             }
         }
         self.requests.write(self.batch);
         self.meters.write(self.batch);
         self.removed.write(self.batch);
-        Ok(self.changes)
+        Ok(())
     }
 
     fn go_on(&mut self, uid: RunUid, decision: log::RunBatch) -> Result<BatchAnswer, StoreError> {
@@ -228,7 +235,7 @@ impl<'a> Overlay<'a> {
         let run = match self.runs.entry(uid) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                let run = match self.cache.take(uid) {
+                let run = match self.cache.take(self.store.group(), uid) {
                     Some(run) => Some(run),
                     None => CachedRun::load(self.store, uid)?.map(Box::new),
                 };

@@ -172,6 +172,8 @@ impl Change {
             | MembersChange::BeginMove { .. }
             | MembersChange::EndMove { .. }
             | MembersChange::CancelMove { .. }
+            | MembersChange::BeginSplit { .. }
+            | MembersChange::EndSplit { .. }
             | MembersChange::PlaceShards => return None,
         };
         Some(Self { what, name, ..Self::default() })

@@ -68,6 +68,7 @@ pub use backup::{
 };
 pub use cluster::{
     ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements,
+    groups::{groups_needed, numbered},
     members::MembersChange,
     recovery::Recovery,
     replicas_wanted,

@@ -41,7 +41,7 @@ fn settle(cluster: &mut ClusterInfo, health: impl Fn(NodeId) -> Health) -> usize
 
 fn loads(cluster: &ClusterInfo) -> BTreeMap<NodeId, usize> {
     let mut loads: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for (_, placement) in cluster.shards() {
+    for (_, placement) in cluster.groups() {
         let nodes: BTreeSet<NodeId> = placement.replicas.values().map(|replica| replica.node).collect();
         assert_eq!(nodes.len(), placement.replicas.len(), "two replicas on a node");
         nodes.into_iter().for_each(|node| *loads.entry(node).or_default() += 1);
@@ -159,7 +159,7 @@ fn replicas_go_to_different_regions_and_stay_there() {
     let regions = |cluster: &ClusterInfo, placement: &PlacementInfo| -> BTreeSet<String> {
         placement.replicas.values().map(|replica| cluster.nodes[&replica.node].labels["region"].clone()).collect()
     };
-    assert!(spread.shards().all(|(_, placement)| regions(&spread, placement).len() == 3));
+    assert!(spread.groups().all(|(_, placement)| regions(&spread, placement).len() == 3));
     let loads = loads(&spread);
     assert!(loads.values().max().unwrap() - loads.values().min().unwrap() <= 1, "{loads:?}");
 
@@ -168,7 +168,7 @@ fn replicas_go_to_different_regions_and_stay_there() {
     let mut uneven = cluster(5, 16);
     label(&mut uneven, &["eu", "eu", "us", "us", "ap"]);
     settle(&mut uneven, all_answer);
-    assert!(uneven.shards().all(|(_, placement)| regions(&uneven, placement).len() == 3));
+    assert!(uneven.groups().all(|(_, placement)| regions(&uneven, placement).len() == 3));
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl RunState {
         }
         if self.with.store.definition(&info.digest)?.is_none() {
             let digest = Bytes::copy_from_slice(&info.digest);
-            turn.definition = Some(log::StoredDefinition { digest, workflow: start.definition.clone() });
+            turn.definition = Some(log::StoredDefinition { digest, workflow: start.definition.clone(), shard_offset: 0 });
         }
         self.run = Some(run);
         turn.batches.push(Batch::new(info.uid, 0, replaces));

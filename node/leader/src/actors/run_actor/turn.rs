@@ -98,6 +98,8 @@ impl Batch {
             request_digests: self.requests.iter().filter(|_| format >= Format::V2).map(digest).collect(),
             usage: self.usage.iter().map(|(meter, amount)| meter.to_proto(*amount)).collect(),
             notices: std::mem::take(&mut self.notices),
+            // The proposer sets it.
+            shard_offset: 0,
         }
     }
 }

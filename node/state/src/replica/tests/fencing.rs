@@ -102,7 +102,8 @@ fn only_a_higher_term_opens_an_epoch() {
 #[test]
 fn a_record_of_another_term_than_the_open_epoch_changes_nothing() {
     let (mut shard, _) = shard();
-    let definitions = vec![log::StoredDefinition { digest: Bytes::copy_from_slice(&[1; 32]), workflow: Bytes::from_static(b"w") }];
+    let definitions =
+        vec![log::StoredDefinition { digest: Bytes::copy_from_slice(&[1; 32]), workflow: Bytes::from_static(b"w"), shard_offset: 0 }];
     for term in [3, 5] {
         let record = log::Record { definitions: definitions.clone(), ..record(term, vec![start(1), start(2)]) };
         assert_eq!(refused(&mut shard, &record), [StaleTerm, StaleTerm]);
@@ -217,8 +218,11 @@ fn the_sink_hears_what_changed_after_it_is_readable() {
 #[test]
 fn a_definition_is_kept_once_and_never_changed() {
     let (mut shard, _) = shard();
-    let define =
-        |text: &'static [u8]| log::StoredDefinition { digest: Bytes::copy_from_slice(&[1; 32]), workflow: Bytes::from_static(text) };
+    let define = |text: &'static [u8]| log::StoredDefinition {
+        digest: Bytes::copy_from_slice(&[1; 32]),
+        workflow: Bytes::from_static(text),
+        shard_offset: 0,
+    };
     let first = log::Record { definitions: vec![define(b"one"), define(b"two")], ..record(4, vec![]) };
     shard.apply(&[entry(2, &first)]);
     shard.apply(&[entry(3, &log::Record { definitions: vec![define(b"three")], ..record(4, vec![]) })]);

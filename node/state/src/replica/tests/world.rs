@@ -169,6 +169,7 @@ impl World {
         self.pending.definitions.push(log::StoredDefinition {
             digest: Bytes::copy_from_slice(&info.digest),
             workflow: Bytes::copy_from_slice(format!("definition {kind}").as_bytes()),
+            shard_offset: 0,
         });
         self.runs.insert(uid, Run::new(info.clone(), plan));
         self.ids.insert(run_id, uid);

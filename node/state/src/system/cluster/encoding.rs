@@ -67,6 +67,8 @@ pub(in crate::system) fn cluster_to_proto(cluster: &ClusterInfo) -> log::Cluster
         // Format 1 has neither the field `format` nor `unverified_approvals_changed`.
         format: if cluster.format == Format::V1 { 0 } else { cluster.format.number() },
         unverified_approvals_changed: cluster.approvals_changed.as_ref().map(switch_to_proto),
+        first_group_count: cluster.first_group_count,
+        new_groups: cluster.new_groups.iter().copied().collect(),
         last_node_id: cluster.last_node,
         last_replica_id: cluster.last_replica,
         nodes_awaited: cluster.nodes_awaited,
@@ -127,6 +129,8 @@ pub(in crate::system) fn cluster_from_proto(mut proto: log::Cluster) -> ClusterI
         allow_unverified_approvals: proto.allow_unverified_approvals,
         format: Format::from_number(proto.format),
         approvals_changed: proto.unverified_approvals_changed.map(switch_from_proto),
+        first_group_count: proto.first_group_count,
+        new_groups: proto.new_groups.into_iter().collect(),
         last_node: proto.last_node_id,
         last_replica: proto.last_replica_id,
         nodes_awaited: proto.nodes_awaited,

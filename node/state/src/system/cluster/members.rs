@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorus_engine::Principal;
 use quorus_proto::log::{self, change_members::Change};
-use quorus_raft::{GroupId, NodeId, ReplicaId};
+use quorus_raft::{GroupId, NodeId, ReplicaId, ShardId};
 
-use super::{recovery, spread::spread_placements};
+use super::{groups::numbered, recovery, spread::spread_placements};
 use crate::{
     codec::{CodecError, principal_from_proto, principal_to_proto},
     system::{
@@ -98,6 +98,16 @@ pub enum MembersChange {
     },
     /// Removes nodes that are lost for ever, although some shards have lost their majority.
     Recover(Recovery),
+    /// Records a new group, which gets the later shards of another one. Since format 4.
+    BeginSplit {
+        /// The first shard of the new group.
+        at: ShardId,
+    },
+    /// Ends a split, because the new group has committed an entry. Since format 4.
+    EndSplit {
+        /// The new group.
+        group: GroupId,
+    },
 }
 
 /// The result of a change of the cluster's members.
@@ -138,6 +148,8 @@ impl ClusterInfo {
             MembersChange::CancelMove { shard, epoch } => self.change_placement(shard, epoch, take_back),
             MembersChange::PlaceShards => self.place_shards(),
             MembersChange::Recover(recovery) => self.recover(&recovery),
+            MembersChange::BeginSplit { at } => self.begin_split(at),
+            MembersChange::EndSplit { group } => self.new_groups.remove(&group),
         };
         Changed { changed, node: None }
     }
@@ -162,7 +174,7 @@ impl ClusterInfo {
     /// True if the nodes that stay without this one can have all replicas of a shard.
     fn can_spare(&self, node: NodeId) -> bool {
         let staying = self.nodes.iter().filter(|(other, info)| **other != node && info.state != NodeState::Removing).count();
-        self.shards().all(|(_, placement)| placement.staying().count() <= staying)
+        self.groups().all(|(_, placement)| placement.staying().count() <= staying)
     }
 
     fn set_state(&mut self, node: NodeId, state: NodeState, by: Switch) -> bool {
@@ -182,7 +194,7 @@ impl ClusterInfo {
     }
 
     fn remove_node(&mut self, node: NodeId) -> bool {
-        let has_replicas = self.shards().any(|(_, placement)| placement.replicas.values().any(|replica| replica.node == node));
+        let has_replicas = self.groups().any(|(_, placement)| placement.replicas.values().any(|replica| replica.node == node));
         if has_replicas || self.state_of(node) != Some(NodeState::Removing) {
             return false;
         }
@@ -199,11 +211,12 @@ impl ClusterInfo {
         }
         self.nodes_awaited = 0;
         let replication = (self.replication_factor as usize).clamp(1, nodes.len());
-        self.placements = if self.nodes.values().all(|node| node.labels.is_empty()) {
-            first_placements(&nodes, self.shard_count, replication)
+        let groups = if self.nodes.values().all(|node| node.labels.is_empty()) {
+            first_placements(&nodes, self.first_groups(), replication)
         } else {
-            spread_placements(&self.nodes, &nodes, self.shard_count, replication)
+            spread_placements(&self.nodes, &nodes, self.first_groups(), replication)
         };
+        self.placements = numbered(groups, self.shard_count);
         true
     }
 
@@ -218,7 +231,7 @@ impl ClusterInfo {
             let placement = self.placements.get(&shard);
             placement.and_then(|placement| placement.replicas.get(&id)).is_some_and(|replica| !replica.leaving && !replica.learner)
         };
-        if (to, replaces) == (None, None) || !to.is_none_or(is_free) || !replaces.is_none_or(leaves) {
+        if (to, replaces) == (None, None) || !to.is_none_or(is_free) || !replaces.is_none_or(leaves) || self.is_splitting(shard) {
             return false;
         }
         let changed = self.change_placement(shard, epoch, |placement| {
@@ -306,6 +319,8 @@ pub(in crate::system) fn change_to_proto(change: &MembersChange) -> log::ChangeM
         MembersChange::PlaceShards => Change::PlaceShards(log::PlaceShards {}),
         MembersChange::CancelMove { shard, epoch } => Change::CancelMove(log::CancelMove { shard: *shard, epoch: *epoch }),
         MembersChange::Recover(recovery) => Change::Recover(recovery::to_proto(recovery)),
+        MembersChange::BeginSplit { at } => Change::BeginSplit(log::BeginSplit { at: *at }),
+        MembersChange::EndSplit { group } => Change::EndSplit(log::EndSplit { group: *group }),
     };
     log::ChangeMembers { change: Some(change) }
 }
@@ -340,6 +355,8 @@ pub(in crate::system) fn change_from_proto(proto: log::ChangeMembers) -> Result<
         Change::PlaceShards(log::PlaceShards {}) => MembersChange::PlaceShards,
         Change::CancelMove(change) => MembersChange::CancelMove { shard: change.shard, epoch: change.epoch },
         Change::Recover(change) => MembersChange::Recover(recovery::from_proto(change)),
+        Change::BeginSplit(change) => MembersChange::BeginSplit { at: change.at },
+        Change::EndSplit(change) => MembersChange::EndSplit { group: change.group },
     })
 }
 
@@ -429,6 +446,18 @@ mod tests {
         assert_eq!(cluster.placements[&1].replicas.len(), 3);
         assert!(begin(&mut cluster, 3, 3, 14), "back to where it was");
         assert_eq!(staying(&cluster), [(11, 1), (12, 2), (15, 3)], "under a new number");
+    }
+
+    #[test]
+    fn no_replica_moves_during_a_split() {
+        let mut cluster = ClusterInfo { shard_count: 4, ..cluster() };
+        add(&mut cluster, "host4:1", "i4");
+        let begin = |shard, epoch| MembersChange::BeginMove { shard, epoch, to: Some(4), replaces: Some(13) };
+        assert!(change(&mut cluster, MembersChange::BeginSplit { at: 4 }));
+        assert!(!change(&mut cluster, begin(2, 1)) && !change(&mut cluster, begin(4, 2)));
+        assert!(change(&mut cluster, begin(1, 1)), "another group");
+        assert!(change(&mut cluster, MembersChange::EndSplit { group: 4 }));
+        assert!(change(&mut cluster, begin(2, 1)) && change(&mut cluster, begin(4, 2)));
     }
 
     #[test]

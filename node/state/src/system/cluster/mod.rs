@@ -1,11 +1,12 @@
 //! The nodes of the cluster, its shards, and where their replicas are.
 
 pub(super) mod encoding;
+pub(super) mod groups;
 pub(super) mod members;
 pub(super) mod recovery;
 pub(super) mod spread;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorus_raft::{GroupId, NodeId, ReplicaId};
@@ -34,8 +35,12 @@ pub struct ClusterInfo {
     pub shard_count: u32,
     /// How many replicas a shard has, or gets once there are enough nodes.
     pub replication_factor: u32,
-    /// The replicas of each Raft group, also of group 0.
+    /// The replicas of each Raft group. A group has the shards from its number up to that of the next group.
     pub placements: BTreeMap<GroupId, PlacementInfo>,
+    /// How many groups the shards are placed in at first; 0 means one for each shard.
+    pub first_group_count: u32,
+    /// The groups that are being split off the group before them.
+    pub new_groups: BTreeSet<GroupId>,
     /// True if approvals are accepted from people whose identity is not verified.
     pub allow_unverified_approvals: bool,
     /// Who last changed `allow_unverified_approvals`; `None` if it is as at bootstrap.
@@ -91,7 +96,7 @@ pub enum NodeState {
     Removing,
 }
 
-/// Where the replicas of a shard are.
+/// Where the replicas of a group are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlacementInfo {
     /// Rises with each change of the placement.
@@ -129,8 +134,8 @@ impl ClusterInfo {
         self.placements.get(&group)?.replicas.iter().find(|(_, replica)| replica.node == node).map(|(id, replica)| (*id, *replica))
     }
 
-    /// The placements of the shards, without that of group 0.
-    pub fn shards(&self) -> impl Iterator<Item = (GroupId, &PlacementInfo)> {
+    /// The placements of the groups that have shards: all except group 0.
+    pub fn groups(&self) -> impl Iterator<Item = (GroupId, &PlacementInfo)> {
         self.placements.iter().filter(|(group, _)| **group != SYSTEM_GROUP).map(|(group, placement)| (*group, placement))
     }
 
@@ -158,24 +163,24 @@ pub fn replicas_wanted(factor: u32, founders: usize) -> u32 {
     if factor as usize == founders { factor.max(REPLICAS) } else { factor }
 }
 
-/// The first placement of all shards, which are numbered from 1. Each shard has its replicas on
-/// `replication` nodes, after those of the shard before it, so that all nodes have the same number of
-/// replicas, plus or minus one. Which of them has the replica with the lowest number changes from shard
-/// to shard: before format 3, that one is the preferred leader.
-pub fn first_placements(nodes: &[NodeId], shards: u32, replication: usize) -> BTreeMap<GroupId, PlacementInfo> {
+/// The first placement of all groups, which are numbered from 1 until [`groups::numbered`] gives them their shards. Each
+/// group has its replicas on `replication` nodes, after those of the group before it, so that all nodes have the same number of
+/// replicas, plus or minus one. Which of them has the replica with the lowest number changes from group
+/// to group: before format 3, that one is the preferred leader.
+pub fn first_placements(nodes: &[NodeId], groups: u32, replication: usize) -> BTreeMap<GroupId, PlacementInfo> {
     // The replicas of group 0 have the numbers of their nodes. The replicas of the shards get the numbers
     // after them.
     let mut last_replica = nodes.iter().max().copied().unwrap_or(0);
-    let place = |shard: u32| {
-        let index = shard as usize - 1;
+    let place = |group: u32| {
+        let index = group as usize - 1;
         let replicas = (0..replication).map(|place| {
             last_replica += 1;
             let node = nodes[(index * replication + (index + place) % replication) % nodes.len()];
             (last_replica, ReplicaInfo { node, ..ReplicaInfo::default() })
         });
-        (shard, PlacementInfo { epoch: 1, replicas: replicas.collect() })
+        (group, PlacementInfo { epoch: 1, replicas: replicas.collect() })
     };
-    (1..=shards).map(place).collect()
+    (1..=groups).map(place).collect()
 }
 
 pub(super) fn key() -> Bytes {

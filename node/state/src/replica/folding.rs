@@ -1,0 +1,150 @@
+//! Sorts the parts of records by shard, and folds them shard by shard.
+//!
+//! Shards are independent of each other. So only the order within a shard matters, and a replica can leave out the parts
+//! of shards that it does not have.
+
+use std::sync::Arc;
+
+use quorus_engine::Timestamp;
+use quorus_proto::log;
+use quorus_raft::{
+    ApplyError, GroupId, Index, Term,
+    disk::{Batch, Disk, Table},
+    stored_shards,
+};
+
+use super::{BatchAnswer, RecordAnswer, RunChange, cache::RunCache, overlay::Overlay, requests::Requests};
+use crate::{
+    archive::Mark,
+    store::{Epoch, ShardStore, StoreError, epoch, mark},
+};
+
+/// Folds the records of a group. Between apply calls it only has caches, which equal the disk. It must be dropped after an
+/// error, and when something else has changed the disk.
+pub(super) struct Folding {
+    /// The first one has the number of the group.
+    shards: Vec<Shard>,
+    runs: RunCache,
+    /// The highest backup mark that the state includes.
+    mark: Mark,
+    /// One answer for each record of this apply call. Those of its parts are set when they are folded.
+    answers: Vec<RecordAnswer>,
+}
+
+struct Shard {
+    store: ShardStore,
+    /// Term of the open epoch; `None` if it was not read from disk yet.
+    term: Option<Term>,
+    requests: Requests,
+    /// The parts that are not folded yet, in the order of the log.
+    parts: Vec<(Place, Part)>,
+}
+
+/// Where a part is in the log, and where its answer belongs.
+#[derive(Clone, Copy)]
+struct Place {
+    index: Index,
+    record: usize,
+    answer: usize,
+}
+
+enum Part {
+    Definition(log::StoredDefinition),
+    Decision(log::RunBatch),
+    Purge { purge: log::PurgeRun, remember: bool },
+    Discard(log::DiscardDeadLetter),
+    Sent(log::SentNotice),
+}
+
+impl Folding {
+    pub(super) fn new(disk: &Arc<dyn Disk>, group: GroupId) -> Result<Self, ApplyError> {
+        let shard =
+            |shard| Shard { store: ShardStore::new(disk.clone(), shard), term: None, requests: Requests::default(), parts: Vec::new() };
+        let shards: Vec<Shard> = stored_shards(&*disk.view(), group)?.map(shard).collect();
+        Ok(Self { runs: RunCache::of_shards(shards.len()), shards, mark: mark::get(&**disk, group)?, answers: Vec::new() })
+    }
+
+    /// Takes the next record of the log.
+    pub(super) fn add(&mut self, index: Index, record: log::Record, batch: &mut Batch) -> Result<(), StoreError> {
+        if record.mark > self.mark {
+            self.mark = record.mark;
+            // Each shard has the row, because it may become the first one of a group.
+            self.shards.iter().for_each(|shard| batch.put(Table::State, mark::key(shard.store.group()), mark::encode(record.mark)));
+        }
+        let log::Record { term, shard_offset, remembers_purges: remember, .. } = record;
+        if let Some(epoch) = record.open_epoch {
+            let epoch = Epoch { term, node: epoch.node_id, boot_id: epoch.boot_id, time: Timestamp(epoch.time_ms), index };
+            let opened = self.shards.get_mut(shard_offset as usize).map_or(Ok(false), |shard| shard.open(&epoch, batch))?;
+            self.answers.push(RecordAnswer::Epoch { opened });
+            return Ok(());
+        }
+        let answered = record.batches.len() + record.purges.len() + record.discards.len();
+        let definitions = record.definitions.into_iter().map(|definition| (definition.shard_offset, Part::Definition(definition)));
+        let parts = (record.batches.into_iter().map(|decision| (decision.shard_offset, Part::Decision(decision))))
+            .chain(record.purges.into_iter().map(|purge| (0, Part::Purge { purge, remember })))
+            .chain(record.discards.into_iter().map(|discard| (0, Part::Discard(discard))))
+            .chain(record.sent_notices.into_iter().map(|sent| (0, Part::Sent(sent))));
+        for (answer, (offset, part)) in definitions.map(|definition| (0, definition)).chain(parts.enumerate()) {
+            if let Some(shard) = self.shards.get_mut(shard_offset.saturating_add(offset) as usize)
+                && shard.open_term()? == term
+            {
+                shard.parts.push((Place { index, record: self.answers.len(), answer }, part));
+            }
+        }
+        self.answers.push(RecordAnswer::Batches(vec![BatchAnswer::StaleTerm; answered]));
+        Ok(())
+    }
+
+    /// Folds the records that were added. Returns an answer for each, and the runs that have new events.
+    pub(super) fn finish(&mut self, batch: &mut Batch) -> Result<(Vec<RecordAnswer>, Vec<RunChange>), ApplyError> {
+        let (mut answers, mut changes) = (std::mem::take(&mut self.answers), Vec::new());
+        for Shard { store, requests, parts, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
+            let mut overlay = Overlay::new(store, &mut self.runs, requests, batch, &mut changes);
+            for (place, part) in parts.drain(..) {
+                let failed =
+                    |error| ApplyError::with_source(format!("shard {}: record {} can't be applied", store.group(), place.index), error);
+                if let Some(answer) = fold(&mut overlay, part).map_err(failed)?
+                    && let RecordAnswer::Batches(of_record) = &mut answers[place.record]
+                {
+                    of_record[place.answer] = answer;
+                }
+            }
+            overlay.finish()?;
+        }
+        Ok((answers, changes))
+    }
+}
+
+impl Shard {
+    fn open_term(&mut self) -> Result<Term, StoreError> {
+        match self.term {
+            Some(term) => Ok(term),
+            None => Ok(*self.term.insert(epoch::get(self.store.disk(), self.store.group())?.map_or(0, |epoch| epoch.term))),
+        }
+    }
+
+    /// Opens an epoch. Returns false if a newer one is open.
+    fn open(&mut self, epoch: &Epoch, batch: &mut Batch) -> Result<bool, StoreError> {
+        // Two leaders never have the same term. If the terms are equal, the same leader repeats its request to be certain.
+        if epoch.term > self.open_term()? {
+            self.term = Some(epoch.term);
+            batch.put(Table::State, epoch::key(self.store.group()), epoch::encode(epoch));
+        }
+        Ok(self.term == Some(epoch.term))
+    }
+}
+
+/// Folds a part of a record that has the term of the open epoch. Returns its answer, if it gets one.
+fn fold(overlay: &mut Overlay<'_>, part: Part) -> Result<Option<BatchAnswer>, StoreError> {
+    match part {
+        Part::Definition(definition) => overlay.define(definition).map(|()| None),
+        Part::Decision(decision) => overlay.fold(decision).map(Some),
+        Part::Purge { purge, remember } => overlay.purge(&purge, remember).map(Some),
+        Part::Discard(discard) => overlay.discard(&discard).map(Some),
+        // The task that sends messages finds out by itself which notices are left.
+        Part::Sent(sent) => {
+            overlay.sent(&sent);
+            Ok(None)
+        }
+    }
+}
