@@ -3,7 +3,7 @@
 //!
 //! Requests come through the mailboxes of [`crate::mailboxes`]. Reading order: [`run_actor`] (decides), [`proposer`]
 //! (replicates decisions), [`timers`] (fires timers), [`retention`] (removes ended runs), [`shard`] (binds all of
-//! them to one term), [`group`] (what the shards of a group share), [`export`], [`dead_letter`], [`effects`], [`outbox`], [`courier`] and [`run_messages`] (deliver
+//! them to one term), [`export`], [`dead_letter`], [`effects`], [`outbox`], [`courier`] and [`run_messages`] (deliver
 //! the outbox of runs), [`meters`] (usage of budgets that runs share), [`results`] (the results of runs, for
 //! indicators and objectives), [`notices`] (messages for the receivers of notifiers), [`people`] (who counts as one
 //! approver), [`plans`], [`task`] and [`secrets`].
@@ -16,7 +16,6 @@ mod drift;
 mod due;
 mod effects;
 mod export;
-mod group;
 mod meters;
 mod notices;
 mod outbox;
@@ -36,11 +35,10 @@ mod timers;
 
 pub use dead_letter::DeadLetter;
 pub use export::Exporter;
-pub use group::LedGroup;
 pub(crate) use outbox::{OutboxEntry, OutboxSender};
 pub use plans::{PlanCache, PlanError};
 pub use results::alert_time;
 pub use retention::{RemoveError, Retention};
 pub use run_messages::RunMessages;
 pub use secrets::places as secret_places;
-pub use shard::{ActorFailed, LeaderContext, ShardArguments, ShardSupervisor};
+pub use shard::{ActorFailed, LeaderContext, LedGroup, ShardArguments, ShardSupervisor};

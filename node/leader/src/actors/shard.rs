@@ -27,14 +27,16 @@ use quorus_node_state::{
     system::{SystemPort, SystemStore},
 };
 use quorus_proto::log;
-use quorus_raft::disk::Disk;
+use quorus_raft::{Group, disk::Disk};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::Instant;
 
 use super::{
-    LedGroup, OutboxSender, PlanCache, PlanError, RunMessages,
+    OutboxSender, PlanCache, PlanError, RunMessages,
     courier::{Courier, CourierArguments, ShardClients},
     meters::{MeterSender, MeterTask},
+    pauses::{PauseTask, Pauses},
+    proposer::Proposer,
     retention::{Purger, PurgerState, Retention},
     run_actor::{RunActor, RunArguments},
     timers::{TimerMessage, Timers, TimersArguments},
@@ -104,6 +106,23 @@ impl LeaderContext {
     /// computed from it.
     pub(crate) fn next_seed(&self) -> u64 {
         self.seeds.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed)
+    }
+}
+
+/// What the supervisors of a group's shards share in one term.
+pub struct LedGroup {
+    pub(crate) group: Group,
+    pub(crate) term: u64,
+    proposer: Proposer,
+    pauses: Pauses,
+    _pause_task: PauseTask,
+}
+
+impl LedGroup {
+    /// Starts the tasks of a leadership. This node has won the election.
+    pub(crate) fn start(group: Group, term: u64, context: &LeaderContext) -> Self {
+        let (pauses, pause_task) = Pauses::start(context.system.clone(), context.port.clone());
+        Self { proposer: Proposer::start(group.clone(), term, context.system.clone()), group, term, pauses, _pause_task: pause_task }
     }
 }
 
