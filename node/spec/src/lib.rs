@@ -104,5 +104,5 @@ pub use workflow::{
     header::{API_VERSION, KIND},
     item::{ItemWorkflow, item_workflow},
     load::{Loaded, diagnose, load, load_all, syntax},
-    planned::planned_step,
+    planned::{has_effect, planned_step},
 };

@@ -5,12 +5,12 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorus_engine::{EventKind, Payload, Plan, RunUid, SECRET_MARKER, StepId, StepState, StepStatus, with_values_in_place};
+use quorus_engine::{EventKind, Payload, Plan, RunUid, StepId, StepState, StepStatus, with_values_in_place};
 use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::wire::{errors, to_proto};
 use quorus_node_state::store::{LoadedRun, ShardStore};
 use quorus_proto::v1;
-use quorus_spec::text::{between, cut, shell_word};
+use quorus_spec::text::{self, between, cut, with_secrets_masked};
 use serde_json::Value;
 use tonic::Status;
 
@@ -95,20 +95,7 @@ pub(super) fn visible(payload: &Payload) -> Option<Value> {
 }
 
 fn command_line(input: Value) -> String {
-    let word = |value: &Value| shell_word(&value.as_str().map_or_else(|| value.to_string(), masked));
-    let line = match with_values_in_place(input).get("command") {
-        Some(Value::String(script)) => masked(script.trim_end()),
-        Some(Value::Array(words)) => words.iter().map(word).collect::<Vec<_>>().join(" "),
-        _ => String::new(),
-    };
-    cut(&line, COMMAND_CHARS_MAX)
-}
-
-/// Replaces the markers of secrets. Their values are never in the state of a run.
-fn masked(text: &str) -> String {
-    let mut parts = text.split(SECRET_MARKER);
-    let first = parts.next();
-    first.into_iter().chain(parts.map(|part| part.split_once("}}").map_or(part, |(_, rest)| rest))).collect::<Vec<_>>().join("***")
+    cut(&text::command_line(&with_values_in_place(input), with_secrets_masked).unwrap_or_default(), COMMAND_CHARS_MAX)
 }
 
 /// The last lines of stdout and of stderr in the details of a failure.
@@ -126,6 +113,7 @@ fn ends_of_streams(details: &Value) -> [Vec<String>; 2] {
 
 #[cfg(test)]
 mod tests {
+    use quorus_engine::SECRET_MARKER;
     use serde_json::json;
 
     use super::*;

@@ -1,7 +1,8 @@
 //! Says what the rollback of a run has undone, and what remains.
 
-use quorus_engine::{Compensation, Phase, Plan, PlannedKind, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
+use quorus_engine::{Compensation, Phase, Plan, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
 use quorus_node_state::store::LoadedRun;
+use quorus_spec::{has_effect, text::RollbackLine};
 
 use super::steps::{belongs, compensation_of};
 
@@ -42,22 +43,22 @@ pub(super) fn lines(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> Stri
     let is_under_way = head.compensation == Compensation::Running && !head.status.is_final();
     let is_complete = head.compensation == Compensation::Completed;
     let lines = [
-        (Effect::Undone, if is_complete { "rolled back; undone" } else { "undone so far" }),
-        (Effect::BeingUndone, "being undone"),
-        (Effect::NotUndone, "remains, because the compensation did not succeed"),
-        (Effect::Undoable, if is_under_way { "still to be undone" } else { "remains, not rolled back" }),
-        (Effect::Kept, "remains, because the compensation was skipped"),
-        (Effect::Done, "remains, has no compensation"),
-        (Effect::InDoubt, "may have had an effect, has no compensation"),
+        (Effect::Undone, if is_complete { RollbackLine::RolledBack } else { RollbackLine::UndoneSoFar }),
+        (Effect::BeingUndone, RollbackLine::BeingUndone),
+        (Effect::NotUndone, RollbackLine::NotUndone),
+        (Effect::Undoable, if is_under_way { RollbackLine::Due } else { RollbackLine::NotRolledBack }),
+        (Effect::Kept, RollbackLine::Kept),
+        (Effect::Done, RollbackLine::Done),
+        (Effect::InDoubt, RollbackLine::InDoubt),
     ];
-    let line = |(wanted, words): (Effect, &str)| {
+    let line = |(wanted, line): (Effect, RollbackLine)| {
         let mut ids = steps.iter().filter(|(_, _, effect)| *effect == wanted).map(|(id, _, _)| *id);
         let named = ids.by_ref().take(NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
         let more = match ids.count() {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        (!named.is_empty()).then(|| format!("{words}: {named}{more}"))
+        (!named.is_empty()).then(|| line.with(&format!("{named}{more}")))
     };
     lines.into_iter().filter_map(line).collect()
 }
@@ -82,10 +83,7 @@ fn effect(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Optio
     if state.end_seq > 0 && (step.compensation.is_some() || !step.kind.is_container()) {
         return Some(Effect::Undoable);
     }
-    let acts = match &step.kind {
-        PlannedKind::Task(task) => !task.only_reads,
-        kind => matches!(kind, PlannedKind::Workflow(_)),
-    };
+    let acts = has_effect(step);
     match state.status {
         StepStatus::Succeeded if acts => Some(Effect::Done),
         _ => (acts && state.in_doubt).then_some(Effect::InDoubt),

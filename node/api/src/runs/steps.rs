@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use quorus_engine::{Plan, PlannedKind, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
-use quorus_node_request::wire::to_proto::{failure, payload, phase_name, principal, run_status, skip_cause, step_status, time};
+use quorus_node_request::wire::to_proto::{
+    failure, payload, phase_name, principal, run_status, scope_compensation, skip_cause, step_status, time,
+};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 
@@ -113,7 +115,10 @@ impl StepsView<'_> {
     fn instance(&self, id: &StepId) -> Option<v1::StepState> {
         if let Some((container, _)) = id.as_item() {
             let state = self.run.steps.get(id)?;
-            return Some(v1::StepState { parent: container.to_string(), ..self.entry(id, "item", Some(state)) });
+            // An item has no compensation of its own. The steps in it have.
+            let phase = state.scope.as_ref().map_or("", |scope| phase_name(scope.phase));
+            let compensation = scope_compensation(step_status(state.status), phase).into();
+            return Some(v1::StepState { parent: container.to_string(), compensation, ..self.entry(id, "item", Some(state)) });
         }
         Some(self.step(id, self.plan.planned(id)?))
     }

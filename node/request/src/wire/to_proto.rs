@@ -77,6 +77,21 @@ pub fn phase_name(phase: Phase) -> &'static str {
     }
 }
 
+/// How far the steps in a container or an item are undone. `phase` is the name of its phase.
+pub fn scope_compensation(status: v1::StepStatus, phase: &str) -> v1::CompensationState {
+    let is = |wanted: Phase| phase == phase_name(wanted);
+    if is(Phase::Compensated) {
+        v1::CompensationState::Completed
+    } else if is(Phase::Compensating) {
+        v1::CompensationState::Running
+    } else if is(Phase::Stopping) && status == v1::StepStatus::Succeeded {
+        // After its success, a scope is stopped only while it is being undone.
+        v1::CompensationState::Incomplete
+    } else {
+        v1::CompensationState::Unspecified
+    }
+}
+
 /// The name of the cause why a step was skipped.
 pub fn skip_cause(cause: SkipCause) -> &'static str {
     match cause {

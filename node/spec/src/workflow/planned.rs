@@ -2,7 +2,7 @@
 //! server use it.
 
 use prost_types::Duration;
-use quorus_engine::{Millis, Plan, PlannedStep, Role};
+use quorus_engine::{Millis, Plan, PlannedKind, PlannedStep, Role};
 use quorus_proto::v1;
 
 /// Converts a step of a plan to the form of the API.
@@ -30,6 +30,11 @@ pub fn planned_step(plan: &Plan, step: &PlannedStep) -> v1::PlannedStep {
         compensation: step.compensation.map(id).unwrap_or_default(),
         secrets: task.map(|task| task.secrets.names(None)).unwrap_or_default(),
     }
+}
+
+/// True if the step itself may change something outside of its run.
+pub fn has_effect(step: &PlannedStep) -> bool {
+    step.kind.task().map_or(matches!(step.kind, PlannedKind::Workflow(_)), |task| !task.only_reads)
 }
 
 fn retry(policy: &quorus_engine::RetryPolicy) -> v1::RetryPolicy {

@@ -1,4 +1,7 @@
-//! Parts of command lines that messages and pages suggest.
+//! Command lines: those that messages and pages suggest, and those that steps have executed.
+
+use quorus_engine::SECRET_MARKER;
+use serde_json::Value;
 
 use crate::DEFAULT_NAMESPACE;
 
@@ -12,6 +15,33 @@ pub fn shell_word(text: &str) -> String {
 /// empty name stands for, too.
 pub fn namespace_option(namespace: &str) -> String {
     if matches!(namespace, "" | DEFAULT_NAMESPACE) { String::new() } else { format!(" -n {}", shell_word(namespace)) }
+}
+
+/// The command in the input of a step, as one would type it. `shown` converts each of its texts. `None` if there is none.
+pub fn command_line(input: &Value, shown: impl Fn(&str) -> String) -> Option<String> {
+    let word = |word: &Value| shell_word(&word.as_str().map_or_else(|| word.to_string(), &shown));
+    match &input["command"] {
+        Value::String(script) => Some(shown(script.trim_end())),
+        Value::Array(words) => Some(words.iter().map(word).collect::<Vec<_>>().join(" ")),
+        _ => None,
+    }
+}
+
+/// A text of a step's input, with its secrets written as in definitions.
+pub fn with_secret_names(text: &str) -> String {
+    with_secrets(text, |name| format!("${{secrets.{name}}}"))
+}
+
+/// A text of a step's input, with `***` for each secret.
+pub fn with_secrets_masked(text: &str) -> String {
+    with_secrets(text, |_| "***".to_owned())
+}
+
+/// Replaces the markers of secrets. Their values are never in the state of a run.
+fn with_secrets(text: &str, shown: fn(&str) -> String) -> String {
+    let mut parts = text.split(SECRET_MARKER);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.map(|part| part.split_once("}}").unwrap_or(("", part))).fold(first, |text, (name, rest)| text + &shown(name) + rest)
 }
 
 #[cfg(test)]

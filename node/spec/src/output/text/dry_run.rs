@@ -1,6 +1,6 @@
 //! Describes what a step that a dry run has skipped would have done.
 
-use quorus_engine::{SECRET_MARKER, with_values_in_place};
+use quorus_engine::with_values_in_place;
 use quorus_proto::v1::Payload;
 use serde_json::Value;
 
@@ -55,14 +55,12 @@ fn is_empty(value: &Value) -> bool {
 
 /// A text as it is, and any other value as JSON. Secrets are written as in definitions.
 fn shown(value: &Value) -> String {
-    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let mut parts = text.split(SECRET_MARKER);
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| format!("{text}${{secrets.{}", part.replacen("}}", "}", 1)))
+    super::with_secret_names(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
 }
 
 #[cfg(test)]
 mod tests {
+    use quorus_engine::SECRET_MARKER;
     use serde_json::json;
 
     use super::*;

@@ -3,12 +3,14 @@
 //! The command line and the web console both use these texts, so that they show the same words. Each adds colours
 //! itself.
 
+mod colours;
 mod command;
 mod dry_run;
 mod event;
 mod moves;
 mod policy;
 mod resource;
+mod rollback;
 pub mod tree;
 
 use std::{
@@ -22,7 +24,8 @@ use quorus_proto::{
     v1::{Failure, Payload, Run, RunBudget, RunStatus, ShardState, StepState, StepStatus},
 };
 
-pub use command::{namespace_option, shell_word};
+pub use colours::{after_colour, without_colours};
+pub use command::{command_line, namespace_option, shell_word, with_secret_names, with_secrets_masked};
 pub use dry_run::{Would, would};
 pub use event::{event, violation};
 pub use moves::{move_progress, move_reason};
@@ -31,6 +34,7 @@ pub use resource::{
     breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,
     slo_state, trigger_auth, trigger_format, trigger_start,
 };
+pub use rollback::RollbackLine;
 
 /// Name of a run's status without the prefix, in lower case. `RUN_STATUS_NEEDS_ATTENTION` becomes
 /// `needs_attention`.
@@ -114,9 +118,19 @@ pub fn named(step: &str, item_name: &str) -> String {
     if item_name.is_empty() { step.to_owned() } else { format!("{step} ({item_name})") }
 }
 
-/// A text as one line, cut to `max` characters.
+/// True for a step in the run of a redrive that only holds a result of the first run. In the plan, its kind is `fail`.
+pub fn is_copied(run: &Run, step: &StepState) -> bool {
+    step.kind == "fail" && step.parent.is_empty() && run.parent.as_ref().is_some_and(|parent| parent.step.ends_with(']'))
+}
+
+/// The kind of a step of a run, for people.
+pub fn step_kind<'s>(run: &Run, step: &'s StepState) -> &'s str {
+    if is_copied(run, step) { "copied" } else { &step.kind }
+}
+
+/// A text as one line without colours, cut to `max` characters.
 pub fn brief(text: &str, max: usize) -> String {
-    cut(&text.split_whitespace().collect::<Vec<_>>().join(" "), max)
+    cut(&without_colours(text).split_whitespace().collect::<Vec<_>>().join(" "), max)
 }
 
 /// A failure as text: `Type: message`.
