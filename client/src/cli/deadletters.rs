@@ -160,18 +160,19 @@ async fn list(globals: &Globals, select: &Select, limit: usize) -> Result<(), Fa
 }
 
 fn print(globals: &Globals, letters: &[v1::DeadLetter]) -> Result<(), Failure> {
-    let row = |letter: &v1::DeadLetter| {
-        [
-            letter.run_id.clone(),
-            letter.workflow.clone(),
-            named(&letter.step, &letter.item_name),
-            letter.cause.clone(),
-            age(letter.since.as_ref()),
-            cut(&failure(letter.failure.as_ref()), FAILURE_WIDTH),
-        ]
-    };
     let value = || json!({"dead_letters": letters.iter().map(render::value).collect::<Vec<_>>()});
     term::print_as(globals, value, || table::table(["RUN", "WORKFLOW", "STEP", "CAUSE", "AGE", "ERROR"], letters.iter().map(row)))
+}
+
+fn row(letter: &v1::DeadLetter) -> [String; 6] {
+    [
+        letter.run_id.clone(),
+        letter.workflow.clone(),
+        named(&letter.step, &letter.item_name),
+        letter.cause.clone(),
+        age(letter.since.as_ref()),
+        cut(&failure(letter.failure.as_ref()), FAILURE_WIDTH),
+    ]
 }
 
 /// Returns at most `limit` dead letters, and whether there are more.
@@ -201,4 +202,19 @@ async fn discard_item(globals: &Globals, settle: Settle, step: String) -> Result
     client::connect(globals)?.discard_dead_letter(request).await?;
     term::remark(globals, &format!("{step} of run {run_id} is discarded"));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_colour_code_is_shown_wherever_a_failure_is_cut() {
+        for length in 0..FAILURE_WIDTH {
+            let message = format!("{}\u{1b}[1;31mno space\u{1b}(B\u{1b}[m left on the device", "x".repeat(length));
+            let failure = Some(v1::Failure { r#type: "ExitCode".into(), message, ..Default::default() });
+            let text = table::table([""; 6], [row(&v1::DeadLetter { failure, ..Default::default() })]);
+            assert!(!text.contains(['\u{1b}', '\\', '[']), "{text}");
+        }
+    }
 }

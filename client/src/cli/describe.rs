@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use quorus_client::v1::{CompensationState, Decision, Run, RunBudget, RunStatus, StepState, StepStatus};
 use quorus_engine::{UNITS_MAX, failed_step};
-use quorus_spec::text::tree;
+use quorus_spec::text::{step_kind, tree};
 
 use super::{
     escape, lifecycle_view, table,
@@ -54,7 +54,7 @@ pub(crate) fn run(run: &Run) -> String {
         ("Output", run.output.as_ref().map(|output| payload(output, VALUE_MAX)).unwrap_or_default()),
         ("Steps", quorus_spec::text::steps_ended(run)),
     ]);
-    let rows = tree::ordered(&run.steps).into_iter().map(|(depth, state)| step(depth, state, run.undone.contains(&state.step)));
+    let rows = tree::ordered(&run.steps).into_iter().map(|(depth, state)| step(run, depth, state));
     let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], rows);
     let _ = write!(text, "\n{steps}");
     if run.item_steps_left_out > 0 {
@@ -96,14 +96,13 @@ fn used(run: &Run) -> String {
     if run.usage.len() < UNITS_MAX { used } else { format!("{used} (a run counts {UNITS_MAX} units; further ones are left out)") }
 }
 
-/// `remains` is true if the effect of the step was not undone.
-fn step(depth: usize, step: &StepState, remains: bool) -> [String; 6] {
+fn step(run: &Run, depth: usize, step: &StepState) -> [String; 6] {
     let until = step.ended_at.unwrap_or_else(now);
     let duration = between(step.started_at.or(step.ready_at).as_ref(), Some(&until)).map(span).unwrap_or_default();
     let attempt = if step.attempt == 0 { String::new() } else { step.attempt.to_string() };
     let status = painted(step_style(step.status()), &step_status(step.status()));
     let name = format!("{}{}", "  ".repeat(depth), tree::label(step));
-    [name, step.kind.clone(), status, attempt, duration, detail(step, remains)]
+    [name, step_kind(run, step).to_owned(), status, attempt, duration, detail(step, run.undone.contains(&step.step))]
 }
 
 /// By when the run should be done, and whether it is late.
@@ -126,7 +125,7 @@ fn decision(decision: &Decision) -> String {
     if decision.reason.is_empty() { by.to_owned() } else { format!("{by}: {}", decision.reason) }
 }
 
-/// The most useful detail of a step in its current status.
+/// The most useful detail of a step in its current status. `remains` is true if the effect of the step was not undone.
 fn detail(step: &StepState, remains: bool) -> String {
     let due = step.due_at.as_ref().map(|due| format!("until {}", time(Some(due)))).unwrap_or_default();
     // The containers between this one and the cause would leave no room for the cause.
@@ -151,6 +150,7 @@ fn detail(step: &StepState, remains: bool) -> String {
     add(scope(step));
     match step.compensation() {
         CompensationState::Unspecified => {}
+        CompensationState::Completed if step.kind == "item" => add("rolled back".to_owned()),
         CompensationState::Completed if remains => add("compensation skipped".to_owned()),
         state => add(format!("compensation {}", lifecycle_view::compensation(state))),
     }
@@ -193,7 +193,7 @@ fn scope(step: &StepState) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorus_client::v1::Failure;
+    use quorus_client::v1::{Failure, RunParent};
 
     use super::*;
 
@@ -211,5 +211,17 @@ mod tests {
         let failure = Some(Failure { r#type: "ExitCode".into(), message, ..Failure::default() });
         let outer = StepState { status: StepStatus::Failed.into(), failure, ..StepState::default() };
         assert_eq!(detail(&outer, false), "ExitCode: step a[1].b[0].c failed: no space");
+    }
+
+    #[test]
+    fn the_steps_that_a_redrive_has_copied_are_not_called_fail() {
+        let fail =
+            |step: &str, parent: &str| StepState { step: step.into(), parent: parent.into(), kind: "fail".into(), ..Default::default() };
+        let kinds = |started_by: &str| {
+            let parent = Some(RunParent { step: started_by.into(), ..RunParent::default() });
+            let text = run(&Run { parent, steps: vec![fail("rules", ""), fail("hosts[0].stop", "hosts[0]")], ..Run::default() });
+            [" copied ", " fail "].map(|kind| text.matches(kind).count())
+        };
+        assert_eq!([kinds("hosts[3]"), kinds("hosts[3].child")], [[1, 1], [0, 2]]);
     }
 }

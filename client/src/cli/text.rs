@@ -8,7 +8,7 @@ use prost_types::Timestamp;
 use quorus_client::v1::{RunStatus, StepStatus};
 
 pub(crate) use quorus_spec::text::{
-    amount, between, brief, budget, budget_use, clock, cut, failure, firing_reason, limit_target, lower, move_progress, move_reason, named,
+    amount, between, brief, budget, budget_use, clock, failure, firing_reason, limit_target, lower, move_progress, move_reason, named,
     namespace_option, overlap, owner, payload, plural, rate, run_status, schedule_timing, shard_problem, shared_budget, shell_word,
     slo_demand, slo_left, slo_state, span, step_status, time, trigger_auth, trigger_format, trigger_start, usage,
 };
@@ -37,6 +37,11 @@ pub(crate) fn step_style(status: StepStatus) -> Style {
 
 pub(crate) fn painted(style: Style, text: &str) -> String {
     format!("{style}{text}{style:#}")
+}
+
+/// Cuts a text to `max` characters. Its colours are removed, because a cut in one of their codes would show it as text.
+pub(crate) fn cut(text: &str, max: usize) -> String {
+    quorus_spec::text::cut(&quorus_spec::text::without_colours(text), max)
 }
 
 pub(crate) fn now() -> Timestamp {

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use serde_json::Value;
 
 use super::tools::Output;
-use crate::cli::{render::POOL, text::cut};
+use crate::cli::render::POOL;
 
 /// Longest result in the answer of a tool.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -86,7 +86,7 @@ fn redact(value: &mut Value) -> bool {
 fn shortened(value: &Value, chars: usize, entries: usize) -> Value {
     let shorten = |value: &Value| shortened(value, chars, entries);
     match value {
-        Value::String(text) => cut(text, chars).into(),
+        Value::String(text) => quorus_spec::text::cut(text, chars).into(),
         Value::Array(all) if all.len() > entries => {
             let (first, last) = (&all[..entries / 2], &all[all.len() - entries / 2..]);
             let mark = Value::from(format!("… {} entries are left out", all.len() - first.len() - last.len()));
