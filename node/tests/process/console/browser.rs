@@ -12,7 +12,7 @@ use thirtyfour::{By, ChromeCapabilities, ChromiumLikeCapabilities as _, Key, Log
 use crate::{console::showcase::wants_pictures, examples::scenarios::Running, harness::*};
 
 /// Flags for Chromium: no window, no network access of its own, and no other host than this machine.
-const FLAGS: [&str; 11] = [
+const FLAGS: [&str; 15] = [
     "--headless",
     "--disable-gpu",
     "--disable-dev-shm-usage",
@@ -24,6 +24,11 @@ const FLAGS: [&str; 11] = [
     "--no-proxy-server",
     "--host-resolver-rules=MAP * ~NOTFOUND , EXCLUDE 127.0.0.1",
     "--window-size=1440,900",
+    // Even without a window, Chromium would paint and animate its toolbar, and start processes in advance.
+    "--kiosk",
+    "--animation-duration-scale=0",
+    "--disable-smooth-scrolling",
+    "--disable-features=SpareRendererForSitePerProcess,WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI",
 ];
 
 pub struct Browser {

@@ -62,15 +62,15 @@ async fn serve(router: Router) -> String {
 
 /// Checks the accessibility of the page with axe.
 pub async fn must_be_accessible(browser: &Browser, page: &str) {
-    load_axe(browser).await;
+    browser.ask(&axe()).await;
     assert_eq!(serious_problems(browser, json!({})).await, json!([]), "{page}");
 }
 
-async fn load_axe(browser: &Browser) {
+/// The script of axe.
+fn axe() -> String {
     let home = std::env::var_os("HOME").unwrap_or_default();
-    let axe = std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js"))
-        .expect("scripts/axe.sh has installed axe");
-    browser.ask(&axe).await;
+    std::fs::read_to_string(Path::new(&home).join(".cache/quorus/axe/node_modules/axe-core/axe.min.js"))
+        .expect("scripts/axe.sh has installed axe")
 }
 
 /// Runs axe, which the page must have, with these options.
@@ -152,13 +152,13 @@ async fn every_page_works_without_other_hosts_in_light_and_dark() {
         picture(&browser, name).await;
     }
 
-    // Each page is loaded only once, to save time.
+    // Each page is loaded only once, and axe is sent only once, to save time.
+    browser.web.cdp().send_raw("Page.addScriptToEvaluateOnNewDocument", json!({"source": axe()})).await.unwrap();
     let mut problems = Vec::new();
     for page in menu.iter().map(String::as_str).chain(PAGES) {
         browser.prefer("light").await;
         browser.resize(1440, 900).await;
         open_drawn(&browser, &format!("{console}{page}")).await;
-        load_axe(&browser).await;
         problems.push((page, "light", serious_problems(&browser, json!({})).await));
 
         // The dark page differs only in its colours.
