@@ -5,20 +5,17 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use prost_types::Timestamp;
-use quorus_spec::text;
+pub(crate) use quorus_spec::report::timestamp;
+use quorus_spec::{report::millis, text};
 
-const SECOND: i64 = 1000;
-const MINUTE: i64 = 60 * SECOND;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
+pub(crate) const SECOND: i64 = 1000;
+pub(crate) const MINUTE: i64 = 60 * SECOND;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
 
 /// A time in milliseconds since 1970.
 pub(crate) fn ms(time: &Timestamp) -> i64 {
-    time.seconds * SECOND + i64::from(time.nanos) / 1_000_000
-}
-
-pub(crate) fn timestamp(ms: i64) -> Timestamp {
-    Timestamp { seconds: ms.div_euclid(SECOND), nanos: (ms.rem_euclid(SECOND) * 1_000_000) as i32 }
+    millis(*time)
 }
 
 /// A rounded duration, such as `4.2s`.

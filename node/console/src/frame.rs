@@ -1,6 +1,7 @@
 //! The layout of all pages: the menu, the namespace, and the list of keyboard shortcuts.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
+use quorus_spec::text::after_colour;
 
 use crate::{answer::Page, assets, params::Params, parts::icon};
 
@@ -96,8 +97,7 @@ fn without_colours(html: &str) -> String {
         if index > 0 && (in_tag || in_text_area) {
             clean.push('\x1b');
         } else if index > 0 {
-            let after = piece.strip_prefix('[').map(|rest| rest.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';'));
-            piece = after.and_then(|rest| rest.strip_prefix(['m', 'K'])).unwrap_or(piece);
+            piece = after_colour(piece).unwrap_or(piece);
         }
         clean.push_str(piece);
         // Texts and attributes are escaped, so only tags have angle brackets.

@@ -337,11 +337,14 @@ pub(super) async fn why_not(visitor: &Visitor, params: &Params, method: &str) ->
     if let Some(why) = visitor.read_only {
         return Some(why.to_owned());
     }
+    denial(visitor, params, method).await.unwrap_or_else(|status| Some(status.message().to_owned()))
+}
+
+/// Why the roles of the visitor don't permit a method of the API. `None` if they do.
+pub(super) async fn denial(visitor: &Visitor, params: &Params, method: &str) -> Result<Option<String>, Status> {
     let check = v1::CheckAccessRequest { verb: method.to_owned(), namespace: params.namespace().to_owned(), who: String::new() };
-    match visitor.api.access().check_access(check).await {
-        Ok(answer) => Some(answer.into_inner()).filter(|answer| !answer.allowed).map(|answer| answer.reason),
-        Err(status) => Some(status.message().to_owned()),
-    }
+    let answer = visitor.api.access().check_access(check).await?.into_inner();
+    Ok((!answer.allowed).then_some(answer.reason))
 }
 
 /// What the roles of a visitor permit in a namespace. Links to the pages for other changes are left out.
@@ -360,10 +363,7 @@ impl Permitted {
         if visitor.name.is_empty() {
             return Self::ALL;
         }
-        let may = async |method: &str| {
-            let check = v1::CheckAccessRequest { verb: method.to_owned(), namespace: params.namespace().to_owned(), who: String::new() };
-            !visitor.api.access().check_access(check).await.is_ok_and(|answer| !answer.into_inner().allowed)
-        };
+        let may = async |method: &str| !matches!(denial(visitor, params, method).await, Ok(Some(_)));
         let (start, repair, approve) = tokio::join!(may("StartRun"), may("CancelRun"), may("ApproveStep"));
         Self { start, repair, approve }
     }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use prost_types::Timestamp;
-use quorus_proto::v1::{RunStatus, StepStatus};
+use quorus_proto::v1::{Principal, RunStatus, StepStatus};
 use quorus_spec::text;
 use tonic::Status;
 
@@ -215,6 +215,26 @@ pub(super) fn duration(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Mark
     }
 }
 
+/// Who paused a schedule, a trigger or a queue, or drained a worker, when and why.
+pub(super) fn switched(since: Option<&Timestamp>, by: Option<&Principal>, reason: &str) -> Markup {
+    html! { "by " (by.map_or("", |by| &by.subject)) " " (when(since)) @if !reason.is_empty() { ": " (reason) } }
+}
+
+/// Links to the first and the next part of a list on a page. `field` is the parameter with the page token.
+pub(super) fn pages(params: &Params, (page, field): (&str, &str), next: &str, (first, more): (&str, &str)) -> Markup {
+    html! {
+        div class="pages" {
+            @if !params.get(field).is_empty() { a class="button" href=(params.with(field, "").link(page)) { (first) } }
+            @if !next.is_empty() { a class="button" href=(params.with(field, next).link(page)) rel="next" { (more) } }
+        }
+    }
+}
+
+/// Says how many entries of a list did not fit into the answer of the API.
+pub(super) fn left_out(count: u32) -> Markup {
+    html! { @if count > 0 { p class="quiet" { (count) " more are left out." } } }
+}
+
 /// A note in place of a part of the page that could not be read.
 pub(super) fn missing(status: &Status) -> Markup {
     // A missing permission is no fault.
@@ -230,10 +250,13 @@ pub(super) fn with_code(message: &str) -> Markup {
     html! { @for (number, part) in message.split('`').enumerate() { @if number % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
+pub(super) fn is_web_address(text: &str) -> bool {
+    text.starts_with("https://") || text.starts_with("http://")
+}
+
 /// A link to another site, such as a runbook. Texts that are no HTTP addresses stay texts.
 pub(super) fn web_link(address: &str) -> Markup {
-    let is_web = address.starts_with("https://") || address.starts_with("http://");
-    html! { @if is_web { a href=(address) rel="noreferrer" { (address) } } @else { (address) } }
+    html! { @if is_web_address(address) { a href=(address) rel="noreferrer" { (address) } } @else { (address) } }
 }
 
 /// A plain text, as a table cell or a reason.

@@ -1,10 +1,10 @@
 //! The markup of the boxes. `graph-draw.js` reads their `data-` attributes.
 
 use maud::{Markup, html};
-use quorus_proto::v1::{CompensationState, PlannedStep, StepState, StepStatus};
+use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
 use quorus_spec::text;
 
-use super::{Content, Opened, Outline, Progress, Rollback, is_loop, items, progress::Look};
+use super::{Content, Look, Opened, Outline, Progress, Rollback, is_loop, items};
 use crate::{
     params::Params,
     parts::{Tone, duration, icon},
@@ -124,7 +124,11 @@ impl<'d> Drawing<'d> {
 
     fn head(&self, step: &PlannedStep, Facts { path, state, look }: &Facts<'_>) -> Markup {
         let child = state.and_then(|state| state.child.as_ref());
-        let kind = if step.kind == "task" { &step.task_type } else { &step.kind };
+        let kind = match self.run.as_ref().zip(*state) {
+            _ if step.kind == "task" => step.task_type.as_str(),
+            Some((run, state)) if text::is_copied(run.progress.run, state) => text::step_kind(run.progress.run, state),
+            _ => step.kind.as_str(),
+        };
         let attempts = state.map_or(0, |state| state.attempt);
         let content = html! {
             (look.as_ref().map_or_else(|| icon(symbol(&step.kind)), |look| look.tone.icon()))
@@ -166,13 +170,13 @@ impl<'d> Drawing<'d> {
         if step.compensation.is_empty() {
             return Markup::default();
         }
-        let begun = self.run.as_ref().zip(state.filter(|state| state.compensation() != CompensationState::Unspecified));
+        let begun = self.run.as_ref().zip(state).filter(|(run, state)| run.progress.own_rollback(&state.step).is_some());
         let Some((run, state)) = begun else {
             return html! { span class="graph-side" role="img" title="Has a compensation" { (icon("undone")) } };
         };
         let path = format!("{}:compensate", state.step);
         let Look { tone, words } =
-            run.progress.state(&path).map_or(Look { tone: Tone::Good, words: "ended".into() }, |undo| Look::of(undo, false));
+            run.progress.state(&path).map_or(Look { tone: Tone::Good, words: "ended".into() }, |undo| Look::of(undo, Rollback::None));
         let tone = if tone == Tone::Good { Tone::Undone } else { tone };
         html! {
             a class={ "graph-side " (tone.class()) } href=(run.link(&path)) data-swap[run.is_here()] aria-current=[run.current(&path)]
@@ -193,7 +197,9 @@ impl<'d> Drawing<'d> {
             a class="graph-side" id={ "toggle-" (key) } href=(run.opened.with(run.page, &key, !is_open).link("run")) data-swap data-toggle
                 title={ (if is_open { "Close " } else { "Open " }) (step.step) } { (icon(if is_open { "down" } else { "right" })) }
         };
-        let counts = state.filter(|_| is_loop(&step.kind) || (is_group && !is_open)).map(|state| run.counts(state)).unwrap_or_default();
+        // The run does not list a container in an item once it has succeeded, and its events have no counts.
+        let counted = state.filter(|state| item.is_empty() || state.status() != StepStatus::Succeeded);
+        let counts = counted.filter(|_| is_loop(&step.kind) || (is_group && !is_open)).map(|state| run.counts(state)).unwrap_or_default();
         let (summary, boxes) = match run.progress.contents.get(path.as_str()) {
             _ if !is_open => Default::default(),
             Some(Content::Boxes(boxes)) => (child_link(run, state), boxes.clone()),
@@ -215,15 +221,14 @@ impl<'d> Drawing<'d> {
         let listed = run.progress.beginning_with(&begin).filter(|item| item.parent == path && item.kind == "item");
         let chosen = items::for_box(first, listed, selected.as_deref().unwrap_or_default());
         let state = run.progress.state(path);
-        let rollback = state.map_or(Rollback::None, |state| run.progress.rollback(state));
-        let total = state.and_then(|state| state.scope.as_ref()).map_or(chosen.len(), |scope| scope.total as usize);
+        let total = state.and_then(|state| state.scope.as_ref()).map_or(0, |scope| scope.total as usize).max(chosen.len());
         let name = |path: &str| chosen.iter().find(|item| item.step == path).map_or(path, |item| items::name(item)).to_owned();
         let noun = if step.kind == "repeat" { "iteration" } else { "item" };
         let grid = html! {
             @if total > 0 {
                 div class="graph-items" {
                     @for item in &chosen {
-                        (items::cell(item, rollback.of_item(run.progress.run, item), &run.link(&item.step), run.is_here(), item.step == run.selected))
+                        (items::cell(item, run.progress.rollback(item), &run.link(&item.step), run.is_here(), item.step == run.selected))
                     }
                     // The box keeps its size while further items begin.
                     @for _ in chosen.len()..total.min(items::IN_BOX_MAX) { span class="graph-item" {} }

@@ -1,10 +1,11 @@
 //! The items of a loop: their counts by state, and a grid of their names.
 
 use maud::{Markup, html};
+use quorus_engine::StepId;
 use quorus_proto::v1::{StepState, StepStatus};
 use quorus_spec::text;
 
-use super::progress::{Look, Rollback};
+use super::{Look, Rollback};
 use crate::parts::Tone;
 
 /// The largest number of items in the open box of a loop.
@@ -70,7 +71,7 @@ pub(crate) fn name(item: &StepState) -> &str {
 
 /// One cell of a grid of items. `is_here` is false if the link leads to the page of another run.
 pub(crate) fn cell(item: &StepState, rollback: Rollback, link: &str, is_here: bool, is_selected: bool) -> Markup {
-    let Look { tone, words } = Look::within(item, rollback);
+    let Look { tone, words } = Look::of(item, rollback);
     let took = text::between(item.ready_at.as_ref(), item.ended_at.as_ref()).map(text::span);
     let failure = text::brief(&text::failure(item.failure.as_ref()), FAILURE_MAX);
     html! {
@@ -87,7 +88,7 @@ pub(crate) fn cell(item: &StepState, rollback: Rollback, link: &str, is_here: bo
 
 /// Chooses the items for the box of a loop. If not all fit, the selected one, failed ones and unfinished ones come first.
 pub(super) fn for_box<'s>(first: &'s [StepState], listed: impl Iterator<Item = &'s StepState>, selected: &str) -> Vec<&'s StepState> {
-    let position = |item: &StepState| item.step.rsplit_once('[').and_then(|(_, end)| end.trim_end_matches(']').parse::<u32>().ok());
+    let position = |item: &StepState| StepId::from(item.step.as_str()).as_item().map(|(_, position)| position);
     let urgency = |item: &StepState| ["failed", "unfinished", "succeeded"].iter().position(|class| *class == class_of(item));
     let mut items: Vec<&StepState> = first.iter().chain(listed).collect();
     items.sort_by_key(|item| position(item));

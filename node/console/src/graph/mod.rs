@@ -4,7 +4,7 @@
 //! Without the script, the boxes are a nested list.
 //!
 //! - `outline.rs`: which steps a container holds. `opened.rs`: which containers are open.
-//! - `progress.rs`: the states of a run's steps, and how each looks.
+//! - `progress.rs`: the states of a run's steps, and how far each is undone. `look.rs`: how a state looks.
 //! - `boxes.rs`: the markup of the boxes. `items.rs`: that of the items of a loop, and of their counts.
 //!
 //! Invariant: each edge is a need. Guards and the steps of `finally` and `on_attention` need no step of the body, so
@@ -12,6 +12,7 @@
 
 mod boxes;
 pub(crate) mod items;
+mod look;
 mod opened;
 mod outline;
 mod progress;
@@ -23,14 +24,15 @@ use quorus_proto::v1::PlannedStep;
 
 use self::boxes::Drawing;
 pub(crate) use self::{
+    look::{Look, Rollback, has_begun},
     opened::Opened,
     outline::{Outline, is_loop},
-    progress::{Content, Progress, Rollback},
+    progress::{Content, Progress, compensation_inside, lists_remaining},
 };
 use crate::{params::Params, parts::icon};
 
 /// Draws a definition, with all containers open.
-pub(crate) fn plan(_params: &Params, steps: &[PlannedStep]) -> Markup {
+pub(crate) fn plan(steps: &[PlannedStep]) -> Markup {
     pane(&Drawing::of_definition(&Outline::new(steps)).all(), false)
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorus_engine::StepId;
 use quorus_proto::v1::PlannedStep;
 
 /// True for the kinds of steps that have items or iterations.
@@ -9,10 +10,18 @@ pub(crate) fn is_loop(kind: &str) -> bool {
     matches!(kind, "for_each" | "repeat")
 }
 
+/// The compensations of a step, and of the steps in it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Compensations {
+    /// True if one of them has an `if`.
+    pub(super) are_conditional: bool,
+}
+
 pub(crate) struct Outline<'p> {
     by_id: BTreeMap<&'p str, &'p PlannedStep>,
     /// The steps directly in each container, with its guard and without compensations. The run itself has the id "".
     members: BTreeMap<&'p str, Vec<&'p PlannedStep>>,
+    compensations: BTreeMap<&'p str, Compensations>,
 }
 
 impl<'p> Outline<'p> {
@@ -21,7 +30,20 @@ impl<'p> Outline<'p> {
         for step in steps.iter().filter(|step| step.role != "compensation") {
             members.entry(container_of(step)).or_default().push(step);
         }
-        Self { by_id: steps.iter().map(|step| (step.step.as_str(), step)).collect(), members }
+        let by_id: BTreeMap<&str, &PlannedStep> = steps.iter().map(|step| (step.step.as_str(), step)).collect();
+        let mut compensations: BTreeMap<&str, Compensations> = BTreeMap::new();
+        for step in steps.iter().filter(|step| !step.compensation.is_empty()) {
+            let is_conditional = by_id.get(step.compensation.as_str()).is_some_and(|undo| !undo.condition.is_empty());
+            for outer in std::iter::successors(Some(step), |step| by_id.get(step.parent.as_str()).copied()) {
+                compensations.entry(&outer.step).or_default().are_conditional |= is_conditional;
+            }
+        }
+        Self { by_id, members, compensations }
+    }
+
+    /// `None` if neither the step or item with this path, nor a step in it, has a compensation.
+    pub(super) fn compensations(&self, path: &str) -> Option<Compensations> {
+        self.compensations.get(StepId::from(path).planned()).copied()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -29,7 +51,7 @@ impl<'p> Outline<'p> {
     }
 
     /// The step of the plan that a path such as `hosts[7].scan` is an instance of. `None` for an item.
-    pub(super) fn planned(&self, path: &str) -> Option<&'p PlannedStep> {
+    fn planned(&self, path: &str) -> Option<&'p PlannedStep> {
         self.by_id.get(path.rsplit('.').next()?).copied()
     }
 

@@ -1,5 +1,3 @@
-use std::collections::BTreeSet;
-
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 
 use super::*;
@@ -37,7 +35,7 @@ fn hosts(succeeded: u32, failed: u32) -> StepState {
 
 fn drawn(plan: &[PlannedStep], shown: &v1::Run, query: &str) -> String {
     let (params, outline) = (Params::parse(query), Outline::new(plan));
-    let mut progress = Progress::new(shown, &outline, BTreeSet::new());
+    let mut progress = Progress::new(shown, &outline, &[]);
     progress.contents.insert("hosts", Content::Items((0..=items::IN_BOX_MAX).map(|at| item(at, StepStatus::Succeeded)).collect()));
     run(&params, &progress, &Opened::new(&params, &outline)).into_string()
 }
@@ -48,7 +46,7 @@ fn boxes(text: &str) -> Vec<&str> {
 
 #[test]
 fn a_definition_shows_all_steps_and_only_needs_are_edges() {
-    let text = plan(&Params::default(), &rollout()).into_string();
+    let text = plan(&rollout()).into_string();
     assert_eq!(boxes(&text), ["build", "canary", "canary:guard", "hosts", "patch", ":finally", "report"]);
     assert_eq!(text.matches("data-needs").count(), 1, "{text}");
     assert_eq!(text.matches("Has a compensation").count(), 1, "{text}");
@@ -82,67 +80,83 @@ fn a_loop_counts_its_items_and_shows_failed_ones_first() {
     assert!(places.iter().all(Option::is_some) && places.is_sorted() && !text.contains("<host>"), "{places:?} in {text}");
 }
 
-#[test]
-fn a_loop_is_undone_when_no_effect_of_its_items_remains() {
-    let is_undone = |status: RunStatus, remaining: &[&str]| {
-        let (undone, compensation) = (remaining.iter().map(|path| (*path).to_owned()).collect(), CompensationState::Completed.into());
-        let run = v1::Run { status: status.into(), compensation, undone, steps: vec![hosts(2, 0)], ..v1::Run::default() };
-        drawn(&rollout(), &run, "id=r").contains("2 undone")
+fn in_phase(container: StepState, phase: &str) -> StepState {
+    StepState { scope: Some(v1::ScopeCounts { phase: phase.into(), ..container.scope.clone().unwrap_or_default() }), ..container }
+}
+
+fn undoing(state: StepState, compensation: CompensationState) -> StepState {
+    StepState { compensation: compensation.into(), ..state }
+}
+
+fn with(status: RunStatus, steps: &[StepState], remaining: &[&str]) -> v1::Run {
+    let undone = remaining.iter().map(|path| (*path).to_owned()).collect();
+    v1::Run { status: status.into(), steps: steps.into(), undone, ..v1::Run::default() }
+}
+
+/// The words for the loop, for its two items, and for the step in each.
+fn words(plan: &[PlannedStep], run: &v1::Run, of_items: [CompensationState; 2]) -> String {
+    let of_item = |position: usize| {
+        [
+            undoing(item(position, StepStatus::Succeeded), of_items[position]),
+            state(&format!("hosts[{position}].patch"), StepStatus::Succeeded),
+        ]
     };
-    assert!(is_undone(RunStatus::Failed, &["build"]));
-    assert!(!is_undone(RunStatus::Failed, &["build", "hosts[1].patch"]));
-    assert!(!is_undone(RunStatus::Succeeded, &[]));
+    let (outline, unlisted) = (Outline::new(plan), [of_item(0), of_item(1)].concat());
+    let progress = Progress::new(run, &outline, &unlisted);
+    let paths = ["hosts", "hosts[0]", "hosts[0].patch", "hosts[1]", "hosts[1].patch"];
+    paths.map(|path| progress.look(progress.state(path).unwrap()).words).join(", ")
 }
 
 #[test]
-fn containers_are_not_green_while_they_are_undone_or_when_a_part_was() {
-    let shown = |status: RunStatus, remaining: &[&str], listed: &[StepState]| {
-        let canary = StepState { step: "canary".into(), ..hosts(1, 0) };
-        let run = v1::Run {
-            status: status.into(),
-            compensation: CompensationState::Running.into(),
-            undone: remaining.iter().map(|path| (*path).to_owned()).collect(),
-            steps: [canary, hosts(2, 0)].iter().chain(listed).cloned().collect(),
-            ..v1::Run::default()
-        };
+fn items_look_undone_whatever_the_status_of_their_run() {
+    use CompensationState::{Completed, Unspecified};
+    for status in [RunStatus::Running, RunStatus::Succeeded, RunStatus::Compensating, RunStatus::Failed] {
+        let run = with(status, &[in_phase(hosts(2, 0), "compensated")], &[]);
+        assert_eq!(words(&rollout(), &run, [Completed; 2]), ["undone"; 5].join(", "), "{status:?}");
         let text = drawn(&rollout(), &run, "id=r&open=hosts");
-        assert!(!text.contains("good"), "{text}");
-        let after =
-            |begin: &str| text.split(begin).skip(1).filter_map(|rest| rest.split(['<', '"']).next()).take(2).collect::<Vec<_>>().join(", ");
-        // The group and the loop, and then the two items.
-        [after("<em>"), after("-0): "), after("-1): ")].join("; ")
-    };
-    assert_eq!(shown(RunStatus::Compensating, &[], &[]), "in rollback, in rollback; in rollback; in rollback");
-    let active = [state("hosts[1].patch:compensate", StepStatus::Leased)];
-    assert_eq!(shown(RunStatus::Compensating, &[], &active), "being undone, being undone; in rollback; in rollback");
-    assert_eq!(shown(RunStatus::NeedsAttention, &["hosts[0].patch"], &[]), "not fully undone, partly undone; not fully undone; undone");
-    let all = shown(RunStatus::Terminated, &["hosts[0].patch", "hosts[1].patch"], &[]);
-    assert_eq!(all, "not fully undone, not fully undone; not fully undone; not fully undone");
+        assert!(text.contains("2 undone") && !text.contains("good"), "{text}");
+    }
+    let run = with(RunStatus::Compensating, &[in_phase(hosts(2, 0), "compensating")], &[]);
+    assert_eq!(words(&rollout(), &run, [Unspecified, Completed]), "being undone, succeeded, succeeded, undone, undone");
 }
 
 #[test]
-fn a_group_is_undone_with_its_steps() {
-    let undoable = |id: &str| PlannedStep { compensation: format!("{id}:compensate"), ..step(id, "http", "hosts") };
-    let plan = [step("hosts", "group", ""), undoable("a"), undoable("b")];
-    let words = |status: RunStatus, compensated: &[&'static str], remaining: &[&str]| {
-        let steps = vec![hosts(2, 0), state("a", StepStatus::Succeeded), state("b", StepStatus::Succeeded)];
-        let (undone, compensation) = (remaining.iter().map(|path| (*path).to_owned()).collect(), CompensationState::Running.into());
-        let run = v1::Run { status: status.into(), compensation, undone, steps, ..v1::Run::default() };
-        Progress::new(&run, &Outline::new(&plan), compensated.iter().copied().collect()).look(&run.steps[0]).words
+fn a_failed_item_that_is_undone_changes_no_other_item() {
+    let running = StepState { status: StepStatus::Running.into(), ..in_phase(hosts(2, 0), "running") };
+    let run = with(RunStatus::Running, &[running, state("hosts[2].patch:compensate", StepStatus::Leased)], &[]);
+    assert_eq!(words(&rollout(), &run, [CompensationState::Unspecified; 2]), "running, succeeded, succeeded, succeeded, succeeded");
+}
+
+#[test]
+fn a_failed_compensation_marks_its_step_and_all_around_it() {
+    use CompensationState::{Completed, Running, Unspecified};
+    let failed = state("hosts[0].patch:compensate", StepStatus::Failed);
+    let run = with(RunStatus::NeedsAttention, &[in_phase(hosts(2, 0), "compensating"), failed.clone()], &["hosts[0].patch"]);
+    assert_eq!(words(&rollout(), &run, [Running, Completed]), "not fully undone, not fully undone, not undone, undone, undone");
+    // A restart from a step in an item leaves the phases of the item and the loop as they are.
+    let run = with(RunStatus::NeedsAttention, &[in_phase(hosts(2, 0), "running"), failed], &["hosts[0].patch", "hosts[1].patch"]);
+    assert_eq!(words(&rollout(), &run, [Unspecified; 2]), "partly undone, partly undone, not undone, succeeded, succeeded");
+}
+
+#[test]
+fn nothing_is_called_undone_if_its_compensation_may_have_been_skipped() {
+    let mut plan = rollout();
+    plan[5].condition = "input.undo".into();
+    let of = |status, remaining: &[&str]| {
+        words(&plan, &with(status, &[in_phase(hosts(2, 0), "compensated")], remaining), [CompensationState::Completed; 2])
     };
-    assert_eq!(words(RunStatus::Compensating, &[], &[]), "succeeded");
-    assert_eq!(words(RunStatus::Compensating, &["b"], &[]), "in rollback");
-    assert_eq!(words(RunStatus::Compensating, &["a", "b"], &[]), "undone");
-    assert_eq!(words(RunStatus::NeedsAttention, &["b"], &["a"]), "partly undone");
+    assert_eq!(of(RunStatus::Running, &[]), ["rolled back"; 5].join(", "));
+    assert_eq!(of(RunStatus::Failed, &["hosts[0].patch"]), "not fully undone, not fully undone, succeeded, undone, undone");
 }
 
 #[test]
 fn a_step_tells_what_became_of_its_compensation() {
-    let words = |status, compensation: CompensationState, is_undone| {
-        progress::Look::of(&StepState { compensation: compensation.into(), ..state("a", status) }, is_undone).words
+    let words = |status, of_undo| {
+        let run = with(RunStatus::Failed, &[state("a", status), state("a:compensate", of_undo)], &[]);
+        Progress::new(&run, &Outline::new(&[]), &[]).look(&run.steps[0]).words
     };
-    assert_eq!(words(StepStatus::Succeeded, CompensationState::Running, false), "being undone");
-    assert_eq!(words(StepStatus::Succeeded, CompensationState::Incomplete, false), "not undone");
-    assert_eq!(words(StepStatus::Succeeded, CompensationState::Completed, false), "succeeded", "the compensation was skipped");
-    assert_eq!(words(StepStatus::Failed, CompensationState::Completed, true), "failed, undone");
+    assert_eq!(words(StepStatus::Succeeded, StepStatus::Leased), "being undone");
+    assert_eq!(words(StepStatus::Succeeded, StepStatus::Failed), "not undone");
+    assert_eq!(words(StepStatus::Succeeded, StepStatus::Skipped), "succeeded");
+    assert_eq!(words(StepStatus::Failed, StepStatus::Succeeded), "failed, undone");
 }

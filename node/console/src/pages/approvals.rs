@@ -10,7 +10,7 @@ use crate::{
     answer::{Page, Refusal},
     approver::Approver,
     params::Params,
-    parts::{Tone, badge, heading, plain, search, table, when},
+    parts::{Tone, badge, heading, pages, plain, search, table, when},
     visitor::Visitor,
 };
 
@@ -77,10 +77,7 @@ fn body(params: &Params, answer: &v1::ListApprovalsResponse, approver: &Approver
             } @else {
                 (table("Pending approvals", &HEADERS, &approvals.iter().map(|pending| row(params, pending, approver)).collect::<Vec<_>>()))
             }
-            div class="pages" {
-                @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("approvals")) { "First page" } }
-                @if !next.is_empty() { a class="button" href=(params.with("page", next).link("approvals")) rel="next" { "Next page" } }
-            }
+            (pages(params, ("approvals", "page"), next, ("First page", "Next page")))
         }
     }
 }

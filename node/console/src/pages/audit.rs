@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use maud::{Markup, html};
-use prost_types::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
-use quorus_node_request::wire::to_proto;
 use quorus_proto::v1::{self, AuditEntry};
-use quorus_spec::text;
+use quorus_spec::{
+    report::{millis, timestamp},
+    text,
+};
 use tonic::{Code, Status};
 
 use crate::{
@@ -125,8 +126,8 @@ where
 
 fn request(params: &Params, span: Span) -> v1::ListAuditEntriesRequest {
     v1::ListAuditEntriesRequest {
-        since: Some(time(span.from)),
-        until: Some(time(span.until)),
+        since: Some(timestamp(span.from)),
+        until: Some(timestamp(span.until)),
         who: params.get("who").to_owned(),
         object: params.get("object").to_owned(),
         verdict: params.get("verdict").to_owned(),
@@ -137,12 +138,8 @@ fn request(params: &Params, span: Span) -> v1::ListAuditEntriesRequest {
     }
 }
 
-fn time(ms: i64) -> Timestamp {
-    to_proto::time(quorus_engine::Timestamp(ms))
-}
-
 fn ms(entry: &AuditEntry) -> i64 {
-    entry.time.map_or(0, |time| time.seconds * 1000 + i64::from(time.nanos) / 1_000_000)
+    entry.time.map_or(0, millis)
 }
 
 impl Found {
@@ -204,14 +201,14 @@ fn list(params: &Params, found: &Found) -> Markup {
         @for node in &found.missing_nodes { p class="unsure" { "Node " (node) " does not answer: its entries are missing." } }
         @if let Some((from, until)) = found.unread_ms {
             p class="unsure" {
-                "There are too many entries between " (when(Some(&time(from)))) " and " (when(Some(&time(until))))
+                "There are too many entries between " (when(Some(&timestamp(from)))) " and " (when(Some(&timestamp(until))))
                 ". Narrow the search, or use " code { "quorus audit list" } "."
             }
         }
         @if let Some(rest) = &found.rest {
             p class="unsure" {
-                "The search has stopped, because it takes long. It has read all entries back to " (text::time(Some(&time(rest.until))))
-                @if !rest.token.is_empty() { ", and a part of those since " (text::time(Some(&time(rest.from)))) } "."
+                "The search has stopped, because it takes long. It has read all entries back to " (text::time(Some(&timestamp(rest.until))))
+                @if !rest.token.is_empty() { ", and a part of those since " (text::time(Some(&timestamp(rest.from)))) } "."
             }
         }
         @if rows.is_empty() {
@@ -276,7 +273,7 @@ mod tests {
     fn entry(ms: i64, subject: &str) -> AuditEntry {
         let object = [("namespace", "shop"), ("run_id", "release-7")].map(|(name, text)| (name.to_owned(), text.to_owned())).into();
         let (subject, verdict, method) = (subject.to_owned(), "denied".to_owned(), "RunService/CancelRun".to_owned());
-        AuditEntry { time: Some(time(ms)), subject, verdict, method, object, claimed: true, ..AuditEntry::default() }
+        AuditEntry { time: Some(timestamp(ms)), subject, verdict, method, object, claimed: true, ..AuditEntry::default() }
     }
 
     #[test]

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
-    change::{Change, Values, unknown},
+    change::{Change, Values, still_newest, unknown},
     deadletters::{Settle, letters},
     runs::run_table,
 };
@@ -335,7 +335,15 @@ async fn find(
                 let (api, namespace, values) = (api.clone(), namespace.to_owned(), values.clone());
                 // If the form is sent again, the request ids are the same, so nothing is changed twice.
                 let request_id = format!("{}-{}", fields.get("request"), run.run_uid);
-                async move { (run.run_id.clone(), change.carry_out(api, namespace, run.run_id, values, request_id).await) }.boxed()
+                let name = run.run_id.clone();
+                let changed = async move {
+                    // Only a run that has ended can have a newer one with its id.
+                    if run.ended_at.is_some() {
+                        still_newest(&api, &namespace, &run.run_id, &run.run_uid).await?;
+                    }
+                    change.carry_out(api, namespace, run.run_id, values, request_id).await
+                };
+                changed.map(|changed| (name, changed)).boxed()
             };
             Ok((answer.runs.into_iter().map(pending).collect(), answer.next_page_token))
         }

@@ -9,14 +9,14 @@ use axum::response::{IntoResponse, Redirect, Response};
 use quorus_proto::v1;
 use tonic::Status;
 
-pub(crate) use self::repairs::Repairs;
+pub(crate) use self::{effects::Effects, repairs::Repairs};
 use crate::{
     answer::Refusal,
     calls::Calls,
     offer,
     offer::{Offer, Question},
     params::Params,
-    visitor::{Form, Visitor},
+    visitor::Form,
 };
 
 /// A change of a run.
@@ -248,7 +248,7 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
     let change = Change::named(fields.get("change")).ok_or_else(unknown)?;
     let changed = async {
         let values = Values::read(&fields)?;
-        still_newest(&visitor, &params, fields.get("uid")).await?;
+        still_newest(&visitor.api, params.namespace(), params.get("id"), fields.get("uid")).await?;
         let (namespace, run_id) = (params.namespace().to_owned(), params.get("id").to_owned());
         change.carry_out(visitor.api.clone(), namespace, run_id, values, offer::request_id(&fields)).await
     };
@@ -263,10 +263,9 @@ pub(crate) fn unknown() -> Refusal {
 }
 
 /// Fails if a newer run has the same id. The API would change that one, and not the run on the visitor's page.
-pub(crate) async fn still_newest(visitor: &Visitor, params: &Params, uid: &str) -> Result<(), Status> {
-    let explain =
-        v1::ExplainRunRequest { namespace: params.namespace().to_owned(), run_id: params.get("id").to_owned(), ..Default::default() };
-    let newest = visitor.api.lifecycle().explain_run(explain).await?.into_inner().run.unwrap_or_default();
+pub(crate) async fn still_newest(api: &Calls, namespace: &str, run_id: &str, uid: &str) -> Result<(), Status> {
+    let explain = v1::ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), without_data: true, compare: false };
+    let newest = api.lifecycle().explain_run(explain).await?.into_inner().run.unwrap_or_default();
     if newest.run_uid == uid { Ok(()) } else { Err(Status::failed_precondition("A newer run has this id now. Nothing was changed.")) }
 }
 

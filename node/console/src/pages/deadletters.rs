@@ -14,7 +14,7 @@ use crate::{
     offer,
     offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
-    parts::{Tone, badge, heading, pairs, plain, run_badge, search, table, when},
+    parts::{Tone, badge, heading, pages, pairs, plain, run_badge, search, table, when},
     visitor::{Form, Visitor},
 };
 
@@ -203,10 +203,7 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&
             div class="list-head" { h2 { "Items that failed for good" } @if permitted.repair { (offer::for_all_of("Change all items", params, filter, of_items)) } }
             (table("Items that failed", &["Item", "Run", "Since", "Failure", "Change"], &items.iter().map(item_row).collect::<Vec<_>>()))
         }
-        div class="pages" {
-            @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("deadletters")) { "First page" } }
-            @if !next.is_empty() { a class="button" href=(params.with("page", next).link("deadletters")) rel="next" { "Next page" } }
-        }
+        (pages(params, ("deadletters", "page"), next, ("First page", "Next page")))
     }
 }
 
@@ -222,7 +219,7 @@ fn cause(letter: &DeadLetter) -> &str {
 }
 
 fn failure(letter: &DeadLetter) -> Markup {
-    plain(&text::cut(&text::failure(letter.failure.as_ref()), FAILURE_MAX))
+    plain(&text::brief(&text::failure(letter.failure.as_ref()), FAILURE_MAX))
 }
 
 /// A table of dead letters, without buttons, for other pages.

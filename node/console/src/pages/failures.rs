@@ -132,7 +132,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
                     svg aria-hidden="true" { rect width={ ((count * 100 / most).max(2)) "%" } height="100%" rx="2" {} }
                 }
             },
-            html! { code { (key.kind) } div class="quiet" { (text::cut(message, MESSAGE_MAX)) } },
+            html! { code { (key.kind) } div class="quiet" { (text::brief(message, MESSAGE_MAX)) } },
             html! {
                 a href=(of_run.link("run")) title=(newest.run_id) { (text::cut(&newest.run_id, ID_MAX)) }
                 div class="quiet" { (when(newest.started_at.as_ref())) }

@@ -12,7 +12,7 @@ use crate::{
     offer,
     offer::{Offers, chosen, gauge, in_namespace},
     params::Params,
-    parts::{Tone, badge, block, facts, heading, pairs, plain, table, web_link, when},
+    parts::{Tone, badge, block, facts, heading, left_out, pairs, plain, table, web_link, when},
     visitor::{Form, Visitor},
 };
 
@@ -24,18 +24,18 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         objectives.list_slos(v1::ListSlosRequest { namespace: namespace(), name: String::new() }),
         maintenances.list_maintenances(v1::ListMaintenancesRequest { namespace: namespace(), name: String::new() }),
     );
-    let (objectives, maintenances) = (objectives?.into_inner().slos, maintenances?.into_inner().maintenances);
+    let (objectives, maintenances) = (objectives?.into_inner(), maintenances?.into_inner());
     let why_not = offer::why_not(&visitor, &params, "OverrideSlo").await;
     Ok(visitor.show(&params, Page::new("Objectives", body(&params, &objectives, &maintenances, why_not.as_deref()))))
 }
 
-fn body(params: &Params, objectives: &[SloStatus], maintenances: &[MaintenanceStatus], why_not: Option<&str>) -> Markup {
-    let objective = objectives.iter().find(|status| !params.get("slo").is_empty() && metadata(status).name == params.get("slo"));
+fn body(params: &Params, objectives: &v1::ListSlosResponse, maintenances: &v1::ListMaintenancesResponse, why_not: Option<&str>) -> Markup {
+    let objective = objectives.slos.iter().find(|status| !params.get("slo").is_empty() && metadata(status).name == params.get("slo"));
     html! {
         (heading("Objectives", &Markup::default()))
         @if let Some(status) = objective { (detail(params, status, why_not)) }
-        (block("slos", "Error budgets", &list(params, objectives)))
-        (block("maintenance", "Maintenance", &maintenance(params, maintenances)))
+        (block("slos", "Error budgets", &html! { (list(params, &objectives.slos)) (left_out(objectives.left_out)) }))
+        (block("maintenance", "Maintenance", &html! { (maintenance(params, &maintenances.maintenances)) (left_out(maintenances.left_out)) }))
     }
 }
 
@@ -71,12 +71,8 @@ fn row(params: &Params, status: &SloStatus) -> Vec<Markup> {
     ]
 }
 
-/// Links to workflows. A pattern such as `etl-*` leads to its runs.
 fn workflows(params: &Params, names: &[String]) -> Markup {
-    let link = |name: &str| match name.contains('*') {
-        true => params.elsewhere().with("filter", &format!("workflow={name}")).link("runs"),
-        false => params.elsewhere().with("name", name).link("workflow"),
-    };
+    let link = |name: &str| params.elsewhere().with("name", name).link("workflow");
     html! { @for (number, name) in names.iter().enumerate() { @if number > 0 { ", " } a href=(link(name)) { (name) } } }
 }
 
@@ -200,16 +196,29 @@ mod tests {
         SloStatus { slo, good: 90, bad: 5, budget: 3, spent: true, holds_changes: true, ..SloStatus::default() }
     }
 
+    fn shown(status: SloStatus) -> String {
+        let objectives = v1::ListSlosResponse { slos: vec![status], left_out: 2 };
+        body(&Params::parse("slo=release-success"), &objectives, &v1::ListMaintenancesResponse::default(), None).into_string()
+    }
+
     #[test]
     fn held_back_changes_can_be_released_with_a_reason() {
-        let text = body(&Params::parse("slo=release-success"), &[spent_budget()], &[], None).into_string();
-        for part in ["spent, holds changes", "99.5% in 30d", "90 good, 5 bad", r#"value="override""#, " required", "since=30d"] {
+        let text = shown(spent_budget());
+        for part in [
+            "spent, holds changes",
+            "99.5% in 30d",
+            "90 good, 5 bad",
+            r#"value="override""#,
+            " required",
+            "since=30d",
+            "2 more are left out",
+        ] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
         assert!(!text.contains("href=\"javascript"), "{text}");
         let made = Some(v1::Override { reason: "the fix".into(), ..v1::Override::default() });
         let status = SloStatus { overridden: made, holds_changes: false, ..spent_budget() };
-        let text = body(&Params::parse("slo=release-success"), &[status], &[], None).into_string();
+        let text = shown(status);
         assert!(text.contains("spent, overridden") && text.contains("the fix") && text.contains(r#"value="end""#), "{text}");
     }
 

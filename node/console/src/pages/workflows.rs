@@ -16,7 +16,7 @@ use crate::{
     chart::span,
     offer::Permitted,
     params::Params,
-    parts::{Tone, badge, heading, icon, missing, plain, table, when},
+    parts::{Tone, badge, heading, icon, missing, pages, plain, table, when},
     visitor::Visitor,
 };
 
@@ -63,10 +63,7 @@ fn body(
             } @else {
                 (table("Workflows", &["Workflow", "Last run", &format!("Last {RUNS} runs"), "Succeeded", "Median", "Version", "Actions"], &rows))
             }
-            p class="pages" {
-                @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("workflows")) { "First" } }
-                @if !next.is_empty() { a class="button" href=(params.with("page", next).link("workflows")) rel="next" { "More" } }
-            }
+            (pages(params, ("workflows", "page"), next, ("First", "More")))
         }
     }
 }

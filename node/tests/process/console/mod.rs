@@ -8,6 +8,7 @@ mod in_browser;
 mod lists_in_browser;
 mod pages;
 mod pages_in_browser;
+mod repairs;
 mod repairs_in_browser;
 mod run_in_browser;
 mod showcase;

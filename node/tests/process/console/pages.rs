@@ -22,34 +22,34 @@ metadata: {name: waits}
 spec: {steps: [{id: never, signal: {name: never}}]}
 ";
 
-struct Browser {
+pub struct Browser {
     client: reqwest::Client,
     address: String,
 }
 
 impl Browser {
-    fn of(cluster: &Cluster) -> Self {
+    pub fn of(cluster: &Cluster) -> Self {
         let builder = quorus_node_base::net::http_client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         Self { client: builder.build().unwrap(), address: format!("http://{}/ui/", cluster.http_address(1)) }
     }
 
-    fn get(&self, page: &str) -> RequestBuilder {
+    pub fn get(&self, page: &str) -> RequestBuilder {
         self.client.get(format!("{}{page}", self.address))
     }
 
-    async fn text(&self, page: &str) -> String {
+    pub async fn text(&self, page: &str) -> String {
         let answer = self.get(page).send().await.unwrap();
         assert_eq!(answer.status(), StatusCode::OK, "{page}");
         answer.text().await.unwrap()
     }
 
     /// Waits until a page shows a text.
-    async fn shows(&self, page: &str, what: &str) {
+    pub async fn shows(&self, page: &str, what: &str) {
         eventually(&format!("{page} shows {what}"), || async { self.text(page).await.contains(what).then_some(()) }).await;
     }
 
     /// Opens a page and sends its form, with its hidden fields and those in `filled`.
-    async fn submit(&self, page: &str, filled: &str) -> Response {
+    pub async fn submit(&self, page: &str, filled: &str) -> Response {
         let text = self.text(page).await;
         let form = text.split("method=\"post\"").nth(1).unwrap_or_else(|| panic!("{page} has no form: {text}"));
         let body = with_hidden_fields(form, filled);

@@ -1,7 +1,7 @@
 // Shows times as ages, such as "5m03s ago".
 
 /** @param {number} ms */
-export function span(ms) {
+function span(ms) {
   const seconds = Math.max(0, Math.floor(ms / 1000));
   const two = (/** @type {number} */ number) => String(Math.floor(number)).padStart(2, "0");
   if (seconds < 60) return `${seconds}s`;
@@ -10,10 +10,9 @@ export function span(ms) {
   return `${Math.floor(seconds / 86400)}d${two((seconds % 86400) / 3600)}h`;
 }
 
-// An element with `data-fixed` keeps its text.
 function tellAges() {
   for (const time of document.querySelectorAll("time")) {
-    if (!time.dateTime || "fixed" in time.dataset) continue;
+    if (!time.dateTime) continue;
     const at = new Date(time.dateTime);
     const away = Date.now() - at.getTime();
     const text = away < -999 ? `in ${span(-away)}` : span(away) + ("going" in time.dataset ? " so far" : " ago");

@@ -1,17 +1,18 @@
 //! The changes that the page of a run offers: for the whole run, and for one of its steps.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorus_engine::StepId;
+use quorus_engine::{Plan, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use quorus_spec::text;
 
 use super::{
     Change,
-    effects::{Continuation, Outline, has_begun, is_in_indivisible},
+    effects::{Continuation, Effects, names},
 };
 use crate::{
+    graph::has_begun,
     offer,
     offer::{Offer, Offers, Question, in_namespace},
     pages::{deadletters::Settle, start::again},
@@ -25,11 +26,9 @@ const NAMED: usize = 12;
 
 /// What is needed, besides the run, to offer its changes.
 #[derive(Debug, Default)]
-pub(crate) struct Repairs {
-    /// The run's version of the workflow. Without it, dialogs name no steps.
-    spec: v1::WorkflowSpec,
-    /// The labels that runs get from that version.
-    labels: BTreeMap<String, String>,
+pub(crate) struct Repairs<'p> {
+    /// The plan of the run. Without it, dialogs name no steps.
+    plan: Option<&'p Plan>,
     /// The latest version of the workflow. 0 if it can't be read.
     latest: u64,
     why_no_repair: Option<String>,
@@ -38,41 +37,39 @@ pub(crate) struct Repairs {
     knows_roles: bool,
 }
 
-impl Repairs {
-    /// Reads the workflow of the run, and the visitor's permissions.
-    pub(crate) async fn read(visitor: &Visitor, params: &Params, run: &v1::Run) -> Self {
-        let workflow = async |version| {
-            let request = v1::GetWorkflowRequest { namespace: params.namespace().to_owned(), name: run.workflow.clone(), version };
-            visitor.api.workflows().get_workflow(request).await.ok().and_then(|answer| answer.into_inner().workflow).unwrap_or_default()
-        };
-        let (latest, why_no_repair, why_no_start) =
-            tokio::join!(workflow(0), offer::why_not(visitor, params, "CancelRun"), offer::why_not(visitor, params, "StartRun"));
-        let (latest, own) =
-            (latest.version, if latest.version == run.workflow_version { latest } else { workflow(run.workflow_version).await });
-        let own = own.workflow.unwrap_or_default();
-        let (spec, labels) = (own.spec.unwrap_or_default(), own.metadata.unwrap_or_default().labels);
-        Self { spec, labels, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
+impl<'p> Repairs<'p> {
+    /// Reads the latest version of the run's workflow, and the visitor's permissions.
+    pub(crate) async fn read(visitor: &Visitor, params: &Params, run: &v1::Run, plan: Option<&'p Plan>) -> Self {
+        let request = v1::GetWorkflowRequest { namespace: params.namespace().to_owned(), name: run.workflow.clone(), version: 0 };
+        let mut workflows = visitor.api.workflows();
+        let (latest, why_no_repair, why_no_start) = tokio::join!(
+            workflows.get_workflow(request),
+            offer::why_not(visitor, params, "CancelRun"),
+            offer::why_not(visitor, params, "StartRun")
+        );
+        let latest = latest.ok().and_then(|answer| answer.into_inner().workflow).map_or(0, |latest| latest.version);
+        Self { plan, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
     }
 
     /// The buttons for the whole run. `run` is the newest run with its id, and has its steps.
     pub(crate) fn for_run(&self, params: &Params, run: &v1::Run) -> Markup {
-        let subject = Subject { repairs: self, params, run, outline: Outline::new(&self.spec, run) };
+        let subject = Subject { repairs: self, params, run, effects: Effects::new(self.plan, run) };
         subject.show(subject.of_run())
     }
 
-    /// The buttons for a step or an item of the run.
-    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState) -> Markup {
-        let subject = Subject { repairs: self, params, run, outline: Outline::new(&self.spec, run) };
-        subject.show(subject.of_step(step))
+    /// The buttons for a step or an item of the run. `unlisted` has the items around it, and the steps in its item.
+    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState, unlisted: &[StepState]) -> Markup {
+        let subject = Subject { repairs: self, params, run, effects: Effects::new(self.plan, run) };
+        subject.show(subject.of_step(step, unlisted))
     }
 }
 
 /// A run with all that is known about it.
 struct Subject<'r> {
-    repairs: &'r Repairs,
+    repairs: &'r Repairs<'r>,
     params: &'r Params,
     run: &'r v1::Run,
-    outline: Outline<'r>,
+    effects: Effects<'r>,
 }
 
 impl Subject<'_> {
@@ -90,10 +87,22 @@ impl Subject<'_> {
         self.run.status() == RunStatus::NeedsAttention
     }
 
-    /// The compensations that keep a run from going back further.
+    fn is_stuck(&self, compensation: &StepState) -> bool {
+        let has_stopped = has_begun(compensation) && matches!(compensation.status(), StepStatus::Failed | StepStatus::Cancelled);
+        has_stopped && self.needs_attention()
+    }
+
+    /// The steps whose compensations keep a run from going back further.
     fn failed_compensations(&self) -> Vec<String> {
-        let has_failed = |step: &&StepState| step.compensation() == CompensationState::Incomplete && self.needs_attention();
-        self.run.steps.iter().filter(has_failed).map(|step| text::named(&step.step, &step.item_name)).collect()
+        // A run lists neither a step in an item that has succeeded, nor the compensation of a child run.
+        let stuck = |state: &StepState| match state.step.strip_suffix(":compensate") {
+            Some(step) => self.is_stuck(state).then(|| text::named(step, &state.item_name)),
+            None => {
+                let has_failed = state.kind != "item" && state.compensation() == CompensationState::Incomplete;
+                (has_failed && self.needs_attention()).then(|| text::named(&state.step, &state.item_name))
+            }
+        };
+        Vec::from_iter(self.run.steps.iter().filter_map(stuck).collect::<BTreeSet<_>>())
     }
 
     /// True if the run needs attention, and has not begun to undo its work.
@@ -108,7 +117,7 @@ impl Subject<'_> {
         let is_out_of_budget = run.budget.as_ref().is_some_and(|budget| budget.exceeded);
         let (is_open, is_real) = (!self.has_ended(), !run.dry_run);
         let can_retry = is_real && (self.needs_attention() || self.has_ended() && status != RunStatus::Succeeded);
-        let has_work_to_undo = self.is_held() || self.has_ended() && !self.outline.undoable().is_empty();
+        let has_work_to_undo = self.is_held() || self.has_ended() && !self.effects.undoable().is_empty();
         let is_rare = |offer: Offer, is_rare: bool| Offer { is_rare, ..offer };
         let offers = [
             (is_open && (run.paused || is_out_of_budget)).then(|| self.resume()),
@@ -118,14 +127,14 @@ impl Subject<'_> {
             (is_real && is_open).then(|| self.signal(None)).flatten().map(|offer| is_rare(offer, true)),
             (is_real && is_open && latest > 1).then(|| is_rare(self.migrate(), !self.needs_attention() || latest == run.workflow_version)),
             Some(is_rare(self.offer(Change::Annotate, "").labelled("Add note").titled(format!("Add a note to {}", run.run_id)), true)),
-            (is_real && has_work_to_undo && self.outline.no_return().is_none()).then(|| is_rare(self.compensate(), !is_open)),
+            (is_real && has_work_to_undo && self.effects.no_return().is_none()).then(|| is_rare(self.compensate(), !is_open)),
             (matches!(status, RunStatus::Running | RunStatus::Queued) || self.is_held()).then(|| is_rare(self.cancel(), self.is_held())),
             is_open.then(|| is_rare(self.terminate(), status == RunStatus::Running || self.is_held())),
         ];
         offers.into_iter().flatten().collect()
     }
 
-    fn of_step(&self, step: &StepState) -> Vec<Offer> {
+    fn of_step(&self, step: &StepState, unlisted: &[StepState]) -> Vec<Offer> {
         if self.run.dry_run {
             return Vec::new();
         }
@@ -133,19 +142,22 @@ impl Subject<'_> {
         let is_item = id.as_item().is_some();
         let waits = matches!(status, StepStatus::Queued | StepStatus::Waiting | StepStatus::BackingOff | StepStatus::Awaiting);
         let has_failed = status == StepStatus::Failed;
-        let holds_up = has_failed
-            && if id.undoes().is_some() { self.needs_attention() } else { self.is_held() && !self.outline.is_handled(&step.step) };
-        let is_own_work = step.role.is_empty() && id.undoes().is_none() && (has_begun(step) || step.skip_cause == "operator");
+        let holds_up = match id.undoes() {
+            Some(_) => self.is_stuck(step),
+            None => has_failed && step.role != "on_attention" && self.is_held() && !self.effects.is_tolerated(&step.step),
+        };
+        let is_own_work = step.role.is_empty() && id.undoes().is_none() && !text::is_copied(self.run, step);
+        let is_own_work = is_own_work && (has_begun(step) || step.skip_cause == "operator");
         let loop_succeeded = || self.run.steps.iter().any(|state| state.step == step.parent && state.status() == StepStatus::Succeeded);
         // The page of a step stands for its compensation, too.
-        let stuck = (step.compensation() == CompensationState::Incomplete && self.needs_attention()).then(|| id.compensation());
-        let stuck = stuck.and_then(|id| self.run.steps.iter().find(|state| state.step == id.as_str()));
+        let undo = id.compensation();
+        let stuck = self.run.steps.iter().find(|state| state.step == undo.as_str() && self.is_stuck(state));
         let offers = [
             (status == StepStatus::Awaiting && !step.signal.is_empty()).then(|| self.signal(Some(step))).flatten(),
             (is_item && has_failed && self.has_ended() && loop_succeeded()).then(|| self.redrive(step)),
             (!self.has_ended() && !is_item && step.role != "guard" && (waits || holds_up)).then(|| self.skip(step)),
             stuck.map(|compensation| self.skip(compensation)),
-            (is_own_work && (self.has_ended() || self.is_held()) && !is_in_indivisible(&self.repairs.spec, &step.step))
+            (is_own_work && (self.has_ended() || self.is_held()) && self.effects.can_restart_from(&step.step, unlisted))
                 .then(|| self.restart(step)),
         ];
         offers.into_iter().flatten().collect()
@@ -161,7 +173,7 @@ impl Subject<'_> {
 
     fn pause(&self) -> Offer {
         let effects = html! {
-            (lines(&[(Tone::Busy, "Active now", &self.outline.active())]))
+            (lines(&[(Tone::Busy, "Active now", &self.effects.active())]))
             (note("Running attempts and child runs continue. Timeouts are not paused."))
         };
         Offer { effects, ..self.offer(Change::Pause, "") }
@@ -182,17 +194,17 @@ impl Subject<'_> {
     fn retry(&self) -> Offer {
         let (offer, stuck) = (self.with_budget(self.offer(Change::Retry, ""), false), self.failed_compensations());
         if !stuck.is_empty() {
-            let rest: Vec<_> = self.outline.undoable().into_iter().filter(|step| !stuck.contains(step)).collect();
+            let rest: Vec<_> = self.effects.undoable().into_iter().filter(|step| !stuck.contains(step)).collect();
             let effects = lines(&[(Tone::Undone, "Undone now", &stuck), (Tone::Pending, "Still to undo", &rest)]);
             return Offer { about: "try the compensation that failed again", effects, ..offer };
         }
-        Offer { effects: self.continuation(&self.outline.continuation(None)), ..offer }
+        Offer { effects: self.continuation(&self.effects.continuation(None)), ..offer }
     }
 
     fn restart(&self, step: &StepState) -> Offer {
         let offer = self.offer(Change::Restart, &format!(" --from {}", text::shell_word(&step.step)));
         let title = format!("Restart {} from {}", self.run.run_id, text::named(&step.step, &step.item_name));
-        let effects = self.continuation(&self.outline.continuation(Some(&step.step)));
+        let effects = self.continuation(&self.effects.continuation(Some(&step.step)));
         let offer = offer.labelled("Restart from here").titled(title);
         Offer { effects, fields: vec![("step", step.step.clone())], confirm: "Restart".to_owned(), ..offer }
     }
@@ -218,7 +230,7 @@ impl Subject<'_> {
             offer = offer.ask(Question::choice("role", "Your role", "--role", choices(&approval.approvers)));
         }
         let effects = html! {
-            (lines(&[(Tone::Skipped, "Skipped", &[name]), (Tone::Pending, "Can then begin", &self.outline.after(&step.step))]))
+            (lines(&[(Tone::Skipped, "Skipped", &[name]), (Tone::Pending, "Can then begin", &self.effects.after(&step.step))]))
             @if step.approval.is_some() { (note("This passes an approval that was not given. It needs a role that could give it.")) }
             @if step.in_doubt { (note("An attempt of the step may have had an effect. Skipping does not undo it.")) }
         };
@@ -234,7 +246,8 @@ impl Subject<'_> {
             return Some(Offer { about, fields: vec![("name", signal.clone())], ..offer.primary() });
         }
         let awaited = self.run.steps.iter().map(|step| &step.signal).filter(|name| !name.is_empty());
-        let names: std::collections::BTreeSet<_> = self.repairs.spec.signals.keys().chain(awaited).cloned().collect();
+        let declared = self.repairs.plan.into_iter().flat_map(|plan| plan.signals.keys());
+        let names: BTreeSet<_> = declared.chain(awaited).cloned().collect();
         let names = Some(Vec::from_iter(names)).filter(|names| !names.is_empty())?;
         let about = "send a signal; the run keeps it until a step takes it";
         let mut offer = Offer { about, ..offer("").titled(format!("Send a signal to {}", self.run.run_id)) };
@@ -259,25 +272,24 @@ impl Subject<'_> {
             RunStatus::Succeeded => "The run then counts as cancelled, and no longer as succeeded.",
             _ => "No step is executed again. The run ends without success.",
         };
-        let effects = html! { (lines(&[(Tone::Undone, "Undone", &self.outline.undoable()), (Tone::Unsure, "Can't be undone", &self.outline.lasting())])) (note(end)) };
+        let effects = html! { (lines(&[(Tone::Undone, "Undone", &self.effects.undoable()), (Tone::Unsure, "Can't be undone", &names(self.effects.lasting()))])) (note(end)) };
         Offer { effects, ..self.offer(Change::Compensate, "") }
     }
 
     fn finally(&self) -> Vec<String> {
-        self.repairs.spec.finally.iter().map(|step| step.id.clone()).collect()
+        self.repairs.plan.into_iter().flat_map(|plan| plan.finally.iter().map(|index| plan.steps[*index].id.to_string())).collect()
     }
 
     fn cancel(&self) -> Offer {
-        let outline = &self.outline;
         let effects = html! {
-            @if let Some(step) = outline.no_return() {
-                (lines(&[(Tone::Quiet, "Stopped", &outline.active())]))
+            @if let Some(step) = self.effects.no_return() {
+                (lines(&[(Tone::Quiet, "Stopped", &self.effects.active())]))
                 (note(&format!("The run has passed {step}, a point of no return. It ends only with “Undo nothing”. Otherwise it needs attention.")))
             } @else {
                 (lines(&[
-                    (Tone::Quiet, "Stopped", &outline.active()),
-                    (Tone::Undone, "Undone", &outline.undoable()),
-                    (Tone::Unsure, "Can't be undone", &outline.lasting()),
+                    (Tone::Quiet, "Stopped", &self.effects.active()),
+                    (Tone::Undone, "Undone", &self.effects.undoable()),
+                    (Tone::Unsure, "Can't be undone", &names(self.effects.lasting())),
                     (Tone::Pending, "Executed last", &self.finally()),
                 ]))
                 (note("Running attempts get time to stop. Terminate, in contrast, stops at once and undoes nothing."))
@@ -287,9 +299,9 @@ impl Subject<'_> {
     }
 
     fn terminate(&self) -> Offer {
-        let remaining = [self.outline.undoable(), self.outline.lasting()].concat();
+        let remaining = [self.effects.undoable(), names(self.effects.lasting())].concat();
         let effects = html! {
-            (lines(&[(Tone::Bad, "Stopped at once", &self.outline.active()), (Tone::Unsure, "Effects remain", &remaining), (Tone::Skipped, "Not executed", &self.finally())]))
+            (lines(&[(Tone::Bad, "Stopped at once", &self.effects.active()), (Tone::Unsure, "Effects remain", &remaining), (Tone::Skipped, "Not executed", &self.finally())]))
             (note("Cancel, in contrast, gives attempts time to stop and undoes what was done."))
         };
         Offer { effects, ..self.offer(Change::Terminate, "") }
@@ -299,7 +311,7 @@ impl Subject<'_> {
         let Self { params, run, .. } = self;
         let page = params.elsewhere().with("workflow", &run.workflow).with("again", &run.run_id).with("uid", &run.run_uid).link("start");
         let (id, namespace) = (text::shell_word(&run.run_id), in_namespace(params));
-        let labels = again::own_labels(run, &self.repairs.labels);
+        let labels = again::own_labels(run, &self.repairs.plan.map(|plan| plan.labels.clone()).unwrap_or_default());
         let labels: String =
             labels.iter().map(|(name, value)| format!(" --label {}", text::shell_word(&format!("{name}={value}")))).collect();
         let start = format!("quorus start {}{namespace}{labels} --input", run.workflow);
@@ -352,8 +364,11 @@ fn note(text: &str) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::effects::tests::held, *};
-    use crate::offer::words;
+    use super::*;
+    use crate::{
+        offer::words,
+        pages::run::testing::{RELEASE, definition, held, step},
+    };
 
     fn changes(shown: &Markup) -> String {
         let names = shown.0.split("data-offer=\"").skip(1).filter_map(|rest| rest.split('"').next());
@@ -362,8 +377,8 @@ mod tests {
 
     #[test]
     fn only_changes_that_suit_the_status_are_offered() {
-        let (spec, held) = held();
-        let repairs = Repairs { spec, latest: 1, ..Repairs::default() };
+        let (definition, held) = (definition(RELEASE), held());
+        let repairs = Repairs { plan: Some(&definition.plan), latest: 1, ..Repairs::default() };
         let of = |run: v1::Run| changes(&repairs.for_run(&Params::default(), &run));
         let run = |status: RunStatus| v1::Run { status: status.into(), ..v1::Run::default() };
         assert_eq!(of(run(RunStatus::Running)), "pause cancel more again annotate terminate");
@@ -375,16 +390,18 @@ mod tests {
 
     #[test]
     fn only_the_step_that_holds_up_the_run_can_be_skipped() {
-        let (spec, run) = held();
-        let repairs = Repairs { spec, ..Repairs::default() };
-        let of = |id: &str| changes(&repairs.for_step(&Params::default(), &run, run.steps.iter().find(|step| step.step == id).unwrap()));
+        let (definition, run) = (definition(RELEASE), held());
+        let repairs = Repairs { plan: Some(&definition.plan), ..Repairs::default() };
+        let of =
+            |id: &str| changes(&repairs.for_step(&Params::default(), &run, run.steps.iter().find(|step| step.step == id).unwrap(), &[]));
         assert_eq!(["deploy", "lint", "build", "announce"].map(of), ["skip restart", "restart", "restart", ""]);
     }
 
     #[test]
     fn the_command_that_starts_again_keeps_labels_and_passes_no_hidden_value_on() {
-        let labels = BTreeMap::from([("team".to_owned(), "shop".to_owned())]);
-        let repairs = Repairs { labels: labels.clone(), latest: 1, why_no_start: Some("no role".into()), ..Repairs::default() };
+        let definition = definition(&RELEASE.replace("{name: release}", "{name: release, labels: {team: shop}}"));
+        let labels = &definition.plan.labels;
+        let repairs = Repairs { plan: Some(&definition.plan), latest: 1, why_no_start: Some("no role".into()), ..Repairs::default() };
         let shown = |input: &str| {
             let (input, mut labels) = (Some(v1::Payload { data: input.to_owned().into(), encoding: String::new() }), labels.clone());
             labels.insert("ticket".into(), "T 1".into());
@@ -398,8 +415,9 @@ mod tests {
 
     #[test]
     fn dialogs_name_the_steps_and_commands_name_the_run() {
-        let (spec, run) = held();
-        let shown = Repairs { spec, latest: 2, ..Repairs::default() }.for_run(&Params::parse("id=r&namespace=shop"), &run);
+        let (definition, run) = (definition(RELEASE), held());
+        let shown =
+            Repairs { plan: Some(&definition.plan), latest: 2, ..Repairs::default() }.for_run(&Params::parse("id=r&namespace=shop"), &run);
         assert!(shown.0.contains(r#"action="run?id=r&amp;namespace=shop""#), "{}", shown.0);
         let text = words(&shown);
         for part in [
@@ -411,5 +429,16 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
+    }
+
+    #[test]
+    fn a_compensation_that_failed_in_an_item_is_only_retried_or_skipped() {
+        let (definition, mut run) = (definition(RELEASE), held());
+        run.steps.push(step("hosts[0].copy:compensate", StepStatus::Failed));
+        let repairs = Repairs { plan: Some(&definition.plan), ..Repairs::default() };
+        let of_run = repairs.for_run(&Params::default(), &run);
+        assert_eq!(changes(&of_run), "retry terminate annotate");
+        assert!(words(&of_run).contains("Undone now hosts[0].copy"), "{}", of_run.0);
+        assert_eq!(changes(&repairs.for_step(&Params::default(), &run, &step("hosts[0].copy", StepStatus::Succeeded), &[])), "skip");
     }
 }

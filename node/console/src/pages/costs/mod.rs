@@ -24,6 +24,7 @@ use self::sums::{Group, Sums};
 use crate::{
     answer::{Page, Refusal},
     offer::{capital, sentence},
+    pages::runs::choices::quoted,
     params::Params,
     parts::{Tone, heading, result},
     visitor::Visitor,
@@ -256,7 +257,6 @@ fn table(params: &Params, sums: &Sums, unit: Option<&str>, ranking: &[(&Group, &
     let compares = sums.is_comparable() && total.previous.runs > 0;
     let mut columns = columns(unit, sums.has_counts);
     columns.retain(|(_, figure)| figure(&total.current).is_some() || (compares && figure(&total.previous).is_some()));
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let condition = |group: &Group| match (by, group) {
         (By::Workflow, _) => format!("workflow={}", quoted(name(group))),
         (By::Label(label), Some(value)) => format!("label.{label}={}", quoted(value)),

@@ -60,7 +60,7 @@ pub(super) fn page(params: &Params, fields: &Params, text: &str, checked: &Check
                             Stage::Applied(outcome) => (applied(params, outcome)),
                         }
                     }
-                    div id="drawing" { (drawing(params, checked, fields.get("shown"))) }
+                    div id="drawing" { (drawing(checked, fields.get("shown"))) }
                 }
             }
         }
@@ -118,7 +118,7 @@ fn finding(diagnostic: &Diagnostic) -> Markup {
 }
 
 /// The graph of the workflow with the name `shown`, or of the first one.
-fn drawing(params: &Params, checked: &Checked, shown: &str) -> Markup {
+fn drawing(checked: &Checked, shown: &str) -> Markup {
     let Some((shown, steps)) = checked.plans.iter().find(|(name, _)| name == shown).or(checked.plans.first()) else {
         return html! { p class="empty" { "The graph of a workflow appears here when it has no mistakes." } };
     };
@@ -128,7 +128,7 @@ fn drawing(params: &Params, checked: &Checked, shown: &str) -> Markup {
                 @for (name, _) in &checked.plans { option selected[name == shown] { (name) } }
             }
         }
-        (graph::plan(&params.elsewhere(), steps))
+        (graph::plan(steps))
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     answer::{Page, Refusal},
-    offer::Permitted,
+    offer::{self, Permitted},
     params::Params,
     parts::{Tone, block, heading, icon, missing, plain, table, verdict, when},
     visitor::Visitor,
@@ -63,9 +63,8 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let (mut runs, mut index, mut queues) = (api.runs(), api.index(), api.queues());
     let (mut cluster, mut limits, mut firing, mut slos) = (api.cluster(), api.limits(), api.schedules(), api.slos());
     // The page asks first, because each refused call of each update would be an entry of the audit log.
-    let check = v1::CheckAccessRequest { verb: "GetClusterStatus".to_owned(), namespace: namespace(), who: String::new() };
-    let denial = api.access().check_access(check).await.ok().map(tonic::Response::into_inner).filter(|answer| !answer.allowed);
-    let may_see_cluster = || denial.as_ref().map_or(Ok(()), |denial| Err(Status::permission_denied(&denial.reason)));
+    let denial = offer::denial(&visitor, &params, "GetClusterStatus").await.unwrap_or_default();
+    let may_see_cluster = || denial.as_ref().map_or(Ok(()), |denial| Err(Status::permission_denied(denial)));
     let (attention, approvals, open, queues, cluster, limits, schedules, objectives) = tokio::join!(
         runs.list_runs(attention),
         approvals::all(&visitor, &params),
@@ -141,7 +140,8 @@ fn body(params: &Params, answers: &Answers) -> Markup {
             .collect();
     // A missing permission does not make the result uncertain: a visitor without it is not responsible for the
     // subject.
-    let unknown = refused.iter().any(|status| status.code() != Code::PermissionDenied);
+    let cut = cut(answers);
+    let unknown = !cut.is_empty() || refused.iter().any(|status| status.code() != Code::PermissionDenied);
     refused.sort_by_key(|status| status.message());
     refused.dedup_by_key(|status| status.message());
     let (tone, words) = match (open, unknown) {
@@ -175,10 +175,25 @@ fn body(params: &Params, answers: &Answers) -> Markup {
             }
             (overview::activity(params, answers))
         }
-        @if !refused.is_empty() {
-            (block("refused", "What can't be seen", &html! { @for status in &refused { (missing(status)) } }))
+        @if !refused.is_empty() || !cut.is_empty() {
+            (block("refused", "What can't be seen", &html! {
+                @for status in &refused { (missing(status)) }
+                @if !cut.is_empty() { p class="unsure" { "Only some of these could be checked: " (cut.join(", ")) ". Their pages say more." } }
+            }))
         }
     }
+}
+
+/// The subjects of which the API has returned only a part.
+fn cut(answers: &Answers) -> Vec<&'static str> {
+    let subjects = [
+        ("approvals", answers.approvals.as_ref().is_ok_and(|answer| !answer.next_page_token.is_empty())),
+        ("queues", answers.queues.as_ref().is_ok_and(|answer| answer.left_out > 0 || !answer.missing_nodes.is_empty())),
+        ("limits", answers.limits.as_ref().is_ok_and(|answer| answer.left_out > 0)),
+        ("schedules", answers.schedules.as_ref().is_ok_and(|answer| !answer.next_page_token.is_empty())),
+        ("objectives", answers.objectives.as_ref().is_ok_and(|answer| answer.left_out > 0)),
+    ];
+    subjects.into_iter().filter_map(|(subject, is_cut)| is_cut.then_some(subject)).collect()
 }
 
 /// The title of a list of problems, with their number and a link to all of them.
@@ -361,5 +376,12 @@ mod tests {
         assert!(text(&denied).contains("Nothing needs your attention") && text(&denied).contains("no role"));
         let silent = Answers { queues: Err(Status::unavailable("no leader")), ..quiet() };
         assert!(text(&silent).contains("Not everything can be seen") && text(&silent).contains("no leader"));
+    }
+
+    #[test]
+    fn a_list_that_was_cut_may_hide_a_problem() {
+        let text =
+            text(&Answers { schedules: Ok(v1::ListSchedulesResponse { next_page_token: "z".into(), ..Default::default() }), ..quiet() });
+        assert!(text.contains("Not everything can be seen") && text.contains("could be checked: schedules."), "{text}");
     }
 }

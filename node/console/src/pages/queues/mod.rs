@@ -18,7 +18,7 @@ use crate::{
     offer,
     offer::{Offer, Offers, chosen, gauge},
     params::Params,
-    parts::{Tone, badge, block, facts, heading, pairs, plain, table, when},
+    parts::{self, Tone, badge, block, facts, heading, pairs, plain, table, when},
     visitor::{Form, Visitor},
 };
 
@@ -153,15 +153,14 @@ fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup
 
 /// Who paused a queue or drained a worker, when and why.
 fn switched(switched: &Switched) -> Markup {
-    let by = switched.by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
-    html! { "by " (by) " " (when(switched.since.as_ref())) @if !switched.reason.is_empty() { ": " (switched.reason) } }
+    parts::switched(switched.since.as_ref(), switched.by.as_ref(), &switched.reason)
 }
 
 /// Notes about what is missing in a list that several nodes answered.
 fn missing(nodes: &[u64], left_out: u32) -> Markup {
     html! {
         @for node in nodes { p class="unsure" { "Node " (node) " does not answer, so this page may be incomplete." } }
-        @if left_out > 0 { p class="quiet" { (left_out) " more are left out." } }
+        (parts::left_out(left_out))
     }
 }
 

@@ -4,16 +4,19 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Redirect, Response},
 };
+use futures::FutureExt as _;
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::text;
-use serde_json::Value;
 
 use super::{
     Subject,
     data::{value, value_or_none},
-    of_run, version, whole, workflow,
+    definition::Definition,
+    of_run,
+    selection::Selected,
+    version, whole,
 };
 use crate::{
     answer::{Page, Refusal, fingerprint},
@@ -32,8 +35,8 @@ use crate::{
 struct Shown {
     run: v1::Run,
     step: StepState,
-    /// The definition of the step. Null if the workflow was deleted.
-    definition: Value,
+    /// The steps that the approval needs. Empty if the workflow was deleted.
+    needed: Vec<StepState>,
 }
 
 /// Shows the approval that the parameters `id`, `uid` and `step` name.
@@ -44,32 +47,35 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let id = params.get("step");
     let subject = Subject { namespace: params.namespace(), run_id: params.get("id"), run_uid: params.get("uid").to_owned() };
     let run = whole(&visitor, &subject).await?;
-    let step = run.steps.iter().find(|step| step.step == id && step.approval.is_some()).cloned();
-    let step = step.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, format!("The run has no approval {id} now.")))?;
+    let subject = Subject { run_uid: run.run_uid.clone(), ..subject };
+    let unknown = || Refusal::new(StatusCode::NOT_FOUND, format!("The run has no approval {id} now."));
+    let Selected { step, in_item, .. } = Selected::read(&visitor, &subject, &run, id, |_| false).boxed().await?.ok_or_else(unknown)?;
+    // The run does not list an approval in an item once it is given.
+    if step.approval.is_none() {
+        return Ok(Redirect::to(&of_run(&params).with("step", id).link("run")).into_response());
+    }
     // The page is also useful without the definition, so an error is ignored.
-    let workflow = workflow(&visitor, &subject, &run).await.unwrap_or_default().map(|workflow| quorus_spec::to_json_value(&workflow));
-    let definition = workflow.as_ref().and_then(|workflow| defined(&workflow["spec"], StepId::from(id).planned())).cloned();
+    let plan = Definition::read(&visitor, &subject, &run).boxed().await.map(|definition| definition.steps).unwrap_or_default();
+    let needed = needed(&plan, id, if in_item.is_empty() { &run.steps } else { &in_item });
     let approver = Approver::of(&visitor, &params).await?;
     let version = version::of(&visitor, &params, &run);
-    let shown = Shown { run, step, definition: definition.unwrap_or_default() };
+    let shown = Shown { run, step, needed };
     Ok(visitor.show(
         &params,
         Page { version: Some(version), ..Page::new(format!("Approve {id}"), body(&params, &shown, &approver)).under("Approvals") },
     ))
 }
 
-/// Finds the definition of an approval anywhere in the definition of its workflow.
-fn defined<'v>(value: &'v Value, id: &str) -> Option<&'v Value> {
-    match value {
-        Value::Object(fields) if fields.contains_key("approval") && fields.get("id").is_some_and(|own| own == id) => Some(value),
-        Value::Object(fields) => fields.values().find_map(|field| defined(field, id)),
-        Value::Array(items) => items.iter().find_map(|item| defined(item, id)),
-        _ => None,
-    }
+/// The steps that a step needs, among those of its item or run.
+fn needed(plan: &[v1::PlannedStep], path: &str, beside: &[StepState]) -> Vec<StepState> {
+    let path = StepId::from(path);
+    let needs = plan.iter().find(|step| step.step == path.planned()).map(|step| step.needs.as_slice()).unwrap_or_default();
+    let is_needed = |state: &&StepState| needs.iter().any(|need| state.step.rsplit('.').next() == Some(need));
+    beside.iter().filter(is_needed).cloned().collect()
 }
 
 fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
-    let Shown { run, step, definition } = shown;
+    let Shown { run, step, needed } = shown;
     let approval = step.approval.clone().unwrap_or_default();
     let given = approval.decisions.iter().filter(|decision| decision.approved).count();
     let words = match step.status() {
@@ -87,7 +93,7 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
         @if step.status() == StepStatus::Awaiting { (block("decide", "Decide", &decide(params, shown, &approval, approver))) }
         (block("about", "About the approval", &about(params, run, step, &approval)))
         (block("input", "Input of the run", &value_or_none(run.input.as_ref())))
-        (before(run, step, definition))
+        (before(needed))
     }
 }
 
@@ -141,14 +147,9 @@ fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::Approv
 }
 
 /// The outputs of the steps that the approval needs, such as a plan of changes.
-fn before(run: &v1::Run, step: &StepState, definition: &Value) -> Markup {
-    // The needed steps belong to the same loop item as the approval, so their ids have the same prefix.
-    let within = step.step.rsplit_once('.').map(|(item, _)| format!("{item}.")).unwrap_or_default();
-    let needs = definition["needs"].as_array().into_iter().flatten();
-    let needs: Vec<_> = needs.filter_map(|need| need.as_str().or(need["step"].as_str())).map(|need| format!("{within}{need}")).collect();
-    let outputs = run.steps.iter().filter(|state| needs.contains(&state.step));
+fn before(needed: &[StepState]) -> Markup {
     html! {
-        @for (state, output) in outputs.filter_map(|state| Some((state, state.output.as_ref()?))) {
+        @for (state, output) in needed.iter().filter_map(|state| Some((state, state.output.as_ref()?))) {
             (block(&format!("output-{}", state.step), &format!("Output of {}", state.step), &value(output)))
         }
     }
@@ -162,7 +163,7 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
         "reject" => true,
         _ => return Err(unknown()),
     };
-    still_newest(&visitor, &params, fields.get("uid")).await?;
+    still_newest(&visitor.api, params.namespace(), params.get("id"), fields.get("uid")).await?;
     // In a secure cluster, name and roles come from the credential.
     let subject = Some(visitor.name.as_str()).filter(|name| !name.is_empty()).unwrap_or(fields.get("name")).to_owned();
     if subject.is_empty() {
@@ -187,8 +188,6 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn shown(status: StepStatus) -> Shown {
@@ -202,11 +201,9 @@ mod tests {
         let output = Some(v1::Payload { data: r#""2 to destroy""#.into(), encoding: String::new() });
         let plan = StepState { step: "hosts[3].plan".into(), output, ..StepState::default() };
         let input = Some(v1::Payload { data: r#"{"to":"<b>"}"#.into(), encoding: String::new() });
-        let run = v1::Run { run_id: "r".into(), run_uid: "a1".into(), input, steps: vec![plan, step.clone()], ..v1::Run::default() };
-        let ok = json!({"id": "ok", "needs": ["plan"], "approval": {"approvers": ["managers"]}});
-        let workflow = json!({"steps": [{"id": "hosts", "for_each": {"steps": [{"id": "plan", "set": {"id": "ok"}}, ok]}}]});
-        let definition = defined(&workflow, StepId::from(step.step.as_str()).planned()).cloned().unwrap();
-        Shown { run, step, definition }
+        let run = v1::Run { run_id: "r".into(), run_uid: "a1".into(), input, ..v1::Run::default() };
+        let ok = v1::PlannedStep { step: "ok".into(), needs: vec!["plan".into()], ..Default::default() };
+        Shown { needed: needed(&[ok], &step.step, &[plan]), run, step }
     }
 
     #[test]

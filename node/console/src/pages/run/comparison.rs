@@ -9,9 +9,10 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, Baseline, ExplainRunResponse, Precedents, Remedy, RunStatus, UsualDuration};
 use quorus_spec::text;
 
-use super::{of_run, story::capitalised};
+use super::of_run;
 use crate::{
     answer::{Page, Refusal},
+    offer::capital,
     params::Params,
     parts::when,
     visitor::Visitor,
@@ -91,7 +92,7 @@ fn remedy(params: &Params, remedy: &Remedy) -> Markup {
     let last = remedy.last.clone().unwrap_or_default();
     let migrate = if remedy.after_migration { "migrate and " } else { "" };
     html! {
-        strong { (capitalised(&format!("{migrate}{}", remedy.repair))) }
+        strong { (capital(&format!("{migrate}{}", remedy.repair))) }
         @if !remedy.step.is_empty() { (if remedy.repair == "restart" { " from " } else { " of " }) code { (remedy.step) } }
         " helped " a href=(params.to_run(&remedy.last_run_id, "").link("run")) title="open the run of the last repair" {
             (remedy.helped) " of " (text::plural(remedy.tried as usize, "time"))

@@ -1,7 +1,7 @@
 //! Values, such as the input and the output of a run, and the tab that shows these two.
 
 use maud::{Markup, html};
-use quorus_engine::{SECRET_MARKER, with_values_in_place};
+use quorus_engine::with_values_in_place;
 use quorus_proto::{
     REFERENCE_ENCODING,
     v1::{self, Payload},
@@ -81,11 +81,7 @@ pub(super) fn readable_input(input: &Payload) -> Option<Value> {
 
 fn name_secrets(value: &mut Value) {
     match value {
-        Value::String(text) => {
-            let mut parts = text.split(SECRET_MARKER);
-            let first = parts.next().unwrap_or_default().to_owned();
-            *text = parts.fold(first, |text, part| format!("{text}${{secrets.{}", part.replacen("}}", "}", 1)));
-        }
+        Value::String(given) => *given = text::with_secret_names(given),
         Value::Array(values) => values.iter_mut().for_each(name_secrets),
         Value::Object(members) => members.values_mut().for_each(name_secrets),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}

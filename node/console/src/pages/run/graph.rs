@@ -1,47 +1,42 @@
-//! Reads what the graph of a run shows: the plan, and the contents of open loops and child runs.
+//! Reads what the graph of a run shows: the contents of open loops and child runs.
 
 use futures::future::{BoxFuture, join_all};
 use maud::{Markup, html};
 use quorus_proto::v1::{self, StepState};
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::{Subject, items, selection::Selected, story::undone, whole, workflow};
+use super::{Subject, definition::Definition, items, selection::Selected, whole};
 use crate::{
     answer::Refusal,
-    graph::{self, Content, Opened, Outline, Progress, is_loop, items::IN_BOX_MAX},
+    graph::{self, Content, Opened, Outline, Progress, has_begun, is_loop, items::IN_BOX_MAX},
     params::Params,
     visitor::Visitor,
 };
 
 /// Draws a run that has its steps. With the parameter `items`, shows the items of that loop in place of the graph.
-pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>, run: &v1::Run) -> Result<Markup, Refusal> {
-    let plan = plan(visitor, subject, run).await;
-    let outline = Outline::new(plan.as_deref().unwrap_or_default());
-    let mut progress = Progress::new(run, &outline, undone(run));
+pub(super) async fn view(
+    visitor: &Visitor,
+    params: &Params,
+    subject: &Subject<'_>,
+    run: &v1::Run,
+    definition: Result<&Definition, &Status>,
+) -> Result<Markup, Refusal> {
+    let outline = Outline::new(definition.map(|definition| definition.steps.as_slice()).unwrap_or_default());
     if !params.get("items").is_empty() {
-        return items::view(visitor, params, subject, run, &progress).await;
+        return items::view(visitor, params, subject, run, &Progress::new(run, &outline, &[])).await;
     }
-    if let Err(status) = &plan {
+    if let Err(status) = definition {
         return Ok(html! { p id="no-graph" class="empty" data-live { "The graph can't be shown: " (status.message()) } });
     }
+    // If the steps of the selected item can't be read, their boxes have no state, and the panel says why.
+    let selected = Selected::read(visitor, subject, run, params.get("step"), |_| false).await.ok().flatten();
+    let unlisted = selected.map(|selected| selected.unlisted()).unwrap_or_default();
     let opened = Opened::new(params, &outline);
+    let mut progress = Progress::new(run, &outline, &unlisted);
     let reader = Reader { visitor, params, opened: &opened };
-    let (contents, in_item) = tokio::join!(reader.contents(subject, run, ""), reader.in_selected_item(subject, run));
+    let contents = reader.contents(subject, progress.beginning_with("").collect(), "").await;
     progress.contents.extend(contents);
-    progress.add(&in_item);
     Ok(graph::run(params, &progress, &opened))
-}
-
-/// Reads the plan of the workflow version that the run uses.
-pub(super) async fn plan(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Result<Vec<v1::PlannedStep>, Status> {
-    let explain = |status: Status| if status.code() == Code::NotFound { Status::not_found("the workflow was deleted") } else { status };
-    let definition = workflow(visitor, subject, run).await.map_err(explain)?.map(v1::plan_workflow_request::Definition::Workflow);
-    let planned = visitor.api.workflows().plan_workflow(v1::PlanWorkflowRequest { definition, input: None }).await?.into_inner();
-    match planned.problems.first().filter(|_| planned.steps.is_empty()) {
-        Some(problem) => Err(Status::failed_precondition(&problem.message)),
-        None if planned.steps_left_out > 0 => Err(Status::out_of_range("the plan does not fit into one response")),
-        None => Ok(planned.steps),
-    }
 }
 
 struct Reader<'r> {
@@ -51,16 +46,10 @@ struct Reader<'r> {
 }
 
 impl Reader<'_> {
-    /// The steps of the selected item. If they can't be read, their boxes have no state, and the panel says why.
-    async fn in_selected_item(&self, subject: &Subject<'_>, run: &v1::Run) -> Vec<StepState> {
-        let selected = Selected::read(self.visitor, subject, run, self.params.get("step"), |_| false).await;
-        selected.ok().flatten().map(|selected| selected.in_item).unwrap_or_default()
-    }
-
-    /// Reads the open loops and child runs of a run, whose keys begin with `keys`.
-    async fn contents<'s>(&self, subject: &Subject<'_>, run: &'s v1::Run, keys: &str) -> Vec<(&'s str, Content)> {
+    /// Reads the open loops and child runs among these steps, whose keys begin with `keys`.
+    async fn contents<'s>(&self, subject: &Subject<'_>, steps: Vec<&'s StepState>, keys: &str) -> Vec<(&'s str, Content)> {
         let mut reads = Vec::new();
-        for step in run.steps.iter().filter(|step| step.child.is_some() || (is_loop(&step.kind) && step.scope.is_some())) {
+        for step in steps.into_iter().filter(|step| step.child.is_some() || (is_loop(&step.kind) && has_begun(step))) {
             let key = format!("{keys}{}", step.step);
             if self.opened.has(&key) {
                 reads.push(self.content(subject, step, key));
@@ -73,7 +62,7 @@ impl Reader<'_> {
         let content = match &step.child {
             Some(child) => self.child(subject.namespace, child, &key).await,
             // One more than fit shows that they don't all fit.
-            None => items::read(self.visitor, subject, &step.step, "", IN_BOX_MAX + 1).await.map(|page| Content::Items(page.items)),
+            None => subject.items(self.visitor, &step.step, "", IN_BOX_MAX + 1).await.map(|page| Content::Items(page.items)),
         };
         (&step.step, content.unwrap_or_else(|status| Content::Missing(status.message().to_owned())))
     }
@@ -82,10 +71,10 @@ impl Reader<'_> {
         Box::pin(async move {
             let subject = Subject { namespace, run_id: &child.run_id, run_uid: child.run_uid.clone() };
             let run = whole(self.visitor, &subject).await.map_err(|_| Status::unavailable("Can't be read. Its page says why."))?;
-            let plan = plan(self.visitor, &subject, &run).await?;
+            let plan = Definition::read(self.visitor, &subject, &run).await?.steps;
             let outline = Outline::new(&plan);
-            let mut progress = Progress::new(&run, &outline, undone(&run));
-            progress.contents.extend(self.contents(&subject, &run, &format!("{key}/")).await);
+            let mut progress = Progress::new(&run, &outline, &[]);
+            progress.contents.extend(self.contents(&subject, run.steps.iter().collect(), &format!("{key}/")).await);
             Ok(graph::child(self.params, &progress, self.opened, key))
         })
     }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     params::Params,
-    parts::{Tone, duration, run_tone, run_words, table, when},
+    parts::{self, Tone, duration, is_web_address, run_tone, run_words, table, when},
 };
 
 /// The largest number of waiting steps that are listed.
@@ -81,7 +81,7 @@ fn rounded_usage(run: &v1::Run) -> String {
 /// The sentence about the run, and beside it the comparison with earlier runs.
 pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> Markup {
     let (tone, _) = state(story.run);
-    let is_link = runbook.starts_with("https://") || runbook.starts_with("http://");
+    let is_link = is_web_address(runbook);
     let notes: Vec<_> = story.notes().into_iter().chain([story.without_compensation()]).filter(|note| !note.0.is_empty()).collect();
     html! {
         div class="summary" {
@@ -141,8 +141,7 @@ pub(super) fn waiting(params: &Params, explained: &ExplainRunResponse, may_appro
 
 /// A text of the API, whose commands are in backticks.
 pub(super) fn with_code(said: &str) -> Markup {
-    let said = text::brief(&ansi::plain(said), 500);
-    html! { @for (position, part) in said.split('`').enumerate() { @if position % 2 == 1 { code { (part) } } @else { bdi { (part) } } } }
+    html! { bdi { (parts::with_code(&text::brief(&ansi::plain(said), 500))) } }
 }
 
 /// The words of a link to the page of an approval.
@@ -186,7 +185,8 @@ mod tests {
 
     #[test]
     fn only_a_runbook_on_the_web_is_a_link() {
-        let story = Story { params: &Params::default(), run: &failed_at("a", Vec::new()), reasons: &[] };
+        let (params, run) = (Params::default(), failed_at("a", Vec::new()));
+        let story = super::super::story::tests::story(&params, &run, None, &[]);
         let shown = |runbook| summary(&story, runbook, &Markup::default()).into_string();
         assert!(shown("https://example.org/a").contains(r#"href="https://example.org/a""#));
         assert!(!shown("javascript:alert(1)").contains("href=\"javascript"));

@@ -15,15 +15,7 @@ const TEXT_MAX: usize = 500;
 /// Shows the events from the number `from` on. Without this parameter, the last ones.
 pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>, run: &v1::Run) -> Result<Markup, Refusal> {
     let from = params.number("from").unwrap_or((run.sequence + 1).saturating_sub(EVENTS)).max(1);
-    let request = v1::GetRunHistoryRequest {
-        namespace: subject.namespace.to_owned(),
-        run_id: subject.run_id.to_owned(),
-        run_uid: subject.run_uid.clone(),
-        page_size: EVENTS as u32,
-        page_token: from.to_string(),
-        max_staleness: None,
-    };
-    let answer = visitor.api.runs().get_run_history(request).await?.into_inner();
+    let answer = subject.history(visitor, &from.to_string(), EVENTS as u32).await?;
     Ok(list(params, from, run.sequence, &answer))
 }
 

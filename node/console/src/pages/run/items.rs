@@ -6,12 +6,11 @@ use maud::{Markup, html};
 use quorus_engine::failed_step;
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::text;
-use tonic::Status;
 
 use super::Subject;
 use crate::{
     answer::Refusal,
-    graph::{Progress, Rollback, items},
+    graph::{Progress, items},
     params::Params,
     parts::{Tone, icon},
     visitor::Visitor,
@@ -38,33 +37,13 @@ pub(super) async fn view(
     let size = if is_filtered(params) { ITEMS_OF_CALL } else { ITEMS };
     let mut found = v1::ListItemsResponse { items: Vec::new(), next_page_token: params.get("from").to_owned() };
     for _ in 0..CALLS_MAX {
-        let page = read(visitor, subject, params.get("items"), &found.next_page_token, size).await?;
+        let page = subject.items(visitor, params.get("items"), &found.next_page_token, size).await?;
         add(&mut found, page, params);
         if found.next_page_token.is_empty() || found.items.len() == ITEMS {
             break;
         }
     }
-    let state = progress.state(params.get("items"));
-    Ok(page(params, run, state, state.map_or(Rollback::None, |state| progress.rollback(state)), &found))
-}
-
-/// Reads items of a step, from a position on.
-pub(super) async fn read(
-    visitor: &Visitor,
-    subject: &Subject<'_>,
-    step: &str,
-    from: &str,
-    count: usize,
-) -> Result<v1::ListItemsResponse, Status> {
-    let request = v1::ListItemsRequest {
-        namespace: subject.namespace.to_owned(),
-        run_id: subject.run_id.to_owned(),
-        run_uid: subject.run_uid.clone(),
-        step: step.to_owned(),
-        page_size: count as u32,
-        page_token: from.to_owned(),
-    };
-    Ok(visitor.api.runs().list_items(request).await?.into_inner())
+    Ok(page(params, run, progress, &found))
 }
 
 fn is_filtered(params: &Params) -> bool {
@@ -83,9 +62,10 @@ fn add(found: &mut v1::ListItemsResponse, page: v1::ListItemsResponse, params: &
     found.next_page_token = matching.next().and_then(position).unwrap_or(page.next_page_token);
 }
 
-fn page(params: &Params, run: &v1::Run, state: Option<&StepState>, rollback: Rollback, found: &v1::ListItemsResponse) -> Markup {
+fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::ListItemsResponse) -> Markup {
     let (step, selected) = (params.get("items"), params.get("step"));
-    let counts = state.map(|state| items::counts(state, rollback)).unwrap_or_default();
+    let state = progress.state(step);
+    let counts = state.map(|state| items::counts(state, progress.rollback(state))).unwrap_or_default();
     let first = params.with("from", "");
     let back = first.with("items", "").with("state", "").with("name", "").with("tab", "graph");
     let choice = |class: &str| (params.get("state") == class).then_some("true");
@@ -120,7 +100,7 @@ fn page(params: &Params, run: &v1::Run, state: Option<&StepState>, rollback: Rol
                 @if found.items.is_empty() { p class="empty" { (if is_filtered(params) { "No item matches." } else { "No item has begun." }) } }
                 div class="items-grid" {
                     @for item in &found.items {
-                        (items::cell(item, rollback.of_item(run, item), &params.with("step", &item.step).link("run"), true, is_selected(item)))
+                        (items::cell(item, progress.rollback(item), &params.with("step", &item.step).link("run"), true, is_selected(item)))
                     }
                 }
                 div class="pages" {
@@ -195,9 +175,9 @@ mod tests {
     fn a_page_of_ten_thousand_items_is_small_and_names_failures_of_later_pages() {
         let scope = Some(v1::ScopeCounts { total: 10_000, started: 10_000, succeeded: 9_990, failed: 10, ..Default::default() });
         let hosts = StepState { step: "hosts".into(), scope, ..StepState::default() };
-        let run = v1::Run { steps: (76..10_000).step_by(1000).map(item).collect(), ..v1::Run::default() };
+        let run = v1::Run { steps: (76..10_000).step_by(1000).map(item).chain([hosts]).collect(), ..v1::Run::default() };
         let params = Params::parse(&format!("id=patch-2026-12-27&uid={}&items=hosts", "0".repeat(32)));
-        let text = page(&params, &run, Some(&hosts), Rollback::None, &found("")).into_string();
+        let text = page(&params, &run, &Progress::new(&run, &crate::graph::Outline::new(&[]), &[]), &found("")).into_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
         for part in ["9990 succeeded", "10 failed", "&lt;Host&gt;-04077", "5 more failed", "from=500"] {
             assert!(text.contains(part), "{part}");

@@ -1,9 +1,10 @@
 //! The page about a run. It has a head, and below it a view of the run beside the panel of one step.
 //!
-//! - The head: `head.rs`. `story.rs` says what has happened, and `comparison.rs` what earlier runs tell.
+//! - The head: `head.rs`. `story.rs` says what has happened, `undone.rs` what was undone, and `comparison.rs` what earlier
+//!   runs tell.
 //! - The views: `graph.rs` and `items.rs`, `timeline/`, `steps.rs`, `history.rs`, `logs.rs` and `data.rs`.
 //! - The panel: `panel.rs` and `sections.rs`. `selection.rs` chooses its step, and `trace.rs` finds the step's events.
-//! - `rollback.rs`: which successes a rollback has changed, for all views.
+//! - For all parts: `definition.rs` has the plan, and `rollback.rs` how far each step is undone.
 //! - `ansi.rs`: the colours in log lines. `version.rs`: finds out cheaply whether the browser has the current page.
 //!
 //! `approval.rs` is a page of its own, about one approval.
@@ -14,6 +15,7 @@ mod ansi;
 pub(crate) mod approval;
 mod comparison;
 mod data;
+pub(crate) mod definition;
 mod graph;
 mod head;
 mod history;
@@ -24,11 +26,12 @@ pub(crate) mod rollback;
 mod sections;
 mod selection;
 mod steps;
-pub(crate) mod story;
+mod story;
 #[cfg(test)]
 pub(crate) mod testing;
 mod timeline;
 mod trace;
+mod undone;
 mod version;
 
 use axum::response::Response;
@@ -39,14 +42,16 @@ use tonic::Status;
 
 pub(crate) use self::logs::page as download;
 use self::{
+    definition::Definition,
     logs::Log,
     panel::{Context, Panel},
+    rollback::Rollbacks,
     story::Story,
 };
-use super::change::Repairs;
+use super::change::{Effects, Repairs};
 use crate::{
     answer::{Page, Refusal},
-    offer::Permitted,
+    offer::{Permitted, denial},
     params::Params,
     parts::missing,
     visitor::Visitor,
@@ -63,6 +68,28 @@ struct Subject<'p> {
     run_uid: String,
 }
 
+impl Subject<'_> {
+    /// Reads up to `count` events, from the one with the sequence `from` on.
+    async fn history(&self, visitor: &Visitor, from: &str, count: u32) -> Result<v1::GetRunHistoryResponse, Status> {
+        let (namespace, run_id, run_uid) = (self.namespace.to_owned(), self.run_id.to_owned(), self.run_uid.clone());
+        let request =
+            v1::GetRunHistoryRequest { namespace, run_id, run_uid, page_size: count, page_token: from.to_owned(), max_staleness: None };
+        Ok(visitor.api.runs().get_run_history(request).await?.into_inner())
+    }
+
+    /// Reads up to `count` items of a loop, from the position `from` on.
+    async fn items(&self, visitor: &Visitor, step: &str, from: &str, count: usize) -> Result<v1::ListItemsResponse, Status> {
+        let (namespace, run_id, run_uid) = (self.namespace.to_owned(), self.run_id.to_owned(), self.run_uid.clone());
+        let (step, page_size, page_token) = (step.to_owned(), count as u32, from.to_owned());
+        Ok(visitor
+            .api
+            .runs()
+            .list_items(v1::ListItemsRequest { namespace, run_id, run_uid, step, page_size, page_token })
+            .await?
+            .into_inner())
+    }
+}
+
 /// Shows the run that the parameters `id` and `uid` name. Without `uid`, the newest run with this id.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
     if params.get("part") == "comparison" {
@@ -73,28 +100,32 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     }
     let (namespace, run_id) = (params.namespace(), params.get("id"));
     let asked = Subject { namespace, run_id, run_uid: params.get("uid").to_owned() };
-    let (run, explained, hidden) = tokio::join!(whole(&visitor, &asked), explain(&visitor, &asked), why_hidden(&visitor, namespace));
-    let (run, explained) = (run?, explained?);
+    // The page asks first whether the visitor may see data, because a refused call is written to the audit log.
+    let (run, explained, hidden) =
+        tokio::join!(whole(&visitor, &asked), explain(&visitor, &asked), denial(&visitor, &params, "GetRunLogs"));
+    let (run, explained, hidden) = (run?, explained?, hidden.unwrap_or_default());
     // The API explains and changes only the newest run with an id.
     let is_newest = explained.run.as_ref().is_some_and(|newest| newest.run_uid == run.run_uid);
     let explained = if is_newest { explained } else { ExplainRunResponse::default() };
     let subject = Subject { run_uid: run.run_uid.clone(), ..asked };
     let may_approve = Permitted::read(&visitor, &params).boxed().await.approve;
-    let context = Context { params: &params, run: &run, explained: &explained, hidden: hidden.as_deref(), may_approve };
+    let definition = Definition::read(&visitor, &subject, &run).boxed().await;
+    let (definition, known) = (definition.as_ref(), definition.as_ref().ok());
+    let context = Context { params: &params, run: &run, definition, explained: &explained, hidden: hidden.as_deref(), may_approve };
     let selected = match params.get("step") {
         "" => selection::default(&run).map_or("", |step| &step.step),
         asked => asked,
     };
     // Boxed, because the compiler limits how deep futures are nested.
-    let (view, panel, runbook, repairs) = tokio::join!(
+    let (view, panel, repairs) = tokio::join!(
         view(&visitor, &subject, &context, selected).boxed(),
         Panel::read(&visitor, &subject, &context, selected).boxed(),
-        runbook_of(&visitor, &subject, &run),
-        async { if is_newest { Some(Repairs::read(&visitor, &params, &run).await) } else { None } }.boxed(),
+        async { if is_newest { Some(Repairs::read(&visitor, &params, &run, known.map(|known| &known.plan)).await) } else { None } }.boxed(),
     );
     let panel = match panel {
         Ok(Some(panel)) => {
-            panel.show(&context, &html! { @if let Some(repairs) = &repairs { (repairs.for_step(&params, &run, panel.step())) } })
+            let of_step = |repairs: &Repairs<'_>| repairs.for_step(&params, &run, &panel.selected.step, &panel.selected.unlisted());
+            panel.show(&context, &repairs.as_ref().map(of_step).unwrap_or_default())
         }
         Ok(None) => panel::without_step(&html! { p class="empty" { "The run has no step " code { (selected) } ", or it has not begun." } }),
         Err(status) => panel::without_step(&missing(&status)),
@@ -103,11 +134,14 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         Some(repairs) => repairs.for_run(&params, &run),
         None => html! { a class="button" href=(params.to_run(run_id, "").link("run")) { "Open the newest run with this id" } },
     };
-    let story = Story { params: &params, run: &run, reasons: &explained.run_reasons };
+    let (effects, rollbacks) = (Effects::new(known.map(|known| &known.plan), &run), Rollbacks::new(&run, context.plan(), &[]));
+    let story = Story { params: &params, run: &run, reasons: &explained.run_reasons, effects, rollbacks };
+    let has_problem = run.failure.is_some() || matches!(run.status(), RunStatus::NeedsAttention | RunStatus::Terminated);
+    let runbook = known.and_then(|known| known.workflow.metadata.as_ref()).filter(|_| has_problem).map_or("", |about| &about.runbook);
     let body = html! {
         div class="workspace" {
             (head::title(&params, &run, &buttons))
-            (head::summary(&story, &runbook, &html! { @if is_newest && !run.dry_run { (comparison::link(&params, &run)) } }))
+            (head::summary(&story, runbook, &html! { @if is_newest && !run.dry_run { (comparison::link(&params, &run)) } }))
             (head::waiting(&params, &explained, may_approve))
             div class="panes" { (view?) (panel) }
         }
@@ -117,16 +151,16 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 
 /// The tabs, and the view that the parameter `tab` names.
 async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, selected: &str) -> Result<Markup, Refusal> {
-    let Context { params, run, hidden, .. } = *context;
+    let Context { params, run, definition, hidden, .. } = *context;
     let tab = if params.get("tab") == "waterfall" { "timeline" } else { params.get("tab") };
     let tab = if TABS.iter().any(|(known, _)| *known == tab) { tab } else { "" };
     let marked = params.with("step", selected);
     let live = |content: Markup| html! { div id="listing" class={ "scroll " (tab) } tabindex="0" data-live { (content) } };
     let mut tools = Markup::default();
     let content = match (tab, hidden) {
-        ("timeline", _) => timeline::view(visitor, &marked, subject, run).await?,
+        ("timeline", _) => timeline::view(visitor, &marked, subject, run, definition).await?,
         ("steps", _) if params.get("items").is_empty() => {
-            live(steps::view(params, run, &rollback::read(visitor, run, &[]).await, selected))
+            live(steps::view(params, run, &Rollbacks::new(run, context.plan(), &[]), selected))
         }
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),
@@ -136,7 +170,7 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
             html! { div id="all-lines" data-live { (log.show(run.steps.iter().any(|step| step.status() == StepStatus::Leased))) } }
         }
         ("data", None) => live(data::view(visitor, run).await),
-        _ => graph::view(visitor, &marked, subject, run).await?,
+        _ => graph::view(visitor, &marked, subject, run, definition).await?,
     };
     let kept = of_run(params).with("step", params.get("step")).with("show", params.get("show"));
     Ok(html! {
@@ -186,27 +220,4 @@ async fn explain(visitor: &Visitor, subject: &Subject<'_>) -> Result<ExplainRunR
     let request =
         v1::ExplainRunRequest { namespace: subject.namespace.to_owned(), run_id: subject.run_id.to_owned(), ..Default::default() };
     Ok(visitor.api.lifecycle().explain_run(request).await?.into_inner())
-}
-
-/// Why the visitor may not see the data of runs. The page asks first, because a refused call is written to the audit log.
-async fn why_hidden(visitor: &Visitor, namespace: &str) -> Option<String> {
-    let check = v1::CheckAccessRequest { verb: "GetRunLogs".to_owned(), namespace: namespace.to_owned(), who: String::new() };
-    let answer = visitor.api.access().check_access(check).await.ok()?.into_inner();
-    (!answer.allowed).then_some(answer.reason)
-}
-
-/// Reads the workflow in the version that the run uses.
-async fn workflow(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Result<Option<v1::Workflow>, Status> {
-    let request =
-        v1::GetWorkflowRequest { namespace: subject.namespace.to_owned(), name: run.workflow.clone(), version: run.workflow_version };
-    Ok(visitor.api.workflows().get_workflow(request).await?.into_inner().workflow.unwrap_or_default().workflow)
-}
-
-/// The runbook for a run that has a problem. Empty if there is none, or if it can't be read.
-async fn runbook_of(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> String {
-    if run.failure.is_none() && !matches!(run.status(), RunStatus::NeedsAttention | RunStatus::Terminated) {
-        return String::new();
-    }
-    let workflow = workflow(visitor, subject, run).await.unwrap_or_default().unwrap_or_default();
-    workflow.metadata.unwrap_or_default().runbook
 }

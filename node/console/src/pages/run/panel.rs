@@ -9,17 +9,20 @@ use tonic::Status;
 
 use super::{
     Subject, ansi, data,
+    definition::Definition,
     head::with_code,
     logs::Log,
     of_run,
-    rollback::{self, Rollbacks},
+    rollback::Rollbacks,
     sections::{self, Section},
     selection::Selected,
-    steps::{self, has_items},
-    story::{asks_people, capitalised, undone},
+    steps,
+    story::asks_people,
     to_step,
 };
 use crate::{
+    graph::{has_begun, is_loop},
+    offer::capital,
     params::Params,
     parts::{duration, missing, run_badge, when},
     visitor::Visitor,
@@ -30,7 +33,7 @@ const TEXT_MAX: usize = 4000;
 
 /// All that the panel shows.
 pub(super) struct Panel {
-    selected: Selected,
+    pub(super) selected: Selected,
     rollbacks: Rollbacks,
     section: Section,
     /// `None` unless the section is the log.
@@ -41,10 +44,18 @@ pub(super) struct Panel {
 pub(super) struct Context<'c> {
     pub(super) params: &'c Params,
     pub(super) run: &'c v1::Run,
+    pub(super) definition: Result<&'c Definition, &'c Status>,
     pub(super) explained: &'c ExplainRunResponse,
     /// Why the visitor may not see inputs, outputs and logs. `None` if the visitor may.
     pub(super) hidden: Option<&'c str>,
     pub(super) may_approve: bool,
+}
+
+impl<'c> Context<'c> {
+    /// The steps of the plan. Empty if the definition can't be read.
+    pub(super) fn plan(&self) -> &'c [v1::PlannedStep] {
+        self.definition.map(|definition| definition.steps.as_slice()).unwrap_or_default()
+    }
 }
 
 impl Panel {
@@ -71,13 +82,8 @@ impl Panel {
             () if may_see && sections::result(&selected.step).is_some() => Section::Output,
             () => Section::Details,
         });
-        let unlisted: Vec<_> = selected.in_item.iter().chain([&selected.step]).cloned().collect();
-        let rollbacks = rollback::read(visitor, context.run, &unlisted).await;
+        let rollbacks = Rollbacks::new(context.run, context.plan(), &selected.unlisted());
         Ok(Some(Self { selected, rollbacks, section, log: log.filter(|_| section == Section::Log) }))
-    }
-
-    pub(super) fn step(&self) -> &StepState {
-        &self.selected.step
     }
 
     pub(super) fn show(&self, context: &Context<'_>, buttons: &Markup) -> Markup {
@@ -131,35 +137,34 @@ pub(super) fn is_executed(step: &StepState) -> bool {
 fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, buttons: &Markup) -> Markup {
     let Context { params, run, .. } = *context;
     let step = &selected.step;
-    let undone = undone(run).into_iter().chain(selected.undone_in_item()).collect();
     let input = selected.trace.input(&selected.worker_step().step).filter(|_| is_executed(selected.worker_step()));
     let took = duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref());
     let until = context.explained.waiting.iter().find(|waiting| waiting.step == step.step).and_then(|waiting| waiting.until);
     html! {
         div class="heading" {
             h2 { (step.step) @if !step.item_name.is_empty() { " " bdi class="quiet" { (step.item_name) } } }
-            (steps::state(step, &undone, rollbacks))
+            (steps::state(step, rollbacks))
             div class="actions" { (buttons) }
         }
         ul class="about" {
-            @if !step.kind.is_empty() { li { (step.kind) } }
+            @if !step.kind.is_empty() { li { (text::step_kind(run, step)) } }
             @if let Some(link) = outer(params, step) { li { (link) } }
             @if !took.0.is_empty() { li { (took) } }
             @if step.attempt > 1 { li { "attempt " (step.attempt) } }
             @if !step.worker.is_empty() { li { "on " bdi { (step.worker) } } }
             @if until.is_some() && step.status() == StepStatus::Leased { li { "times out " (when(until.as_ref())) } }
-            @if let Some(scope) = &step.scope { li { (steps::counts(scope)) } }
+            @if let Some(scope) = step.scope.as_ref().filter(|scope| scope.total > 0) { li { (steps::counts(scope)) } }
         }
         @if let Some(failure) = step.failure.as_ref().filter(|_| step.status() != StepStatus::Succeeded) {
             p class="failure bad" tabindex="0" {
                 strong { (failure.r#type) } " " bdi { (text::cut(&steps::message(step, failure), TEXT_MAX)) }
             }
         }
-        @for note in notes(context, step) { p class="step-note" { (note) } }
+        @for note in notes(context, selected, rollbacks) { p class="step-note" { (note) } }
         @if selected.in_item.len() > usize::from(step.kind != "item") {
             nav class="actions" aria-label="Steps of the item" {
                 @for inner in &selected.in_item {
-                    @let tone = steps::tone(inner, &undone, rollbacks);
+                    @let tone = rollbacks.look(inner).tone;
                     a class={ "chip " (tone.class()) } data-swap href=(to_step(params, &inner.step))
                         aria-current=[(inner.step == selected.worker_step().step).then_some("true")] { (tone.icon()) (tree::label(inner)) }
                 }
@@ -179,15 +184,15 @@ fn outer(params: &Params, step: &StepState) -> Option<Markup> {
 }
 
 /// What a step waits for, and links to what belongs to it.
-fn notes(context: &Context<'_>, step: &StepState) -> Vec<Markup> {
+fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollbacks: &Rollbacks) -> Vec<Markup> {
     let Context { params, run, explained, may_approve, .. } = *context;
     let waits = explained.waiting.iter().find(|waiting| waiting.step == step.step && waiting.status() == StepStatus::Pending);
     let undo_id = StepId::from(step.step.as_str()).compensation();
-    let undo = run.steps.iter().find(|undo| undo.step == undo_id.as_str() && undo.ready_at.is_some());
+    let undo = run.steps.iter().chain(in_item).find(|undo| undo.step == undo_id.as_str() && has_begun(undo));
     let question = step.approval.as_ref().map(|approval| approval.description.as_str()).unwrap_or_default();
     let notes = [
         html! { @if let Some(waits) = waits { "Waits for " (with_code(&waits.reason)) "." } },
-        html! { @if let Some(why) = steps::why_skipped(step) { (capitalised(&why)) "." } },
+        html! { @if let Some(why) = steps::why_skipped(step) { (capital(&why)) "." } },
         html! { @if !question.is_empty() { q { bdi { (text::cut(question, TEXT_MAX)) } } } },
         html! {
             @if asks_people(step) {
@@ -201,12 +206,12 @@ fn notes(context: &Context<'_>, step: &StepState) -> Vec<Markup> {
             }
         },
         html! {
-            @if has_items(step) && step.ready_at.is_some() && params.get("items") != step.step {
+            @if is_loop(&step.kind) && step.ready_at.is_some() && params.get("items") != step.step {
                 a class="button small" data-swap href=(steps::to_items(params, &step.step)) { "Show the items" }
             }
         },
         html! {
-            @if let Some(undo) = undo { "Its " a data-swap href=(to_step(params, &undo.step)) { "compensation" } ": " (steps::state(undo, &undone(run), &Rollbacks::new())) }
+            @if let Some(undo) = undo { "Its " a data-swap href=(to_step(params, &undo.step)) { "compensation" } ": " (steps::state(undo, rollbacks)) }
         },
     ];
     notes.into_iter().filter(|note| !note.0.is_empty()).collect()
@@ -214,12 +219,7 @@ fn notes(context: &Context<'_>, step: &StepState) -> Vec<Markup> {
 
 /// The command or the request in the input of a step.
 fn executed(input: &Value) -> Option<String> {
-    let word = |word: &Value| text::shell_word(&word.as_str().map_or_else(|| word.to_string(), str::to_owned));
-    let command = match &input["command"] {
-        Value::String(script) => Some(script.trim_end().to_owned()),
-        Value::Array(words) => Some(words.iter().map(word).collect::<Vec<_>>().join(" ")),
-        _ => None,
-    };
+    let command = text::command_line(input, str::to_owned);
     let request = input["url"].as_str().zip(input["method"].as_str()).map(|(url, method)| format!("{method} {url}"));
     let image = input["image"].as_str().filter(|_| command.is_some()).map(|image| format!("# in {image}\n")).unwrap_or_default();
     command.or(request).map(|executed| image + &executed)
@@ -242,11 +242,13 @@ mod tests {
         let context = Context {
             params: &Params::default(),
             run: &v1::Run::default(),
+            definition: Err(&Status::not_found("")),
             explained: &ExplainRunResponse::default(),
             hidden,
             may_approve: true,
         };
-        Panel { selected, rollbacks: Rollbacks::new(), section, log: None }.show(&context, &Markup::default())
+        Panel { rollbacks: Rollbacks::new(context.run, &[], &selected.unlisted()), selected, section, log: None }
+            .show(&context, &Markup::default())
     }
 
     #[test]
@@ -255,7 +257,7 @@ mod tests {
         let payload = Some(testing::json(&json!({"command": "deploy ${QUORUS_VALUE_1} ${QUORUS_VALUE_2}\n", "env": env})));
         let queued = v1::HistoryEvent { step: "a".into(), r#type: v1::EventType::StepQueued.into(), payload, ..Default::default() };
         let (step, trace) = (StepState { attempt: 1, ..step("a", StepStatus::Leased) }, Trace { events: vec![queued], is_partial: false });
-        let text = words(&shown(Selected { step, trace, in_item: Vec::new() }, Section::Details, None));
+        let text = words(&shown(Selected { step, trace, ..Selected::default() }, Section::Details, None));
         assert!(text.contains("deploy 1.4 ${secrets.token}"), "{text}");
         assert_eq!(executed(&json!({"command": ["echo", "a b", 5], "image": "debian"})).unwrap(), "# in debian\necho 'a b' 5");
         assert_eq!(executed(&json!({"method": "POST", "url": "http://a/b"})).unwrap(), "POST http://a/b");
@@ -271,5 +273,12 @@ mod tests {
         assert!(text.contains("&lt;script&gt;alert(1)&lt;/script&gt;") && !text.contains("<script"), "{text}");
         let text = words(&shown(selected(), Section::Output, Some("no role")));
         assert!(text.contains("You may not see") && text.contains("succeeded") && !text.contains("alert"), "{text}");
+    }
+
+    #[test]
+    fn the_chip_of_a_step_whose_compensation_failed_is_not_green() {
+        let in_item = vec![step("a[0].b", StepStatus::Succeeded), step("a[0].b:compensate", StepStatus::Failed)];
+        let text = shown(Selected { step: in_item[0].clone(), in_item, ..Selected::default() }, Section::Details, None).into_string();
+        assert!(text.contains("chip unsure") && text.contains("not undone") && !text.contains("good"), "{text}");
     }
 }

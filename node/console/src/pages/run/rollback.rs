@@ -1,39 +1,71 @@
-//! The steps that have succeeded, but are not shown so because of a rollback. All views take this from the graph.
+//! How far each step of a run is undone. All views take this from the graph, so that they agree.
 
 use std::collections::BTreeMap;
 
 use quorus_proto::v1::{self, CompensationState, PlannedStep, StepState};
 
-use super::{Subject, graph::plan, story::undone};
+use super::{Subject, definition::Definition};
 use crate::{
-    graph::{Outline, Progress},
-    parts::Tone,
+    graph::{Look, Outline, Progress, Rollback, compensation_inside, has_begun},
     visitor::Visitor,
 };
 
-/// The tone and the words that replace "succeeded", by the path of the step.
-pub(crate) type Rollbacks = BTreeMap<String, (Tone, String)>;
+/// The steps and items that a rollback has reached, by their paths.
+#[derive(Debug, Default)]
+pub(crate) struct Rollbacks(BTreeMap<String, Rollback>);
 
-/// `unlisted` has items, and steps in them, that the run does not list. Reads the plan only if it matters.
-pub(crate) async fn read(visitor: &Visitor, run: &v1::Run, unlisted: &[StepState]) -> Rollbacks {
-    let has_containers = run.steps.iter().any(|step| step.scope.is_some());
-    let subject = Subject { namespace: &run.namespace, run_id: &run.run_id, run_uid: run.run_uid.clone() };
-    // Without the plan, only the compensation of a step itself counts.
-    let plan = if has_containers && has_begun(run) { Box::pin(plan(visitor, &subject, run)).await.ok() } else { None };
-    of(run, &plan.unwrap_or_default(), unlisted)
-}
-
-pub(crate) fn of(run: &v1::Run, plan: &[PlannedStep], unlisted: &[StepState]) -> Rollbacks {
-    if !has_begun(run) {
-        return Rollbacks::new();
+impl Rollbacks {
+    /// `unlisted` has items, and steps in them, that the run may not list.
+    pub(crate) fn new(run: &v1::Run, plan: &[PlannedStep], unlisted: &[StepState]) -> Self {
+        if !run.steps.iter().chain(unlisted).any(shows_rollback) {
+            return Self::default();
+        }
+        let outline = Outline::new(plan);
+        let progress = Progress::new(run, &outline, unlisted);
+        let all = progress.beginning_with("").map(|state| (state, progress.rollback(state)));
+        Self(all.filter(|(_, rollback)| *rollback != Rollback::None).map(|(state, rollback)| (state.step.clone(), rollback)).collect())
     }
-    let outline = Outline::new(plan);
-    let mut progress = Progress::new(run, &outline, undone(run));
-    progress.add(unlisted);
-    progress.in_place_of_success()
+
+    /// Reads the plan only if it matters. Without it, a step is not known to be in a container.
+    pub(crate) async fn read(visitor: &Visitor, run: &v1::Run) -> Self {
+        let needs_plan = run.steps.iter().any(|step| step.scope.is_some()) && run.steps.iter().any(shows_rollback);
+        let subject = Subject { namespace: &run.namespace, run_id: &run.run_id, run_uid: run.run_uid.clone() };
+        let definition = if needs_plan { Box::pin(Definition::read(visitor, &subject, run)).await.ok() } else { None };
+        Self::new(run, &definition.map(|definition| definition.steps).unwrap_or_default(), &[])
+    }
+
+    pub(crate) fn of(&self, path: &str) -> Rollback {
+        self.0.get(path).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn look(&self, state: &StepState) -> Look {
+        Look::of(state, self.of(&state.step))
+    }
 }
 
-fn has_begun(run: &v1::Run) -> bool {
-    let mut compensations = run.steps.iter().map(StepState::compensation).chain([run.compensation()]);
-    compensations.any(|compensation| compensation != CompensationState::Unspecified)
+fn shows_rollback(state: &StepState) -> bool {
+    [state.compensation(), compensation_inside(state)] != [CompensationState::Unspecified; 2]
+        || (state.step.ends_with(":compensate") && has_begun(state))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorus_proto::v1::StepStatus;
+
+    use super::{
+        super::testing::{partly_undone, step},
+        *,
+    };
+
+    #[test]
+    fn each_of_ten_thousand_items_has_its_own_rollback() {
+        let (mut run, plan) = partly_undone();
+        run.undone = (0..5_000).map(|position| format!("hosts[{position}].patch")).collect();
+        let item = |position: usize| {
+            let compensation = if position < 5_000 { CompensationState::Unspecified } else { CompensationState::Completed }.into();
+            StepState { kind: "item".into(), compensation, ..step(&format!("hosts[{position}]"), StepStatus::Succeeded) }
+        };
+        let rollbacks = Rollbacks::new(&run, &plan, &(0..10_000).map(item).collect::<Vec<_>>());
+        assert_eq!(["hosts[4999]", "hosts[5000]"].map(|path| rollbacks.of(path)), [Rollback::None, Rollback::Complete]);
+    }
 }

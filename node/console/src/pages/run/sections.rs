@@ -14,7 +14,7 @@ use super::{
     trace::Attempt,
 };
 use crate::{
-    offer::{command_line, in_namespace},
+    offer::{capital, command_line, in_namespace},
     params::Params,
     parts::{Tone, badge, duration, icon, pairs, plain, step_tone, when},
 };
@@ -72,7 +72,7 @@ impl Section {
             Self::Files => files(selected.worker_step()).len(),
             _ => 0,
         };
-        html! { (super::story::capitalised(self.name())) @if count > 1 { " " span class="count" { (count) } } }
+        html! { (capital(self.name())) @if count > 1 { " " span class="count" { (count) } } }
     }
 
     pub(super) fn show(self, params: &Params, run: &v1::Run, selected: &Selected) -> Markup {

@@ -1,7 +1,7 @@
 //! Decides which step the panel shows, and reads it.
 
 use quorus_engine::StepId;
-use quorus_proto::v1::{self, RunStatus, StepState, StepStatus};
+use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
 use tonic::{Code, Status};
 
 use super::{
@@ -43,6 +43,8 @@ pub(super) struct Selected {
     pub(super) trace: Trace,
     /// The steps of the item that the step is, or is in.
     pub(super) in_item: Vec<StepState>,
+    /// That item, and the items around it.
+    pub(super) items: Vec<StepState>,
 }
 
 impl Selected {
@@ -60,30 +62,30 @@ impl Selected {
         let Some(item) = path.as_item().map(|_| path.clone()).or_else(|| path.within()) else {
             let Some(step) = listed(id) else { return Ok(None) };
             let trace = if needs_trace(&step) { Trace::read(visitor, subject, run, &step).await? } else { Trace::default() };
-            return Ok(Some(Self { step, trace, in_item: Vec::new() }));
+            return Ok(Some(Self { step, trace, ..Self::default() }));
         };
-        let item = match listed(item.as_str()) {
-            Some(item) => item,
-            None => match read_item(visitor, subject, &item).await? {
-                Some(item) => item,
-                None => return Ok(None),
-            },
-        };
-        // A compensation can begin long after the end of its item.
-        let ended_at = item.ended_at.filter(|_| path.undoes().is_none() && run.compensation() == v1::CompensationState::Unspecified);
+        let mut items = Vec::new();
+        for outer in std::iter::successors(Some(item), StepId::within) {
+            let known = listed(outer.as_str());
+            let Some(state) = (if known.is_some() { known } else { read_item(visitor, subject, &outer).await? }) else { return Ok(None) };
+            items.push(state);
+        }
+        let item = &items[0];
+        // A compensation can begin long after the end of its item. A tolerated failure is undone before that end.
+        let may_be_undone = path.undoes().is_some()
+            || run.compensation() != CompensationState::Unspecified
+            || (item.compensation() != CompensationState::Unspecified && item.status() != StepStatus::Failed)
+            || matches!(run.status(), RunStatus::Compensating | RunStatus::NeedsAttention);
+        let ended_at = item.ended_at.filter(|_| !may_be_undone);
         let trace = Trace::read(visitor, subject, run, &StepState { ended_at, ..item.clone() }).await?;
-        let in_item: Vec<_> = trace.steps_in(&item).into_iter().map(|step| listed(&step.step).unwrap_or(step)).collect();
-        let step = listed(id).or_else(|| in_item.iter().chain([&item]).find(|step| step.step == id).cloned());
-        Ok(step.map(|step| Self { step, trace, in_item }))
+        let in_item: Vec<_> = trace.steps_in(item).into_iter().map(|step| listed(&step.step).unwrap_or(step)).collect();
+        let step = listed(id).or_else(|| in_item.iter().chain([item]).find(|step| step.step == id).cloned());
+        Ok(step.map(|step| Self { step, trace, in_item, items }))
     }
 
-    /// The steps of the item whose compensation has succeeded, and the item itself if there are any.
-    pub(super) fn undone_in_item(&self) -> impl Iterator<Item = &str> {
-        let is_undone = |step: &&StepState| {
-            let undo = StepId::from(step.step.as_str()).compensation();
-            self.in_item.iter().any(|other| other.step == undo.as_str() && other.status() == StepStatus::Succeeded)
-        };
-        self.in_item.iter().filter(is_undone).flat_map(|step| [step.step.as_str(), step.parent.as_str()])
+    /// The items and steps that were read for the panel. The run lists only those that have not succeeded.
+    pub(super) fn unlisted(&self) -> Vec<StepState> {
+        self.items.iter().chain(&self.in_item).map(|step| StepState { output: None, ..step.clone() }).collect()
     }
 
     /// The step whose command, attempts and log are shown. An item has none itself, so one of its steps stands for it.
@@ -96,16 +98,8 @@ impl Selected {
 /// Reads an item that the run does not list, for example because it has succeeded.
 async fn read_item(visitor: &Visitor, subject: &Subject<'_>, id: &StepId) -> Result<Option<StepState>, Status> {
     let Some((container, position)) = id.as_item() else { return Ok(None) };
-    let request = v1::ListItemsRequest {
-        namespace: subject.namespace.to_owned(),
-        run_id: subject.run_id.to_owned(),
-        run_uid: subject.run_uid.clone(),
-        step: container.to_string(),
-        page_size: 1,
-        page_token: position.to_string(),
-    };
-    match visitor.api.runs().list_items(request).await {
-        Ok(answer) => Ok(answer.into_inner().items.into_iter().find(|item| item.step == id.as_str())),
+    match subject.items(visitor, container.as_str(), &position.to_string(), 1).await {
+        Ok(answer) => Ok(answer.items.into_iter().find(|item| item.step == id.as_str())),
         Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => Ok(None),
         Err(status) => Err(status),
     }
@@ -134,13 +128,6 @@ mod tests {
         let undo = StepState { role: "compensation".into(), ..step("migrate:compensate", StepStatus::Failed) };
         let run = failed_at("healthy", vec![step("healthy", StepStatus::Failed), undo]);
         assert_eq!(chosen(&v1::Run { status: RunStatus::NeedsAttention.into(), ..run }), "migrate:compensate");
-    }
-
-    #[test]
-    fn an_item_is_undone_with_its_steps() {
-        let inner = |id| StepState { parent: "a[0]".into(), ..step(id, StepStatus::Succeeded) };
-        let selected = Selected { in_item: ["a[0].look", "a[0].patch", "a[0].patch:compensate"].map(inner).into(), ..Selected::default() };
-        assert_eq!(selected.undone_in_item().collect::<Vec<_>>(), ["a[0].patch", "a[0]"]);
     }
 
     #[test]

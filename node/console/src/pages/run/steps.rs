@@ -1,20 +1,14 @@
 //! The tab with the steps of a run: a table in the order of the plan.
 
-use std::collections::BTreeSet;
-
 use maud::{Markup, html};
 use quorus_proto::v1::{self, StepState, StepStatus};
 use quorus_spec::text::{self, tree};
 
-use super::{
-    ansi,
-    rollback::Rollbacks,
-    story::{asks_people, undone},
-    to_step,
-};
+use super::{ansi, rollback::Rollbacks, to_step};
 use crate::{
+    graph::{Look, is_loop},
     params::Params,
-    parts::{Tone, badge, duration, plain, step_tone, table, when},
+    parts::{badge, duration, plain, table, when},
 };
 
 /// The number of steps on a page. A run can have thousands.
@@ -26,7 +20,7 @@ const DEPTH_MAX: usize = 6;
 
 /// Shows the steps from the position in the parameter `from` on, and marks the one with the id `selected`.
 pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, selected: &str) -> Markup {
-    let (steps, undone) = (tree::ordered(&run.steps), undone(run));
+    let steps = tree::ordered(&run.steps);
     let from = params.number("from").map_or(0, |from| from as usize).min(steps.len());
     let row = |(depth, step): &(usize, &StepState)| {
         vec![
@@ -34,8 +28,8 @@ pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, select
                 a data-swap href=(to_step(params, &step.step)) class={ "depth-" (depth.min(&DEPTH_MAX)) }
                     aria-current=[(step.step == selected).then_some("true")] { (tree::label(step)) }
             },
-            plain(&step.kind),
-            state(step, &undone, rollbacks),
+            plain(text::step_kind(run, step)),
+            state(step, rollbacks),
             duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref()),
             detail(params, step),
         ]
@@ -56,28 +50,8 @@ pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, select
     }
 }
 
-/// The tone and the words for a step. `undone` has the steps whose compensation has succeeded.
-fn condition(step: &StepState, undone: &BTreeSet<&str>, rollbacks: &Rollbacks) -> (Tone, String) {
-    if let Some(changed) = rollbacks.get(&step.step) {
-        return changed.clone();
-    }
-    let status = text::step_status(step.status()).replace('_', " ");
-    match step.status() {
-        StepStatus::Succeeded if undone.contains(step.step.as_str()) => (Tone::Undone, "undone".to_owned()),
-        StepStatus::Cancelled if step.ready_at.is_none() => (Tone::Pending, "not executed".to_owned()),
-        StepStatus::Leased => (Tone::Busy, "running".to_owned()),
-        _ if asks_people(step) => (Tone::Approval, "waits for approval".to_owned()),
-        other if undone.contains(step.step.as_str()) => (step_tone(other), format!("{status}, undone")),
-        other => (step_tone(other), status),
-    }
-}
-
-pub(super) fn tone(step: &StepState, undone: &BTreeSet<&str>, rollbacks: &Rollbacks) -> Tone {
-    condition(step, undone, rollbacks).0
-}
-
-pub(super) fn state(step: &StepState, undone: &BTreeSet<&str>, rollbacks: &Rollbacks) -> Markup {
-    let (tone, words) = condition(step, undone, rollbacks);
+pub(super) fn state(step: &StepState, rollbacks: &Rollbacks) -> Markup {
+    let Look { tone, words } = rollbacks.look(step);
     badge(tone, &words)
 }
 
@@ -96,7 +70,7 @@ fn detail(params: &Params, step: &StepState) -> Markup {
         html! { @if let Some(failure) = &step.failure { (failure.r#type) " " bdi { (text::brief(&message(step, failure), DETAIL_MAX)) } } }
     };
     if let Some(scope) = step.scope.as_ref().filter(|_| step.kind != "item") {
-        return html! { @if has_items(step) { a data-swap href=(to_items(params, &step.step)) { (counts(scope)) } } @else { (counts(scope)) } };
+        return html! { @if is_loop(&step.kind) { a data-swap href=(to_items(params, &step.step)) { (counts(scope)) } } @else { (counts(scope)) } };
     }
     if let Some(child) = &step.child {
         return html! { a href=(params.to_run(&child.run_id, &child.run_uid).link("run")) { "run of " (child.workflow) } };
@@ -138,19 +112,12 @@ pub(super) fn is_described(step: &StepState) -> bool {
     step.skip_cause == "dry_run" && step.output.is_some()
 }
 
-pub(super) fn has_items(step: &StepState) -> bool {
-    matches!(step.kind.as_str(), "for_each" | "repeat")
-}
-
 #[cfg(test)]
 mod tests {
     use quorus_proto::v1::CompensationState;
 
     use super::{
-        super::{
-            rollback,
-            testing::{partly_undone, step, words},
-        },
+        super::testing::{partly_undone, step, words},
         *,
     };
 
@@ -165,24 +132,27 @@ mod tests {
         let steps = std::iter::once(step("hosts", StepStatus::Running)).chain((0..10_000).map(item)).collect();
         let run = v1::Run { steps, ..v1::Run::default() };
         let params = Params::parse(&format!("id={}&uid={}&namespace=shop", "r".repeat(200), "0".repeat(32)));
-        let text = view(&params, &run, &Rollbacks::new(), "").into_string();
+        let text = view(&params, &run, &Rollbacks::default(), "").into_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
         assert!(text.contains("from=200") && text.contains("hosts[198]") && !text.contains("hosts[199]"));
-        let text = view(&params.with("from", "10000"), &run, &Rollbacks::new(), "").into_string();
+        let text = view(&params.with("from", "10000"), &run, &Rollbacks::default(), "").into_string();
         assert!(text.contains("hosts[9999]") && text.contains("from=9800") && !text.contains(r#"rel="next""#), "{text}");
     }
 
     #[test]
     fn a_loop_that_was_partly_undone_is_not_green() {
         let (run, plan) = partly_undone();
-        let shown = view(&Params::default(), &run, &rollback::of(&run, &plan, &[]), "");
-        assert!(words(&shown).contains("hostsfor_eachpartly undone") && !shown.0.contains("good"), "{}", shown.0);
+        let shown = view(&Params::default(), &run, &Rollbacks::new(&run, &plan, &[]), "");
+        assert!(words(&shown).contains("hostsfor_eachnot fully undone") && !shown.0.contains("good"), "{}", shown.0);
     }
 
     #[test]
     fn an_undone_step_is_not_shown_as_succeeded() {
         let migrate = StepState { compensation: CompensationState::Completed.into(), ..step("migrate", StepStatus::Succeeded) };
         let run = v1::Run { steps: vec![migrate, step("promote", StepStatus::Cancelled)], ..v1::Run::default() };
-        assert!(words(&view(&Params::default(), &run, &Rollbacks::new(), "")).ends_with("migratetaskundonepromotetasknot executed"));
+        assert!(
+            words(&view(&Params::default(), &run, &Rollbacks::new(&run, &[], &[]), ""))
+                .ends_with("migratetaskundonepromotetasknot executed")
+        );
     }
 }

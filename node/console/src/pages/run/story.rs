@@ -1,54 +1,22 @@
 //! Says in one sentence what has happened to a run, and adds what else the cluster knows about it.
 
-use std::collections::BTreeSet;
-
 use maud::{Markup, html};
-use quorus_engine::{StepId, failed_step};
-use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_engine::failed_step;
+use quorus_proto::v1::{self, RunStatus, StepState, StepStatus};
+use quorus_spec::text::{self, RollbackLine};
 
-use super::{ansi, steps::has_items, to_step};
-use crate::{params::Params, parts::when};
+use super::{
+    ansi,
+    rollback::Rollbacks,
+    to_step,
+    undone::{self, Clause},
+};
+use crate::{graph::is_loop, offer::capital, pages::change::Effects, params::Params, parts::when};
 
 /// The largest number of steps that a sentence names. The others are counted.
 const NAMED: usize = 3;
 /// Longest message below the sentence, in characters. The step's panel has the whole message.
 const MESSAGE_MAX: usize = 160;
-
-/// What has become of the effect of a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Effect {
-    Undone,
-    BeingUndone,
-    /// The effect remains, with words for one step and for several steps.
-    Remains(&'static str, &'static str),
-    /// The step has succeeded, and has no compensation.
-    Done,
-    /// The step may have had an effect, and has no compensation.
-    InDoubt,
-}
-
-/// The beginnings of the API's lines about a rollback. Only these lines name the steps in items that have succeeded.
-const ROLLBACK: [(&str, Effect); 9] = [
-    ("rolled back; undone", Effect::Undone),
-    ("undone so far", Effect::Undone),
-    ("being undone", Effect::BeingUndone),
-    ("remains, because the compensation did not succeed", Effect::Remains("could not be undone", "could not be undone")),
-    ("still to be undone", Effect::Remains("is still to be undone", "are still to be undone")),
-    ("remains, not rolled back", Effect::Remains("was not undone", "were not undone")),
-    ("remains, because the compensation was skipped", Effect::Remains("was not undone", "were not undone")),
-    ("remains, has no compensation", Effect::Done),
-    ("may have had an effect, has no compensation", Effect::InDoubt),
-];
-
-/// The steps of a run whose compensation has succeeded.
-pub(crate) fn undone(run: &v1::Run) -> BTreeSet<&str> {
-    // A compensation is also complete if it was skipped.
-    let skipped = run.steps.iter().filter(|step| step.status() == StepStatus::Skipped);
-    let kept: BTreeSet<_> = skipped.filter_map(|step| StepId::from(step.step.as_str()).undoes()).collect();
-    let compensated = run.steps.iter().filter(|step| step.compensation() == CompensationState::Completed);
-    compensated.map(|step| step.step.as_str()).filter(|id| !kept.contains(&StepId::from(*id))).collect()
-}
 
 /// The step that made a run fail. `None` if the run has failed by itself, for example by its timeout.
 pub(super) fn cause(run: &v1::Run) -> Option<&StepState> {
@@ -61,7 +29,7 @@ pub(super) fn cause(run: &v1::Run) -> Option<&StepState> {
 /// The loops that have succeeded although some of their items have failed.
 pub(super) fn tolerant_loops(run: &v1::Run) -> impl Iterator<Item = &StepState> {
     let has_failures = |step: &StepState| step.scope.as_ref().is_some_and(|scope| scope.failed > 0);
-    run.steps.iter().filter(move |step| step.status() == StepStatus::Succeeded && has_items(step) && has_failures(step))
+    run.steps.iter().filter(move |step| step.status() == StepStatus::Succeeded && is_loop(&step.kind) && has_failures(step))
 }
 
 /// The steps that are executed or wait now. A loop stands for its items, and the steps of a group for the group.
@@ -82,12 +50,14 @@ pub(super) struct Story<'s> {
     pub(super) run: &'s v1::Run,
     /// What the API says about the run as a whole.
     pub(super) reasons: &'s [String],
+    pub(super) effects: Effects<'s>,
+    pub(super) rollbacks: Rollbacks,
 }
 
 impl Story<'_> {
     /// The cause first, then what was undone, then the failures that were tolerated.
     pub(super) fn sentence(&self) -> Markup {
-        let rollback = self.rollback(|effect| !matches!(effect, Effect::Done | Effect::InDoubt));
+        let rollback = self.clauses(&undone::of_reversible(self.run, &self.effects, &self.rollbacks));
         html! { (self.opening()) @for clause in rollback.into_iter().chain(self.tolerated()) { "; " (clause) } "." }
     }
 
@@ -107,7 +77,7 @@ impl Story<'_> {
 
     /// Which steps can't be undone.
     pub(super) fn without_compensation(&self) -> Markup {
-        html! { @for clause in self.rollback(|effect| matches!(effect, Effect::Done | Effect::InDoubt)) { (clause) ". " } }
+        html! { @for clause in self.clauses(&undone::of_lasting(self.run, &self.effects, cause(self.run))) { (clause) ". " } }
     }
 
     fn opening(&self) -> Markup {
@@ -156,7 +126,7 @@ impl Story<'_> {
         for (phrase, suits) in phrases {
             let links: Vec<_> = active.iter().filter(|step| suits(step)).map(|step| self.with_counts(step)).collect();
             if !links.is_empty() {
-                return html! { (phrase) (listed(&links, 0)) };
+                return html! { (phrase) (listed(&links)) };
             }
         }
         html! { "Is running" }
@@ -171,29 +141,12 @@ impl Story<'_> {
         }
     }
 
-    fn rollback(&self, is_wanted: fn(Effect) -> bool) -> Vec<Markup> {
-        let mut lines: Vec<_> = self.reasons.iter().filter_map(|reason| rollback_line(reason)).collect();
-        // The API explains only the newest run with an id.
-        if self.reasons.is_empty() {
-            lines.push((Effect::Undone, undone(self.run).into_iter().collect(), 0));
-            lines.push((Effect::Remains("was not undone", "were not undone"), self.run.undone.iter().map(String::as_str).collect(), 0));
-        }
-        let cause = cause(self.run).map(|step| text::named(&step.step, &step.item_name));
-        let clause = |(effect, mut names, more): (Effect, Vec<&str>, usize)| {
-            let (one, several) = match effect {
-                Effect::Undone => ("was undone", "were undone"),
-                Effect::BeingUndone => ("is being undone", "are being undone"),
-                Effect::Remains(one, several) => (one, several),
-                Effect::Done => ("has no compensation", "have no compensation"),
-                Effect::InDoubt => ("may have had an effect", "may have had an effect"),
-            };
-            // This is true of nearly every failed command. The step's panel says it.
-            names.retain(|name| effect != Effect::InDoubt || Some(*name) != cause.as_deref());
-            let link = |name: &&str| self.link_to(name.split(' ').next().unwrap_or_default(), name);
-            let links: Vec<_> = names.iter().map(link).collect();
-            (!links.is_empty()).then(|| html! { (listed(&links, more)) " " (if links.len() + more == 1 { one } else { several }) })
+    fn clauses(&self, clauses: &[Clause<'_>]) -> Vec<Markup> {
+        let clause = |(steps, one, several): &Clause<'_>| {
+            let links: Vec<_> = steps.iter().map(|step| self.link(step)).collect();
+            (!links.is_empty()).then(|| html! { (listed(&links)) " " (if links.len() == 1 { one } else { several }) })
         };
-        lines.into_iter().filter(|(effect, ..)| is_wanted(*effect)).filter_map(clause).collect()
+        clauses.iter().filter_map(clause).collect()
     }
 
     fn tolerated(&self) -> Option<Markup> {
@@ -207,7 +160,7 @@ impl Story<'_> {
             let is_own = |step: &&StepState| step.status() == StepStatus::Failed && step.parent.is_empty() && step.role.is_empty();
             failures.extend(self.run.steps.iter().filter(is_own).map(|step| self.link(step)));
         }
-        (!failures.is_empty()).then(|| html! { (listed(&failures, 0)) " failed, which the workflow tolerates" })
+        (!failures.is_empty()).then(|| html! { (listed(&failures)) " failed, which the workflow tolerates" })
     }
 
     /// The reasons that the sentence does not give, without the commands that they suggest.
@@ -217,15 +170,15 @@ impl Story<'_> {
             let told = ["failed with ", "cancelled by ", "terminated by ", "needs attention since "];
             told.into_iter().chain(cause.as_deref()).any(|begin| reason.starts_with(begin))
                 || (reason.starts_with("paused by ") && self.run.status() == RunStatus::Running)
-                || rollback_line(reason).is_some()
+                || (self.effects.has_plan() && RollbackLine::is_one(reason))
         };
         let note = |reason: &String| {
             let said = reason.split_once("`quorus ").map_or(reason.as_str(), |(said, _)| said.trim_end_matches([' ', ';', ':', '.']));
             let said = text::brief(&ansi::plain(said), 2 * MESSAGE_MAX);
             let step = said.strip_prefix("step ").and_then(|rest| rest.split_once(' '));
-            let page = [("`quorus slo override", "objectives"), ("`quorus calendars override", "objectives")];
+            let page = [("`quorus slo override", "objectives"), ("`quorus calendars override", "schedules")];
             html! {
-                @if let Some((id, rest)) = step { "Step " (self.link_to(id, id)) " " bdi { (rest) } } @else { bdi { (capitalised(&said)) } }
+                @if let Some((id, rest)) = step { "Step " (self.link_to(id, id)) " " bdi { (rest) } } @else { bdi { (capital(&said)) } }
                 @if let Some((_, page)) = page.into_iter().find(|(command, _)| reason.contains(command)) {
                     ". " a href=(self.params.elsewhere().link(page)) { "Override" }
                 }
@@ -249,26 +202,11 @@ impl Story<'_> {
     }
 }
 
-/// Reads a line such as `undone so far: a, hosts[1].b (web-1) and 7 more`: the effect, the steps, and how many follow.
-fn rollback_line(reason: &str) -> Option<(Effect, Vec<&str>, usize)> {
-    let (begin, names) = reason.split_once(": ")?;
-    let (_, effect) = ROLLBACK.into_iter().find(|(known, _)| *known == begin)?;
-    let more = names.strip_suffix(" more").and_then(|rest| rest.rsplit_once(" and "));
-    let (names, more) = more.and_then(|(names, more)| Some((names, more.parse().ok()?))).unwrap_or((names, 0));
-    // The name of an item is in parentheses, and may have commas.
-    let mut depth = 0_usize;
-    let separates = |character: char| {
-        depth = if character == '(' { depth + 1 } else { depth.saturating_sub(usize::from(character == ')')) };
-        character == ',' && depth == 0
-    };
-    Some((effect, names.split(separates).map(str::trim).collect(), more))
-}
-
-/// `a`, `a and b`, or `a, b, c and 4 more`. `more` counts further ones that are not among `names`.
-fn listed(names: &[Markup], more: usize) -> Markup {
+/// `a`, `a and b`, or `a, b, c and 4 more`.
+fn listed(names: &[Markup]) -> Markup {
     // A further name is no longer than "1 more".
-    let named = if more == 0 && names.len() == NAMED + 1 { NAMED + 1 } else { NAMED };
-    let more = more + names.len().saturating_sub(named);
+    let named = if names.len() == NAMED + 1 { NAMED + 1 } else { NAMED };
+    let more = names.len().saturating_sub(named);
     let mut names: Vec<_> = names.iter().take(named).cloned().collect();
     names.extend((more > 0).then(|| html! { (more) " more" }));
     html! {
@@ -285,21 +223,33 @@ fn by(decision: &v1::Decision) -> Markup {
     }
 }
 
-pub(super) fn capitalised(text: &str) -> String {
-    let mut characters = text.chars();
-    characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).collect()
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use quorus_proto::v1::CompensationState;
+
     use super::{
-        super::testing::{failed_at, step, words},
+        super::{
+            definition::Definition,
+            testing::{RELEASE, change, definition, failed_at, held, phase, step, words},
+        },
         *,
     };
 
+    pub(in super::super) fn story<'s>(
+        params: &'s Params,
+        run: &'s v1::Run,
+        of: Option<&'s Definition>,
+        reasons: &'s [String],
+    ) -> Story<'s> {
+        let rollbacks = Rollbacks::new(run, of.map(|of| of.steps.as_slice()).unwrap_or_default(), &[]);
+        Story { params, run, reasons, effects: Effects::new(of.map(|of| &of.plan), run), rollbacks }
+    }
+
+    /// The sentence and the notes about a run of [`RELEASE`].
     fn told(run: &v1::Run, reasons: &[&str]) -> (String, Vec<String>) {
         let reasons: Vec<_> = reasons.iter().map(|reason| (*reason).to_owned()).collect();
-        let story = Story { params: &Params::parse("id=r"), run, reasons: &reasons };
+        let (params, definition) = (Params::parse("id=r"), definition(RELEASE));
+        let story = story(&params, run, Some(&definition), &reasons);
         let second = Some(words(&story.without_compensation())).filter(|second| !second.is_empty());
         (words(&story.sentence()), story.why().into_iter().chain(second).chain(story.notes().iter().map(words)).collect())
     }
@@ -311,27 +261,30 @@ mod tests {
 
     #[test]
     fn the_cause_comes_first_and_tolerated_failures_last() {
-        let steps = vec![tolerant(), step("hosts[76].scan", StepStatus::Failed), step("healthy", StepStatus::Failed)];
+        let mut run = v1::Run { status: RunStatus::Failed.into(), ..held() };
+        change(&mut run, &["migrate", "deploy"], |step| step.set_compensation(CompensationState::Completed));
+        change(&mut run, &["hosts"], |step| {
+            *step = StepState { ended_at: step.ended_at, ..tolerant() };
+            step.scope.get_or_insert_default().phase = "compensated".into();
+        });
         let reasons = [
             "failed with ExitCode",
-            "step healthy failed, attempt 1 on worker w: ExitCode: exit code 1",
-            "step healthy last measured: errors = 7",
-            "rolled back; undone: canary, migrate",
-            "remains, has no compensation: build",
-            "may have had an effect, has no compensation: healthy",
+            "step deploy failed, attempt 1 on worker w: ExitCode: exit code 1",
+            "step deploy last measured: errors = 7",
+            &RollbackLine::RolledBack.with("deploy, hosts[0].copy, migrate"),
             "the run keeps version 1 of its workflow, also in a retry; `quorus runs migrate r` moves it to version 2",
         ];
-        let (sentence, notes) = told(&failed_at("healthy", steps), &reasons);
+        let (sentence, notes) = told(&run, &reasons);
         assert_eq!(
             sentence,
-            "Failed at healthy; canary and migrate were undone; 3 of 200 items of hosts failed, which the workflow tolerates."
+            "Failed at deploy; deploy, hosts and migrate were undone; 3 of 200 items of hosts failed, which the workflow tolerates."
         );
         assert_eq!(
             notes,
             [
                 "exit code 1",
                 "build has no compensation. ",
-                "Step healthy last measured: errors = 7",
+                "Step deploy last measured: errors = 7",
                 "The run keeps version 1 of its workflow, also in a retry"
             ]
         );
@@ -347,23 +300,38 @@ mod tests {
     fn a_failed_child_is_a_link() {
         let child = Some(v1::ChildState { run_id: "child-1".into(), run_uid: "a1".into(), ..Default::default() });
         let run = failed_at("deploy", vec![StepState { child, ..step("deploy", StepStatus::Failed) }]);
-        let sentence = Story { params: &Params::default(), run: &run, reasons: &[] }.sentence().into_string();
+        let sentence = story(&Params::default(), &run, None, &[]).sentence().into_string();
         assert!(sentence.contains(r#"href="run?id=child-1&amp;uid=a1""#) && sentence.contains(r#"href="run?step=deploy""#), "{sentence}");
     }
 
     #[test]
-    fn many_undone_steps_are_counted() {
-        let line = "undone so far: a[0].b (x, y), a[1].b (z), c, d and 7 more";
-        let (sentence, _) = told(&failed_at("e", vec![step("e", StepStatus::Failed)]), &[line]);
-        assert_eq!(sentence, "Failed at e; a[0].b (x, y), a[1].b (z), c and 8 more were undone.");
+    fn many_steps_are_counted() {
+        let names = ["a", "b", "c", "d", "e"].map(crate::parts::plain);
+        assert_eq!([&names[..4], &names[..]].map(|names| listed(names).0), ["a, b, c and d", "a, b, c and 2 more"]);
     }
 
     #[test]
-    fn a_step_whose_compensation_was_skipped_is_not_undone() {
-        let compensated = |id| StepState { compensation: CompensationState::Completed.into(), ..step(id, StepStatus::Succeeded) };
-        let undos = [step("a:compensate", StepStatus::Succeeded), step("b:compensate", StepStatus::Skipped)];
-        let run = v1::Run { steps: [compensated("a"), compensated("b")].into_iter().chain(undos).collect(), ..v1::Run::default() };
-        assert_eq!(undone(&run), BTreeSet::from(["a"]));
+    fn a_rollback_that_is_stuck_names_what_remains() {
+        let undone = ["deploy", "hosts[0].copy", "migrate"].map(str::to_owned).into();
+        let mut run = v1::Run { compensation: CompensationState::Running.into(), undone, ..held() };
+        run.steps.extend([step("deploy:compensate", StepStatus::Skipped), step("hosts[0].copy:compensate", StepStatus::Failed)]);
+        change(&mut run, &["deploy"], |step| step.set_compensation(CompensationState::Completed));
+        change(&mut run, &["hosts"], |step| step.scope = phase("compensating"));
+        let sentence = "Failed at deploy; hosts was not fully undone; hosts[0].copy:compensate has failed; \
+                        migrate is still to be undone; deploy was not undone.";
+        assert_eq!(told(&run, &[]).0, sentence);
+    }
+
+    #[test]
+    fn without_its_plan_a_run_shows_what_the_api_says_about_the_rollback() {
+        let reasons = [RollbackLine::RolledBack.with("a")];
+        assert_eq!(words(&story(&Params::default(), &held(), None, &reasons).notes()[0]), "Rolled back; undone: a");
+    }
+
+    #[test]
+    fn a_calendar_is_overridden_on_the_page_of_schedules() {
+        let reasons = ["it is a change. `quorus calendars override freeze` lets changes begin".to_owned()];
+        assert!(story(&Params::default(), &v1::Run::default(), None, &reasons).notes()[0].0.contains(r#"href="schedules""#));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use quorus_proto::v1::{self, EventType, HistoryEvent, Payload, StepState, StepSt
 use tonic::Status;
 
 use super::Subject;
-use crate::visitor::Visitor;
+use crate::{graph::is_loop, visitor::Visitor};
 
 /// The number of events in a request, which is the maximum of the API.
 const PAGE: u64 = 1000;
@@ -34,17 +34,7 @@ impl Trace {
     pub(super) async fn read(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run, step: &StepState) -> Result<Self, Status> {
         let mut trace = Self::default();
         let Some(ready_at) = step.ready_at else { return Ok(trace) };
-        let page = async |from: u64, size: u64| {
-            let request = v1::GetRunHistoryRequest {
-                namespace: subject.namespace.to_owned(),
-                run_id: subject.run_id.to_owned(),
-                run_uid: subject.run_uid.clone(),
-                page_size: size as u32,
-                page_token: from.to_string(),
-                max_staleness: None,
-            };
-            visitor.api.runs().get_run_history(request).await.map(|answer| answer.into_inner().events)
-        };
+        let page = async |from: u64, size: u64| subject.history(visitor, &from.to_string(), size as u32).await.map(|answer| answer.events);
         // The API can't select the events of a step. But events are in the order of their times, so bisection finds them.
         let (mut from, mut until) = (1, run.sequence);
         while until.saturating_sub(from) > PAGE {
@@ -60,7 +50,7 @@ impl Trace {
             from = last.sequence + 1;
             trace.events.extend(events.into_iter().filter(|event| event.step == step.step || event.step.starts_with(&inside)));
             // Of a loop, only the first event is needed. The events of its items would fill many pages.
-            if is_past || (super::steps::has_items(step) && !trace.events.is_empty()) {
+            if is_past || (is_loop(&step.kind) && !trace.events.is_empty()) {
                 return Ok(trace);
             }
         }
@@ -99,7 +89,13 @@ impl Trace {
             let id = StepId::from(event.step.as_str());
             id.as_item().is_none() && id.within().is_some_and(|within| within.as_str() == item.step)
         };
-        for event in self.events.iter().filter(is_inside) {
+        // The events before the last begin of the item are about its earlier generations.
+        let begin = self.events.iter().rposition(|event| event.step == item.step && event.r#type() == EventType::ScopeStarted);
+        for event in self.events[begin.unwrap_or_default()..].iter().filter(is_inside) {
+            if event.r#type() == EventType::StepReopened {
+                let undo = StepId::from(event.step.as_str()).compensation();
+                steps.retain(|step| step.step != event.step && step.step != undo.as_str());
+            }
             let position = steps.iter().position(|step| step.step == event.step).unwrap_or_else(|| {
                 let (step, parent, item_name) = (event.step.clone(), item.step.clone(), item.item_name.clone());
                 steps.push(StepState { step, parent, item_name, ready_at: event.time, ..StepState::default() });
@@ -122,6 +118,8 @@ fn apply(step: &mut StepState, event: &HistoryEvent) {
         }
         EventType::AttemptEnded if event.step_status() == StepStatus::Succeeded => step.output.clone_from(&event.payload),
         EventType::ScopeStarted if event.total > 0 => "for_each".clone_into(&mut step.kind),
+        EventType::PhaseChanged => step.scope = Some(v1::ScopeCounts { phase: event.phase.clone(), ..v1::ScopeCounts::default() }),
+        EventType::ScopeRetried | EventType::ScopeReopened => step.scope = None,
         EventType::ChildRequested => {
             let (run_id, run_uid) = (event.child_run_id.clone(), event.child_run_uid.clone());
             step.child = Some(v1::ChildState { run_id, run_uid, ..v1::ChildState::default() });
@@ -168,5 +166,16 @@ mod tests {
         let steps = trace.steps_in(&StepState { step: "hosts[7]".into(), ..StepState::default() });
         let [step] = &steps[..] else { panic!("{steps:?}") };
         assert_eq!((step.status(), step.attempt, &step.output.as_ref().unwrap().data[..]), (StepStatus::Succeeded, 2, &b"2"[..]));
+    }
+
+    #[test]
+    fn a_step_that_began_again_has_lost_its_compensation() {
+        let ends = |step| event(step, EventType::StepEnded, StepStatus::Succeeded, "");
+        let of_step = event("a[0].b", EventType::StepReopened, StepStatus::Pending, "");
+        for again in [of_step, event("a[0]", EventType::ScopeStarted, StepStatus::Running, "")] {
+            let trace = Trace { events: vec![ends("a[0].b"), ends("a[0].b:compensate"), again, ends("a[0].b")], is_partial: false };
+            let steps = trace.steps_in(&StepState { step: "a[0]".into(), ..StepState::default() });
+            assert_eq!(steps.iter().map(|step| step.step.as_str()).collect::<Vec<_>>(), ["a[0].b"]);
+        }
     }
 }

@@ -4,9 +4,9 @@
 //! head of the run and responds with 304. It does not read the steps, and it does not write lines into the audit
 //! log, as it does whenever the data of a run is shown.
 
-use prost_types::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
+use quorus_spec::report::{millis, timestamp};
 
 use crate::{answer::fingerprint, params::Params, visitor::Visitor};
 
@@ -42,14 +42,13 @@ pub(super) fn of(visitor: &Visitor, params: &Params, run: &v1::Run) -> String {
 /// True if the browser's version of the page is still valid.
 pub(super) async fn is_current(visitor: &Visitor, params: &Params) -> bool {
     let Some(version) = Version::parse(&visitor.has).filter(|version| version.view == view(visitor, params)) else { return false };
-    let time = |ms: i64| Some(Timestamp { seconds: ms.div_euclid(1000), nanos: (ms.rem_euclid(1000) * 1_000_000) as i32 });
     // This call reads a single entry of an index: the id determines the shard, and the start time the position in its
     // list.
     let request = v1::ListRunsRequest {
         namespace: params.namespace().to_owned(),
         filter: format!("id={}", params.get("id")),
-        started_after: time(version.started_ms),
-        started_before: time(version.started_ms.saturating_add(1)),
+        started_after: Some(timestamp(version.started_ms)),
+        started_before: Some(timestamp(version.started_ms.saturating_add(1))),
         ..v1::ListRunsRequest::default()
     };
     let Ok(answer) = visitor.api.runs().list_runs(request).await else { return false };
@@ -64,10 +63,6 @@ fn view(visitor: &Visitor, params: &Params) -> String {
 /// What a page must show at once when it changes.
 fn state(run: &v1::Run) -> String {
     fingerprint(format!("{} {}", run.status, run.paused).as_bytes())
-}
-
-fn millis(time: Timestamp) -> i64 {
-    time.seconds * 1000 + i64::from(time.nanos) / 1_000_000
 }
 
 impl Version {
@@ -134,7 +129,7 @@ mod tests {
     #[test]
     fn an_open_page_rarely_reads_a_run_that_does_not_change_or_is_large() {
         use v1::RunStatus::{Failed, Running};
-        assert_eq!(pages_in_an_hour(|_| v1::Run { ended_at: Some(Timestamp::default()), ..run(7, Failed) }), 8);
+        assert_eq!(pages_in_an_hour(|_| v1::Run { ended_at: Some(timestamp(0)), ..run(7, Failed) }), 8);
         assert_eq!(pages_in_an_hour(|_| run(7, Running)), 120);
         assert_eq!(pages_in_an_hour(|second| run(5000 + second * 100, Running)), 600);
         let version = Version::of(&run(5000, Running), 0, String::new());

@@ -5,10 +5,14 @@ use prost_types::Timestamp;
 use quorus_spec::text;
 
 use super::{
-    counts::{Bar, Counts, DAY, MINUTE, SECOND, WIDTHS},
+    counts::{Bar, Counts, WIDTHS},
     state::State,
 };
-use crate::{params::Params, parts::Tone};
+use crate::{
+    chart::{DAY, MINUTE, SECOND, percent},
+    params::Params,
+    parts::Tone,
+};
 
 /// The height of the highest bar, in percent of the drawing. The times are below it.
 const HEIGHT: f64 = 76.0;
@@ -91,10 +95,6 @@ pub(crate) fn chart(params: &Params, counts: &Counts) -> Markup {
     }
 }
 
-fn percent(share: f64) -> String {
-    format!("{share:.2}%")
-}
-
 /// The states that a bar shows, with their numbers of runs.
 fn shown(bar: &Bar, chosen: Option<State>) -> impl Iterator<Item = (State, u64)> {
     let states = State::ALL.into_iter().filter(move |state| chosen.is_none_or(|chosen| chosen == *state));
@@ -166,7 +166,8 @@ fn ticks(from: i64, until: i64) -> Vec<(i64, String)> {
 mod tests {
     use quorus_proto::v1::RunStatus;
 
-    use super::{super::counts::HOUR, *};
+    use super::*;
+    use crate::chart::HOUR;
 
     /// 2025-11-24 20:00:00 UTC.
     const EIGHT: i64 = 1_764_014_400_000;

@@ -14,12 +14,10 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::state::State;
-use crate::calls::Calls;
-
-pub(super) const SECOND: i64 = 1000;
-pub(super) const MINUTE: i64 = 60 * SECOND;
-pub(super) const HOUR: i64 = 60 * MINUTE;
-pub(super) const DAY: i64 = 24 * HOUR;
+use crate::{
+    calls::Calls,
+    chart::{DAY, HOUR, MINUTE, SECOND},
+};
 
 /// The largest number of bars.
 const BARS_MAX: i64 = 62;

@@ -10,7 +10,7 @@ use crate::{
     offer::Offers,
     pages::objectives::overridden,
     params::Params,
-    parts::{Tone, badge, missing, plain, table},
+    parts::{Tone, badge, left_out, missing, plain, table},
 };
 
 /// The largest number of days and ranges that a row names. The others are counted.
@@ -45,7 +45,7 @@ pub(super) fn list(params: &Params, answer: &Result<v1::ListCalendarsResponse, S
             }
             Ok(answer) => {
                 (table("Calendars", &["Calendar", "Days", "Time zone", "Changes", "Override"], &answer.calendars.iter().map(row).collect::<Vec<_>>()))
-                @if answer.left_out > 0 { p class="quiet" { (answer.left_out) " more are left out." } }
+                (left_out(answer.left_out))
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::{
     calls::Calls,
     offer,
     params::Params,
-    parts::{Tone, badge, block, heading, plain, when},
+    parts::{Tone, badge, block, heading, plain},
     visitor::{Form, Visitor},
 };
 
@@ -128,21 +128,6 @@ fn owner(applied_by: Option<&Principal>) -> Markup {
     match text::owner(applied_by) {
         owner if !owner.is_empty() => plain(&owner),
         _ => html! { @if let Some(by) = applied_by.filter(|by| !by.subject.is_empty()) { (by.subject) " (unverified)" } },
-    }
-}
-
-/// Who paused a schedule or trigger, when and why.
-fn paused(since: Option<&prost_types::Timestamp>, by: Option<&Principal>, reason: &str) -> Markup {
-    html! { "by " (by.map(|by| by.subject.as_str()).unwrap_or_default()) " " (when(since)) @if !reason.is_empty() { ": " (reason) } }
-}
-
-/// Links to the first and the next page of a list. `field` is the parameter with the page token.
-fn pages(params: &Params, field: &str, next: &str, (first, more): (&str, &str)) -> Markup {
-    html! {
-        div class="pages" {
-            @if !params.get(field).is_empty() { a class="button" href=(params.with(field, "").link("schedules")) { (first) } }
-            @if !next.is_empty() { a class="button" href=(params.with(field, next).link("schedules")) rel="next" { (more) } }
-        }
     }
 }
 

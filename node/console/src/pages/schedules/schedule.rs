@@ -4,11 +4,11 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, Firing, Metadata, ScheduleState};
 use quorus_spec::text;
 
-use super::{Denials, Outcomes, backfill, owner, pages, paused, state};
+use super::{Denials, Outcomes, backfill, owner, state};
 use crate::{
     offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
-    parts::{block, duration, pairs, plain, table, when},
+    parts::{block, duration, pages, pairs, plain, switched, table, when},
 };
 
 /// Longest reason of a firing in a list, in characters.
@@ -52,7 +52,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes
         } @else {
             (table("Schedules", &["Schedule", "When", "Starts", "Next", "Last result", "Owner", "State"], &answer.schedules.iter().map(row).collect::<Vec<_>>()))
         }
-        (pages(params, "page", &answer.next_page_token, ("First schedules", "More schedules")))
+        (pages(params, ("schedules", "page"), &answer.next_page_token, ("First schedules", "More schedules")))
     }
 }
 
@@ -98,7 +98,7 @@ fn about(params: &Params, state: &ScheduleState) -> Markup {
         ("Jitter", plain(&lasting(spec.jitter.as_ref()))),
         (
             "Paused",
-            state.pause.as_ref().map(|pause| paused(pause.since.as_ref(), pause.principal.as_ref(), &pause.reason)).unwrap_or_default(),
+            state.pause.as_ref().map(|pause| switched(pause.since.as_ref(), pause.principal.as_ref(), &pause.reason)).unwrap_or_default(),
         ),
         ("Owner", owner(state.applied_by.as_ref())),
         ("Applied", when(state.applied_at.as_ref())),
@@ -176,7 +176,7 @@ fn firing_list(params: &Params, answer: &v1::ListFiringsResponse, outcomes: &Out
         } @else {
             (table("Firings, newest first", &["Time", "Result", "Run", "Took", "Cause", "Delay", "Reason"], &answer.firings.iter().map(row).collect::<Vec<_>>()))
         }
-        (pages(params, "firings", &answer.next_page_token, ("Newest firings", "Older firings")))
+        (pages(params, ("schedules", "firings"), &answer.next_page_token, ("Newest firings", "Older firings")))
     }
 }
 

@@ -4,11 +4,11 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, Metadata, TriggerState};
 use quorus_spec::text;
 
-use super::{owner, pages, paused, state};
+use super::{owner, state};
 use crate::{
     offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
-    parts::{pairs, plain, table, when},
+    parts::{pages, pairs, plain, switched, table, when},
 };
 
 fn metadata(state: &TriggerState) -> Metadata {
@@ -37,7 +37,7 @@ pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Markup
         } @else {
             (table("Triggers", &["Trigger", "Takes", "Format", "Starts", "Owner", "State"], &answer.triggers.iter().map(row).collect::<Vec<_>>()))
         }
-        (pages(params, "triggers", &answer.next_page_token, ("First triggers", "More triggers")))
+        (pages(params, ("schedules", "triggers"), &answer.next_page_token, ("First triggers", "More triggers")))
     }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn detail(params: &Params, trigger: &TriggerState, why_not: Option<&s
     let (name, start) = (metadata.name.as_str(), text::trigger_start(&spec));
     let started = params.elsewhere().with("filter", &format!("label.quorus.trigger={name}")).link("runs");
     let refused = params.elsewhere().with("object", name).with("verdict", "denied").link("audit");
-    let pause = trigger.pause.as_ref().map(|pause| paused(pause.since.as_ref(), pause.principal.as_ref(), &pause.reason));
+    let pause = trigger.pause.as_ref().map(|pause| switched(pause.since.as_ref(), pause.principal.as_ref(), &pause.reason));
     let rows = vec![
         ("Description", plain(&metadata.description)),
         ("Takes", html! { code { "POST " (trigger.path) } " on the HTTP port of every node" }),

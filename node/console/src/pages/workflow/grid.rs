@@ -11,12 +11,10 @@ use tonic::{Request, Status, metadata::MetadataValue};
 use super::runs::{bar, scale, took_ms};
 use crate::{
     chart::{ms, percentile, span},
-    pages::{
-        run::rollback::{self, Rollbacks},
-        runs::state::State,
-    },
+    graph::{Look, Rollback},
+    pages::{run::rollback::Rollbacks, runs::state::State},
     params::Params,
-    parts::{Tone, missing, step_tone},
+    parts::{Tone, missing},
     visitor::Visitor,
 };
 
@@ -81,7 +79,7 @@ async fn steps(visitor: &Visitor, run: &Run) -> Result<Steps, Status> {
     });
     request.metadata_mut().insert(quorus_proto::MAX_MESSAGE_METADATA, MetadataValue::from(RESPONSE_BYTES));
     let run = visitor.api.runs().get_run(request).await?.into_inner().run.unwrap_or_default();
-    let rollbacks = rollback::read(visitor, &run, &[]).await;
+    let rollbacks = Rollbacks::read(visitor, &run).await;
     Ok(Steps::new(run.steps, rollbacks))
 }
 
@@ -174,17 +172,15 @@ fn step_ms(state: &StepState) -> Option<i64> {
 
 /// The tone and the words for the state of a step.
 fn outcome(column: &Column<'_>, state: &StepState) -> (Tone, String) {
-    if let Some(changed) = column.1.as_ref().ok().and_then(|steps| steps.rollbacks.get(&state.step)) {
-        return changed.clone();
-    }
+    let rollback = column.1.as_ref().map(|steps| steps.rollbacks.of(&state.step)).unwrap_or_default();
+    let Look { tone, words } = Look::of(state, rollback);
     match state.status() {
+        _ if rollback != Rollback::None => (tone, words),
         StepStatus::Succeeded if failed_items(state) > 0 => {
             (Tone::Unsure, format!("{} failed", text::plural(failed_items(state) as usize, "item")))
         }
         StepStatus::Succeeded if state.attempt > 1 => (Tone::Retrying, format!("succeeded in attempt {}", state.attempt)),
-        StepStatus::Awaiting if state.kind == "approval" => (Tone::Approval, "waits for approval".to_owned()),
-        StepStatus::Cancelled if state.ready_at.is_none() => (Tone::Pending, "not executed".to_owned()),
-        status => (step_tone(status), text::step_status(status).replace('_', " ")),
+        _ => (tone, words),
     }
 }
 
@@ -221,7 +217,7 @@ mod tests {
 
     fn column(run: &Run, states: impl IntoIterator<Item = StepState>) -> Column<'_> {
         let whole = Run { steps: states.into_iter().collect(), ..run.clone() };
-        let rollbacks = rollback::of(&whole, &[], &[]);
+        let rollbacks = Rollbacks::new(&whole, &[], &[]);
         (run, Ok(Steps::new(whole.steps, rollbacks)))
     }
 
@@ -253,9 +249,9 @@ mod tests {
     #[test]
     fn a_loop_that_was_partly_undone_is_not_green() {
         let (run, plan) = crate::pages::run::testing::partly_undone();
-        let columns = [(&run, Ok(Steps::new(run.steps.clone(), rollback::of(&run, &plan, &[]))))];
+        let columns = [(&run, Ok(Steps::new(run.steps.clone(), Rollbacks::new(&run, &plan, &[]))))];
         let text = view(&Params::default(), &plan, &columns, &v1::ListApprovalsResponse::default(), 1).into_string();
-        assert!(text.contains(": partly undone") && !text.contains("step-cell good"), "{text}");
+        assert!(text.contains(": not fully undone") && !text.contains("step-cell good"), "{text}");
     }
 
     #[test]

@@ -83,7 +83,7 @@ async fn read(visitor: &Visitor, params: &Params, version: u64) -> Result<Workfl
 }
 
 /// The plan of a definition.
-pub(super) async fn plan(visitor: &Visitor, workflow: Option<v1::Workflow>) -> Result<v1::PlanWorkflowResponse, Status> {
+async fn plan(visitor: &Visitor, workflow: Option<v1::Workflow>) -> Result<v1::PlanWorkflowResponse, Status> {
     let definition = workflow.map(v1::plan_workflow_request::Definition::Workflow);
     let plan = visitor.api.workflows().plan_workflow(v1::PlanWorkflowRequest { definition, input: None }).await?.into_inner();
     match plan.problems.iter().find(|problem| !problem.warning) {
@@ -164,7 +164,7 @@ async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, r
             section id="workflow-graph" class="card" aria-label="Graph" {
                 @match &plan {
                     Ok(plan) => {
-                        (graph::plan(params, &plan.steps))
+                        (graph::plan(&plan.steps))
                         @if plan.steps_left_out > 0 { p class="unsure" { "The last " (plan.steps_left_out) " steps are not drawn." } }
                     }
                     Err(status) => (missing(status)),

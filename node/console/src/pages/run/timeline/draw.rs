@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 use quorus_engine::StepId;
-use quorus_proto::v1::StepStatus;
+use quorus_proto::v1::{CompensationState, StepStatus};
 use quorus_spec::text;
 
 use super::{
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     chart::{legend, percent, span},
+    graph::Rollback,
     pages::run::of_run,
     params::Params,
     parts::{Tone, icon, step_tone},
@@ -41,6 +42,7 @@ fn look(kind: Kind) -> (&'static str, &'static str) {
         Kind::Approval => ("approval pause", "approval"),
         Kind::Succeeded => ("good", "succeeded"),
         Kind::Undone => ("undone hollow", "undone"),
+        Kind::NotUndone => ("unsure", "not undone"),
         Kind::Undo => ("undone", "undo"),
         Kind::Running => ("busy", "running"),
         Kind::Stopped => ("soft", "stopped"),
@@ -305,12 +307,17 @@ fn bar(kind: Kind, begin: f64, end: f64, words: &str) -> Markup {
 
 /// The tone and the words for the state of a row.
 fn state(row: &Row, has_failed_items: bool) -> (Tone, String) {
-    if let Some(rollback) = row.rollback.as_ref().filter(|_| !row.is_undone) {
-        return rollback.clone();
+    // Of an earlier try, only the events are known.
+    let rollback = match (row.rollback, row.inside) {
+        (Rollback::None, CompensationState::Completed) => Rollback::Ended,
+        (Rollback::None, CompensationState::Running | CompensationState::Incomplete) => Rollback::Incomplete,
+        (rollback, _) => rollback,
+    };
+    if let Some((tone, words)) = rollback.look().filter(|_| row.status == StepStatus::Succeeded) {
+        return (tone, words.to_owned());
     }
     match row.bars.last().map(|bar| (bar.kind, bar.to_ms)) {
         _ if row.step.is_empty() => (Tone::Paused, "waiting".to_owned()),
-        _ if row.is_undone && row.status == StepStatus::Succeeded => (Tone::Undone, "undone".to_owned()),
         _ if has_failed_items && row.status == StepStatus::Succeeded => (Tone::Unsure, "succeeded, but items failed".to_owned()),
         Some((Kind::Approval, None)) => (Tone::Approval, "waits for approval".to_owned()),
         _ => (step_tone(row.status), text::step_status(row.status).replace('_', " ")),

@@ -13,16 +13,16 @@ mod tests;
 mod tree;
 mod tries;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_node_base::clock::{Clock as _, SystemClock};
-use quorus_proto::v1::{self, HistoryEvent, PlannedStep, StepState};
+use quorus_proto::v1::{self, HistoryEvent, StepState};
 use tonic::Status;
 
 use self::tree::Plan;
-use super::{Subject, rollback, workflow};
-use crate::{answer::Refusal, pages::workflow::plan, params::Params, visitor::Visitor};
+use super::{Subject, definition::Definition, rollback::Rollbacks};
+use crate::{answer::Refusal, graph::is_loop, params::Params, visitor::Visitor};
 
 /// The largest number of events that are read. A run with more is drawn from the states of its steps.
 const EVENTS_MAX: u64 = 10_000;
@@ -36,15 +36,17 @@ const REQUESTS: usize = 20;
 const AT_A_TIME: usize = 4;
 
 /// Draws the timeline. `run` has its steps.
-pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'_>, run: &v1::Run) -> Result<Markup, Refusal> {
-    let (steps, events) = tokio::join!(steps(visitor, subject, run), history(visitor, subject, run));
-    let mut notes = Vec::new();
-    let steps = steps.unwrap_or_else(|status| {
-        notes.push(format!("The critical path is not known: {}.", status.message()));
-        Vec::new()
-    });
+pub(super) async fn view(
+    visitor: &Visitor,
+    params: &Params,
+    subject: &Subject<'_>,
+    run: &v1::Run,
+    definition: Result<&Definition, &Status>,
+) -> Result<Markup, Refusal> {
+    let mut notes = Vec::from_iter(definition.err().map(|status| format!("The critical path is not known: {}.", status.message())));
+    let steps = definition.map(|definition| definition.steps.as_slice()).unwrap_or_default();
     let plan: Plan<'_> = steps.iter().map(|step| (step.step.as_str(), step)).collect();
-    let mut tries = match events? {
+    let mut tries = match history(visitor, subject, run).await? {
         Some(events) => {
             tries::of_history(&events, |step| plan.get(StepId::from(step).planned()).is_some_and(|step| step.kind == "approval"))
         }
@@ -62,13 +64,9 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
     };
     // The states of the run tell nothing about earlier tries.
     if let Some(last) = tries.last_mut() {
-        last.roll_back(rollback::of(run, &steps, &last.unlisted()));
+        last.roll_back(&Rollbacks::new(run, steps, &last.unlisted()));
     }
     Ok(html! { div id="timeline" data-live { (draw::timeline(params, &tries, &plan, &notes, SystemClock.now().0)) } })
-}
-
-async fn steps(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Result<Vec<PlannedStep>, Status> {
-    Ok(plan(visitor, workflow(visitor, subject, run).await?).await?.steps)
 }
 
 /// Reads all events. `None` if there are too many, or if they are too large.
@@ -76,43 +74,29 @@ async fn history(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Res
     if run.sequence > EVENTS_MAX {
         return Ok(None);
     }
-    let mut request = v1::GetRunHistoryRequest {
-        namespace: subject.namespace.to_owned(),
-        run_id: subject.run_id.to_owned(),
-        run_uid: subject.run_uid.clone(),
-        page_size: PAGE,
-        ..v1::GetRunHistoryRequest::default()
-    };
-    let mut events = Vec::new();
+    let (mut events, mut from) = (Vec::new(), String::new());
     for _ in 0..REQUESTS {
-        let page = visitor.api.runs().get_run_history(request.clone()).await?.into_inner();
+        let page = subject.history(visitor, &from, PAGE).await?;
         events.extend(page.events.into_iter().map(|event| HistoryEvent { payload: None, ..event }));
         if page.next_page_token.is_empty() {
             return Ok(Some(events));
         }
-        request.page_token = page.next_page_token;
+        from = page.next_page_token;
     }
     Ok(None)
 }
 
 /// The loops that are in no other loop, each with the number of its items that have begun.
 fn loops(run: &v1::Run) -> impl Iterator<Item = (&str, u32)> {
-    let loops = run.steps.iter().filter(|step| matches!(step.kind.as_str(), "for_each" | "repeat") && !step.step.contains('['));
+    let loops = run.steps.iter().filter(|step| is_loop(&step.kind) && !step.step.contains('['));
     loops.filter_map(|step| Some((step.step.as_str(), step.scope.as_ref()?.started)))
 }
 
 /// Reads the states of the items of [`loops`].
 async fn items(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Result<Vec<StepState>, Status> {
-    let request = |step: &str, from: u32| v1::ListItemsRequest {
-        namespace: subject.namespace.to_owned(),
-        run_id: subject.run_id.to_owned(),
-        run_uid: subject.run_uid.clone(),
-        step: step.to_owned(),
-        page_size: PAGE,
-        page_token: from.to_string(),
-    };
-    let pages = loops(run).flat_map(|(step, begun)| (0..begun).step_by(PAGE as usize).map(move |from| request(step, from)));
-    let requests: Vec<_> = pages.take(ITEMS_MAX / PAGE as usize).collect();
-    let read = |request| async { Ok(visitor.api.runs().list_items(request).await?.into_inner().items) };
-    stream::iter(requests).map(read).buffered(AT_A_TIME).try_concat().await
+    let pages = loops(run).flat_map(|(step, begun)| (0..begun).step_by(PAGE as usize).map(move |from| (step, from)));
+    let read =
+        async |(step, from): (&str, u32)| Ok::<_, Status>(subject.items(visitor, step, &from.to_string(), PAGE as usize).await?.items);
+    let requests: Vec<_> = pages.take(ITEMS_MAX / PAGE as usize).map(|page| read(page).boxed()).collect();
+    stream::iter(requests).buffered(AT_A_TIME).try_concat().await
 }

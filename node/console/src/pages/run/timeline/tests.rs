@@ -1,6 +1,6 @@
 //! Tests of the timeline, from the events of a run to its drawing.
 
-use quorus_proto::v1::{self, EventType, HistoryEvent, PlannedStep, StepState, StepStatus};
+use quorus_proto::v1::{self, CompensationState, EventType, HistoryEvent, PlannedStep, StepState, StepStatus};
 
 use super::{
     draw,
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     chart::timestamp,
-    pages::run::{rollback, testing::partly_undone},
+    pages::run::{rollback::Rollbacks, testing::partly_undone},
     params::Params,
 };
 
@@ -199,13 +199,35 @@ fn a_zoom_draws_only_its_period_and_a_wrong_one_draws_all() {
 #[test]
 fn a_loop_that_was_partly_undone_is_not_green() {
     let (run, plan) = partly_undone();
-    let item = |path: &str| StepState { step: path.into(), kind: "item".into(), ..run.steps[0].clone() };
-    let states = [run.steps[0].clone(), item("hosts[0]"), item("hosts[1]")];
+    let item = |path: &str, compensation: CompensationState| StepState {
+        step: path.into(),
+        kind: "item".into(),
+        compensation: compensation.into(),
+        ..run.steps[0].clone()
+    };
+    let states = [run.steps[0].clone(), item("hosts[0]", CompensationState::Running), item("hosts[1]", CompensationState::Completed)];
     let states = states.map(|state| StepState { ready_at: Some(timestamp(0)), ended_at: Some(timestamp(1000)), ..state });
     let mut whole = tries::of_states(&run, &states);
-    whole.roll_back(rollback::of(&run, &plan, &whole.unlisted()));
+    whole.roll_back(&Rollbacks::new(&run, &plan, &whole.unlisted()));
     let text = draw::timeline(&Params::default(), &[whole], &Plan::new(), &[], 0).into_string();
-    for words in [", partly undone", ", not fully undone", ", undone"] {
-        assert_eq!(text.matches(words).count(), 1, "{words} in {text}");
-    }
+    assert_eq!([", not fully undone", ", undone"].map(|words| text.matches(words).count()), [2, 1], "{text}");
+}
+
+#[test]
+fn a_step_in_an_item_whose_compensation_failed_is_not_green() {
+    let mut story = Story::default();
+    story.event(0, EventType::ScopeStarted, "hosts[0]");
+    story.task("hosts[0].patch", (0, 0, 1), StepStatus::Succeeded).ends(1, "hosts[0]", StepStatus::Succeeded);
+    story.event(1, EventType::PhaseChanged, "hosts[0]").phase = "compensating".into();
+    let text = story.task("hosts[0].patch:compensate", (1, 1, 2), StepStatus::Failed).drawn("id=r&step=hosts[0].patch");
+    assert!(text.contains(", not undone") && text.contains(", not fully undone") && !text.contains("good"), "{text}");
+}
+
+#[test]
+fn a_step_in_an_item_is_not_undone_after_it_was_executed_again() {
+    let mut story = Story::default();
+    story.task("hosts[0].patch:compensate", (0, 0, 1), StepStatus::Succeeded).task("hosts[0].patch", (1, 1, 2), StepStatus::Succeeded);
+    let mut again = story.tries().remove(0);
+    again.roll_back(&Rollbacks::new(&v1::Run::default(), &[], &again.unlisted()));
+    assert_eq!(bars(&again, "hosts[0].patch")[1].1, Kind::Succeeded);
 }

@@ -4,10 +4,15 @@ use std::collections::HashMap;
 
 use prost_types::Timestamp;
 use quorus_engine::StepId;
+use quorus_node_request::wire::to_proto::scope_compensation;
 use quorus_proto::v1::{CompensationState, EventType, HistoryEvent, Run, StepState, StepStatus};
 use quorus_spec::text;
 
-use crate::{chart::ms, graph::Rollback, pages::run::rollback::Rollbacks, parts::Tone};
+use crate::{
+    chart::ms,
+    graph::{Rollback, compensation_inside},
+    pages::run::rollback::Rollbacks,
+};
 
 /// Longest description of a bar, in characters.
 const WORDS_MAX: usize = 160;
@@ -24,6 +29,8 @@ pub(super) enum Kind {
     Succeeded,
     /// It succeeded, and was compensated later.
     Undone,
+    /// It succeeded, and its compensation has failed.
+    NotUndone,
     /// A compensation that succeeded.
     Undo,
     Running,
@@ -65,9 +72,9 @@ pub(super) struct Row {
     pub(super) item_name: String,
     pub(super) status: StepStatus,
     pub(super) attempts: u32,
-    pub(super) is_undone: bool,
-    /// What the graph shows in place of "succeeded".
-    pub(super) rollback: Option<(Tone, String)>,
+    pub(super) rollback: Rollback,
+    /// How far the steps in a container or an item are undone.
+    pub(super) inside: CompensationState,
     /// The sequence of the event that ended it. It orders steps that ended in the same millisecond.
     pub(super) end_sequence: u64,
     /// Never empty.
@@ -85,9 +92,14 @@ impl Row {
         self.bars.iter().filter(|bar| bar.kind.works()).map(move |bar| (bar.from_ms, bar.to_ms.unwrap_or(end_ms)))
     }
 
-    fn undo(&mut self) {
-        self.is_undone = true;
-        self.bars.iter_mut().filter(|bar| bar.kind == Kind::Succeeded).for_each(|bar| bar.kind = Kind::Undone);
+    fn roll_back(&mut self, rollback: Rollback) {
+        self.rollback = rollback;
+        let kind = match rollback {
+            Rollback::Complete | Rollback::Ended => Kind::Undone,
+            Rollback::Failed => Kind::NotUndone,
+            Rollback::None | Rollback::Running | Rollback::Partial | Rollback::Incomplete => return,
+        };
+        self.bars.iter_mut().filter(|bar| matches!(bar.kind, Kind::Succeeded | Kind::NotUndone)).for_each(|bar| bar.kind = kind);
     }
 
     /// Ends the open bar. A wait keeps its kind.
@@ -124,23 +136,25 @@ pub(super) struct Try {
 }
 
 impl Try {
-    /// The items, and the steps in them, that have succeeded. A run does not list these.
+    /// The items, and the steps in them, that have succeeded or were skipped. A run does not list these.
     pub(super) fn unlisted(&self) -> Vec<StepState> {
         let state = |row: &Row| {
-            let container = row.step.rsplit_once('[').filter(|_| row.step.ends_with(']'));
-            let (kind, parent) = container.map(|(container, _)| ("item".to_owned(), container.to_owned())).unwrap_or_default();
-            StepState { step: row.step.clone(), kind, parent, status: row.status.into(), ..StepState::default() }
+            let state = StepState { step: row.step.clone(), status: row.status.into(), ..StepState::default() };
+            if row.step.ends_with(']') { StepState { kind: "item".to_owned(), compensation: row.inside.into(), ..state } } else { state }
         };
-        self.rows.iter().filter(|row| row.status == StepStatus::Succeeded && row.step.contains('[')).map(state).collect()
+        // After a restart, a step ends later than the compensation of its earlier generation.
+        let is_outdated = |row: &Row| {
+            let step = row.step.strip_suffix(":compensate").and_then(|step| self.places.get(step));
+            step.is_some_and(|step| self.rows[*step].end_sequence > row.end_sequence)
+        };
+        let is_unlisted = |row: &&Row| matches!(row.status, StepStatus::Succeeded | StepStatus::Skipped) && row.step.contains('[');
+        self.rows.iter().filter(is_unlisted).filter(|row| !is_outdated(row)).map(state).collect()
     }
 
     /// Marks the rows whose success a rollback has changed. The events tell that only of a step's own compensation.
-    pub(super) fn roll_back(&mut self, mut rollbacks: Rollbacks) {
-        for row in self.rows.iter_mut().filter(|row| row.status == StepStatus::Succeeded) {
-            row.rollback = rollbacks.remove(&row.step);
-            if row.rollback.as_ref().map(|(tone, words)| (*tone, words.as_str())) == Rollback::Complete.look() {
-                row.undo();
-            }
+    pub(super) fn roll_back(&mut self, rollbacks: &Rollbacks) {
+        for row in self.rows.iter_mut().filter(|row| row.status == StepStatus::Succeeded && row.rollback == Rollback::None) {
+            row.roll_back(rollbacks.of(&row.step));
         }
     }
 }
@@ -195,9 +209,7 @@ pub(super) fn of_states(run: &Run, states: &[StepState]) -> Try {
         if let Some(at_ms) = ended_ms {
             row.end(at_ms, state.status(), words);
         }
-        if state.compensation() == CompensationState::Completed {
-            row.undo();
-        }
+        row.inside = compensation_inside(state);
         whole.last_ms = whole.last_ms.max(ended_ms.unwrap_or(ready_ms));
     }
     whole
@@ -237,10 +249,19 @@ impl Try {
                 let row = self.row(step);
                 row.end(at_ms, event.step_status(), words());
                 row.end_sequence = event.sequence;
-                let undone = StepId::from(step).undoes().filter(|_| event.step_status() == StepStatus::Succeeded);
-                if let Some(&place) = undone.and_then(|undone| self.places.get(undone.as_str())) {
-                    self.rows[place].undo();
+                let rollback = match event.step_status() {
+                    StepStatus::Succeeded => Rollback::Complete,
+                    StepStatus::Skipped => Rollback::None,
+                    _ => Rollback::Failed,
+                };
+                if let Some(&place) = step.strip_suffix(":compensate").and_then(|undone| self.places.get(undone)) {
+                    self.rows[place].roll_back(rollback);
                 }
+            }
+            EventType::PhaseChanged if !step.is_empty() && self.places.contains_key(step) => {
+                let row = self.row(step);
+                row.inside = scope_compensation(row.status, &event.phase);
+                return;
             }
             EventType::RunEnded => self.close_all(at_ms),
             // Other events, such as remarks, can come long after the end of a run. They must not make the axis longer.
@@ -286,7 +307,7 @@ impl Try {
     fn open(&mut self, step: &str, at_ms: i64, kind: Kind, words: String) {
         let row = self.row(step);
         row.close(at_ms, Kind::Stopped);
-        row.is_undone = false;
+        (row.rollback, row.inside) = Default::default();
         row.bars.push(Bar { from_ms: at_ms, to_ms: None, kind, words });
     }
 
