@@ -9,8 +9,8 @@
 //! - `process.rs` has child processes that end with this process; `report.rs` has ratios, the table
 //!   and the JSON.
 //!
-//! Both systems have three nodes and [`PARTITIONS`] partitions, sync every record on a quorum, and use one process for
-//! the clients and one for the work. Both execute the same number of runs.
+//! Both systems have three nodes, sync every record on a quorum, and use one process for the clients and one for the
+//! work. Both execute the same number of runs. Quorus has its default settings, and the peer [`PARTITIONS`] partitions.
 //! Invariant: every run in a figure succeeded. A run that fails ends the comparison with an error.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -27,8 +27,7 @@ use std::{net::SocketAddr, process::ExitCode};
 
 use clap::Parser;
 
-/// Number of partitions of the peer, and of shards of Quorus. More of them share fewer writes, and a small machine can't
-/// use more.
+/// Number of partitions of the peer. More of them share fewer writes, and a small machine can't use more.
 const PARTITIONS: u32 = 4;
 
 /// Compares the speed of Quorus with that of a peer.

@@ -12,7 +12,6 @@ use tokio::{
 };
 
 use crate::{
-    PARTITIONS,
     load::Load,
     process::{Process, children, rss_bytes},
     report::Sample,
@@ -32,10 +31,10 @@ pub(crate) struct Ours {
 }
 
 impl Ours {
-    /// Starts a process of the load tool that starts the nodes and executes the tasks.
+    /// Starts a process of the load tool that starts the nodes, with their default settings, and executes the tasks.
     pub(crate) async fn start(tool: &Path, folder: &Path) -> anyhow::Result<Self> {
         let mut command = Command::new(tool);
-        command.args(["worker", "--cluster", "3", &format!("--node-flag=--shards={PARTITIONS}"), "--data"]);
+        command.args(["worker", "--cluster", "3", "--data"]);
         command.arg(folder.join("quorus")).stdout(Stdio::piped());
         let mut worker = Process::start("quorus-bench worker", &mut command, &folder.join("quorus.log"))?;
         let stdout = worker.child().stdout.take().context("its output")?;
