@@ -107,30 +107,45 @@ fn describe(status: &GetBackupStatusResponse) -> String {
         ("No answer from nodes", missing),
     ]);
     let header = ["SHARD", "NODE", "RESTORABLE SINCE", "UNTIL", "BEHIND", "STATE"];
-    format!("{head}\n{}", table(header, status.shards.iter().map(row)))
+    let is_same = |a: &ShardBackup, b: &ShardBackup| follows(a.shard, b.shard) && ShardBackup { shard: b.shard, ..a.clone() } == *b;
+    format!("{head}\n{}", table(header, status.shards.chunk_by(is_same).map(row)))
 }
 
-fn row(shard: &ShardBackup) -> [String; 6] {
+/// True if two shards can share a row of a table. Group 0 has its own.
+fn follows(shard: u32, next: u32) -> bool {
+    shard > 0 && shard + 1 == next
+}
+
+/// Names consecutive shards.
+fn numbers(first: u32, count: usize) -> String {
+    if count > 1 { format!("{first}-{}", first as usize + count - 1) } else { first.to_string() }
+}
+
+/// The row of consecutive shards with the same status.
+fn row(shards: &[ShardBackup]) -> [String; 6] {
+    let shard = &shards[0];
     let state = match shard {
         ShardBackup { error, .. } if !error.is_empty() => error.clone(),
         ShardBackup { copying: true, .. } => "copies the state".to_owned(),
         ShardBackup { restorable_until: None, .. } => "can't be restored yet".to_owned(),
+        ShardBackup { gaps, .. } if !gaps.is_empty() => "ok, with gaps; see `quorus backup list`".to_owned(),
         _ => "ok".to_owned(),
     };
     let (since, until) = (time(shard.restorable_since.as_ref()), time(shard.restorable_until.as_ref()));
-    [shard.shard.to_string(), shard.node_id.to_string(), since, until, length(shard.lag), state]
+    [numbers(shard.shard, shards.len()), shard.node_id.to_string(), since, until, length(shard.lag), state]
 }
 
 /// Every time in the text can be restored. So the beginning of the backup is shown as an age.
 fn contents(answer: &ListBackupsResponse) -> String {
+    let copies: Vec<_> = answer.copies.chunk_by(|a, b| follows(a.shard, b.shard) && (a.time, a.index) == (b.time, b.index)).collect();
     let head = facts([
         ("Backup", answer.url.clone()),
         ("Cluster", answer.cluster_id.clone()),
         ("Began", format!("{} ago", age(answer.began.as_ref()))),
-        ("Copies", answer.copies.len().to_string()),
+        ("Copies", copies.len().to_string()),
     ]);
     let ranges = answer.restorable.iter().map(|range| [time(range.first.as_ref()), time(range.last.as_ref())]);
-    let copies = answer.copies.iter().map(|copy| [copy_time(copy, &answer.restorable), copy.shard.to_string(), copy.index.to_string()]);
+    let copies = copies.iter().map(|of| [copy_time(&of[0], &answer.restorable), numbers(of[0].shard, of.len()), of[0].index.to_string()]);
     let ranges = table(["RESTORABLE FROM", "TO"], ranges);
     let copies = table(["COPY OF", "SHARD", "LAST ENTRY"], copies);
     [head, ranges, copies].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
@@ -171,6 +186,14 @@ mod tests {
         assert!(text.contains("1970-01-01 00:00:00Z to 1970-01-01 01:00:00Z"), "{text}");
         let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim();
         assert!(line("Newest restorable:").starts_with("1970-01-01 01:00:00Z") && line("Behind:").starts_with("31"), "{text}");
+    }
+
+    #[test]
+    fn the_shards_of_a_group_share_a_row() {
+        let shards = (0..).zip([1, 1, 1, 1, 2]).map(|(shard, node_id)| ShardBackup { shard, node_id, ..ShardBackup::default() }).collect();
+        let text = describe(&GetBackupStatusResponse { shards, ..GetBackupStatusResponse::default() });
+        let rows = text.lines().filter(|line| line.contains("can't be restored yet"));
+        assert_eq!(rows.filter_map(|row| row.split_whitespace().next()).collect::<Vec<_>>(), ["0", "1-3", "4"], "{text}");
     }
 
     #[test]

@@ -89,19 +89,22 @@ fn tell(what: &str, verbose: bool) {
 }
 
 fn summary(verified: &Verified) -> String {
-    let Verified { mark, shards, system_records } = verified;
-    let (time, records) = (timing::rfc3339(time_of(*mark)), system_records + shards.values().sum::<u64>());
-    format!("the backup is fine: {} shards can be restored as they were at {time} ({records} log records applied)", shards.len())
+    let Verified { mark, groups, system_records } = verified;
+    let (time, records) = (timing::rfc3339(time_of(*mark)), system_records + groups.iter().map(|(_, records)| records).sum::<u64>());
+    let shards: usize = groups.iter().map(|(shards, _)| shards.len()).sum();
+    format!("the backup is fine: {shards} shards can be restored as they were at {time} ({records} log records applied)")
 }
 
 /// The result as JSON. It has a digest of each shard's restored state. Two checks of the same backup and time return
-/// the same digests.
+/// the same digests. The records of a shard are those of its group.
 fn details(archive: &Archive, verified: &Verified, disk: &Arc<dyn Disk>) -> anyhow::Result<String> {
-    let shard = |(shard, records): (&u32, &u64)| {
-        let digest = state_digest(&**disk, *shard).with_context(|| format!("reading shard {shard}"))?;
-        anyhow::Ok(json!({ "shard": shard, "records": records, "sha256": hex(&digest) }))
-    };
-    let shards = verified.shards.iter().map(shard).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut shards = Vec::new();
+    for (of_group, records) in &verified.groups {
+        for shard in of_group.clone() {
+            let digest = state_digest(&**disk, shard).with_context(|| format!("reading shard {shard}"))?;
+            shards.push(json!({ "shard": shard, "group": of_group.start, "records": records, "sha256": hex(&digest) }));
+        }
+    }
     let restored_to = timing::rfc3339(time_of(verified.mark));
     let details = json!({ "url": archive.url(), "restored_to": restored_to, "system_records": verified.system_records, "shards": shards });
     Ok(serde_json::to_string_pretty(&details)?)

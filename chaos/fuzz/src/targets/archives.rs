@@ -24,8 +24,9 @@ fn seeds() -> Vec<Vec<u8>> {
     let copy = CopyFile { term: 1, index: 2, mark: 3, time_ms: 4, parts: vec![PartFile::of(&rows)], rows_sha256: String::new() };
     let cluster = ClusterFile { cluster_id: "a".to_owned(), format: 3, shards: 1, began: 1 };
     let names = [0, 1].map(|group| {
-        let logs = [(1, 10, 5), (5, 15, 6), (20, 30, 8)].map(|(first, last, mark)| LogName { first, last, mark }.path(group));
-        let (first, second) = (CopyName { index: 0, mark: 0 }, CopyName { index: 19, mark: 7 });
+        let logs =
+            [(1, 10, 5), (5, 15, 6), (20, 30, 8)].map(|(first, last, mark)| LogName { first, last, mark, shard_count: 1 }.path(group));
+        let (first, second) = (CopyName { index: 0, mark: 0, shard_count: 1 }, CopyName { index: 19, mark: 7, shard_count: 1 });
         [logs.join("\n"), first.done(group), second.part(group, 0), second.done(group)].join("\n")
     });
     let records = log[..log.len() - Sha256::output_size()].to_vec();

@@ -1,16 +1,15 @@
 //! The service for the backup of the cluster. The leader of each group makes the backup, so the status comes
 //! from all nodes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use quorus_engine::Timestamp;
-use quorus_node_cluster::backup::{GroupProgress, data_folder_at};
+use quorus_node_cluster::backup::data_folder_at;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
-use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     archive::{
-        ArchiveError, ClusterFile, Mark,
-        layout::{by_group, shown, time_of},
+        ArchiveError, ClusterFile,
+        layout::{by_group, shown},
     },
     codec,
     formats::Format,
@@ -18,12 +17,15 @@ use quorus_node_state::{
 };
 use quorus_proto::{
     log,
-    v1::{self, backup_service_client::BackupServiceClient, backup_service_server::BackupService},
+    v1::{self, backup_service_server::BackupService},
 };
 use tonic::{Code, Request, Response, Status};
 
-use super::last_mark::add_last_mark;
-use crate::{Api, fan_out};
+use super::{
+    last_mark::add_last_mark,
+    shard_backups::{all_shards, order, time},
+};
+use crate::Api;
 
 /// Time between two backup copies, if the request names none.
 const COPY_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -129,8 +131,10 @@ impl BackupService for Api {
         archive.check_unmixed(&cluster).await.map_err(unusable)?;
         let groups = by_group(cluster.shards, &archive.list("", None).await.map_err(unusable)?);
         let ranges = shown(&groups);
-        let copies = groups.iter().flat_map(|(group, files)| files.copies.iter().map(move |copy| (copy.mark, *group, copy.index)));
-        let mut copies: Vec<_> = copies.collect();
+        let mut copies = Vec::new();
+        for (group, copy) in groups.iter().flat_map(|(group, files)| files.copies.iter().map(move |copy| (*group, copy))) {
+            copies.extend(copy.shards(group).take_while(|shard| *shard <= cluster.shards).map(|shard| (copy.mark, shard, copy.index)));
+        }
         copies.sort_unstable();
         Ok(Response::new(v1::ListBackupsResponse {
             url: archive.url().to_owned(),
@@ -158,20 +162,6 @@ impl Api {
     }
 }
 
-/// The backups of the groups by number, as their leaders report them, and the nodes that did not answer.
-pub(super) async fn all_shards(context: &ServiceContext, request_context: &RequestContext) -> (Vec<v1::ShardBackup>, Vec<u64>) {
-    let now = context.clock.now();
-    let own = context.backups.groups().into_iter().map(|(group, progress)| shard(group, context.node_id, progress, now));
-    let mut shards: BTreeMap<u32, v1::ShardBackup> = own.map(|shard| (shard.shard, shard)).collect();
-    let (answers, missing_nodes) = fan_out::ask_others(context, request_context, |channel| {
-        let request = request_context.forward(v1::GetBackupStatusRequest {});
-        async move { BackupServiceClient::new(channel).get_backup_status(request).await }
-    })
-    .await;
-    shards.extend(answers.into_iter().flat_map(|answer| answer.shards).map(|shard| (shard.shard, shard)));
-    (shards.into_values().collect(), missing_nodes)
-}
-
 /// Reads a duration of a request.
 fn duration(given: Option<prost_types::Duration>, default: Duration, field: &str) -> Result<Duration, Status> {
     let Some(given) = given else { return Ok(default) };
@@ -187,26 +177,7 @@ fn unusable(node: u64, error: &ArchiveError) -> Status {
     errors::status(Code::FailedPrecondition, reason::BACKUP_UNUSABLE, format!("node {node}: {error}"))
 }
 
-/// The time at which a mark of the backup was set.
-pub(super) fn time(mark: Mark) -> Option<prost_types::Timestamp> {
-    Some(to_proto::time(time_of(mark)))
-}
-
-fn shard(shard: u32, node_id: u64, progress: GroupProgress, now: Timestamp) -> v1::ShardBackup {
-    let lag = progress.complete_at.map(|complete| Duration::from_millis(u64::try_from(now.0.saturating_sub(complete.0)).unwrap_or(0)));
-    v1::ShardBackup {
-        shard,
-        node_id,
-        restorable_since: progress.first.and_then(time),
-        restorable_until: progress.first.and_then(|_| time(progress.last)),
-        gaps: progress.gaps.iter().map(|(before, after)| v1::TimeRange { first: time(*before), last: time(*after) }).collect(),
-        lag: lag.and_then(|lag| lag.try_into().ok()),
-        copying: progress.copying,
-        error: progress.error.unwrap_or_default(),
-    }
-}
-
-/// Puts the status of the cluster together from that of its groups, of which there are `count`.
+/// Puts the status of the cluster together from that of group 0 and the shards, which are `count` in all.
 fn status(
     backup: Backup,
     shards: Vec<v1::ShardBackup>,
@@ -214,13 +185,12 @@ fn status(
     count: usize,
     now: Timestamp,
 ) -> v1::GetBackupStatusResponse {
-    let order = |time: &prost_types::Timestamp| (time.seconds, time.nanos);
     let all = |times: Vec<prost_types::Timestamp>| Some(times).filter(|times| times.len() == count);
     let since = all(shards.iter().filter_map(|shard| shard.restorable_since).collect());
     let until = all(shards.iter().filter_map(|shard| shard.restorable_until).collect());
     let since = since.and_then(|times| times.into_iter().max_by_key(order));
     let mut until = until.and_then(|times| times.into_iter().min_by_key(order));
-    // The newest time of one group may lie in a gap of another.
+    // The newest time of one shard may lie in a gap of another.
     let gaps: Vec<_> = shards.iter().flat_map(|shard| &shard.gaps).filter_map(|gap| gap.first.zip(gap.last)).collect();
     while let Some(at) = until.as_ref().map(order)
         && let Some((before, _)) = gaps.iter().find(|(before, after)| order(before) < at && at < order(after))
@@ -252,15 +222,13 @@ mod tests {
 
     #[test]
     fn the_cluster_can_be_restored_to_what_all_shards_have() {
-        let progress = |first, last| GroupProgress { first: Some(first), last, ..GroupProgress::default() };
-        let now = Timestamp(9_000);
-        let one = shard(0, 1, progress(1_000, 5_000), now);
-        let two = shard(1, 2, progress(2_000, 4_000), now);
+        let shard = |first, last| v1::ShardBackup { restorable_since: time(first), restorable_until: time(last), ..Default::default() };
+        let (now, one, two) = (Timestamp(9_000), shard(1_000, 5_000), shard(2_000, 4_000));
         let both = status(Backup::default(), vec![one.clone(), two], Vec::new(), 2, now);
         let seconds = |time: Option<prost_types::Timestamp>| time.map(|time| time.seconds);
         assert_eq!((seconds(both.restorable_since), seconds(both.restorable_until)), (Some(2), Some(4)));
         assert_eq!(both.restorable_age.map(|age| age.seconds), Some(5));
-        let with_gap = shard(1, 2, GroupProgress { gaps: vec![(3_000, 6_000)], ..progress(2_000, 7_000) }, now);
+        let with_gap = v1::ShardBackup { gaps: vec![v1::TimeRange { first: time(3_000), last: time(6_000) }], ..shard(2_000, 7_000) };
         assert_eq!(seconds(status(Backup::default(), vec![one.clone(), with_gap], Vec::new(), 2, now).restorable_until), Some(3));
         let incomplete = status(Backup::default(), vec![one], vec![2], 2, now);
         assert_eq!((incomplete.restorable_since, incomplete.restorable_until), (None, None));

@@ -16,7 +16,7 @@ use quorus_node_state::{
 use quorus_proto::v1;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backup_service::{all_shards, time};
+use super::shard_backups::{all_shards, order, time};
 
 /// The longest time for which a last mark delays a stop.
 const LAST_MARK_WITHIN: Duration = Duration::from_secs(4);
@@ -54,11 +54,11 @@ async fn add(context: &ServiceContext, backup: &Backup) -> Result<Mark, &'static
     let committed = timeout(COMMITS_WITHIN, context.port.propose(&command)).await;
     let (Ok(Ok(_)), Ok(shards)) = (committed, context.shards()) else { return Err("no majority of the nodes answers") };
 
-    // A node that has confirmed its groups may have stopped at the next question.
+    // A node that has confirmed its shards may have stopped at the next question.
     let (mut lacking, began): (BTreeSet<u32>, _) = ((0..=shards).collect(), Instant::now());
     loop {
         let (answers, _) = all_shards(context, &RequestContext::within(LAST_MARK_WITHIN)).await;
-        lacking.retain(|group| !answers.iter().any(|shard| shard.shard == *group && has_mark(shard, mark)));
+        lacking.retain(|number| !answers.iter().any(|shard| shard.shard == *number && has_mark(shard, mark)));
         if lacking.is_empty() {
             return Ok(mark);
         }
@@ -70,6 +70,7 @@ async fn add(context: &ServiceContext, backup: &Backup) -> Result<Mark, &'static
 }
 
 fn has_mark(shard: &v1::ShardBackup, mark: Mark) -> bool {
-    let order = |time: prost_types::Timestamp| (time.seconds, time.nanos);
-    shard.restorable_until.map(order) >= time(mark).map(order)
+    let at = |time: Option<prost_types::Timestamp>| time.as_ref().map(order);
+    let mark = at(time(mark));
+    at(shard.restorable_until) >= mark && !shard.gaps.iter().any(|gap| at(gap.first) < mark && mark < at(gap.last))
 }

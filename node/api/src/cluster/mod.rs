@@ -8,4 +8,5 @@ pub(crate) mod node_change;
 pub(crate) mod node_service;
 pub(crate) mod replica_export;
 pub(crate) mod restore_service;
+pub(crate) mod shard_backups;
 pub(crate) mod shard_status;

@@ -1,15 +1,20 @@
 //! Archives one group, on its leader: new log records every few seconds, and a copy of the state when one is
 //! due.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
+use quorus_engine::Timestamp;
 use quorus_node_base::observe::names;
 use quorus_node_state::{
-    archive::{Archive, ClusterFile, CopyName, LogName, Mark, files::encode_log, layout::mark_at},
+    archive::{
+        Archive, ClusterFile, CopyName, LogName, Mark,
+        files::encode_log,
+        layout::{mark_at, time_of},
+    },
     store::mark,
     system::{Backup, SYSTEM_GROUP},
 };
-use quorus_raft::{Entry, Group, History, Index};
+use quorus_raft::{Entry, Group, History, Index, ShardId};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -38,6 +43,11 @@ pub(super) struct Archiver {
     /// Permits for backup copies, of which all groups of this node share one.
     copies: Arc<Semaphore>,
     pause: Duration,
+    /// The shards whose lag was shown last.
+    shown: Range<ShardId>,
+    /// Since when the changes of a group without a complete copy are missing. A split may have made it long after the
+    /// backup began.
+    new_since: Option<Timestamp>,
 }
 
 /// The progress of the group's backup.
@@ -66,12 +76,13 @@ enum Job {
 impl Drop for Archiver {
     fn drop(&mut self) {
         self.parts.progress.ended(self.group.id());
+        set_lag(self.shown.clone(), 0);
     }
 }
 
 impl Archiver {
     pub(super) fn new(group: Group, backup: Backup, parts: Parts, copies: Arc<Semaphore>) -> Self {
-        Self { group, backup, parts, copies, pause: AGAIN_MIN }
+        Self { group, backup, parts, copies, pause: AGAIN_MIN, shown: 0..0, new_since: None }
     }
 
     /// Archives the group until the future is dropped.
@@ -137,16 +148,20 @@ impl Archiver {
     }
 
     /// Finds out from the archive how far the group is archived.
-    async fn find_place(&self, archive: &Archive, part_counts: &mut PartCounts) -> Result<Place, BackupError> {
+    async fn find_place(&mut self, archive: &Archive, part_counts: &mut PartCounts) -> Result<Place, BackupError> {
         self.owner(archive).await?;
         if let Some(by) = archive.superseded().await? {
             return Err(BackupError::Superseded { url: archive.url().to_owned(), by });
         }
-        let Found { end, restorable, gaps, names } = resume::find(archive, &self.group, mark_at(self.backup.since), part_counts).await?;
+        let found = resume::find(archive, &self.group, mark_at(self.backup.since), part_counts).await?;
+        let Found { end, restorable, gaps, base, reach, unlisted_shards, is_new, first_mark, names } = found;
+        if is_new {
+            self.new_since.get_or_insert(time_of(first_mark.unwrap_or(self.parts.system.marks().highest())));
+        }
         self.parts.progress.change(self.group.id(), |progress| {
             progress.first = restorable.map(|range| range.first);
             progress.last = restorable.map_or(0, |range| range.last);
-            progress.gaps = gaps;
+            (progress.gaps, progress.base, progress.reach, progress.unlisted_shards) = (gaps, base, reach, unlisted_shards);
         });
         let pages = u32::try_from(names / NAMES_PER_REQUEST + 1).unwrap_or(u32::MAX);
         Ok(Place {
@@ -213,12 +228,15 @@ impl Archiver {
         place.next.is_none() || place.copy.is_none_or(|copy| age(copy) >= self.backup.copy_every)
     }
 
-    /// Begins to copy the state as it is now, unless another copy is being written on this node.
+    /// Begins to copy the state as it is now. While another copy is being written on this node, only a group that can't go on
+    /// without one does that: each mark before it would be lost.
     fn begin_copy(&mut self, archive: &Archive, place: &mut Place) -> Result<(), BackupError> {
-        let Ok(permit) = self.copies.clone().try_acquire_owned() else { return Ok(()) };
+        if place.next.is_some() && self.copies.available_permits() == 0 {
+            return Ok(());
+        }
         let group = self.group.id();
         let state = self.group.copy_state()?;
-        let copy = CopyName { index: state.index(), mark: mark::get(state.view(), group)? };
+        let copy = CopyName { index: state.index(), mark: mark::get(state.view(), group)?, shard_count: state.shards().end - group };
         if copy.mark <= mark_at(self.backup.since) {
             // The cluster has no mark since the backup began. The first one is committed soon, and the backup copy can
             // begin then.
@@ -229,9 +247,10 @@ impl Archiver {
         }
         place.copy = Some(copy);
         self.parts.progress.change(group, |progress| progress.copying = true);
-        let (archive, time) = (archive.clone(), self.parts.clock.now());
+        let (archive, time, copies) = (archive.clone(), self.parts.clock.now(), self.copies.clone());
         let task = tokio::spawn(async move {
-            let _permit = permit;
+            // Nobody closes the semaphore.
+            let _permit = copies.acquire().await;
             copy::upload(&archive, group, copy, state, time).await
         });
         place.job = Some(Job::Copy(copy, AbortOnDropHandle::new(task)));
@@ -258,6 +277,8 @@ impl Archiver {
         };
         place.written = Some(Instant::now());
         let group = self.group.id();
+        // This is read after the records, so the group had all of these shards at the last one.
+        let shard_count = self.group.shards().end - group;
         if !records.is_empty() {
             let mark = self.highest_mark(&records)?.max(place.mark);
             if mark > place.mark {
@@ -266,20 +287,25 @@ impl Archiver {
             }
             let file = encode_log(&records);
             metrics::counter!(names::BACKUP_BYTES).increment(file.len() as u64);
-            copy::write(archive, &LogName { first, last: next - 1, mark }.path(group), file).await?;
+            copy::write(archive, &LogName { first, last: next - 1, mark, shard_count }.path(group), file).await?;
             (place.next, place.mark) = (Some(next), mark);
             self.succeeded();
         }
         let is_complete = next > *self.group.applied().borrow();
         let now = self.parts.clock.now();
         self.parts.progress.change(group, |progress| {
+            if !records.is_empty() {
+                progress.reach.insert(shard_count, place.mark);
+            }
             // Records that follow no complete copy can't be restored.
             let Some(base) = place.base else { return };
             if place.mark > base {
                 if progress.first.is_some() && base > progress.last {
                     progress.gaps.push((progress.last, place.mark));
                 }
-                progress.first.get_or_insert(place.mark);
+                if progress.first.is_none() {
+                    (progress.first, progress.base) = (Some(place.mark), base);
+                }
                 progress.last = place.mark;
             }
             if is_complete {
@@ -295,11 +321,18 @@ impl Archiver {
     }
 
     /// Shows how old the archive of the group is.
-    fn show_lag(&self) {
+    fn show_lag(&mut self) {
         let group = self.group.id();
         let complete_at = self.parts.progress.groups().get(&group).and_then(|progress| progress.complete_at);
-        let since = complete_at.unwrap_or(self.backup.since);
-        let lag = self.parts.clock.now().0.saturating_sub(since.0).max(0);
-        metrics::gauge!(names::BACKUP_LAG, "shard" => group.to_string()).set(lag as f64 / 1000.0);
+        let since = complete_at.unwrap_or(self.new_since.map_or(self.backup.since, |since| since.max(self.backup.since)));
+        let before = std::mem::replace(&mut self.shown, self.group.shards());
+        set_lag(self.shown.end..before.end, 0);
+        set_lag(self.shown.clone(), self.parts.clock.now().0.saturating_sub(since.0).max(0));
+    }
+}
+
+fn set_lag(shards: Range<ShardId>, lag_ms: i64) {
+    for shard in shards {
+        metrics::gauge!(names::BACKUP_LAG, "shard" => shard.to_string()).set(lag_ms as f64 / 1000.0);
     }
 }

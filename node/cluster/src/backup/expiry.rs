@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn what_a_kept_mark_needs_stays() {
-        let copy = |index, mark| CopyName { index, mark };
-        let log = |first, last, mark| LogName { first, last, mark };
+        let copy = |index, mark| CopyName { index, mark, shard_count: 1 };
+        let log = |first, last, mark| LogName { first, last, mark, shard_count: 1 };
         let files = GroupFiles {
             copies: [copy(10, 100), copy(20, 200), copy(30, 300)].into(),
             begun: [copy(15, 150), copy(40, 400)].into(),
@@ -71,8 +71,10 @@ mod tests {
     async fn files_of_old_copies_are_removed() {
         let folder = tempfile::tempdir().unwrap();
         let archive = Archive::open(&format!("file://{}", folder.path().display())).unwrap();
-        let (old, new) = (CopyName { index: 10, mark: 100 }, CopyName { index: 20, mark: 200 });
-        for name in [old.part(1, 0), old.done(1), new.part(1, 0), new.done(1), LogName { first: 1, last: 20, mark: 150 }.path(1)] {
+        let (old, new) = (CopyName { index: 10, mark: 100, shard_count: 1 }, CopyName { index: 20, mark: 200, shard_count: 1 });
+        for name in
+            [old.part(1, 0), old.done(1), new.part(1, 0), new.done(1), LogName { first: 1, last: 20, mark: 150, shard_count: 1 }.path(1)]
+        {
             archive.create(&name, bytes::Bytes::new()).await.unwrap();
         }
         remove(&archive, 1, 201).await.unwrap();

@@ -67,7 +67,7 @@ mod tests {
     async fn a_copy_that_has_lost_its_last_part_no_longer_counts() {
         let folder = tempfile::tempdir().unwrap();
         let archive = Archive::open(&format!("file://{}", folder.path().display())).unwrap();
-        let (old, new) = (CopyName { index: 10, mark: 100 }, CopyName { index: 20, mark: 200 });
+        let (old, new) = (CopyName { index: 10, mark: 100, shard_count: 1 }, CopyName { index: 20, mark: 200, shard_count: 1 });
         for copy in [old, new] {
             let parts = vec![PartFile::of(b""), PartFile::of(b"")];
             let done = CopyFile { term: 1, index: copy.index, mark: copy.mark, time_ms: 1, parts, rows_sha256: String::new() };

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
-use quorus_node_base::observe::names;
 use quorus_node_state::archive::Mark;
 use quorus_raft::GroupId;
 
@@ -17,6 +16,12 @@ pub struct GroupProgress {
     pub last: Mark,
     /// The known gaps among the latest times: for each, the marks before and after it that can be restored.
     pub gaps: Vec<(Mark, Mark)>,
+    /// The backup mark of the copy that `first` is restored from. No mark is lost between these two.
+    pub base: Mark,
+    /// For each number of shards that the group had lately, the highest backup mark that it has archived with them.
+    pub reach: BTreeMap<u32, Mark>,
+    /// The number of shards in the oldest copy, if `reach` does not go back to it. Otherwise 0.
+    pub unlisted_shards: u32,
     /// When all records of the group were last known to be in the archive.
     pub complete_at: Option<Timestamp>,
     /// True while a copy of the state is written.
@@ -44,6 +49,5 @@ impl Progress {
     /// Called when this node no longer archives a group.
     pub(super) fn ended(&self, group: GroupId) {
         self.groups.lock().remove(&group);
-        metrics::gauge!(names::BACKUP_LAG, "shard" => group.to_string()).set(0.0);
     }
 }

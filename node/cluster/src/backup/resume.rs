@@ -1,5 +1,7 @@
 //! Finds out from the archive how far a group is archived, and which of its times can be restored.
 
+use std::collections::BTreeMap;
+
 use quorus_node_state::archive::{Archive, ArchiveError, CopyName, GroupFiles, LogName, Mark, MarkRange, layout};
 use quorus_raft::{Group, History, Index};
 
@@ -13,6 +15,16 @@ pub(super) struct Found {
     pub(super) restorable: Option<MarkRange>,
     /// The gaps between the listed files: for each, the marks before and after it that can be restored.
     pub(super) gaps: Vec<(Mark, Mark)>,
+    /// The backup mark of the copy that the oldest time is restored from.
+    pub(super) base: Mark,
+    /// See [`GroupFiles::reach`].
+    pub(super) reach: BTreeMap<u32, Mark>,
+    /// The number of shards in the oldest copy, if its records were not listed. Otherwise 0.
+    pub(super) unlisted_shards: u32,
+    /// True if the group has no complete copy.
+    pub(super) is_new: bool,
+    /// The lowest backup mark in the name of a listed log file.
+    pub(super) first_mark: Option<Mark>,
     /// How many names were listed.
     pub(super) names: usize,
 }
@@ -45,10 +57,16 @@ pub(super) async fn find(archive: &Archive, group: &Group, since: Mark, parts: &
     names.extend(archive.list(&format!("{folder}/log"), from.as_deref()).await?);
     let files = GroupFiles::of(group.id(), names.iter().map(String::as_str));
     let is_in_log = |index| matches!(group.history(index, 1), Ok(History::Records { .. }));
+    let unlisted = files.copies.first().filter(|_| from.is_some());
     let found = Found {
         end: end(&files, since, is_in_log),
         restorable: restorable(&files, from.is_none()),
         gaps: gaps(&files),
+        base: unlisted.map(|copy| copy.mark).or_else(|| Some(files.restorable().first()?.first - 1)).unwrap_or(0),
+        reach: files.reach(),
+        unlisted_shards: unlisted.map_or(0, |copy| copy.shard_count),
+        is_new: files.copies.is_empty(),
+        first_mark: files.logs.first().map(|log| log.mark),
         names: names.len(),
     };
     let Some(last) = found.end else { return Ok(found) };
@@ -114,8 +132,8 @@ mod tests {
 
     fn files(copies: &[(Index, Mark)], logs: &[(Index, Index, Mark)]) -> GroupFiles {
         GroupFiles {
-            copies: copies.iter().map(|&(index, mark)| CopyName { index, mark }).collect(),
-            logs: logs.iter().map(|&(first, last, mark)| LogName { first, last, mark }).collect(),
+            copies: copies.iter().map(|&(index, mark)| CopyName { index, mark, shard_count: 1 }).collect(),
+            logs: logs.iter().map(|&(first, last, mark)| LogName { first, last, mark, shard_count: 1 }).collect(),
             ..GroupFiles::default()
         }
     }

@@ -7,7 +7,7 @@ use quorus_node_request::definitions::timing::rfc3339;
 use quorus_node_state::{
     archive::{
         Archive, GroupFiles, Mark, MarkRange,
-        layout::{RestorePlan, by_group, mark_at, restorable, restorable_times, shown, time_of},
+        layout::{RestorePlan, by_group, mark_at, plans, restorable, restorable_times, shown, time_of},
     },
     system::SYSTEM_GROUP,
 };
@@ -29,10 +29,9 @@ impl Files {
         restorable(&self.0)
     }
 
-    /// The files that each group needs to be restored to a backup mark.
+    /// The groups that had the shards at a backup mark, and the files that each of them needs.
     pub(super) fn plan(&self, mark: Mark) -> Result<BTreeMap<GroupId, RestorePlan>, RestoreError> {
-        let missing = |group: GroupId| RestoreError::Group { group, reason: "its backup has a gap".to_owned() };
-        self.0.iter().map(|(group, files)| Ok((*group, files.plan(mark).ok_or_else(|| missing(*group))?))).collect()
+        plans(&self.0, mark).map_err(|group| RestoreError::Group { group, reason: "its backup has a gap".to_owned() })
     }
 }
 
@@ -74,9 +73,10 @@ mod tests {
 
     /// Group 0 and one shard, each with backup copies and logs.
     fn files(shard_logs: &[LogName]) -> Files {
-        let copy = CopyName { index: 0, mark: 0 };
-        let late = CopyName { index: 15, mark: 2_000 };
-        let logs = [LogName { first: 1, last: 10, mark: 1_000 }, LogName { first: 11, last: 20, mark: 3_000 }];
+        let copy = CopyName { index: 0, mark: 0, shard_count: 1 };
+        let late = CopyName { index: 15, mark: 2_000, shard_count: 1 };
+        let logs =
+            [LogName { first: 1, last: 10, mark: 1_000, shard_count: 1 }, LogName { first: 11, last: 20, mark: 3_000, shard_count: 1 }];
         let mut names: Vec<String> = [copy.done(0), copy.done(1), late.done(1)].into();
         names.extend(logs.iter().map(|log| log.path(0)));
         names.extend(shard_logs.iter().map(|log| log.path(1)));
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn each_group_begins_with_its_latest_copy_before_the_mark() {
-        let files = files(&[LogName { first: 1, last: 30, mark: 2_500 }]);
+        let files = files(&[LogName { first: 1, last: 30, mark: 2_500, shard_count: 1 }]);
         assert_eq!(files.ranges(), [MarkRange { first: 1, last: 2_500 }]);
         let copies = |mark| files.plan(mark).unwrap().into_values().map(|plan| plan.copy.index).collect::<Vec<_>>();
         assert_eq!(copies(2_000), [0, 0], "the copy includes records of the mark");

@@ -8,7 +8,7 @@ use quorus_node_state::{
     store::{ShardStore, StoreError},
 };
 use quorus_proto::log::{DoubtfulRun, DoubtfulStep, RestoreReport};
-use quorus_raft::{GroupId, disk::Disk};
+use quorus_raft::{ShardId, disk::Disk};
 
 /// Maximum number of runs, and of steps of each kind, that are listed. The others are only counted.
 const LISTED_MAX: usize = 100;
@@ -16,7 +16,7 @@ const LISTED_MAX: usize = 100;
 const PAGE: usize = 500;
 
 /// Lists the runs that had not ended, the steps that were being executed, and those that waited for a signal or for an approval.
-pub(super) fn report(disk: &Arc<dyn Disk>, shards: impl Iterator<Item = GroupId>) -> Result<RestoreReport, StoreError> {
+pub(super) fn report(disk: &Arc<dyn Disk>, shards: impl Iterator<Item = ShardId>) -> Result<RestoreReport, StoreError> {
     let mut report = RestoreReport::default();
     for shard in shards {
         let store = ShardStore::new(disk.clone(), shard);

@@ -97,7 +97,7 @@ impl<'a> Loading<'a> {
 
     async fn begin_with(&self, copy: CopyName) -> Result<(Loader<'a>, SystemStore, Reading), RestoreError> {
         let done = self.archive.copy(SYSTEM_GROUP, copy).await?;
-        let loader = self.load_copy(SYSTEM_GROUP, copy, &done).await?;
+        let loader = self.load_copy(SYSTEM_GROUP..SYSTEM_GROUP + 1, copy, &done).await?;
         Ok((loader, SystemStore::open(self.disk.clone())?, Reading { last: copy.index, until: Timestamp(done.time_ms), missing: 0 }))
     }
 }

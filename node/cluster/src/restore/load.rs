@@ -1,6 +1,10 @@
 //! Reads a backup into an empty disk, and describes the new cluster.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use quorus_engine::{Principal, Timestamp};
 use quorus_node_base::{causes::with_causes, folder::identity::Identity};
@@ -15,7 +19,7 @@ use quorus_node_state::{
     },
 };
 use quorus_raft::{
-    GroupId, StateMachine,
+    GroupId, ShardId, StateMachine,
     disk::{Batch, Disk},
     load::Loader,
 };
@@ -48,13 +52,14 @@ impl Restoring<'_> {
         tell("looks for what is in doubt".to_owned());
         let system = SystemStore::open(disk.clone())?;
         let old = system.cluster().ok_or_else(|| RestoreError::Group { group: SYSTEM_GROUP, reason: "it knows no cluster".to_owned() })?;
-        let mut report = doubt::report(disk, old.groups().map(|(shard, _)| shard))?;
+        let mut report = doubt::report(disk, 1..=old.shard_count)?;
         report.source = archive.url().to_owned();
         (report.mark, report.mark_time_ms, report.restored_at_ms) = (mark, time_of(mark).0, self.clock.now().0);
 
         let reason = format!("it was restored from {} as it was at {}", archive.url(), rfc3339(time_of(mark)));
         let held = Switch { since: time_of(mark), by: Principal::default(), reason };
-        let mut cluster = renewed(&old, identity, &self.config.advertise, held);
+        let groups = sources.keys().copied().filter(|group| *group != SYSTEM_GROUP);
+        let mut cluster = renewed(&old, groups, identity, &self.config.advertise, held);
         // Nodes that joined after the mark may have certificates of the operator. Their numbers count as removed.
         cluster.last_node = cluster.last_node.max(latest.cluster.last_node);
         cluster.trust = self.certificates(old.trust.security, &latest.cluster.trust, root, &mut report.warnings)?;
@@ -87,7 +92,7 @@ impl<'a> Loading<'a> {
         let mark = choose::mark(archive, &files, self.at).await?;
         let mut sources = BTreeMap::new();
         for (group, plan) in files.plan(mark)? {
-            tell(format!("checks the backup of group {group} of {}", cluster.shards));
+            tell(format!("checks the backup of {}", name(&(group..group + plan.shard_count), cluster.shards)));
             if group == SYSTEM_GROUP {
                 archive.check_owner_of(plan.copy, &cluster).await?;
             }
@@ -99,17 +104,19 @@ impl<'a> Loading<'a> {
     /// Writes the state of all groups.
     pub(super) async fn load(&self, sources: &BTreeMap<GroupId, Source>) -> Result<Vec<(GroupId, Loader<'a>)>, RestoreError> {
         let mut loaders = Vec::new();
+        let all = sources.values().last().map_or(0, |source| source.shards.end - 1);
         for (group, source) in sources {
-            (self.tell)(format!("reads the state of group {group} of {}", sources.len() - 1));
+            (self.tell)(format!("reads the state of {}", name(&source.shards, all)));
             loaders.push((*group, self.load_group(*group, source).await?));
         }
         Ok(loaders)
     }
 
-    /// Writes the rows of a backup copy, in place of those that the disk has of the group.
-    pub(super) async fn load_copy(&self, group: GroupId, copy: CopyName, done: &CopyFile) -> Result<Loader<'a>, RestoreError> {
+    /// Writes the rows that a backup copy has of these shards, in place of those on the disk.
+    pub(super) async fn load_copy(&self, shards: Range<ShardId>, copy: CopyName, done: &CopyFile) -> Result<Loader<'a>, RestoreError> {
         let disk: &'a dyn Disk = &**self.disk;
-        let mut loader = Loader::begin(disk, group..group + 1, (done.term, done.index))?;
+        let group = shards.start;
+        let mut loader = Loader::begin(disk, shards, (done.term, done.index))?;
         for number in 0..done.parts.len() {
             let part = self.archive.part(group, copy, done, number).await?;
             read_rows(part, |key, value| loader.row(&key, value).map_err(RestoreError::from))?;
@@ -119,8 +126,8 @@ impl<'a> Loading<'a> {
     }
 
     async fn load_group(&self, group: GroupId, source: &Source) -> Result<Loader<'a>, RestoreError> {
-        let Source { copy, done, logs, last, .. } = source;
-        let mut loader = self.load_copy(group, *copy, done).await?;
+        let Source { shards, copy, done, logs, last, .. } = source;
+        let mut loader = self.load_copy(shards.clone(), *copy, done).await?;
         let mut machine: Box<dyn StateMachine> = if group == SYSTEM_GROUP {
             Box::new(SystemReplica::new(SystemStore::open(self.disk.clone())?))
         } else {
@@ -136,22 +143,34 @@ impl<'a> Loading<'a> {
     }
 }
 
-/// The restored cluster, in which this node is the only one, and has the only replica of each shard.
-fn renewed(old: &ClusterInfo, identity: &Identity, address: &str, held: Switch) -> ClusterInfo {
+/// Names the shards of a group for people. `all` is the number of shards of the cluster.
+fn name(shards: &Range<ShardId>, all: u32) -> String {
+    match (shards.start, shards.end - 1) {
+        (SYSTEM_GROUP, _) => "group 0".to_owned(),
+        (first, last) if first == last => format!("shard {first} of {all}"),
+        (first, last) => format!("shards {first} to {last} of {all}"),
+    }
+}
+
+/// The restored cluster, in which this node is the only one, and has the only replica of each group. `groups` are those that
+/// were restored. During a split, group 0 has recorded others.
+fn renewed(old: &ClusterInfo, groups: impl Iterator<Item = GroupId>, identity: &Identity, address: &str, held: Switch) -> ClusterInfo {
     let node = identity.node_id;
     let info = NodeInfo { address: address.to_owned(), incarnation: identity.incarnation.clone(), ..NodeInfo::default() };
     let highest = old.placements.values().filter_map(|placement| placement.replicas.keys().last()).max();
     let mut last_replica = old.last_replica.max(highest.copied().unwrap_or(0));
-    let place = |(shard, placement): (GroupId, &PlacementInfo)| {
+    let place = |group: GroupId| {
         last_replica += 1;
         let replicas = BTreeMap::from([(last_replica, ReplicaInfo { node, ..ReplicaInfo::default() })]);
-        (shard, PlacementInfo { epoch: placement.epoch + 1, replicas })
+        let epoch = old.placements.get(&old.group_of(group)).map_or(1, |placement| placement.epoch) + 1;
+        (group, PlacementInfo { epoch, replicas })
     };
-    let placements = old.groups().map(place).collect();
+    let placements = groups.map(place).collect();
     ClusterInfo {
         cluster_id: identity.cluster_id.clone().unwrap_or_default(),
         nodes: BTreeMap::from([(node, info)]),
         placements,
+        new_groups: BTreeSet::new(),
         last_node: old.last_node.max(old.nodes.keys().last().copied().unwrap_or(0)).max(node),
         last_replica,
         era: old.era + 1,
@@ -173,12 +192,16 @@ mod tests {
         let old = ClusterInfo { format: Format::V3, era: 1, ..first_cluster("old", nodes.into(), 4, 3) };
         let highest = *old.placements.values().flat_map(|placement| placement.replicas.keys()).max().unwrap();
         let identity = Identity { node_id: 1, incarnation: "i".to_owned(), cluster_id: Some("new".to_owned()) };
-        let new = renewed(&old, &identity, "host:1", Switch::default());
+        let new = renewed(&old, 1..=4, &identity, "host:1", Switch::default());
         assert_eq!((new.cluster_id.as_str(), new.era, new.nodes.len(), new.last_node), ("new", 2, 1, 3));
         assert!(new.held.is_some() && new.format == Format::V3 && new.shard_count == 4);
         for placement in new.placements.values() {
             assert!(placement.replicas.keys().all(|replica| *replica > highest) && placement.replicas.len() == 1);
         }
         assert_eq!(new.last_replica, highest + 4);
+
+        let splitting = ClusterInfo { new_groups: [4].into(), ..old };
+        let new = renewed(&splitting, 1..=3, &identity, "host:1", Switch::default());
+        assert_eq!((new.shards_of(3), new.new_groups.len()), (3..5, 0), "the old group had the shards at the mark");
     }
 }

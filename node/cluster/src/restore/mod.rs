@@ -1,6 +1,6 @@
 //! Makes a new cluster from the backup of another one: `quorusd serve --init --restore URL`.
 //!
-//! 1. [`choose`] finds the mark for the wanted time, and what each group needs for it.
+//! 1. [`choose`] finds the mark for the wanted time, the groups that had the shards then, and what each of them needs.
 //! 2. [`read`] reads all of these files once, and checks them. Until then nothing is written.
 //! 3. [`load`] writes each group: a copy of its state, and the records after it, applied by the same state
 //!    machines as in a cluster. This node gets the only replica of each group; other nodes join afterwards.

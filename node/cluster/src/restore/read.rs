@@ -1,11 +1,13 @@
 //! Reads the files of a group, and checks them.
 
+use std::ops::Range;
+
 use quorus_node_state::{
     archive::{Archive, CopyFile, CopyName, LogName, Mark, layout::RestorePlan},
     codec::CodecError,
     system::SYSTEM_GROUP,
 };
-use quorus_raft::{GroupId, Index};
+use quorus_raft::{GroupId, Index, ShardId};
 use sha2::{Digest, Sha256};
 
 use super::RestoreError;
@@ -13,6 +15,8 @@ use crate::backup::{cut_at, mark_of};
 
 /// The files from which a group is restored. All of them were checked.
 pub(super) struct Source {
+    /// The shards that are restored from these files.
+    pub(super) shards: Range<ShardId>,
     /// The backup copy that the restore begins with.
     pub(super) copy: CopyName,
     /// The list of the backup copy's parts.
@@ -27,7 +31,7 @@ pub(super) struct Source {
 
 /// Reads everything that a group needs for a backup mark, and finds the last record that belongs to it ([`cut_at`]).
 pub(super) async fn check(archive: &Archive, group: GroupId, plan: RestorePlan, mark: Mark) -> Result<Source, RestoreError> {
-    let RestorePlan { copy, logs } = plan;
+    let RestorePlan { copy, logs, shard_count } = plan;
     let done = archive.copy(group, copy).await?;
     let mut parts = Sha256::new();
     for number in 0..done.parts.len() {
@@ -50,7 +54,7 @@ pub(super) async fn check(archive: &Archive, group: GroupId, plan: RestorePlan, 
     if !is_cut {
         return Err(RestoreError::Group { group, reason: "its backup ends before the wanted time".to_owned() });
     }
-    Ok(Source { copy, done, logs, last, records })
+    Ok(Source { shards: group..group + shard_count, copy, done, logs, last, records })
 }
 
 /// The backup marks that group 0 has committed according to the files of a plan.

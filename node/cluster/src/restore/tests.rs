@@ -23,13 +23,13 @@ mod protected;
 
 /// Writes an empty backup copy of a group, and its records from index 1 on. `mark` is the highest one in them.
 pub(super) async fn write(archive: &Archive, group: GroupId, records: Vec<Bytes>, mark: Mark) {
-    let copy = CopyName { index: 0, mark: 0 };
+    let copy = CopyName { index: 0, mark: 0, shard_count: 1 };
     let rows = Bytes::new();
     let parts = vec![PartFile::of(&rows)];
     let done = CopyFile { term: 1, index: 0, mark: 0, time_ms: 1, parts, rows_sha256: hex(&Sha256::digest(&rows)) };
     archive.create(&copy.part(group, 0), rows).await.unwrap();
     archive.create(&copy.done(group), encode_json(&done)).await.unwrap();
-    let name = LogName { first: 1, last: records.len() as u64, mark };
+    let name = LogName { first: 1, last: records.len() as u64, mark, shard_count: 1 };
     let entries: Vec<Entry> = (1..).zip(records).map(|(index, record)| Entry { index, term: 2, record }).collect();
     archive.create(&name.path(group), encode_log(&entries)).await.unwrap();
 }
@@ -110,7 +110,7 @@ async fn a_new_folder_gets_the_cluster_as_it_was_at_the_mark() {
         assert_eq!(report.leased[0].run_id, "first");
         assert_eq!((report.open_run_counts["default"], report.open_runs.len() as u64), (report.leased_count, report.leased_count));
         assert!(report.open_runs.iter().any(|run| run.run_id == "first") && report.warnings.is_empty(), "{report:?}");
-        assert_eq!((verified.mark, verified.shards.len()), (report.mark, 1), "the check takes the same mark");
+        assert_eq!((verified.mark, verified.groups.len()), (report.mark, 1), "the check takes the same mark");
 
         restore(&disk, "file:///no/such/folder", None).await.unwrap();
         assert_eq!(Identity::stored(&*disk).unwrap(), Some(identity), "a folder in use stays as it is");
@@ -128,7 +128,7 @@ async fn nothing_is_written_if_something_is_missing() {
     backup(&archive).await;
     let error = with_causes(&restore(&disk, &url, Some(9_000)).await.unwrap_err());
     assert!(error.contains("to 1970-01-01T00:00:02Z"), "it says what is possible: {error}");
-    let log = LogName { first: 1, last: 4, mark: 2_000 };
+    let log = LogName { first: 1, last: 4, mark: 2_000, shard_count: 1 };
     std::fs::write(folder.path().join(log.path(1)), b"torn").unwrap();
     assert!(matches!(restore(&disk, &url, None).await, Err(RestoreError::Archive(ArchiveError::Damaged { .. }))));
     assert!(identity::is_empty(&*disk).unwrap());
@@ -158,7 +158,7 @@ async fn missing_records_are_not_lost_without_notice() {
     let url = format!("file://{}", folder.path().display());
     let archive = Archive::open(&url).unwrap();
     backup(&archive).await;
-    let later = LogName { first: 6, last: 7, mark: 3_000 };
+    let later = LogName { first: 6, last: 7, mark: 3_000, shard_count: 1 };
     archive.create(&later.path(1), encode_log(&[])).await.unwrap();
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let error = restore(&disk, &url, None).await.unwrap_err();

@@ -1,6 +1,6 @@
 //! Checks whether a backup can be restored, by restoring it into a disk that is thrown away.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use quorus_engine::Timestamp;
 use quorus_node_state::{
@@ -8,7 +8,7 @@ use quorus_node_state::{
     store::ShardStore,
     system::{SYSTEM_GROUP, SystemStore},
 };
-use quorus_raft::{GroupId, disk::Disk};
+use quorus_raft::{ShardId, disk::Disk};
 
 use super::{RestoreError, load::Loading};
 
@@ -17,8 +17,8 @@ use super::{RestoreError, load::Loading};
 pub struct Verified {
     /// The backup mark that a restore would take.
     pub mark: Mark,
-    /// How many log records were applied to each shard.
-    pub shards: BTreeMap<GroupId, u64>,
+    /// The shards of each group, and how many log records were applied to them.
+    pub groups: Vec<(Range<ShardId>, u64)>,
     /// How many log records were applied to group 0.
     pub system_records: u64,
 }
@@ -35,12 +35,12 @@ pub async fn verify(
     tell: &(dyn Fn(String) + Sync),
 ) -> Result<Verified, RestoreError> {
     let loading = Loading { archive, disk, at, tell };
-    let (mark, sources) = loading.check().await?;
+    let (mark, mut sources) = loading.check().await?;
     loading.load(&sources).await?;
     SystemStore::open(disk.clone())?;
-    let mut shards: BTreeMap<GroupId, u64> = sources.iter().map(|(group, source)| (*group, source.records)).collect();
-    let system_records = shards.remove(&SYSTEM_GROUP).unwrap_or(0);
-    for shard in shards.keys().copied() {
+    let system_records = sources.remove(&SYSTEM_GROUP).map_or(0, |source| source.records);
+    let groups: Vec<_> = sources.into_values().map(|source| (source.shards, source.records)).collect();
+    for shard in groups.iter().flat_map(|(shards, _)| shards.clone()) {
         tell(format!("reads all runs of shard {shard}"));
         let store = ShardStore::new(disk.clone(), shard);
         store.read_indexes()?;
@@ -49,5 +49,5 @@ pub async fn verify(
             after = Some(last);
         }
     }
-    Ok(Verified { mark, shards, system_records })
+    Ok(Verified { mark, groups, system_records })
 }

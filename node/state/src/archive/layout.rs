@@ -1,13 +1,18 @@
 //! The names of the files in an archive, and what can be restored from a set of names.
 //!
-//! Numbers in names have 20 digits, so that the names sort like the numbers. Only the number of a
-//! group, and that of a part, is written without leading zeros.
+//! Indexes and marks in names have 20 digits, so that the names sort like the numbers.
+//!
+//! Splits are not in the archive. But names say how many shards the group had, and that number never rises. So the groups
+//! at a mark are a chain: group 1, the group that begins after its shards, and so on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use quorus_engine::Timestamp;
 use quorus_node_request::definitions::timing::rfc3339;
-use quorus_raft::{GroupId, Index};
+use quorus_raft::{GroupId, Index, ShardId};
 
 /// A backup mark: a point to which the whole cluster can be restored. The number is the time at which the mark was
 /// committed, in milliseconds since 1970. Each mark is higher than all earlier ones. 0 stands for the time before the
@@ -45,6 +50,21 @@ fn number(text: &str) -> Option<u64> {
     u64::try_from(text.parse::<i64>().ok()?).ok()
 }
 
+/// The end of a name, which has the number of shards. It is empty for one shard, as in all archives before format 4.
+fn suffix(shard_count: u32) -> String {
+    if shard_count > 1 { format!("-{shard_count}") } else { String::new() }
+}
+
+/// Splits a name into its numbers, and the number of shards that may follow them.
+fn numbers<const N: usize>(name: &str) -> Option<([u64; N], u32)> {
+    let (mut parts, mut numbers) = (name.splitn(N + 1, '-'), [0; N]);
+    for place in &mut numbers {
+        *place = number(parts.next()?)?;
+    }
+    let shard_count = parts.next().map_or(Some(1), |count| count.parse().ok().filter(|count| *count > 1))?;
+    Some((numbers, shard_count))
+}
+
 /// A file with log records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogName {
@@ -54,19 +74,20 @@ pub struct LogName {
     pub last: Index,
     /// The highest backup mark in the file or before it.
     pub mark: Mark,
+    /// The group had at least so many shards at the last index.
+    pub shard_count: u32,
 }
 
 impl LogName {
     /// The name of the file.
     pub fn path(&self, group: GroupId) -> String {
-        let Self { first, last, mark } = self;
-        format!("{group}/log/{first:020}-{last:020}-{mark:020}")
+        let Self { first, last, mark, shard_count } = self;
+        format!("{group}/log/{first:020}-{last:020}-{mark:020}{}", suffix(*shard_count))
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let mut numbers = name.split('-').map(number);
-        let (first, last, mark) = (numbers.next()??, numbers.next()??, numbers.next()??);
-        (numbers.next().is_none() && first <= last).then_some(Self { first, last, mark })
+        let ([first, last, mark], shard_count) = numbers(name)?;
+        (first <= last).then_some(Self { first, last, mark, shard_count })
     }
 }
 
@@ -77,13 +98,20 @@ pub struct CopyName {
     pub index: Index,
     /// The highest backup mark that the state includes.
     pub mark: Mark,
+    /// The number of shards whose rows the copy has.
+    pub shard_count: u32,
 }
 
 impl CopyName {
+    /// The shards whose rows the copy has.
+    pub fn shards(&self, group: GroupId) -> Range<ShardId> {
+        group..group.saturating_add(self.shard_count)
+    }
+
     /// The folder of the copy.
     pub fn folder(&self, group: GroupId) -> String {
-        let Self { index, mark } = self;
-        format!("{group}/copy/{index:020}-{mark:020}")
+        let Self { index, mark, shard_count } = self;
+        format!("{group}/copy/{index:020}-{mark:020}{}", suffix(*shard_count))
     }
 
     /// The name of a part of the backup copy. The first part has the number 0.
@@ -97,8 +125,8 @@ impl CopyName {
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let (index, mark) = name.split_once('-')?;
-        Some(Self { index: number(index)?, mark: number(mark)? })
+        let ([index, mark], shard_count) = numbers(name)?;
+        Some(Self { index, mark, shard_count })
     }
 }
 
@@ -119,6 +147,8 @@ pub struct RestorePlan {
     /// The log files to apply after the backup copy, in order. They may overlap: skip records that an earlier file or
     /// the copy has included.
     pub logs: Vec<LogName>,
+    /// The number of shards that are restored. The copy and the records may have more.
+    pub shard_count: u32,
 }
 
 /// The files of a Raft group in the archive.
@@ -157,10 +187,22 @@ impl GroupFiles {
         for log in self.after(copy) {
             logs.push(log);
             if log.mark >= mark {
-                return Some(RestorePlan { copy, logs });
+                // Each file that reaches the mark has a number that the group had at the mark, or a lower one.
+                let known = self.logs.iter().filter(|log| log.mark >= mark).map(|log| log.shard_count).max()?;
+                return Some(RestorePlan { copy, logs, shard_count: known.min(copy.shard_count) });
             }
         }
         None
+    }
+
+    /// For each number of shards that the group had, the highest backup mark at which it is known to have had them.
+    pub fn reach(&self) -> BTreeMap<u32, Mark> {
+        let mut reach = BTreeMap::new();
+        for log in &self.logs {
+            let highest = reach.entry(log.shard_count).or_insert(log.mark);
+            *highest = log.mark.max(*highest);
+        }
+        reach
     }
 
     /// The log files that follow a backup copy without a gap, in order.
@@ -191,19 +233,8 @@ impl GroupFiles {
 
     /// The backup marks that the group can be restored to, lowest first.
     pub fn restorable(&self) -> Vec<MarkRange> {
-        let mut ranges: Vec<MarkRange> = Vec::new();
-        for copy in &self.copies {
-            let last = self.after(*copy).map(|log| log.mark).max().unwrap_or(0);
-            let range = MarkRange { first: copy.mark + 1, last };
-            if range.last < range.first {
-                continue;
-            }
-            match ranges.last_mut() {
-                Some(before) if range.first <= before.last.saturating_add(1) => before.last = before.last.max(range.last),
-                _ => ranges.push(range),
-            }
-        }
-        ranges
+        let of_copy = |copy: &CopyName| MarkRange { first: copy.mark + 1, last: self.after(*copy).map(|log| log.mark).max().unwrap_or(0) };
+        united(self.copies.iter().map(of_copy).collect())
     }
 
     /// Lets a range begin with a backup mark that is in the name of a file. The times between a copy and the next mark can't
@@ -214,7 +245,7 @@ impl GroupFiles {
     }
 }
 
-/// Sorts the names of an archive's files by Raft group: group 0, and each shard.
+/// Sorts the names of an archive's files by Raft group: group 0, and each shard, because each can be the first one of a group.
 pub fn by_group(shards: u32, names: &[String]) -> BTreeMap<GroupId, GroupFiles> {
     let mut by_folder: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for name in names {
@@ -227,9 +258,36 @@ pub fn by_group(shards: u32, names: &[String]) -> BTreeMap<GroupId, GroupFiles> 
     (0..=shards).map(files).collect()
 }
 
-/// The ranges of backup marks to which all groups can be restored, lowest first.
+/// The ranges of backup marks to which group 0 and all shards can be restored, lowest first. `groups` is from [`by_group`].
 pub fn restorable(groups: &BTreeMap<GroupId, GroupFiles>) -> Vec<MarkRange> {
-    common(groups.values().map(GroupFiles::restorable))
+    let Some(last) = groups.keys().last() else { return Vec::new() };
+    // The marks to which all shards from the key on can be restored.
+    let mut from = BTreeMap::from([(last + 1, vec![MarkRange { first: 0, last: Mark::MAX }])]);
+    for (group, files) in groups.iter().rev() {
+        let (own, mut ranges) = (files.restorable(), Vec::new());
+        for (shard_count, last) in files.reach() {
+            let rest = from.get(&group.saturating_add(shard_count)).cloned().unwrap_or_default();
+            ranges.extend(common([own.clone(), vec![MarkRange { first: 0, last }], rest]));
+        }
+        from.insert(*group, united(ranges));
+    }
+    from.remove(&SYSTEM_GROUP).unwrap_or_default()
+}
+
+/// The groups that the cluster is restored from at a backup mark, and what each of them needs. `groups` is from [`by_group`].
+///
+/// # Errors
+/// The first group that lacks something.
+pub fn plans(groups: &BTreeMap<GroupId, GroupFiles>, mark: Mark) -> Result<BTreeMap<GroupId, RestorePlan>, GroupId> {
+    let (mut plans, mut group) = (BTreeMap::new(), SYSTEM_GROUP);
+    while let Some(files) = groups.get(&group) {
+        let fits = |plan: &RestorePlan| groups.contains_key(&group.saturating_add(plan.shard_count - 1));
+        let plan = files.plan(mark).filter(|plan| fits(plan) && (group != SYSTEM_GROUP || plan.shard_count == 1)).ok_or(group)?;
+        let next = group + plan.shard_count;
+        plans.insert(group, plan);
+        group = next;
+    }
+    Ok(plans)
 }
 
 /// The same ranges for people: each time in them can be restored.
@@ -245,6 +303,20 @@ pub fn restorable_times(ranges: &[MarkRange]) -> String {
     }
     let range = |range: &MarkRange| format!("from {} to {}", rfc3339(time_of(range.first)), rfc3339(time_of(range.last)));
     format!("the backup has the times {}", ranges.iter().map(range).collect::<Vec<_>>().join(", and "))
+}
+
+/// Sorts ranges, combines those that touch each other, and leaves out empty ones.
+fn united(mut ranges: Vec<MarkRange>) -> Vec<MarkRange> {
+    ranges.retain(|range| range.first <= range.last);
+    ranges.sort_by_key(|range| range.first);
+    ranges.dedup_by(|range, before| {
+        let touches = range.first <= before.last.saturating_add(1);
+        if touches {
+            before.last = before.last.max(range.last);
+        }
+        touches
+    });
+    ranges
 }
 
 /// Intersects the ranges of backup marks of all groups. `groups` has the ranges of each group.
@@ -263,20 +335,20 @@ mod tests {
     use super::*;
 
     fn log(first: Index, last: Index, mark: Mark) -> LogName {
-        LogName { first, last, mark }
+        LogName { first, last, mark, shard_count: 1 }
     }
 
     fn files(copies: &[(Index, Mark)], logs: &[LogName]) -> GroupFiles {
-        let copies = copies.iter().map(|(index, mark)| CopyName { index: *index, mark: *mark }).collect();
+        let copies = copies.iter().map(|(index, mark)| CopyName { index: *index, mark: *mark, shard_count: 1 }).collect();
         GroupFiles { logs: logs.iter().copied().collect(), copies, begun: BTreeSet::new() }
     }
 
     #[test]
     fn names_are_read_as_they_were_written() {
-        let (log, copy) = (log(1, 20, 3), CopyName { index: 7, mark: 2 });
+        let (log, copy) = (log(1, 20, 3), CopyName { index: 7, mark: 2, shard_count: 1 });
         assert_eq!(log.path(4), "4/log/00000000000000000001-00000000000000000020-00000000000000000003");
         assert_eq!(copy.done(4), "4/copy/00000000000000000007-00000000000000000002/done.json");
-        let begun = CopyName { index: 9, mark: 3 };
+        let begun = CopyName { index: 9, mark: 3, shard_count: 1 };
         let names = [log.path(4), log.path(40), copy.part(4, 0), copy.done(4), begun.part(4, 11), CLUSTER.to_owned(), "4/log/x".to_owned()];
         let found = GroupFiles::of(4, names.iter().map(String::as_str));
         assert_eq!(found, GroupFiles { logs: [log].into(), copies: [copy].into(), begun: [begun].into() });
@@ -284,7 +356,7 @@ mod tests {
 
     #[test]
     fn a_name_with_the_highest_number_is_not_of_the_archive() {
-        let copies = [CopyName { index: u64::MAX, mark: 1 }, CopyName { index: 1, mark: u64::MAX }];
+        let copies = [CopyName { index: u64::MAX, mark: 1, shard_count: 1 }, CopyName { index: 1, mark: u64::MAX, shard_count: 1 }];
         let names = [log(1, u64::MAX, 3).path(0), copies[0].done(0), copies[1].done(0)];
         let found = GroupFiles::of(0, names.iter().map(String::as_str));
         assert_eq!((found.restorable(), found.gap()), (Vec::new(), None));
@@ -295,12 +367,70 @@ mod tests {
     fn a_plan_begins_with_the_latest_copy_below_the_mark_and_has_no_gap() {
         let logs = [log(1, 10, 5), log(5, 15, 6), log(11, 20, 7), log(21, 30, 8), log(40, 50, 9)];
         let files = files(&[(0, 0), (12, 5)], &logs);
-        assert_eq!(files.plan(5), Some(RestorePlan { copy: CopyName { index: 0, mark: 0 }, logs: vec![logs[0]] }));
+        assert_eq!(
+            files.plan(5),
+            Some(RestorePlan { copy: CopyName { index: 0, mark: 0, shard_count: 1 }, logs: vec![logs[0]], shard_count: 1 })
+        );
         let plan = files.plan(8).unwrap();
         assert_eq!((plan.copy.index, plan.logs), (12, vec![logs[2], logs[3]]));
         assert_eq!(files.plan(9), None, "the records from 31 to 39 are missing");
         assert_eq!(files.restorable(), [MarkRange { first: 1, last: 8 }]);
         assert_eq!(files.gap(), Some((31, 39)));
+    }
+
+    #[test]
+    fn names_have_the_number_of_shards_if_there_are_several() {
+        let (log, copy) = (LogName { shard_count: 16, ..log(1, 20, 3) }, CopyName { index: 7, mark: 2, shard_count: 64 });
+        assert_eq!(log.path(1), "1/log/00000000000000000001-00000000000000000020-00000000000000000003-16");
+        assert_eq!(copy.done(1), "1/copy/00000000000000000007-00000000000000000002-64/done.json");
+        let names = [&log.path(1), &copy.done(1), "1/log/1-2-3-0", "1/log/1-2-3-1", "1/log/1-2-3-4-5", "1/copy/1-2-/done.json"];
+        assert_eq!(GroupFiles::of(1, names), GroupFiles { logs: [log].into(), copies: [copy].into(), begun: [].into() });
+    }
+
+    /// A cluster with 8 shards. Group 1 has all of them until mark 20, and gives half of them to group 5 at index 25.
+    fn split(of_new_group: GroupFiles) -> BTreeMap<GroupId, GroupFiles> {
+        let mut groups = by_group(8, &[]);
+        let logs = [LogName { shard_count: 8, ..log(1, 20, 20) }, LogName { shard_count: 4, ..log(21, 40, 50) }];
+        let old = GroupFiles { copies: [CopyName { index: 0, mark: 0, shard_count: 8 }].into(), logs: logs.into(), begun: [].into() };
+        groups.extend([(0, files(&[(0, 0)], &[log(1, 9, 50)])), (1, old), (5, of_new_group)]);
+        groups
+    }
+
+    /// The files of that group 5, whose copy includes this mark.
+    fn new_group(mark: Mark) -> GroupFiles {
+        let logs = [LogName { shard_count: 4, ..log(28, 30, 50) }].into();
+        GroupFiles { copies: [CopyName { index: 27, mark, shard_count: 4 }].into(), logs, begun: [].into() }
+    }
+
+    fn chain(groups: &BTreeMap<GroupId, GroupFiles>, mark: Mark) -> Result<Vec<(GroupId, u32)>, GroupId> {
+        Ok(plans(groups, mark)?.into_iter().map(|(group, plan)| (group, plan.shard_count)).collect())
+    }
+
+    #[test]
+    fn a_mark_is_restored_from_the_groups_that_had_the_shards_then() {
+        let mut groups = split(new_group(20));
+        assert_eq!(restorable(&groups), [MarkRange { first: 1, last: 50 }]);
+        assert_eq!(chain(&groups, 20), Ok(vec![(0, 1), (1, 8)]));
+        assert_eq!(chain(&groups, 21), Ok(vec![(0, 1), (1, 4), (5, 4)]));
+        // After the split, another leader writes the first records again.
+        groups.get_mut(&1).unwrap().logs.insert(LogName { shard_count: 4, ..log(1, 22, 20) });
+        assert_eq!(chain(&groups, 20), Ok(vec![(0, 1), (1, 8)]));
+    }
+
+    #[test]
+    fn marks_between_a_split_and_the_first_copy_of_the_new_group_are_a_gap() {
+        let late = split(new_group(30));
+        assert_eq!(restorable(&late), [MarkRange { first: 1, last: 20 }, MarkRange { first: 31, last: 50 }]);
+        assert_eq!(chain(&late, 30), Err(5));
+        let without_copy = split(GroupFiles { copies: [].into(), ..new_group(20) });
+        assert_eq!(restorable(&without_copy), [MarkRange { first: 1, last: 20 }]);
+    }
+
+    #[test]
+    fn a_group_with_more_shards_than_its_cluster_is_not_restored() {
+        let mut groups = split(new_group(20));
+        groups.remove(&8);
+        assert_eq!((restorable(&groups), chain(&groups, 20), chain(&groups, 50)), (Vec::new(), Err(1), Err(5)));
     }
 
     #[test]

@@ -109,7 +109,7 @@ async fn write_copy(archive: &Archive, cluster_id: &str, index: u64, mark: Mark)
     rows.put_u8(Family::Cluster as u8);
     rows.put_slice(&value);
     let done = CopyFile { term: 1, index, mark, time_ms: 1, parts: vec![PartFile::of(&rows)], rows_sha256: String::new() };
-    let copy = CopyName { index, mark };
+    let copy = CopyName { index, mark, shard_count: 1 };
     archive.create(&copy.part(0, 0), rows.into()).await.unwrap();
     archive.create(&copy.done(0), encode_json(&done)).await.unwrap();
 }
@@ -200,7 +200,7 @@ async fn files_of_another_cluster_are_found() {
         let error = archive.check_unmixed(&cluster(owner)).await.unwrap_err();
         assert!(matches!(&error, ArchiveError::Mixed { other, .. } if other == expected), "{error}");
     }
-    archive.delete(&CopyName { index: 20, mark: 100 }.part(0, 0)).await.unwrap();
+    archive.delete(&CopyName { index: 20, mark: 100, shard_count: 1 }.part(0, 0)).await.unwrap();
     archive.check_unmixed(&cluster("b")).await.unwrap();
 }
 

@@ -50,7 +50,7 @@ impl Backup {
 
     /// Adds a file with commands after the mark, and returns its path.
     async fn then(&mut self, commands: &[SystemCommand]) -> std::path::PathBuf {
-        let name = LogName { first: self.next, last: self.next + commands.len() as u64 - 1, mark: 1_000 };
+        let name = LogName { first: self.next, last: self.next + commands.len() as u64 - 1, mark: 1_000, shard_count: 1 };
         let entry =
             |(index, command): (Index, &SystemCommand)| Entry { index, term: 2, record: command.encode(Timestamp(1_500), Format::V4) };
         let entries: Vec<Entry> = (self.next..).zip(commands).map(entry).collect();
