@@ -11,7 +11,7 @@ use quorus_chaos_base::cluster::free_ports;
 use quorus_client::{Client, Options, Worker};
 use quorus_node::node;
 use quorus_node_base::config::Config;
-use quorus_proto::v1::{ApplyWorkflowRequest, Source, StartRunRequest, WatchRunRequest, apply_workflow_request::Definition};
+use quorus_proto::v1::{ApplyWorkflowRequest, Source, StartRunRequest, apply_workflow_request::Definition};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
@@ -48,11 +48,7 @@ async fn node_and_worker(folder: &std::path::Path) -> anyhow::Result<Client> {
 }
 
 async fn run(client: &Client) -> anyhow::Result<()> {
-    let started = client.start_run(StartRunRequest { workflow: "chain".to_owned(), ..Default::default() }).await?;
-    let run = started.run.context("a start without its run")?;
-    let request = WatchRunRequest { run_id: run.run_id, run_uid: run.run_uid, from_sequence: u64::MAX, ..Default::default() };
-    let mut watch = client.watch_run(request);
-    while watch.next().await?.is_some() {}
+    client.start_and_wait(StartRunRequest { workflow: "chain".to_owned(), summary_only: true, ..Default::default() }).await?;
     Ok(())
 }
 

@@ -1,14 +1,13 @@
 //! One run as a client sees it: the client starts the run and waits for its end.
 //!
-//! The client waits on a watch stream that begins after the last possible event, so the node sends
-//! only the end of the run. The watch begins after the answer to the start, as in every client that
-//! waits for a run that it started.
+//! The answer to the start waits for the end of the run, as in every client that calls `start_and_wait`. It has no steps
+//! and values.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use quorus_client::{Client, Error};
-use quorus_proto::v1::{Payload, Run, RunStatus, StartRunRequest, WatchRunRequest};
+use quorus_proto::v1::{Payload, RunStatus, StartRunRequest};
 
 use crate::{
     clients::Clients,
@@ -54,18 +53,22 @@ impl Load {
             run_id: run_id.to_owned(),
             input: self.input.clone(),
             min_revision: workflow.revision,
+            summary_only: self.wait,
             ..Default::default()
         };
-        let started = client.start_run(request).await.map_err(|error| match refusal(&error) {
+        let not_started = |error: Error| match refusal(&error) {
             Some(refused) => anyhow::Error::new(error).context(refused),
             None => anyhow::Error::new(error).context("starting the run"),
-        })?;
-        let Some(run) = started.run.filter(|_| self.wait) else { return Ok(()) };
+        };
+        if !self.wait {
+            return client.start_run(request).await.map(drop).map_err(not_started);
+        }
+        let started = client.start_to_wait(request).await.map_err(not_started)?;
         let last = loop {
-            match end_of(client, run_id, &run.run_uid).await {
+            match started.end().await {
                 // The run was accepted, so it is waited for until the patience ends.
                 Err(error @ (Error::Unavailable { .. } | Error::TimedOut { .. })) if !error.is_unsent() => {}
-                ended => break ended.context("waiting for the end of the run")?.context("the watch stream ended without the run")?,
+                ended => break ended.context("waiting for the end of the run")?,
             }
         };
         if last.status() == RunStatus::Succeeded {
@@ -75,17 +78,6 @@ impl Load {
         let failure = client.whole_run(last).await.failure.map(|failure| format!(": {} ({})", failure.message, failure.r#type));
         bail!("it ended as {}{}", status.as_str_name(), failure.unwrap_or_default())
     }
-}
-
-/// Watches a run until it has ended.
-async fn end_of(client: &Client, run_id: &str, run_uid: &str) -> Result<Option<Run>, Error> {
-    let (run_id, run_uid) = (run_id.to_owned(), run_uid.to_owned());
-    let mut watch = client.watch_run(WatchRunRequest { run_id, run_uid, from_sequence: u64::MAX, ..Default::default() });
-    let mut last = None;
-    while let Some(item) = watch.next().await? {
-        last = item.run.or(last);
-    }
-    Ok(last)
 }
 
 /// The refusal, if a start failed because the cluster had no room or no time for it. `None` for a mistake in the request,

@@ -6,14 +6,13 @@
 use std::{
     fmt,
     net::IpAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use quorus_proto::CLUSTER_METADATA;
+use tokio::time::Instant;
 use tonic::{
     Status,
     metadata::{AsciiMetadataValue, MetadataMap},
@@ -60,8 +59,8 @@ pub(crate) struct Node {
     /// Id of the cluster that the nodes belong to, learned from the first answer. All nodes of a
     /// client share it. Requests carry it, so that a node of another cluster refuses them.
     cluster: Arc<OnceLock<AsciiMetadataValue>>,
-    /// True if the node has answered, and has not failed since then.
-    answers: AtomicBool,
+    /// When the node answered last. `None` if it has failed since then.
+    answered_at: Mutex<Option<Instant>>,
 }
 
 impl Node {
@@ -88,8 +87,8 @@ impl Node {
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
-        let (channel, cluster, answers) = (OnceLock::new(), Arc::default(), AtomicBool::new(false));
-        Ok(Self { address, endpoint, connector: None, credential: Credential::None, channel, cluster, answers })
+        let (channel, cluster, answered_at) = (OnceLock::new(), Arc::default(), Mutex::default());
+        Ok(Self { address, endpoint, connector: None, credential: Credential::None, channel, cluster, answered_at })
     }
 
     /// Another node of the same cluster, which is reached in the same way. Nodes tell addresses without a
@@ -170,17 +169,22 @@ impl Node {
 
     /// Records that the node has answered.
     pub(crate) fn note_answer(&self) {
-        self.answers.store(true, Ordering::Relaxed);
+        *self.answered_at.lock() = Some(Instant::now());
     }
 
     /// Records that the node did not answer, or could not.
     pub(crate) fn note_failure(&self) {
-        self.answers.store(false, Ordering::Relaxed);
+        *self.answered_at.lock() = None;
     }
 
     /// True if the node has answered, and has not failed since then.
     pub(crate) fn answers(&self) -> bool {
-        self.answers.load(Ordering::Relaxed)
+        self.answered_at().is_some()
+    }
+
+    /// When the node answered last. `None` if it has failed since then.
+    pub(crate) fn answered_at(&self) -> Option<Instant> {
+        *self.answered_at.lock()
     }
 
     /// The connection that all calls to this node share. It opens when it is first used.

@@ -29,8 +29,7 @@
 //!
 //! // A client that starts a run and waits for its end.
 //! let client = Client::with_endpoints(["127.0.0.1:7401", "127.0.0.1:7402"])?;
-//! let started = client.start_run(StartRunRequest { workflow: "release".to_owned(), ..Default::default() }).await?;
-//! let run = client.wait_run("default", &started.run.unwrap_or_default().run_id).await?;
+//! let run = client.start_and_wait(StartRunRequest { workflow: "release".to_owned(), ..Default::default() }).await?;
 //! println!("{:?}", run.status());
 //! # Ok(())
 //! # }
@@ -56,7 +55,7 @@ mod one_cluster;
 mod tls;
 mod worker;
 
-pub use client::{Client, OnRetry, Options, Retrying, RunWatch, export_replica, is_final};
+pub use client::{Client, OnRetry, Options, Retrying, RunWatch, StartedRun, export_replica, is_final};
 pub use credential::{CredentialSource, credential_problem};
 pub use encryption::{Encryption, EncryptionError};
 pub use endpoint::{Connect, DEFAULT_ENDPOINT, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};

@@ -95,6 +95,14 @@ impl View {
         self.nodes.iter().position(|known| Arc::ptr_eq(known, node))
     }
 
+    /// The node at an address that a node has named.
+    pub(crate) fn at(&self, address: &str) -> Option<&Arc<Node>> {
+        fn host(address: &str) -> &str {
+            address.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/')
+        }
+        self.nodes.iter().find(|node| host(&node.address) == host(address))
+    }
+
     /// True if this node is as near as any.
     pub(crate) fn is_nearest(&self, node: &Arc<Node>) -> bool {
         self.index_of(node).is_some_and(|index| index < self.near || self.near == 0)

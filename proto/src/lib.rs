@@ -39,6 +39,9 @@ pub const CLUSTER_METADATA: &str = "quorus-cluster";
 /// Metadata of an answer about one run: the address of the node that led the run's shard.
 pub const LEADER_METADATA: &str = "quorus-leader-node";
 
+/// Metadata beside [`LEADER_METADATA`], such as `1-32/64`: the first and the last shard of the run's group, and the number of all shards.
+pub const LEADER_SHARDS_METADATA: &str = "quorus-leader-shards";
+
 /// Metadata in which callers say how many bytes a message to them may have. Without it: 4 MiB, as gRPC libraries have it by default.
 pub const MAX_MESSAGE_METADATA: &str = "max_message_bytes";
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, bail};
 use quorus_chaos::sim::quiet::Site;
 use quorus_client::{Client, Options, Worker};
-use quorus_proto::v1::{ApplyWorkflowRequest, RunStatus, Source, StartRunRequest, WatchRunRequest, apply_workflow_request::Definition};
+use quorus_proto::v1::{ApplyWorkflowRequest, RunStatus, Source, StartRunRequest, apply_workflow_request::Definition};
 
 use crate::counters::{Counts, Reader};
 
@@ -103,15 +103,10 @@ async fn apply(client: &Client) -> anyhow::Result<()> {
 
 /// Starts a run and waits for its end, as clients do.
 async fn run(client: &Client, workflow: &str, run_id: String) -> anyhow::Result<()> {
-    let request = StartRunRequest { workflow: workflow.to_owned(), run_id: run_id.clone(), ..Default::default() };
-    let run_uid = client.start_run(request).await?.run.map(|run| run.run_uid).unwrap_or_default();
-    let mut watch = client.watch_run(WatchRunRequest { run_id: run_id.clone(), run_uid, from_sequence: u64::MAX, ..Default::default() });
-    let mut last = None;
-    while let Some(item) = watch.next().await? {
-        last = item.run.or(last);
+    let request = StartRunRequest { workflow: workflow.to_owned(), run_id: run_id.clone(), summary_only: true, ..Default::default() };
+    let run = client.start_and_wait(request).await?;
+    if run.status() != RunStatus::Succeeded {
+        bail!("{run_id} did not succeed: {run:?}");
     }
-    match last {
-        Some(run) if run.status() == RunStatus::Succeeded => Ok(()),
-        last => bail!("{run_id} did not succeed: {last:?}"),
-    }
+    Ok(())
 }

@@ -4,17 +4,15 @@
 //! repeated on the next node. If a node is busy and names a delay, it is asked again after this
 //! delay. Any other answer is final. The deadline applies to the whole call.
 
-use std::{error::Error as _, future::Future, sync::Arc, time::Duration};
+use std::{error::Error as _, future::Future, time::Duration};
 
 use prost::Message;
 use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
+use quorus_spec::placement::RunHash;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue, transport::Channel};
 
-use super::{
-    Client, Retrying,
-    leaders::{AboutRun, RunKey, leader_in},
-};
+use super::{Client, Retrying, leaders::AboutRun};
 use crate::{
     ApiError, Error, MESSAGE_BYTES_MAX,
     backoff::{Backoff, Rotation},
@@ -30,8 +28,15 @@ const BACKOFF_CAP: Duration = Duration::from_secs(1);
 pub(super) struct Answer<T> {
     pub(super) result: Result<T, Error>,
     pub(super) repeated: bool,
-    /// The node that the answer names as the leader of the run's shard.
-    pub(super) leader: Option<Arc<Node>>,
+}
+
+/// What decides where a call goes, and how long it stays there.
+#[derive(Clone, Copy, Default)]
+pub(super) struct About {
+    /// The run whose leader answers soonest. `None` if any node may answer.
+    pub(super) run: Option<RunHash>,
+    /// True if the node may hold its answer back.
+    pub(super) waits: bool,
 }
 
 impl Client {
@@ -51,7 +56,7 @@ impl Client {
         M: Message + Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_about(None, message, op)
+        self.call_about(About::default(), message, op)
     }
 
     /// Like [`Client::call`], for a request about one run. It goes to the leader of the run's shard, if
@@ -61,15 +66,15 @@ impl Client {
         M: AboutRun + Message + Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_about(message.led_run(), message, op).await.result
+        self.call_about(About { run: message.led_run(), waits: false }, message, op).await.result
     }
 
     /// Makes a call, and repeats it until there is an answer. It begins with the node that led the
-    /// shard of `run`, if that is known.
+    /// shard of the run, if that is known.
     // Not `async`: each such layer has a copy of the message, and callers have these futures on their stacks.
     pub(super) fn call_about<M, T, F>(
         &self,
-        run: Option<RunKey>,
+        about: About,
         message: M,
         op: impl Fn(Channel, Request<M>) -> F,
     ) -> impl Future<Output = Answer<T>>
@@ -78,13 +83,13 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let bytes = message.encoded_len();
-        self.call_sized(run, message, bytes, op)
+        self.call_sized(about, message, bytes, op)
     }
 
     /// Like [`Client::call_about`]. `bytes` is the size of the encoded message.
     pub(super) async fn call_sized<M, T, F>(
         &self,
-        run: Option<RunKey>,
+        about: About,
         message: M,
         bytes: usize,
         op: impl Fn(Channel, Request<M>) -> F,
@@ -95,17 +100,17 @@ impl Client {
     {
         // The transport would break off the request, which looks like a lost connection.
         if bytes > MESSAGE_BYTES_MAX {
-            return Answer { result: Err(Box::new(ApiError::too_large(bytes)).into()), repeated: false, leader: None };
+            return Answer { result: Err(Box::new(ApiError::too_large(bytes)).into()), repeated: false };
         }
         let begin = Instant::now();
         let deadline = begin + self.inner.options.timeout;
         // If no node answers here, the loop below reports that.
         if let Ok(Err(error)) = timeout_at(deadline, self.choose_first_node()).await {
-            return Answer { result: Err(error), repeated: false, leader: None };
+            return Answer { result: Err(error), repeated: false };
         }
         let view = self.inner.nodes.view();
         let mut rotation = self.rotation(&view);
-        let leader = run.as_ref().and_then(|run| self.inner.leaders.of(run, &view));
+        let leader = about.run.and_then(|run| self.inner.leaders.of(run, &view));
         if let Some(leader) = leader {
             rotation.go_to(leader);
         }
@@ -118,30 +123,24 @@ impl Client {
             let index = rotation.index();
             let node = &view.nodes[index];
             tries += 1;
-            let tried = self.unless_silent(&view, index, self.try_once(node, deadline, message.clone(), &op)).await;
+            let tried = self.unless_silent(&view, index, about.waits, self.try_once(node, deadline, message.clone(), &op)).await;
             let (error, other) = match tried {
                 Ok(Ok(answer)) => {
                     // Calls about other runs go on with the node that they had.
                     if leader != Some(index) {
                         self.note_answer_of(&view, index);
                     }
-                    let leader = leader_in(answer.metadata(), &view);
-                    if let Some((run, leader)) = run.zip(leader.clone()) {
-                        self.inner.leaders.learn(run, leader);
-                    }
-                    return Answer { result: Ok(answer.into_inner()), repeated, leader };
+                    self.inner.leaders.learn(answer.metadata(), &view);
+                    return Answer { result: Ok(answer.into_inner()), repeated };
                 }
                 Ok(Err(error)) => (error, None),
                 Err(other) => (no_answer_error(node), Some(other)),
             };
             let delay = match error.advice() {
-                Advice::GiveUp => return Answer { result: Err(Box::new(error).into()), repeated, leader: None },
+                Advice::GiveUp => return Answer { result: Err(Box::new(error).into()), repeated },
                 Advice::SameNode(delay) => delay,
                 Advice::OtherNode => {
                     self.inner.nodes.note_failure(node);
-                    if let Some(run) = run.as_ref().filter(|_| leader == Some(index)) {
-                        self.inner.leaders.forget(run);
-                    }
                     rotation.failed(rand::random())
                 }
             };
@@ -161,7 +160,7 @@ impl Client {
                 if let Some(last) = last.as_mut().filter(|_| is_sent) {
                     last.metadata.remove(NOT_SENT);
                 }
-                return Answer { result: Err(self.timeout_error(tries, last)), repeated, leader: None };
+                return Answer { result: Err(self.timeout_error(tries, last)), repeated };
             }
             tokio::time::sleep(delay).await;
         }

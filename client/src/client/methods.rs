@@ -14,7 +14,7 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{Client, whole::values_of_step};
+use super::{Client, call::About, whole::values_of_step};
 use crate::{Error, MESSAGE_BYTES_MAX};
 
 fn workflows(channel: Channel) -> WorkflowServiceClient<Channel> {
@@ -108,41 +108,6 @@ impl Client {
     /// Checks a workflow on a node and returns its plan. Stores nothing.
     pub async fn plan_workflow(&self, request: v1::PlanWorkflowRequest) -> Result<v1::PlanWorkflowResponse, Error> {
         self.call(request, |channel, request| async move { workflows(channel).plan_workflow(request).await }).await
-    }
-
-    /// Starts a run. If the request has no request id, this method creates one, so that its own
-    /// repetitions do not start a second run.
-    pub async fn start_run(&self, mut request: v1::StartRunRequest) -> Result<v1::StartRunResponse, Error> {
-        self.complete_start(&mut request)?;
-        let answer = self.call_about(None, request, |channel, request| async move { runs(channel).start_run(request).await }).await;
-        let started = answer.result?;
-        let run = started.run.as_ref().ok_or(Error::Incomplete("run"))?;
-        if let Some(leader) = answer.leader {
-            self.inner.leaders.learn((run.namespace.clone(), run.run_id.clone()), leader);
-        }
-        Ok(started)
-    }
-
-    /// Starts a dry run, which executes only steps that change nothing. Its id gets the prefix `dry-run-`. A node that does
-    /// not know dry runs refuses the call, and starts nothing.
-    pub async fn start_dry_run(&self, mut start: v1::StartRunRequest) -> Result<v1::StartDryRunResponse, Error> {
-        self.complete_start(&mut start)?;
-        let request = v1::StartDryRunRequest { start: Some(start) };
-        let started = self.call(request, |channel, request| async move { runs(channel).start_dry_run(request).await }).await?;
-        if started.run.is_some() { Ok(started) } else { Err(Error::Incomplete("run")) }
-    }
-
-    /// Fills in what a start leaves out, and encrypts its input.
-    fn complete_start(&self, request: &mut v1::StartRunRequest) -> Result<(), Error> {
-        self.fill_namespace(&mut request.namespace);
-        self.fill_principal(&mut request.principal);
-        if request.request_id.is_empty() {
-            request.request_id = uuid::Uuid::new_v4().to_string();
-        }
-        if request.traceparent.is_empty() {
-            request.traceparent = self.options().traceparent.clone().unwrap_or_default();
-        }
-        self.encrypt(&mut request.input, &request.request_id)
     }
 
     /// Returns a page of the items of a step.
@@ -250,7 +215,7 @@ impl Client {
             }
         };
         let bytes = encoded_len(codec.clone(), request.clone()).await?;
-        self.call_sized(None, request, bytes, op).await.result
+        self.call_sized(About::default(), request, bytes, op).await.result
     }
 
     /// Calls a method that returns a stream.
@@ -269,7 +234,7 @@ impl Client {
             }
         };
         let bytes = encoded_len(codec.clone(), request.clone()).await?;
-        self.call_sized(None, request, bytes, op).await.result
+        self.call_sized(About::default(), request, bytes, op).await.result
     }
 }
 

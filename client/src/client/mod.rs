@@ -2,13 +2,14 @@
 //!
 //! - `call.rs` repeats a call on other nodes until it is answered or its deadline has passed.
 //! - `serving.rs` chooses the first node, and detects a node that hangs.
-//! - `leaders.rs` remembers which node answers soonest for a run.
+//! - `leaders.rs` remembers which nodes lead the shards.
 //! - `methods.rs`, `access.rs`, `flow.rs`, `index.rs`, `lifecycle.rs`, `notifiers.rs`, `restore.rs`, `schedules.rs`, `secrets.rs`,
 //!   `trust.rs` and `logs.rs` have a method for each RPC.
 //! - `encrypted.rs` encrypts and decrypts values.
 //! - `audit.rs` exports the replica of one node.
 //! - `audit_log.rs` has the calls for audit logs.
 //! - `backup.rs` has the calls for backups.
+//! - `start.rs` starts runs, and waits for their ends in the same call.
 //! - `watch.rs` follows a run even if connections are lost.
 //! - `whole.rs` fetches the parts that nodes leave out of answers that would be too large.
 //!
@@ -35,6 +36,7 @@ mod schedules;
 mod secrets;
 mod serving;
 mod slos;
+mod start;
 mod trust;
 #[cfg(test)]
 mod vectors;
@@ -61,6 +63,7 @@ use crate::{
 
 pub use audit::export_replica;
 pub use options::{OnRetry, Options, Retrying};
+pub use start::StartedRun;
 pub use watch::{RunWatch, is_final};
 
 /// A client for one cluster. Clones are cheap, and share the connections.

@@ -11,7 +11,7 @@ use std::{future::Future, sync::atomic::Ordering, time::Duration};
 
 use tokio::{
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::Client;
@@ -51,12 +51,26 @@ impl Client {
     }
 
     /// Waits for a node's answer to a request. If the node does not answer while another node
-    /// serves, returns the index of the other node as an error.
-    pub(super) async fn unless_silent<T>(&self, view: &View, node: usize, answer: impl Future<Output = T>) -> Result<T, usize> {
+    /// serves, returns the index of the other node as an error. If the request `waits`, a late answer is usual. Then
+    /// the nodes are checked only if this one answers no other request either.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        view: &View,
+        node: usize,
+        waits: bool,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, usize> {
         if view.nodes.len() < 2 {
             return Ok(answer.await);
         }
-        unless_other(node, answer, || first_serving_of(view, node, SILENCE_MAX)).await
+        let first_serving = || async move {
+            let silent_at = || view.nodes[node].answered_at().map(|at| at + SILENCE_MAX).filter(|at| waits && *at > Instant::now());
+            while let Some(at) = silent_at() {
+                sleep_until(at).await;
+            }
+            first_serving_of(view, node, SILENCE_MAX).await
+        };
+        unless_other(node, answer, first_serving).await
     }
 }
 
@@ -121,7 +135,6 @@ where
 #[cfg(test)]
 mod tests {
     use futures::{FutureExt, future::BoxFuture};
-    use tokio::time::Instant;
 
     use super::*;
 

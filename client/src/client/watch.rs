@@ -63,10 +63,16 @@ impl Client {
     /// Waits for the end of a run, and returns the run. There is no time limit; wrap the call in a
     /// timeout if you need one.
     pub async fn wait_run(&self, namespace: &str, run_id: &str) -> Result<Run, Error> {
+        self.watch_end(namespace, run_id, "", true).await
+    }
+
+    /// Like [`Client::wait_run`]. An empty `run_uid` means the newest run with the id. Without `whole_run`, the run has no
+    /// steps and values.
+    pub(super) async fn watch_end(&self, namespace: &str, run_id: &str, run_uid: &str, whole_run: bool) -> Result<Run, Error> {
         // No event has a later sequence, so the node sends nothing before the end of the run.
         let from_sequence = u64::MAX;
-        let (namespace, run_id) = (namespace.to_owned(), run_id.to_owned());
-        let mut watch = self.watch_run(WatchRunRequest { namespace, run_id, from_sequence, whole_run: true, ..Default::default() });
+        let (namespace, run_id, run_uid) = (namespace.to_owned(), run_id.to_owned(), run_uid.to_owned());
+        let mut watch = self.watch_run(WatchRunRequest { namespace, run_id, run_uid, from_sequence, whole_run, ..Default::default() });
         let (mut last, mut is_whole) = (None, false);
         while let Some(item) = watch.next().await? {
             (last, is_whole) = (item.run.or(last), item.whole_run);
@@ -74,7 +80,7 @@ impl Client {
         let run = self.decrypted(last.ok_or(Error::Incomplete("run"))?);
         // Nodes of the first versions don't send the whole run, and a large one does not fit into a message.
         let is_complete = is_whole && run.references == 0 && run.more_steps.is_empty();
-        Ok(if is_complete { run } else { self.whole_run(run).await })
+        Ok(if is_complete || !whole_run { run } else { self.whole_run(run).await })
     }
 }
 
@@ -158,7 +164,7 @@ impl RunWatch {
         let mut service = runs(node.channel());
         let request = self.client.request(self.request.clone(), node)?;
         self.credential = request.metadata().get(CREDENTIAL_METADATA).cloned();
-        match timeout(bound, self.client.unless_silent(&view, index, service.watch_run(request))).await {
+        match timeout(bound, self.client.unless_silent(&view, index, false, service.watch_run(request))).await {
             Ok(Ok(Ok(response))) => {
                 // Calls about other runs go on with the node that they had.
                 if leader.is_none() {
@@ -185,7 +191,7 @@ impl RunWatch {
     /// leader whether its own state is up to date. `None` after a failed try.
     fn leader(&self) -> Option<usize> {
         let run = self.request.led_run().filter(|_| self.outage.is_none())?;
-        let leader = self.client.inner.leaders.of(&run, &self.view)?;
+        let leader = self.client.inner.leaders.of(run, &self.view)?;
         self.view.is_nearest(&self.view.nodes[leader]).then_some(leader)
     }
 

@@ -237,6 +237,10 @@ impl Driver {
                 self.leases.disconnected();
                 link.approach();
             }
+            LinkEvent::Followed => {
+                info!(node = link.address(), "the tasks come from another node, connecting to it");
+                self.leases.disconnected();
+            }
         }
         Ok(())
     }
@@ -256,6 +260,7 @@ impl Driver {
             // largest task.
             max_message_bytes: 0,
             batches: false,
+            follows_leaders: true,
         }
     }
 
@@ -307,6 +312,12 @@ impl Driver {
             }
             // Nodes send these only to workers that ask for them, and this worker does not.
             Message::TaskPart(_) | Message::Batch(_) => Vec::new(),
+            Message::BetterNode(better) => {
+                if self.phase == Phase::Working {
+                    link.consider(&better.address);
+                }
+                Vec::new()
+            }
             Message::Drain(_) => {
                 info!(node = link.address(), "the node is about to stop, connecting to another one");
                 self.leases.disconnected();

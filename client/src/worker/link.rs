@@ -6,6 +6,9 @@
 //!
 //! A worker with a region that is connected to a node elsewhere comes back as soon as a node of its
 //! region serves.
+//!
+//! A node that only passes tasks on names the node that they come from. The worker goes there if that is one of its own
+//! nodes, is as near as any, and serves. It keeps its stream until it knows that.
 
 use std::{future::Future, pin::Pin, time::Duration};
 
@@ -32,6 +35,7 @@ use crate::{
     backoff::{Backoff, Rotation},
     credential::CREDENTIAL_METADATA,
     endpoint::Node,
+    health::{Health, health},
     nodes::{Nodes, View},
 };
 
@@ -43,6 +47,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// If a stream breaks sooner than this, it counts as never opened. Otherwise a node that closes
 /// each stream at once would be asked again without a pause.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// If a node to which the worker was sent does not accept it, the worker follows no such advice for this long.
+const STAY_AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
 /// An event on the link.
 #[derive(Debug)]
@@ -57,6 +63,8 @@ pub(super) enum LinkEvent {
     Closed(Box<ApiError>),
     /// A node of the worker's region serves again. The driver must call [`Link::approach`].
     Nearer,
+    /// The link has closed its stream, and goes to the node that was given to [`Link::consider`].
+    Followed,
 }
 
 struct Opened {
@@ -66,6 +74,13 @@ struct Opened {
     /// The credential that the stream was opened with.
     credential: Option<AsciiMetadataValue>,
     at: Instant,
+    better: Option<BetterNode>,
+}
+
+/// A node to which the worker goes if it serves.
+struct BetterNode {
+    node: Arc<Node>,
+    health: Pin<Box<dyn Future<Output = Health> + Send>>,
 }
 
 enum State {
@@ -82,6 +97,10 @@ pub(super) struct Link {
     view: Arc<View>,
     rotation: Rotation,
     state: State,
+    /// True from leaving for a better node until a stream is open or has failed.
+    is_following: bool,
+    /// Until then, the worker goes to no better node.
+    stays_until: Instant,
 }
 
 impl Link {
@@ -90,7 +109,7 @@ impl Link {
         let mut views = nodes.views();
         let view = views.borrow_and_update().clone();
         let rotation = rotation(&view, first);
-        Self { nodes, views, view, rotation, state: State::Waiting(Instant::now()) }
+        Self { nodes, views, view, rotation, state: State::Waiting(Instant::now()), is_following: false, stays_until: Instant::now() }
     }
 
     fn node(&self) -> &Arc<Node> {
@@ -125,6 +144,28 @@ impl Link {
     pub(super) fn approach(&mut self) {
         self.take_view();
         self.state = State::Waiting(Instant::now());
+    }
+
+    /// Begins to check a node from which tasks would come sooner. If it serves, [`LinkEvent::Followed`] comes later.
+    pub(super) fn consider(&mut self, address: &str) {
+        let view = self.views.borrow().clone();
+        let may_use = |node: &&Arc<Node>| view.is_nearest(node) && node.identify(&mut MetadataMap::new()).is_ok();
+        let Some(node) = view.at(address).filter(may_use).filter(|node| !Arc::ptr_eq(node, self.node())) else { return };
+        if let State::Open(open) = &mut self.state
+            && self.stays_until <= Instant::now()
+        {
+            open.better = Some(BetterNode { node: Arc::clone(node), health: Box::pin(health(Arc::clone(node))) });
+        }
+    }
+
+    /// Closes the stream, and goes to this node.
+    fn follow(&mut self, node: &Arc<Node>) {
+        self.approach();
+        if let Some(index) = self.view.index_of(node) {
+            self.rotation.succeeded();
+            self.rotation.go_to(index);
+            self.is_following = true;
+        }
     }
 
     /// Begins to open a stream to the current node.
@@ -177,6 +218,7 @@ impl Link {
                 State::Opening(opening) => match opening.as_mut().await {
                     Ok(open) => {
                         let registered = open.registered.clone();
+                        self.is_following = false;
                         self.state = State::Open(Box::new(open));
                         return LinkEvent::Opened(registered);
                     }
@@ -185,6 +227,13 @@ impl Link {
                 State::Open(open) => {
                     let received = tokio::select! {
                         biased;
+                        (node, health) = checked(&mut open.better) => {
+                            if health != Health::Serves {
+                                continue;
+                            }
+                            self.follow(&node);
+                            return LinkEvent::Followed;
+                        }
                         received = open.responses.message() => received,
                         // It never fails, because `nodes` has the sending side.
                         _ = self.views.changed() => {
@@ -221,10 +270,21 @@ impl Link {
     }
 
     fn closed(&mut self, status: Status) -> LinkEvent {
+        if std::mem::take(&mut self.is_following) {
+            self.stays_until = Instant::now() + STAY_AFTER_REFUSAL;
+        }
         self.nodes.note_failure(self.node());
         self.leave();
         LinkEvent::Closed(Box::new(status.into()))
     }
+}
+
+/// Waits for the health check of the better node, and takes the node. Never returns if there is none.
+async fn checked(better: &mut Option<BetterNode>) -> (Arc<Node>, Health) {
+    let Some(BetterNode { node, health }) = better else { return std::future::pending().await };
+    let checked = (Arc::clone(node), health.await);
+    *better = None;
+    checked
 }
 
 fn rotation(view: &View, first: usize) -> Rotation {
@@ -249,7 +309,7 @@ async fn open(node: &Node, register: RegisterWorker) -> Result<Opened, Status> {
     let mut responses = response.into_inner();
     match responses.message().await? {
         Some(WorkResponse { message: Some(Message::Registered(registered)) }) => {
-            Ok(Opened { requests, responses, registered, credential, at: Instant::now() })
+            Ok(Opened { requests, responses, registered, credential, at: Instant::now(), better: None })
         }
         Some(_) => Err(Status::internal("the node answered `register` with something else")),
         None => Err(Status::unavailable("the node closed the stream")),

@@ -242,6 +242,7 @@ impl RunService for Script {
         let mut response = answer(&self.get, request)?;
         if let Some(leader) = &self.leader {
             response.metadata_mut().insert("quorus-leader-node", leader.parse().unwrap());
+            response.metadata_mut().insert("quorus-leader-shards", "1-64/64".parse().unwrap());
         }
         Ok(response)
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorus_node_service::ServiceContext;
+use tokio_util::sync::CancellationToken;
 
 /// Implements every gRPC service that works with [`ServiceContext`].
 ///
@@ -13,4 +14,6 @@ use quorus_node_service::ServiceContext;
 pub struct Api {
     /// The parts of the node that all calls share.
     pub context: Arc<ServiceContext>,
+    /// This token is cancelled when the node is about to stop.
+    pub draining: CancellationToken,
 }

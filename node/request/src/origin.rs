@@ -24,6 +24,7 @@ tokio::task_local! {
 pub struct Call {
     address: Option<SocketAddr>,
     forwarded: AtomicBool,
+    is_written: AtomicBool,
     caller: OnceLock<Arc<Caller>>,
     told: Mutex<Told>,
 }
@@ -75,6 +76,11 @@ impl Call {
     /// True if another node forwarded the request.
     pub fn is_forwarded(&self) -> bool {
         self.forwarded.load(Ordering::Relaxed)
+    }
+
+    /// Records that the call is in the audit log. Returns false if it was before.
+    pub(crate) fn set_written(&self) -> bool {
+        !self.is_written.swap(true, Ordering::Relaxed)
     }
 
     /// Records the sender of the request, after a check of the credential.

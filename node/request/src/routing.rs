@@ -29,22 +29,9 @@ impl fmt::Display for RunKey {
     }
 }
 
-/// The shard of a run, from 1 to `shards`: FNV-1a over `namespace NUL run_id`, then the finalizer
-/// of MurmurHash3.
-///
-/// FNV alone is not enough: ids that differ only in their last characters, such as numbered ones,
-/// would be in a few shards only.
-///
-/// Invariant: the shard of a run never changes, because `shards` is fixed at bootstrap.
+/// The shard of a run, from 1 to `shards`.
 pub fn shard_of(namespace: &str, run_id: &str, shards: u32) -> GroupId {
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in namespace.bytes().chain([0]).chain(run_id.bytes()) {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-    hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    hash ^= hash >> 33;
-    1 + u32::try_from(hash % u64::from(shards.max(1))).unwrap_or(0)
+    quorus_spec::placement::RunHash::of(namespace, run_id).shard(shards)
 }
 
 #[cfg(test)]

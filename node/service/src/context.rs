@@ -122,6 +122,7 @@ impl ServiceContext {
             admission: self.admission.clone(),
             fitness: self.fitness.clone(),
             liveness: self.liveness.clone(),
+            changes: self.changes.clone(),
             traces,
             seeds: AtomicU64::new(u64::try_from(self.clock.unique() >> 64).unwrap_or(0)),
             run_actors: AtomicUsize::new(0),
@@ -225,9 +226,9 @@ impl ServiceContext {
             return;
         }
         let leader = group.leadership().borrow().leader;
-        let cluster = self.system.cluster();
-        if let Some(node) = leader.and_then(|leader| cluster.as_ref()?.nodes.get(&leader)) {
-            request_context.led_by(&node.address);
+        let Some(cluster) = self.system.cluster() else { return };
+        if let Some(node) = leader.and_then(|leader| cluster.nodes.get(&leader)) {
+            request_context.led_by(&node.address, cluster.shards_of(group.id()), cluster.shard_count);
         }
     }
 

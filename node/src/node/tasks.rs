@@ -35,7 +35,7 @@ impl Node {
     pub(super) async fn start_server(&self, listener: Arc<dyn Listen>, http: &HttpParts) -> Result<Running, Error> {
         let api = self.context.clone();
         http.guard.open(api.access.clone(), api.audit.clone());
-        let services = server::in_process(&api);
+        let services = server::in_process(&api, &self.draining);
         http.console.open(services.clone(), api.access.clone());
         http.api.open(services, api.access.clone(), self.draining.clone());
         let (prober, cluster_id) = (self.member.prober.clone(), self.member.cluster_id.clone());

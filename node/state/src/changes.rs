@@ -39,6 +39,11 @@ impl Changes {
         run.newest.subscribe()
     }
 
+    /// True if a run has a watcher on this node.
+    pub fn is_watched(&self, uid: RunUid) -> bool {
+        self.watched.lock().contains_key(&uid)
+    }
+
     /// Removes a run that has no watchers left.
     pub fn unwatch(&self, uid: RunUid) {
         let mut watched = self.watched.lock();
@@ -52,7 +57,7 @@ impl AppliedSink for Changes {
     fn applied(&mut self, _group: GroupId, _index: Index, changes: Vec<RunChange>) {
         let watched = self.watched.lock();
         for change in changes {
-            if let Some(run) = watched.get(&change.uid) {
+            if let Some(run) = watched.get(&change.uid).filter(|run| change.final_status.is_some() || change.last_seq >= run.first) {
                 run.newest.send_replace(if change.final_status.is_some() { READ_AGAIN } else { change.last_seq });
             }
         }

@@ -19,6 +19,7 @@ pub(crate) mod reference;
 mod rollback;
 pub(crate) mod run_service;
 pub(crate) mod run_view;
+mod start_wait;
 pub(crate) mod steps;
 mod violations;
 pub(crate) mod watch;

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use futures::{Stream, TryStreamExt as _};
 use quorus_node_request::{
     labels,
-    wire::{RequestContext, errors, from_proto, limits},
+    wire::{RequestContext, errors, from_proto, limits, to_proto},
 };
 use quorus_node_service::{
     Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, read_barrier, read_fresh, route::other_nodes, start_run,
@@ -16,22 +16,40 @@ use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, run_service_server::RunService};
 use tonic::{Request, Response, Status};
 
-use super::{change::change_and_show, commands, history, items, reference::Reference, run_view, steps, watch};
+use super::{change::change_and_show, commands, history, items, reference::Reference, run_view, start_wait::Wait, steps, watch};
 use crate::Api;
 
 impl Api {
-    /// Starts a run or a dry run, and shows it.
+    /// Starts a run or a dry run, and shows it. If the request asks for it, the answer waits for the end of the run.
     async fn start_and_show(&self, request: Request<v1::StartRunRequest>, dry_run: bool) -> Result<Response<v1::StartRunResponse>, Status> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
+        let wait = Wait::of(self, &request_context, request.get_ref(), dry_run)?;
+        let summary_only = request.get_ref().summary_only;
         let mut start = StartRun { dry_run, ..StartRun::from(request.into_inner()) };
         labels::check_start(&start.labels, &request_context)?;
         let StartedRun { shard, uid, existing, run, warnings } = match start_run(&self.context, &request_context, &mut start).await? {
             Answered::Here(started) => started,
-            Answered::Elsewhere(answer) => return Ok(request_context.answer(answer)),
+            Answered::Elsewhere(mut answer) => {
+                if let Some((wait, started)) = wait.as_ref().zip(answer.run.as_ref())
+                    && let Some(ended) = wait.for_end_of(started).await
+                {
+                    answer.run = Some(ended);
+                }
+                return Ok(request_context.answer(answer));
+            }
         };
+        if let Some(wait) = &wait
+            && let Some(ended) = wait.for_end(shard, uid, None).await
+        {
+            return Ok(request_context.answer(v1::StartRunResponse { run: Some(ended), existing, warnings }));
+        }
         if let Some(run) = run {
-            let mut run = run_view::show_run(&self.context, &self.context.store(shard), shard, &run)?;
+            let mut run = if summary_only {
+                to_proto::run_summary(shard, &run.info, &run.head)
+            } else {
+                run_view::show_run(&self.context, &self.context.store(shard), shard, &run)?
+            };
             size_limit.run(&mut run);
             return Ok(request_context.answer(v1::StartRunResponse { run: Some(run), existing, warnings }));
         }

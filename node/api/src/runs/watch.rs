@@ -19,14 +19,35 @@ use super::{captions, run_view, write_only};
 /// Maximum number of events in one message.
 const EVENTS_MAX: usize = 500;
 
-/// The registration and the permit of a watch stream. Dropping it ends the watch, no matter how the stream ends.
-struct Watching {
+/// The registration and the permit of a watch. Dropping it ends the watch, no matter how its call ends.
+pub(super) struct Watching {
     context: Arc<ServiceContext>,
     uid: RunUid,
     receiver: Option<tokio::sync::watch::Receiver<u64>>,
-    /// `None` if the watcher only waits for the end of the run. Replicas learn of that at once in any case.
+    /// `None` if the watcher only waits for the end of the run. Replicas learn of that at once, unless the run is watched
+    /// on the leader, too.
     _commits: Option<AwaitedCommits>,
     _permit: Permit,
+}
+
+impl Watching {
+    /// Begins to watch for the events from `first` on, and for the end of the run.
+    pub(super) fn new(context: Arc<ServiceContext>, shard: GroupId, uid: RunUid, first: u64, permit: Permit) -> Self {
+        let receiver = Some(context.changes.watch(uid, first));
+        let commits = if first < u64::MAX { context.host.group_of(shard).map(|group| group.await_commits()) } else { None };
+        Self { context, uid, receiver, _commits: commits, _permit: permit }
+    }
+
+    /// Waits for a change after which the history has this event, or the run may have ended. `None` if no more changes come.
+    pub(super) async fn reached(&mut self, sequence: u64) -> Option<()> {
+        let receiver = self.receiver.as_mut()?;
+        loop {
+            receiver.changed().await.ok()?;
+            if *receiver.borrow() >= sequence {
+                return Some(());
+            }
+        }
+    }
 }
 
 impl Drop for Watching {
@@ -54,9 +75,7 @@ pub(crate) fn watch(
         return Err(errors::status(Code::FailedPrecondition, reason::RUN_ENDED, message));
     }
     let (next, wants_whole) = (message.from_sequence.max(1), message.whole_run);
-    let receiver = Some(context.changes.watch(uid, next));
-    let commits = context.host.group_of(shard).filter(|_| next < u64::MAX).map(|group| group.await_commits());
-    let watching = Watching { context, uid, receiver, _commits: commits, _permit: permit };
+    let watching = Watching::new(context, shard, uid, next, permit);
     let stream = futures::stream::try_unfold(
         (watching, store, next, false, true),
         move |(mut watching, store, mut next, ended, first)| async move {
@@ -101,16 +120,8 @@ pub(crate) fn watch(
                     let response = v1::WatchRunResponse { events: wire, run, as_of: as_of.filter(|_| first), whole_run };
                     return Ok(Some((response, (watching, store, next, ended, false))));
                 }
-                let Some(receiver) = &mut watching.receiver else { return Ok(None) };
-                // Wait until the history reaches the first requested event; earlier events are not
-                // read.
-                loop {
-                    if receiver.changed().await.is_err() {
-                        return Ok(None);
-                    }
-                    if *receiver.borrow() >= next {
-                        break;
-                    }
+                if watching.reached(next).await.is_none() {
+                    return Ok(None);
                 }
             }
         },

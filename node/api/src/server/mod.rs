@@ -143,8 +143,11 @@ pub fn serve_probes(listener: &dyn Listen, prober: Prober, trust: &Trust, stop: 
 
 /// The API for calls from within this process. They pass the same checks as calls from the network, in the order of
 /// [`Server::start`].
-pub fn in_process(api: &Arc<ServiceContext>) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
-    let allowed = CheckAccess(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api).prepare()));
+pub fn in_process(
+    api: &Arc<ServiceContext>,
+    draining: &CancellationToken,
+) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
+    let allowed = CheckAccess(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api, draining).prepare()));
     BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(WriteCalls(api.audit.clone()).layer(allowed)))
 }
 
@@ -169,7 +172,7 @@ impl Server {
             gateway: api.gateway.clone(),
             admission: api.admission.clone(),
             times,
-            draining,
+            draining: draining.clone(),
             is_drained: Box::new({
                 let (system, node, boot_id) = (api.system.clone(), api.node_id, api.boot_id);
                 move || system.cluster().is_some_and(|cluster| cluster.is_drained(node, boot_id))
@@ -202,7 +205,7 @@ impl Server {
             incoming = others;
         }
         let router = builder
-            .add_routes(routes::of_api(&api))
+            .add_routes(routes::of_api(&api, &draining))
             .add_service(health_service)
             .add_service(reflect().build_v1()?)
             .add_service(reflect().build_v1alpha()?)

@@ -18,13 +18,14 @@ use quorus_proto::{
         worker_admin_service_server::WorkerAdminServiceServer, workflow_service_server::WorkflowServiceServer,
     },
 };
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::Api;
 
 /// The routes to all of these services.
-pub(super) fn of_api(context: &Arc<ServiceContext>) -> Routes {
-    let api = || Api { context: context.clone() };
+pub(super) fn of_api(context: &Arc<ServiceContext>, draining: &CancellationToken) -> Routes {
+    let api = || Api { context: context.clone(), draining: draining.clone() };
     macro_rules! sized {
         ($service:ident) => {
             $service::new(api()).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)

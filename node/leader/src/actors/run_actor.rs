@@ -162,7 +162,8 @@ impl RunState {
             // An error ends the run actor and with it the leadership. Records that are under way may still commit. Only
             // when a new epoch is open is it certain which of them did. The requests are dropped, which answers them
             // with "unknown".
-            if !self.with.proposer.propose(self.with.led.shard, records, turn.definition.take(), turn.ends_run()).await? {
+            let ends_run = turn.ends_run(&self.with.context.changes);
+            if !self.with.proposer.propose(self.with.led.shard, records, turn.definition.take(), ends_run).await? {
                 drop(draw);
                 self.load()?;
                 return Ok(self.requests_to_repeat(decided));

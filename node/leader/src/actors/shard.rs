@@ -21,6 +21,7 @@ use quorus_node_cluster::{fitness::Fitness, liveness::Liveness};
 use quorus_node_request::admission::Admission;
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
+    changes::Changes,
     limits::LimitRefs,
     replica::RecordAnswer,
     store::{OpenStep, ShardStore},
@@ -93,6 +94,8 @@ pub struct LeaderContext {
     pub fitness: Fitness,
     /// Which other nodes answer.
     pub liveness: Liveness,
+    /// The runs that are watched on this node.
+    pub changes: Changes,
     /// Sends the traces of runs.
     pub traces: Traces,
     /// The next seed for the random choices of the engine.

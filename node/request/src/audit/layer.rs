@@ -121,7 +121,7 @@ where
         let mut open = Open(Some((log, method, call)));
         let answer: Answer<Out, S::Error> = Box::pin(async move {
             let answer = answer.await;
-            if let Some((log, method, call)) = open.0.take() {
+            if let Some((log, method, call)) = open.take() {
                 // A request that was refused never reached `AttributeCalls`. Then the refusal names the
                 // caller.
                 if let Some(caller) = answer.as_ref().ok().and_then(|answer| answer.extensions().get::<Arc<Caller>>()) {
@@ -147,11 +147,27 @@ where
 /// A call that is not answered yet. If the client cancels it, the call is written when this is dropped.
 struct Open(Option<(AuditLog, &'static Method, Arc<Call>)>);
 
+impl Open {
+    /// `None` if the call is written already.
+    fn take(&mut self) -> Option<(AuditLog, &'static Method, Arc<Call>)> {
+        self.0.take().filter(|(_, _, call)| call.set_written())
+    }
+}
+
 impl Drop for Open {
     fn drop(&mut self) {
-        if let Some((log, method, call)) = self.0.take() {
+        if let Some((log, method, call)) = self.take() {
             log.append(line(method, &call));
         }
+    }
+}
+
+/// Writes the call that this task handles as a successful one of the method with this path, before it is answered. Its
+/// answer then adds no line.
+pub fn write_success(log: &AuditLog, path: &str) {
+    if let Some(call) = origin::current() {
+        call.set_written();
+        log.append(judged(line(method(path), &call), None));
     }
 }
 

@@ -1,9 +1,9 @@
 //! What nodes know of a request beside its message: origin, deadline and metadata. All of it goes
 //! along when a node sends the request to another one.
 
-use std::{sync::OnceLock, time::Duration};
+use std::{ops::Range, sync::OnceLock, time::Duration};
 
-use quorus_proto::{LEADER_METADATA, MAX_MESSAGE_METADATA, REASON_CHARS_MAX, REASON_METADATA};
+use quorus_proto::{LEADER_METADATA, LEADER_SHARDS_METADATA, MAX_MESSAGE_METADATA, REASON_CHARS_MAX, REASON_METADATA};
 use tokio::time::Instant;
 use tonic::{
     Request, Response, Status,
@@ -39,8 +39,8 @@ pub struct RequestContext {
     /// When this node answers at the latest: slightly before the caller gives up.
     pub deadline: Instant,
     metadata: MetadataMap,
-    /// The address of the node that led the shard of the request's run, once that is known.
-    leader: OnceLock<AsciiMetadataValue>,
+    /// The address of the node that led the shard of the request's run, once that is known, and the shards of its group.
+    leader: OnceLock<(AsciiMetadataValue, Option<AsciiMetadataValue>)>,
 }
 
 impl RequestContext {
@@ -62,25 +62,30 @@ impl RequestContext {
         Self { forwarded: false, relayed: false, deadline: deadline(timeout), metadata: MetadataMap::new(), leader: OnceLock::new() }
     }
 
-    /// Records the address of the node that led the shard of the request's run.
-    pub fn led_by(&self, address: &str) {
+    /// Records the address of the node that led the shard of the request's run. `shards` are those of the run's group,
+    /// and `shard_count` is the number of all.
+    pub fn led_by(&self, address: &str, shards: Range<u32>, shard_count: u32) {
         if let Ok(address) = address.parse() {
-            self.leader.set(address).ok();
+            let shards = format!("{}-{}/{shard_count}", shards.start, shards.end.saturating_sub(1));
+            self.leader.set((address, shards.parse().ok())).ok();
         }
     }
 
     /// Records the leader that another node names in its answer.
     pub fn led_as_in<T>(&self, answer: &Response<T>) {
         if let Some(leader) = answer.metadata().get(LEADER_METADATA) {
-            self.leader.set(leader.clone()).ok();
+            self.leader.set((leader.clone(), answer.metadata().get(LEADER_SHARDS_METADATA).cloned())).ok();
         }
     }
 
     /// Builds the answer, which names the leader if it is known.
     pub fn answer<T>(&self, message: T) -> Response<T> {
         let mut answer = Response::new(message);
-        if let Some(leader) = self.leader.get() {
+        if let Some((leader, shards)) = self.leader.get() {
             answer.metadata_mut().insert(LEADER_METADATA, leader.clone());
+            if let Some(shards) = shards {
+                answer.metadata_mut().insert(LEADER_SHARDS_METADATA, shards.clone());
+            }
         }
         answer
     }
@@ -191,8 +196,9 @@ mod tests {
     fn an_answer_names_the_leader_that_another_node_named() {
         let (asked, relaying) = (RequestContext::within(DEADLINE_DEFAULT), RequestContext::within(DEADLINE_DEFAULT));
         assert!(asked.answer(()).metadata().get(LEADER_METADATA).is_none());
-        asked.led_by("http://n2:7401");
+        asked.led_by("http://n2:7401", 33..65, 64);
         relaying.led_as_in(&asked.answer(()));
         assert_eq!(relaying.answer(()).metadata().get(LEADER_METADATA).unwrap(), "http://n2:7401");
+        assert_eq!(relaying.answer(()).metadata().get(LEADER_SHARDS_METADATA).unwrap(), "33-64/64");
     }
 }

@@ -7,7 +7,7 @@ use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, from_proto, limits, to_proto};
 use quorus_node_state::store::CHANGE_MARK;
 use quorus_proto::{REFERENCE_ENCODING, v1};
-use sha2::{Digest, Sha256};
+use quorus_spec::placement::derived_run_id;
 use tonic::Status;
 
 use crate::route::other_nodes;
@@ -148,6 +148,9 @@ impl From<StartRun> for v1::StartRunRequest {
             tracestate: start.tracestate,
             principal: other_nodes::principal(start.principal),
             expected_by: start.expected_by.map(to_proto::time),
+            // The node that the client has called does the waiting.
+            wait: None,
+            summary_only: false,
         }
     }
 }
@@ -173,27 +176,9 @@ fn on_reuse(policy: i32) -> Option<OnReuse> {
     })
 }
 
-/// The run id of a start request that names none. It depends only on the request id, so every
-/// repetition reaches the same shard.
-fn derived_run_id(namespace: &str, request_id: &str) -> String {
-    let mut hash = Sha256::new();
-    hash.update((namespace.len() as u64).to_be_bytes());
-    hash.update(namespace);
-    hash.update(request_id);
-    let hex = data_encoding::HEXLOWER.encode(&hash.finalize()[..10]);
-    format!("run-{hex}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_repeated_request_means_the_same_run() {
-        assert_eq!(derived_run_id("default", "a"), derived_run_id("default", "a"));
-        assert_ne!(derived_run_id("default", "a"), derived_run_id("default", "b"));
-        assert_ne!(derived_run_id("ab", "c"), derived_run_id("a", "bc"));
-    }
 
     #[test]
     fn another_node_gets_the_same_request() {
@@ -212,6 +197,7 @@ mod tests {
             tracestate: "s".into(),
             principal: Some(v1::Principal { subject: "ann".into(), ..v1::Principal::default() }),
             expected_by: Some(prost_types::Timestamp { seconds: 9, nanos: 250_000_000 }),
+            ..v1::StartRunRequest::default()
         };
         assert_eq!(v1::StartRunRequest::from(StartRun::from(message.clone())), message);
         let empty = v1::StartRunRequest::default();

@@ -34,6 +34,7 @@ pub struct Gateway {
     registry: Arc<Mutex<WorkerRegistry>>,
     logs: StepLogs,
     marks: Marks,
+    system: SystemStore,
 }
 
 impl Gateway {
@@ -48,7 +49,7 @@ impl Gateway {
         logs: StepLogs,
         stop: &CancellationToken,
     ) -> Self {
-        let gateway = Self { node_id, registry: Arc::default(), logs, marks: system.marks().clone() };
+        let gateway = Self { node_id, registry: Arc::default(), logs, marks: system.marks().clone(), system: system.clone() };
         let (own, ended) = (gateway.clone(), stop.clone());
         tokio::spawn(async move { ended.run_until_cancelled(own.link_to_self(dispatcher)).await });
         let (linking, peers) = (gateway.clone(), peers.clone());
@@ -194,7 +195,11 @@ impl Gateway {
         match message {
             Message::Push(push) => {
                 push.task.iter().for_each(|task| self.logs.sends(task));
+                let session = push.session;
                 registry.push(node, push);
+                if node != self.node_id {
+                    registry.passed_on(session, self.node_id, || Some(self.system.cluster()?.nodes.get(&node)?.address.clone()));
+                }
             }
             Message::Renewed(renewed) => self.write_all(registry.renewed(renewed)),
             Message::Outcome(reported) => self.write_all(registry.reported(reported)),

@@ -30,6 +30,7 @@ use quorus_proto::{
 use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tonic::Status;
 
+mod better_node;
 mod claims;
 mod credits;
 mod renew;
@@ -99,6 +100,7 @@ impl WorkerRegistry {
             recalled: BTreeMap::new(),
             last_granted: 0,
             turn: 0,
+            passed_on: better_node::PassedOn::default(),
             worker,
         };
         for lease in leases {

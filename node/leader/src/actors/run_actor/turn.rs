@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunUid, StepId, Token};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::routing::RunKey;
-use quorus_node_state::{formats::Format, limits::Meter, store::RequestDigest};
+use quorus_node_state::{changes::Changes, formats::Format, limits::Meter, store::RequestDigest};
 use quorus_proto::log;
 
 use crate::{actors::results::FirstEnd, mailboxes::SessionKey, traces::Traced};
@@ -24,10 +24,11 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Returns true if the turn ends a run. Clients may wait for that on any node.
-    pub(super) fn ends_run(&self) -> bool {
-        let mut events = self.batches.iter().flat_map(|batch| &batch.events);
-        events.any(|event| matches!(event.kind, EventKind::RunEnded { .. }))
+    /// Returns true if the turn ends a run. Its client may wait for that on another node. A run that is watched on this
+    /// node does not count: a second watcher elsewhere learns of the end up to 20 ms later.
+    pub(super) fn ends_run(&self, watched: &Changes) -> bool {
+        let ends = |batch: &&Batch| batch.events.iter().any(|event| matches!(event.kind, EventKind::RunEnded { .. }));
+        self.batches.iter().filter(ends).any(|batch| !watched.is_watched(batch.uid))
     }
 
     /// Tests kill the node here, between two stages of a step.

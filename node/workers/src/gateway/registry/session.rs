@@ -11,7 +11,7 @@ use quorus_proto::{
 };
 use tokio::time::Instant;
 
-use super::{Demands, WorkerSender, claims::Claims};
+use super::{Demands, WorkerSender, better_node::PassedOn, claims::Claims};
 
 pub(super) struct Session {
     /// Its `capacity` is the last one above 0 that the worker has named.
@@ -33,6 +33,7 @@ pub(super) struct Session {
     pub(super) last_granted: u64,
     /// While leaders take turns: it is the turn of the first one after this number that lacks credits.
     pub(super) turn: u64,
+    pub(super) passed_on: PassedOn,
     pub(super) worker: WorkerSender,
 }
 
