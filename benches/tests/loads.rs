@@ -185,7 +185,7 @@ fn a_failover_tells_the_gap_of_every_client_at_every_event() {
 #[test]
 fn a_node_can_be_asked_to_stop_under_runs_with_steps() {
     let result =
-        result("failover --cluster 3 --node-flag=--shards=3 --graceful --node 2 --steps 1 --clients 2 --rate 10 --before 1 --after 2");
+        result("failover --cluster 3 --node-flag=--groups=3 --graceful --node 2 --steps 1 --clients 2 --rate 10 --before 1 --after 2");
     let event = &result["events"][0];
     assert_eq!((&event["node"], &event["stopped_in_order"], &event["failed"]), (&json!(2), &json!(true), &json!(0)));
     assert_eq!(result["steps"], result["runs"]);

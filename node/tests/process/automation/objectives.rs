@@ -76,7 +76,7 @@ async fn status(client: &Client) -> Option<v1::SloStatus> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_spent_budget_holds_changes_back_until_an_override() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     for workflow in [NOTICE, RELEASE, DEPLOY] {
         apply(&client, workflow).await;

@@ -414,7 +414,7 @@ spec:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_events_and_backfills_start_of_a_paused_workflow_waits_and_runs_once() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, QUICK).await;
     let text = "api_version: quorus/v1

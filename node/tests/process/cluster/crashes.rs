@@ -107,7 +107,7 @@ async fn runs_go_on_after_all_nodes_died_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stops_in_order_repeats_nothing_and_exits_cleanly() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 30)).await;
     let record = Record::default();
@@ -156,7 +156,7 @@ async fn a_node_that_stops_takes_no_connections_that_it_will_not_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_kills_at_random_moments_repeat_nothing() {
     let kills: u64 = std::env::var("QUORUS_TEST_KILLS").ok().and_then(|kills| kills.parse().ok()).unwrap_or(6);
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 10)).await;
     let record = Record::default();

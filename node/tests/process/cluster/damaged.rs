@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 
 use crate::harness::*;
 
-/// Makes the heads of all runs of shard 1 unreadable on a node that is down.
-fn damage_runs(cluster: &Cluster, node: u64) {
+/// Makes the heads of all runs of a shard unreadable on a node that is down.
+fn damage_runs(cluster: &Cluster, node: u64, shard: u8) {
     let disk = RocksDisk::open(cluster.data(node).join("db"), &RocksOptions::default()).unwrap();
-    let (from, to) = ([0, 0, 0, 1, b'h'], [0, 0, 0, 1, b'h' + 1]);
+    let (from, to) = ([0, 0, 0, shard, b'h'], [0, 0, 0, shard, b'h' + 1]);
     let mut damage = Batch::new();
     disk.scan(Table::State, &from, &to, Order::Forward, &mut |key, _| {
         damage.put(Table::State, key.to_vec(), "garbage");
@@ -33,16 +33,17 @@ async fn catch_up(cluster: &Cluster, node: u64) -> usize {
     cluster.client_of(node).list_runs(fresh).await.unwrap().runs.len()
 }
 
-/// Starts a cluster with one shard and a run in it, and damages the replica on node 1. Returns when the other nodes
-/// know that node 1 can't lead the shard.
-async fn start_damaged(nodes: usize) -> Cluster {
-    let mut cluster = Cluster::start_with(nodes, &[("QUORUS_SHARDS", "1")]).await;
+/// Starts a cluster with one group and a run in it, and damages the replica on node 1. Returns when the other nodes
+/// know that node 1 can't lead the group.
+async fn start_damaged(nodes: usize, shards: u8) -> Cluster {
+    let mut cluster = Cluster::start_with(nodes, &[("QUORUS_SHARDS", &shards.to_string())]).await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 3)).await;
-    start(&client, "chain", "r", revision).await;
+    let shard = start(&client, "chain", "r", revision).await.shard;
+    assert!(shards == 1 || shard > 1, "the damage is not in the first shard of the group");
     assert_eq!(catch_up(&cluster, 1).await, 1);
     assert!(cluster.stop(1));
-    damage_runs(&cluster, 1);
+    damage_runs(&cluster, 1, u8::try_from(shard).unwrap());
     cluster.restart(1);
     cluster.ready().await;
     // Node 1 is the preferred leader of the shard. So it becomes leader again, and then notices the
@@ -74,13 +75,13 @@ async fn is_rebuilt(cluster: &mut Cluster, nodes: [u64; 3]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_cannot_read_its_replica_hands_the_shard_over_and_gets_a_new_replica() {
-    let mut cluster = start_damaged(3).await;
+    let mut cluster = start_damaged(3, 8).await;
     let address = cluster.http_address(1);
     let port = address.rsplit_once(':').unwrap().1.parse().unwrap();
     // The node checks its shards once a second, so this can take a moment.
     eventually("the node is ready, and warns that it can't lead the shard", || async {
         let ready = http_get(port, "/readyz?verbose").await?;
-        (ready.starts_with("HTTP/1.1 200") && ready.contains("[!] shards this node can't lead shard 1")).then_some(())
+        (ready.starts_with("HTTP/1.1 200") && ready.contains("[!] shards this node can't lead shards 1")).then_some(())
     })
     .await;
     let record = Record::default();
@@ -94,7 +95,7 @@ async fn a_leader_that_cannot_read_its_replica_hands_the_shard_over_and_gets_a_n
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_replica_is_replaced_by_one_on_a_free_node() {
-    let mut cluster = start_damaged(4).await;
+    let mut cluster = start_damaged(4, 1).await;
     is_rebuilt(&mut cluster, [2, 3, 4]).await;
 }
 
@@ -114,7 +115,7 @@ async fn a_node_starts_although_it_cannot_apply_the_log_of_a_shard_again() {
     assert_eq!(end(&client, "r").await.status(), RunStatus::Succeeded);
     drop(worker);
     cluster.kill(1);
-    damage_runs(&cluster, 1);
+    damage_runs(&cluster, 1, 1);
     cluster.restart(1);
     is_rebuilt(&mut cluster, [2, 3, 1]).await;
 }
@@ -122,7 +123,7 @@ async fn a_node_starts_although_it_cannot_apply_the_log_of_a_shard_again() {
 /// No other node can replace the damaged replica here.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_goes_on_with_its_other_shards_if_it_cannot_apply_the_log_of_one_again() {
-    let mut cluster = Cluster::start_with(1, &[("QUORUS_SHARDS", "2")]).await;
+    let mut cluster = Cluster::start_with(1, &[("QUORUS_SHARDS", "2"), ("QUORUS_GROUPS", "2")]).await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 1)).await;
     let runs: Vec<_> = (0..16).map(|run| format!("r{run}")).collect();
@@ -139,7 +140,7 @@ async fn a_node_goes_on_with_its_other_shards_if_it_cannot_apply_the_log_of_one_
     }
     drop(worker);
     cluster.kill(1);
-    damage_runs(&cluster, 1);
+    damage_runs(&cluster, 1, 1);
     cluster.restart(1);
     cluster.ready().await;
     eventually("only the damaged shard has no leader", || async {
@@ -238,7 +239,7 @@ async fn a_damaged_file_is_removed_once_the_cluster_has_replaced_the_replica_tha
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_file_is_removed_once_the_replicas_of_all_shards_in_the_damaged_block_are_replaced() {
     let shards = 8;
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", &shards.to_string())]).await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", &shards.to_string()), ("QUORUS_GROUPS", &shards.to_string())]).await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 1)).await;
     // So few that many blocks have rows of two shards.

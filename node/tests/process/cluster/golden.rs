@@ -65,7 +65,15 @@ async fn data_of_format_2_is_read_as_it_was_written_and_its_runs_go_on_to_their_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_3_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
-    goes_on("format-3.tar.gz", &[ENDS]).await;
+    let cluster = goes_on("format-3.tar.gz", &[ENDS]).await;
+    // Each shard stays a group of its own, also in the newest format.
+    let client = cluster.client();
+    let status = eventually("a later format is active", || async {
+        client.finalize_format(v1::FinalizeFormatRequest::default()).await.ok()?;
+        client.cluster_status().await.ok().filter(|status| status.format.as_ref().is_some_and(|format| format.active > 3))
+    })
+    .await;
+    assert_eq!(status.shards.iter().map(|shard| (shard.shard, shard.group())).collect::<Vec<_>>(), [(0, 0), (1, 1), (2, 2)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +82,7 @@ async fn data_of_format_4_is_read_as_it_was_written_and_its_runs_go_on_to_their_
 }
 
 /// Opens an archive, compares all answers with the recorded ones, and executes the runs.
-async fn goes_on(archive: &str, ends: &[&str]) {
+async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     let data = unpack(archive);
     let said = answers(&data.path().join("said"));
     let stopped_at: i64 = fs::read_to_string(data.path().join("stopped_at_ms")).unwrap().trim().parse().unwrap();
@@ -111,6 +119,7 @@ async fn goes_on(archive: &str, ends: &[&str]) {
     let mut ends: Vec<_> = ends.iter().flat_map(|ends| ends.lines()).collect();
     ends.sort_unstable();
     until_ended_as(&cluster, &(ends.join("\n") + "\n")).await;
+    cluster
 }
 
 /// Waits until the runs and firings are as expected. It is not enough to wait until no run is open: a

@@ -8,23 +8,27 @@ use std::{
     sync::Arc,
 };
 
-use quorus_client::Client;
+use quorus_client::{Client, Output};
 use quorus_node_cluster::recover::Inspection;
-use quorus_proto::v1::{self, NodeChange};
+use quorus_proto::v1::{self, NodeChange, RunStatus};
 use quorus_raft::disk::{Disk, RocksDisk, RocksOptions};
+use tokio::sync::Semaphore;
 
 use crate::harness::*;
 
-/// Waits until no replica moves, every shard has three replicas, and nodes have the same number of them,
-/// plus or minus one. Returns how many each node has.
+/// Waits until all splits and moves are done, every group has three replicas, and nodes have the same number of them,
+/// plus or minus one. Returns how many shards each node has.
 pub async fn whole(cluster: &Cluster) -> BTreeMap<u64, u32> {
     let client = cluster.client();
     eventually("all shards are whole", || async {
         let status = client.cluster_status().await.ok()?;
-        let replicas = status.shards.iter().filter(|shard| shard.shard > 0).all(|shard| shard.replica_nodes.len() == 3 && shard.healthy);
-        let loads: BTreeMap<u64, u32> = status.nodes.iter().map(|node| (node.node_id, node.replicas)).collect();
-        let even = loads.values().max()? - loads.values().min()? <= 1;
-        (status.moves.is_empty() && replicas && even).then_some(loads)
+        let groups: Vec<_> = status.shards.iter().filter(|shard| shard.shard > 0 && shard.shard == shard.group()).collect();
+        let is_split = status.nodes.len() <= 3 || groups.len() >= status.nodes.len().min(status.shards.len() - 1);
+        let replicas = groups.iter().all(|group| group.replica_nodes.len() == 3 && group.healthy && !group.splitting);
+        let loads = status.nodes.iter().map(|node| groups.iter().filter(|group| group.replica_nodes.contains(&node.node_id)).count());
+        let even = loads.clone().max()? - loads.min()? <= 1;
+        let shards = status.nodes.iter().map(|node| (node.node_id, node.replicas)).collect();
+        (status.moves.is_empty() && is_split && replicas && even).then_some(shards)
     })
     .await
 }
@@ -145,7 +149,7 @@ async fn a_node_leaves_and_does_not_come_back() {
     for needed in [NodeChange::Drain, NodeChange::Remove] {
         let refused = change(&client, 3, needed).await.unwrap_err();
         assert!(refused.contains("would have no majority without node 3, because 2 of its 3 replicas answer"), "{refused}");
-        assert!(refused.starts_with("shard ") && refused.ends_with("(NEEDS_MAJORITY)"), "{refused}");
+        assert!(refused.starts_with("the group of shard ") && refused.ends_with("(NEEDS_MAJORITY)"), "{refused}");
     }
     let exit = quorus(&cluster).args(["nodes", "remove", "3"]).stderr(Stdio::piped()).output().unwrap();
     let said = String::from_utf8_lossy(&exit.stderr);
@@ -154,7 +158,7 @@ async fn a_node_leaves_and_does_not_come_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_leads_nothing_until_it_has_restarted() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client_of(1);
     let led = async |node: u64| {
         let status = client.cluster_status().await.ok()?;
@@ -236,6 +240,64 @@ async fn a_move_ends_if_the_leader_of_the_shard_dies_when_the_new_replica_votes(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_ends_if_the_leader_of_the_shard_dies_when_the_end_is_recorded() {
     dies_in_a_move("move-recorded").await;
+}
+
+/// Lets a fourth node join, so that the only group is split while a worker holds tasks of both halves. The node that reaches
+/// the crash point `place` dies. Runs go on without it, and it is started again.
+async fn dies_in_a_split(place: &str) {
+    let marker = tempfile::tempdir().unwrap();
+    let wanted = format!("{place}@{}", marker.path().join("died").display());
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted), ("QUORUS_SHARDS", "2")]).await;
+    let client = cluster.client();
+    let revision = apply(&client, &chain("chain", 2)).await;
+    let (record, go_on) = (Record::default(), Arc::new(Semaphore::new(0)));
+    let held = go_on.clone();
+    let _worker = work(&cluster, "w", 16, &record, move |_| {
+        let held = held.clone();
+        async move {
+            drop(held.acquire().await);
+            Ok(Output::from(serde_json::json!(1)))
+        }
+    });
+    let (before, after) = (runs("before").take(6), runs("after").take(6));
+    let mut shards = BTreeSet::new();
+    for run in before.clone() {
+        shards.insert(start(&client, "chain", &run, revision).await.shard);
+    }
+    assert_eq!(shards, [1, 2].into());
+    eventually("the worker holds a task of each run", || async { (record.attempts().len() == 6).then_some(()) }).await;
+
+    cluster.begin_to_join(4);
+    let died = cluster.crashed().await;
+    go_on.add_permits(1);
+    start_runs(&cluster, revision, after.clone()).await;
+    for run in before.chain(after) {
+        assert_eq!(end(&client, &run).await.status(), RunStatus::Succeeded);
+    }
+    cluster.restart(died);
+    whole(&cluster).await;
+    assert_eq!(record.counts().into_values().collect::<Vec<_>>(), [1; 24], "{:?}", record.attempts());
+    groups_match_the_record(&mut cluster, &[1, 2, 3, 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_ends_if_the_leader_of_group_0_dies_at_its_begin() {
+    dies_in_a_split("split-begun").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_ends_if_the_leader_of_the_old_group_dies_when_it_has_applied_it() {
+    dies_in_a_split("split-applied").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_ends_if_the_first_leader_of_the_new_group_dies() {
+    dies_in_a_split("new-group-elected").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_ends_if_the_leader_of_the_new_group_dies_when_the_end_is_recorded() {
+    dies_in_a_split("split-recorded").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,7 @@ use crate::harness::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_answers_any_request() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let revision = apply(&cluster.client_of(2), &chain("chain", 1)).await;
     let record = Record::default();
     let _worker = work(&cluster, "w", 4, &record, |_| async { Ok(Output::from(serde_json::json!(1))) });
@@ -61,7 +61,7 @@ async fn a_repeated_request_gets_the_one_true_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_minority_changes_nothing_but_a_gap() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 5)).await;
     let record = Record::default();
@@ -181,7 +181,7 @@ async fn without_a_majority_the_answer_is_unavailable_and_nothing_acknowledged_i
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_gathers_a_bounded_number_of_requests_and_tells_the_others_at_once() {
     // With this limit a node has room for 2 changes at a time, and for 8 more that wait.
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_LIMITS_CHANGES", "2")]).await;
+    let mut cluster = Cluster::start_with(3, &[THREE_GROUPS, ("QUORUS_LIMITS_CHANGES", "2")]).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
     start(&cluster.client(), "chain", "before", revision).await;
     // Choose a run on a shard that another node leads. A change of a shard of node 1 could not be committed, and
@@ -325,7 +325,8 @@ async fn a_node_that_finds_no_majority_yet_does_not_say_that_it_serves() {
 async fn a_node_whose_clock_leaves_the_bound_leads_nothing_until_it_is_right_again() {
     let clocks = tempfile::tempdir().unwrap();
     let files = clocks.path().join("clock-{id}");
-    let cluster = Cluster::start_with(3, &[("QUORUS_GAME_DAY_CLOCK_FILE", files.to_str().unwrap()), ("QUORUS_SHARDS", "3")]).await;
+    let cluster =
+        Cluster::start_with(3, &[THREE_GROUPS, ("QUORUS_GAME_DAY_CLOCK_FILE", files.to_str().unwrap()), ("QUORUS_SHARDS", "3")]).await;
     let wrong = cluster.leader_of(1).await;
     let set = |ms: &str| std::fs::write(clocks.path().join(format!("clock-{wrong}")), ms).unwrap();
     set("5000");

@@ -19,7 +19,7 @@ type Times = Arc<Mutex<BTreeMap<(String, String), Vec<(std::time::Instant, std::
 #[ignore = "needs wfinstances"]
 async fn imported_workflows_execute_each_step_once_in_order_while_two_nodes_die() {
     let folder = std::env::var_os("QUORUS_WFINSTANCES").expect("QUORUS_WFINSTANCES names the folder with the recorded instances");
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let times = Times::default();
     // Steps wait for a permit, so that enough of them are left when a node dies.

@@ -22,8 +22,10 @@ mod worker;
 
 pub use self::{calls::*, ports::*, worker::*};
 
-/// The number of shards, unless a test sets another. Each one costs a node time at its start and with every heartbeat.
+/// The number of shards, unless a test sets another. With up to three nodes they are in one group, so one node leads them all.
 pub const SHARDS: u32 = 4;
+/// The setting with which each of three nodes leads a group.
+pub const THREE_GROUPS: (&str, &str) = ("QUORUS_GROUPS", "3");
 
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -57,6 +59,11 @@ impl Cluster {
     /// Starts a cluster and waits until every node is ready.
     pub async fn start(count: usize) -> Self {
         Self::start_with(count, &[]).await
+    }
+
+    /// Starts three nodes of which each leads a group, for tests in which leaders must work together.
+    pub async fn start_three_leaders() -> Self {
+        Self::start_with(3, &[THREE_GROUPS]).await
     }
 
     /// Like [`Self::start`], with settings (`QUORUS_*`) for every node. `{id}` in a value stands

@@ -11,14 +11,15 @@ impl Cluster {
     /// Starts a cluster of nodes that accept only encrypted connections from those whom they know, and waits until
     /// every node is ready. Returns the token with which the nodes have joined.
     pub async fn start_secure(count: usize) -> (Self, String) {
-        let settings = vec![("QUORUS_SECURE".to_owned(), "true".to_owned())];
+        // Each node leads a group, so that requests also pass the encrypted connections between nodes.
+        let settings = vec![("QUORUS_SECURE".to_owned(), "true".to_owned()), ("QUORUS_GROUPS".to_owned(), count.to_string())];
         let mut cluster = Self { nodes: Vec::new(), settings, key: None, _dir: tempfile::tempdir().unwrap() };
         cluster.add(1, Begins::Init(count));
         let token = eventually("the first node prints a token", || async {
             cluster.log(1).split_whitespace().find(|word| word.starts_with("quorus-join-")).map(str::to_owned)
         })
         .await;
-        // It is only about a new cluster.
+        // They are only about a new cluster.
         cluster.settings.clear();
         cluster.set("QUORUS_JOIN_TOKEN", &token);
         cluster.make_key(&cluster.local_admin()).await;

@@ -79,7 +79,7 @@ fn workflow(name: &str, steps: &str) -> String {
 async fn a_node_calls_urls_and_sends_signals_by_itself() {
     let stub = Stub::default();
     let port = stub.start().await;
-    let cluster = Cluster::start_with(3, &[ALLOWED]).await;
+    let cluster = Cluster::start_with(3, &[THREE_GROUPS, ALLOWED]).await;
     let client = cluster.client();
     let waiter = workflow("waiter", "    - {id: go, signal: {name: go}}\n");
     apply(&client, &waiter).await;
@@ -238,7 +238,7 @@ async fn a_secret_is_used_and_is_nowhere() {
     const PASSWORD: &str = "pl4nted-p4ssword-of-the-worker";
     let stub = Stub::default();
     let port = stub.start().await;
-    let cluster = Cluster::start_with(3, &[ALLOWED, ("QUORUS_SECRET_API_TOKEN", TOKEN), ("QUORUS_LOG_LEVEL", "debug")]).await;
+    let cluster = Cluster::start_with(3, &[THREE_GROUPS, ALLOWED, ("QUORUS_SECRET_API_TOKEN", TOKEN), ("QUORUS_LOG_LEVEL", "debug")]).await;
     let client = cluster.client();
     let steps = format!(
         "    - {{id: call, http: {{method: POST, url: \"http://127.0.0.1:{port}/echo\", headers: {{authorization: \"Bearer ${{secrets.api_token}}\"}}, \

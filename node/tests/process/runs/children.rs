@@ -33,7 +33,7 @@ async fn dies_at(place: &str) {
     let marker = tempfile::tempdir().unwrap();
     let marker_file = marker.path().join("died");
     let wanted = format!("{place}@{}", marker_file.display());
-    let cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted)]).await;
+    let cluster = Cluster::start_with(3, &[THREE_GROUPS, ("QUORUS_CRASH_AT", &wanted)]).await;
     let client = cluster.client();
     apply(&client, CHILD).await;
     let revision = apply(&client, &parent(8)).await;
@@ -67,7 +67,7 @@ async fn a_leader_that_dies_after_a_parent_was_told_of_an_end_changes_nothing() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn children_are_cancelled_with_their_parent_and_carry_its_trace() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, CHILD).await;
     let revision = apply(&client, &parent(3)).await;
@@ -97,7 +97,7 @@ async fn children_are_cancelled_with_their_parent_and_carry_its_trace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn children_undo_what_they_did_unless_the_cancel_of_their_parent_says_otherwise() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let did = "{id: did, task: {type: work}, compensate: {task: {type: work}}}";
     let works = "{id: works, needs: [did], task: {type: work}}";
@@ -141,7 +141,7 @@ async fn a_child_that_can_not_be_started_fails_its_step_with_the_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn runs_with_one_concurrency_key_go_one_after_another_through_the_death_of_a_node() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, ONE_AT_A_TIME).await;
     let record = Record::default();
@@ -171,7 +171,7 @@ async fn runs_with_one_concurrency_key_go_one_after_another_through_the_death_of
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_takes_the_concurrency_key_of_an_older_one_when_that_has_undone_itself() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, &ONE_AT_A_TIME.replace("on_conflict: queue", "on_conflict: replace")).await;
     let record = Record::default();
@@ -198,7 +198,7 @@ async fn a_run_takes_the_concurrency_key_of_an_older_one_when_that_has_undone_it
 async fn a_run_replaces_a_long_queue_and_no_run_of_it_begins() {
     // Group 0 names at most 100 runs in an answer.
     const WAITING: u64 = 120;
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, ONE_AT_A_TIME).await;
     let record = Record::default();
@@ -232,7 +232,7 @@ async fn a_run_replaces_a_long_queue_and_no_run_of_it_begins() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_is_repaired_after_its_end_waits_for_its_concurrency_key_again() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, ONE_AT_A_TIME).await;
     let record = Record::default();

@@ -33,7 +33,7 @@ async fn count(client: &Client, filter: &str, max: u64) -> (u64, bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_finds_and_counts_the_same() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, &chain("alpha", 1)).await;
     let revision = apply(&client, &chain("beta", 2)).await;
@@ -119,7 +119,7 @@ fn exported(folder: &Path, run_id: &str) -> Vec<serde_json::Value> {
 async fn runs_whose_time_has_come_are_exported_and_go_from_every_node_also_when_a_leader_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_str().unwrap().to_owned();
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_RETENTION", "1s"), ("QUORUS_EXPORT_DIR", &path)]).await;
+    let mut cluster = Cluster::start_with(3, &[THREE_GROUPS, ("QUORUS_RETENTION", "1s"), ("QUORUS_EXPORT_DIR", &path)]).await;
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 2)).await;
     let record = Record::default();
@@ -190,7 +190,7 @@ async fn an_ended_run_is_removed_by_request_and_one_that_goes_on_is_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_needs_a_person_is_listed_until_somebody_settles_it() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let held = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: held}\nspec:\n  on_failure: hold\n  steps:\n    - {id: only, task: {type: work}, retry: {max_attempts: 1}}\n";
     let items = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: items}\nspec:\n  steps:\n    - id: all\n      for_each: {in: \"${input}\", max_failures: 5, steps: [{id: one, task: {type: work}, with: \"${item}\", retry: {max_attempts: 1}}]}\n";

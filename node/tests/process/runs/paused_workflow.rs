@@ -9,9 +9,6 @@ use tokio::sync::Semaphore;
 
 use crate::harness::{runs::get, *};
 
-/// Each node must keep some of its shards while others move.
-const MANY_SHARDS: (&str, &str) = ("QUORUS_SHARDS", "16");
-
 const PARENT: &str = "api_version: quorus/v1
 kind: Workflow
 metadata: {name: parent}
@@ -40,7 +37,7 @@ async fn runs_of(client: &Client, filter: &str) -> Vec<v1::Run> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_workflow_begins_nothing_until_it_is_resumed_through_the_death_of_a_node() {
-    let mut cluster = Cluster::start_with(3, &[MANY_SHARDS]).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, PARENT).await;
     let revision = apply(&client, &chain("deploy", 2)).await;
@@ -139,7 +136,7 @@ async fn a_paused_workflow_begins_nothing_until_it_is_resumed_through_the_death_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_start_that_comes_after_the_answer_begins_also_not_by_a_leader_that_slept_through_it() {
-    let mut cluster = Cluster::start_with(3, &[MANY_SHARDS]).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let revision = apply(&client, &chain("deploy", 1)).await;
     let record = Record::default();
@@ -172,7 +169,9 @@ async fn no_start_that_comes_after_the_answer_begins_also_not_by_a_leader_that_s
 async fn a_leader_that_knows_too_little_is_named_and_one_that_follows_it_asks_first() {
     let folder = tempfile::tempdir().unwrap();
     let stall = folder.path().join("stall");
-    let mut cluster = Cluster::start_with(3, &[MANY_SHARDS, ("QUORUS_STALL_SYSTEM", stall.to_str().unwrap())]).await;
+    // Each node must keep some of its groups while others move.
+    let settings = [("QUORUS_SHARDS", "16"), ("QUORUS_GROUPS", "16"), ("QUORUS_STALL_SYSTEM", stall.to_str().unwrap())];
+    let mut cluster = Cluster::start_with(3, &settings).await;
     let client = cluster.client();
     let revision = apply(&client, &chain("deploy", 1)).await;
     let record = Record::default();

@@ -59,7 +59,7 @@ fn output(run: &v1::Run) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_item_is_done_again_by_a_run_of_its_own_and_the_outcome_of_the_first_stays() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, SCAN).await;
     let record = Record::default();

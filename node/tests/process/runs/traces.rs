@@ -95,7 +95,7 @@ fn parent_in(traceparent: &str) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_whose_leader_dies_has_one_complete_trace_with_its_child() {
     let receiver = Receiver::start().await;
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_OTLP_ENDPOINT", &receiver.address)]).await;
+    let mut cluster = Cluster::start_with(3, &[THREE_GROUPS, ("QUORUS_OTLP_ENDPOINT", &receiver.address)]).await;
     let client = cluster.client();
     apply(&client, CHILD).await;
     let revision = apply(&client, PARENT).await;

@@ -51,7 +51,7 @@ async fn a_run_without_money_waits_for_more_also_when_its_leader_dies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_budget_of_a_limit_is_for_all_runs_on_all_nodes() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let limit = |most| v1::Limit {
         metadata: Some(v1::Metadata { name: "money".into(), ..Default::default() }),

@@ -79,7 +79,7 @@ pub async fn until_limit_is_known(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_go_to_workers_with_the_labels_and_not_to_drained_ones_or_from_paused_queues() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, &selecting("gpu", "gpu: \"yes\"")).await;
     let revision = apply(&client, &chain("any", 1)).await;
@@ -167,7 +167,7 @@ async fn tasks_go_to_workers_with_the_labels_and_not_to_drained_ones_or_from_pau
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_holds_over_all_nodes_also_when_its_keeper_dies() {
     const MOST: usize = 3;
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     let limit = v1::Limit {
         metadata: Some(v1::Metadata { name: "three".into(), ..Default::default() }),

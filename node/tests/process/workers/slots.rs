@@ -36,7 +36,7 @@ async fn until_metric_is(cluster: &Cluster, node: u64, line: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_with_eight_slots_never_holds_three_tasks_of_four() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_three_leaders().await;
     let client = cluster.client();
     apply(&client, &taking("huge", 9)).await;
     let revision = apply(&client, &taking("large", 4)).await;
