@@ -19,6 +19,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::view::groups_in;
+
 /// A small workflow, for runs whose starts are recorded.
 pub const WORKFLOW: &str =
     "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: probe}\nspec:\n  steps:\n    - {id: answer, set: {ok: true}}\n";
@@ -34,7 +36,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How many run ids are tried concurrently to find one for each shard.
 const IDS_AT_A_TIME: u32 = 32;
 /// Limit for the search. It is only reached if ids are very unevenly distributed over the shards.
-const ROUNDS_MAX: u32 = 100;
+const ROUNDS_MAX: u32 = 400;
 
 /// The measurements of a probe.
 #[derive(Clone, Debug, Default)]
@@ -100,19 +102,23 @@ pub async fn apply(client: &Client, name: &str, retention: &str) -> anyhow::Resu
     Ok(client.apply_workflow(v1::ApplyWorkflowRequest { definition, ..Default::default() }).await?.revision)
 }
 
-/// Applies the probe's workflow and finds a run id for each shard. Only the cluster knows which
-/// shard an id belongs to, so runs are started until every shard has one.
-pub async fn ids_by_shard(client: &Client) -> anyhow::Result<BTreeMap<u32, String>> {
+/// Applies the probe's workflow and finds a run id for the first shard of each group.
+pub async fn ids_by_group(client: &Client) -> anyhow::Result<BTreeMap<u32, String>> {
+    // A node that has just started may answer before it knows the shards.
+    loop {
+        let groups: BTreeSet<u32> = groups_in(&client.cluster_status().await?).map(|group| group.shard).collect();
+        if !groups.is_empty() {
+            return ids_by_shard(client, &groups).await;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Applies the probe's workflow and finds a run id for each of these shards. Only the cluster knows which
+/// shard an id belongs to, so runs are started until each has one.
+pub async fn ids_by_shard(client: &Client, shards: &BTreeSet<u32>) -> anyhow::Result<BTreeMap<u32, String>> {
     let min_revision = apply(client, MEASURING, "10s").await?;
     let began_us = monotonic_us();
-    // A node that has just started may answer before it knows the shards.
-    let shards: BTreeSet<u32> = loop {
-        let shards: BTreeSet<u32> = client.cluster_status().await?.shards.iter().map(|one| one.shard).filter(|shard| *shard > 0).collect();
-        if !shards.is_empty() {
-            break shards;
-        }
-        tokio::time::sleep(PAUSE).await;
-    };
     let mut ids = BTreeMap::new();
     for round in 0..ROUNDS_MAX {
         let numbers = (0..IDS_AT_A_TIME).map(|number| round * IDS_AT_A_TIME + number);
@@ -123,9 +129,11 @@ pub async fn ids_by_shard(client: &Client) -> anyhow::Result<BTreeMap<u32, Strin
         });
         for start in starts.collect::<Vec<_>>() {
             let run = start.await?.context("starting a probe's run")?.run.context("the answer has no run")?;
-            ids.insert(run.shard, run.run_id);
+            if shards.contains(&run.shard) {
+                ids.insert(run.shard, run.run_id);
+            }
         }
-        if shards.iter().all(|shard| ids.contains_key(shard)) {
+        if ids.len() == shards.len() {
             return Ok(ids);
         }
     }

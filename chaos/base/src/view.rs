@@ -5,12 +5,18 @@ use std::{
     time::Duration,
 };
 
-use quorus_proto::v1::{GetClusterStatusRequest, GetClusterStatusResponse, cluster_service_client::ClusterServiceClient};
+use quorus_proto::v1::{GetClusterStatusRequest, GetClusterStatusResponse, ShardStatus, cluster_service_client::ClusterServiceClient};
 use tokio::{task::JoinSet, time::timeout};
 use tonic::transport::Endpoint;
 
 /// Timeout for asking a node, so that a paused node does not block the others.
 const PATIENCE: Duration = Duration::from_millis(1500);
+
+/// One shard of each Raft group, without group 0. It is the first one, whose number the group has. Older nodes name no
+/// groups, because each of their shards is one.
+pub fn groups_in(status: &GetClusterStatusResponse) -> impl Iterator<Item = &ShardStatus> {
+    status.shards.iter().filter(|shard| shard.shard > 0 && shard.group.is_none_or(|group| group == shard.shard))
+}
 
 /// The answers of all nodes.
 #[derive(Clone, Debug, Default)]
@@ -50,10 +56,16 @@ impl View {
         best.into_iter().map(|(shard, (_, _, leader))| (shard, leader)).collect()
     }
 
-    /// The latest term of each shard, without group 0.
+    /// The leader of each group, without group 0.
+    pub fn group_leaders(&self) -> BTreeMap<u32, u64> {
+        let groups = self.terms();
+        self.leaders().into_iter().filter(|(shard, _)| groups.contains_key(shard)).collect()
+    }
+
+    /// The latest term of each group, without group 0.
     pub fn terms(&self) -> BTreeMap<u32, u64> {
         let mut terms = BTreeMap::new();
-        for shard in self.answers.values().flatten().flat_map(|answer| &answer.shards).filter(|shard| shard.shard > 0) {
+        for shard in self.answers.values().flatten().flat_map(groups_in) {
             let known = terms.entry(shard.shard).or_insert(shard.term);
             *known = shard.term.max(*known);
         }
@@ -72,7 +84,7 @@ impl View {
         shards.map(|shard| (shard.shard, shard.replica_nodes.iter().copied().collect())).collect()
     }
 
-    /// Shards of which a replica is being copied to another node.
+    /// Groups of which a replica is being copied to another node.
     pub fn moving(&self) -> Vec<u32> {
         let moves = self.of_system_leader().into_iter().flat_map(|status| &status.moves);
         let shards: BTreeSet<u32> = moves.filter(|one| one.begun).map(|one| one.shard).collect();
@@ -106,8 +118,6 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::ShardStatus;
-
     use super::*;
 
     fn answer(node: u64, shards: &[(u32, u64, u64)]) -> (u64, Option<GetClusterStatusResponse>) {
@@ -125,6 +135,14 @@ mod tests {
         let view = View { answers: [answer(1, &[(1, 1, 4), (2, 1, 2)]), answer(2, &[(1, 2, 5), (2, 1, 2)]), (3, None)].into() };
         assert_eq!(view.leaders(), BTreeMap::from([(1, 2), (2, 1)]));
         assert_eq!(view.led_by(&[1]), [2]);
+    }
+
+    #[test]
+    fn shards_of_one_group_have_one_leader_and_one_term() {
+        let (node, mut status) = answer(1, &[(0, 1, 9), (1, 1, 4), (2, 1, 4), (3, 2, 5)]);
+        status.iter_mut().flat_map(|status| &mut status.shards).zip([0, 1, 1, 3]).for_each(|(shard, group)| shard.group = Some(group));
+        let view = View { answers: [(node, status)].into() };
+        assert_eq!((view.group_leaders(), view.terms()), ([(1, 1), (3, 2)].into(), [(1, 4), (3, 5)].into()));
     }
 
     #[test]

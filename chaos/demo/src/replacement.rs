@@ -43,9 +43,7 @@ pub(super) async fn replace(cluster: &mut Cluster, client: &Client, lost: u64, o
             let copied = status.nodes.iter().find(|node| node.node_id == new).map_or(0, |node| node.replicas);
             let shards = status.shards.iter().filter(|shard| shard.shard > 0).count();
             let seconds = begin.elapsed().as_secs_f64();
-            show::note(&format!(
-                "{copied} replicas were copied to node {new}: all {shards} shards are whole, {seconds:.1} s after the loss"
-            ));
+            show::note(&format!("{copied} shards were copied to node {new}: all {shards} are whole, {seconds:.1} s after the loss"));
             return Ok(());
         }
         if Instant::now() > deadline {

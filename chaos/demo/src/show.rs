@@ -97,7 +97,7 @@ pub(super) fn verdict(outcome: &Outcome) -> bool {
     }
     let probe = &outcome.probe;
     note(&format!("the workers' ledgers show {} attempts", audit.attempts));
-    note(&format!("the probe completed {} starts on the shard, {} tries were refused or lost", probe.completed, probe.refused));
+    note(&format!("the probe completed {} starts on the group of 'big', {} tries were refused or lost", probe.completed, probe.refused));
     let _ = writeln!(anstream::stdout().lock(), "{}", last_line(outcome));
     audit.is_clean()
 }

@@ -35,7 +35,7 @@ const REGIONS: [(u64, &str); 3] = [(1, "eu-west"), (2, "eu-central"), (3, "us-ea
 const FILL_PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two checks of the processes.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// How long a killed node stays down, so that the console can show which nodes take over its shards.
+/// How long a killed node stays down, so that the console can show which node takes over its shards.
 const ABSENCE: Duration = Duration::from_secs(20);
 /// Pause between two runs that the open cluster starts.
 const RUN_INTERVAL: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ pub(super) async fn keep_open(stage: &mut Stage, folder: &Path) -> anyhow::Resul
         workers.stop().await;
     }
     let workers = stage.workers.insert(start_workers(folder, &endpoints)?);
-    let console = format!("http://{}/ui/", cluster.http_addresses().first().context("there is no node")?);
+    let console = format!("http://{}/ui/", cluster.http_addresses().last().context("there is no node")?);
     show::note(&format!("starting typical runs, which takes a minute or two: {console}runs"));
     fill(folder, &endpoints).await?;
     suggest(cluster, folder, &console);
@@ -123,7 +123,7 @@ async fn fill(folder: &Path, endpoints: &[String]) -> anyhow::Result<()> {
     bail!("fill.sh is not at its end after {} s", FILL_PATIENCE.as_secs())
 }
 
-/// Prints what people can look at and try. `console` is the address of the first node's console.
+/// Prints what people can look at and try. `console` is the address of the last node's console.
 fn suggest(cluster: &Cluster, folder: &Path, console: &str) {
     let run = |id: &str| format!("{console}run?id={id}");
     show::choices(
@@ -136,10 +136,10 @@ fn suggest(cluster: &Cluster, folder: &Path, console: &str) {
         ],
     );
     let mut tries = vec![("approve a release", run("release-2.14.1")), ("retry a failed step", run("renew-pay"))];
-    // The last node, because the first one serves the addresses above.
-    if let Some((id, pid)) = cluster.pids().pop_last() {
+    // The first node is the preferred leader of the first group.
+    if let Some((id, pid)) = cluster.pids().pop_first() {
         tries.push(("open the map of the cluster", format!("{console}cluster")));
-        tries.push(("and kill a node in another terminal", format!("kill -9 {pid}    # node {id}; the demo starts it again")));
+        tries.push(("and kill the leader in another terminal", format!("kill -9 {pid}    # node {id}; the demo starts it again")));
     }
     show::choices("\nTry", &tries);
     show::choices(

@@ -51,26 +51,26 @@ pub(super) async fn tell(stage: &mut Stage, folder: &Path, options: &Options) ->
 
     let hello_revision = apply(&client, "examples/hello.yaml", HELLO).await?;
     let fan_revision = apply(&client, "examples/fan.yaml", FAN).await?;
-    let probe_ids = probe::ids_by_shard(&client).await.context("preparing the probe")?;
+    let probe_ids = probe::ids_by_group(&client).await.context("preparing the probe")?;
     let input = serde_json::json!({ "dir": folder.join("files") });
     let big = start(&client, "fan", "big", &input, fan_revision).await?;
     show::note(&format!("run 'big' of workflow 'fan': {} steps on real files, owned by shard {}", big.steps_total, big.shard));
     // The console is that of another node, because the leader is killed next.
-    let leader = leader_of(&client, big.shard).await?;
-    if let Some((_, address)) = cluster.ids().into_iter().zip(cluster.http_addresses()).find(|(id, _)| *id != leader) {
+    let led = led_shard(&client, big.shard).await?;
+    if let Some((_, address)) = cluster.ids().into_iter().zip(cluster.http_addresses()).find(|(id, _)| *id != led.leader_node) {
         show::note(&format!("watch it in a browser: http://{address}/ui/run?id=big"));
     }
     let (mut leases, big_ended) = follow(&client);
-    let probe = Probe::start(&endpoints, probe_ids.get(&big.shard).context("no probe for the shard")?)?;
+    let probe = Probe::start(&endpoints, probe_ids.get(&led.group()).context("no probe for the group")?)?;
     let small = tokio::spawn(start_small_runs(client.clone(), options.small_runs, hello_revision));
 
     leases.wait_for(|count| *count >= KILL_AFTER_LEASES).await.context("the big run ended before the leader of its shard was killed")?;
-    let leader = leader_of(&client, big.shard).await?;
+    let leader = led_shard(&client, big.shard).await?.leader_node;
     if big_ended.is_finished() {
         bail!("the big run ended before the leader of its shard was killed");
     }
     cluster.kill(leader).await?;
-    show::shout(&format!("kill -9 node {leader}, the leader of shard {}", big.shard));
+    show::shout(&format!("kill -9 node {leader}, the leader of shard {} and of the other shards of its Raft group", big.shard));
     sleep(ABSENCE).await;
     let pid = cluster.start_node(leader)?;
     show::shout(&format!("node {leader} starts again (pid {pid})"));
@@ -148,12 +148,13 @@ fn follow(client: &Client) -> (watch::Receiver<usize>, JoinHandle<anyhow::Result
     (counted, task)
 }
 
-async fn leader_of(client: &Client, shard: u32) -> anyhow::Result<u64> {
+/// Waits until a shard has a leader, and returns its status.
+async fn led_shard(client: &Client, shard: u32) -> anyhow::Result<v1::ShardStatus> {
     let deadline = Instant::now() + READY_PATIENCE;
     while Instant::now() < deadline {
         let status = timeout(READY_PATIENCE, client.cluster_status()).await.context("asking for the cluster's status")??;
-        if let Some(leader) = status.shards.iter().find(|one| one.shard == shard).map(|one| one.leader_node).filter(|node| *node > 0) {
-            return Ok(leader);
+        if let Some(led) = status.shards.into_iter().find(|one| one.shard == shard && one.leader_node > 0) {
+            return Ok(led);
         }
         sleep(Duration::from_millis(50)).await;
     }

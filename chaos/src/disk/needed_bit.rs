@@ -13,8 +13,9 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use quorus_raft::{
-    GroupId, applied_state,
+    ShardId, applied_state,
     disk::{Disk as _, Order, RocksDisk, RocksOptions, Table},
+    stored_group,
 };
 use tempfile::TempDir;
 
@@ -40,7 +41,7 @@ pub(super) struct NeededBit {
 }
 
 /// Finds a bit that the node needs to lead one of these shards. The seed selects the shard.
-pub(super) fn find(files: &Files, shards: &[GroupId], seed: u64) -> anyhow::Result<NeededBit> {
+pub(super) fn find(files: &Files, shards: &[ShardId], seed: u64) -> anyhow::Result<NeededBit> {
     let tables = || files.keys().filter(|path| path.extension().is_some_and(|end| end == "sst"));
     let first = Chance::new(seed).index(shards.len());
     for shard in shards.iter().copied().cycle().skip(first).take(shards.len()) {
@@ -57,14 +58,16 @@ pub(super) fn find(files: &Files, shards: &[GroupId], seed: u64) -> anyhow::Resu
 struct Search<'a> {
     files: &'a Files,
     table: &'a Path,
-    shard: GroupId,
+    shard: ShardId,
 }
 
 impl Search<'_> {
     fn run(&self) -> anyhow::Result<Option<NeededBit>> {
         let Some(bit) = self.bit()? else { return Ok(None) };
         let whole = self.copy(&(0..0))?.context("the database can't be opened")?;
-        let state = applied_state(&*whole.disk.view(), self.shard)?.context("the node has no replica of the shard")?;
+        let view = whole.disk.view();
+        let group = stored_group(&*view, self.shard)?.context("the node has no replica of the shard")?;
+        let state = applied_state(&*view, group)?.context("the replica of the shard has no state")?;
         let replica = LostReplica { shard: self.shard, replica: state.replica };
         Ok(Some(NeededBit { file: self.table.to_owned(), offset: bit * APART, replica }))
     }
@@ -81,7 +84,7 @@ impl Search<'_> {
             let half = bits.start..middle;
             bits = if self.hits(&half)? { half } else { middle..bits.end };
         }
-        // A block at the border has rows of two shards, and the cluster would have to replace both replicas.
+        // A block at the border has rows of two shards, and the cluster might have to replace two replicas.
         let copy = self.copy(&bits)?;
         let is_alone = copy.is_some_and(|copy| [self.shard - 1, self.shard + 1].into_iter().all(|other| copy.reads_all(other)));
         Ok(is_alone.then_some(bits.start))
@@ -117,12 +120,12 @@ struct OpenCopy {
 }
 
 impl OpenCopy {
-    fn reads_index(&self, shard: GroupId) -> bool {
+    fn reads_index(&self, shard: ShardId) -> bool {
         let key = |letter: u8| [&shard.to_be_bytes()[..], &[letter]].concat();
         self.reads(&key(OPEN_STEPS), &key(OPEN_STEPS + 1))
     }
 
-    fn reads_all(&self, shard: GroupId) -> bool {
+    fn reads_all(&self, shard: ShardId) -> bool {
         self.reads(&shard.to_be_bytes(), &(shard + 1).to_be_bytes())
     }
 

@@ -153,7 +153,10 @@ impl Trial<'_> {
         for id in 1..=NODES {
             disks.push(mount(folder, id).await?);
         }
-        let mut cluster = Cluster::start(&programs.quorusd, folder, NODES, &args.flags)?;
+        let mut cluster = Cluster::plan(&programs.quorusd, folder, NODES, &args.flags)?;
+        // Each node leads a group, so that each round hits a leader.
+        (1..=NODES).for_each(|node| cluster.set_variable(node, "QUORUS_GROUPS", &NODES.to_string()));
+        cluster.start_all()?;
         cluster.wait_ready(PATIENCE).await?;
         let client = Client::with_endpoints(cluster.endpoints())?;
         let mut workers = Workers::start(&programs.quorus, folder, &cluster.endpoints(), 2, 8)?;

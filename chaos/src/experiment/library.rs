@@ -23,6 +23,7 @@ pub const SHIPPED: &[(&str, &str)] = shipped![
     "drained",
     "follower-kill",
     "graceful-drain",
+    "grow",
     "grow-and-shrink",
     "large-copy",
     "leader-isolated",

@@ -217,7 +217,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: Join,
-        about: "New nodes join the cluster; over when replicas have moved to them",
+        about: "New nodes join the cluster; over when groups are split for them, and replicas have moved",
         scope: Scope::Cluster,
         target: "all",
         undone: "nothing to undo: the nodes stay",

@@ -114,7 +114,7 @@ pub async fn fault(args: FaultArgs) -> anyhow::Result<ExitCode> {
         FaultAction::Make { order, target, wait, measure } => {
             let mut remote = target.remote().await?;
             let meter = match measure {
-                Some(measure) => Some(Meter::start(&target, &numbers(&order), measure.starts_per_second).await?),
+                Some(measure) => Some(Meter::start(&target, &measured_nodes(&order, &target)?, measure.starts_per_second).await?),
                 None => None,
             };
             let made = match remote.make(&order).await {
@@ -142,6 +142,14 @@ pub async fn fault(args: FaultArgs) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The nodes whose shards are measured: those that the order names by number. A join affects the shards of all nodes.
+fn measured_nodes(order: &Order, target: &TargetArgs) -> anyhow::Result<Vec<u64>> {
+    if order.kind == FaultName::Join.as_str() {
+        return Ok(target.nodes()?.into_iter().map(|(node, _)| node).collect());
+    }
+    Ok(numbers(order))
 }
 
 /// The targets that an order names by their numbers.

@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(files_of(&one.data.join("db")).unwrap(), flipped.before);
 
         let flipped = damage_sst(one, &[two, three]).unwrap();
-        say("{\"message\":\"starts\"}\n{\"message\":\"leads the shard\"}\n");
+        say("{\"message\":\"starts\"}\n{\"message\":\"leads the group\"}\n");
         assert!(!flipped.was_only_refused().unwrap() && is_as(&flipped.file, &flipped.damaged));
         flipped.put_file_back().unwrap();
         assert_eq!(fs::read(&table).unwrap(), b"a table that was written once");

@@ -1,7 +1,7 @@
 //! Measures for how long a shard can't complete a start when its leader is killed or shuts down.
 //! This uses the probe of the demo, many times.
 //!
-//! Each event uses the next shard. It waits until every shard has a leader and leadership no longer
+//! Each event uses the first shard of the next group. It waits until every shard has a leader and leadership no longer
 //! moves. Then it starts a probe on the shard, ends the leader, and takes the longest time between
 //! two completed starts. There is no other load on the cluster.
 //!
@@ -173,7 +173,7 @@ impl Summary {
 async fn measure(args: &Args, cluster: &mut Cluster) -> anyhow::Result<Vec<Event>> {
     cluster.wait_ready(READY_PATIENCE).await.context("starting the nodes")?;
     let client = Client::with_endpoints(cluster.endpoints())?;
-    let ids = probe::ids_by_shard(&client).await.context("preparing the probe")?;
+    let ids = probe::ids_by_group(&client).await.context("preparing the probe")?;
     let shards: Vec<u32> = ids.keys().copied().collect();
     let mut events = Vec::new();
     for number in 0..args.events {
@@ -213,14 +213,14 @@ async fn count_lost(client: &Client, report: &Report) -> anyhow::Result<u64> {
     })
 }
 
-/// Waits until every shard has a leader and leadership no longer moves.
+/// Waits until every shard has a leader and leadership no longer moves. Returns the leader of each group.
 async fn settled(cluster: &Cluster) -> anyhow::Result<BTreeMap<u32, u64>> {
     let deadline = Instant::now() + READY_PATIENCE;
     let mut last = (BTreeMap::new(), Instant::now());
     loop {
         let nodes = cluster.ids().into_iter().map(|id| (id, cluster.address_of(id).to_string()));
         let view = View::take(nodes).await;
-        let leaders = if view.leaderless().is_empty() { view.leaders() } else { BTreeMap::new() };
+        let leaders = if view.leaderless().is_empty() { view.group_leaders() } else { BTreeMap::new() };
         if leaders.is_empty() || leaders != last.0 {
             last = (leaders, Instant::now());
         } else if at_home(&last.0, cluster.ids().len()) || last.1.elapsed() >= STILL {
@@ -233,11 +233,9 @@ async fn settled(cluster: &Cluster) -> anyhow::Result<BTreeMap<u32, u64>> {
     }
 }
 
-/// True if every shard is led by its first node in a new cluster, which assigns the shards to the
-/// nodes in turn. Group 0 has no such node.
+/// True if every group is led by its first node in a new cluster, which assigns the groups to the nodes in turn.
 fn at_home(leaders: &BTreeMap<u32, u64>, nodes: usize) -> bool {
-    let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-    leaders.iter().filter(|(shard, _)| **shard > 0).all(|(shard, node)| *node == u64::from((shard - 1) % nodes) + 1)
+    leaders.values().zip((1..).take(nodes).cycle()).all(|(leader, first): (&u64, u64)| *leader == first)
 }
 
 #[cfg(test)]
@@ -268,7 +266,7 @@ mod tests {
 
     #[test]
     fn leaders_are_at_home_where_a_new_cluster_puts_them() {
-        assert!(at_home(&BTreeMap::from([(0, 3), (1, 1), (2, 2), (3, 3), (4, 1)]), 3));
-        assert!(!at_home(&BTreeMap::from([(0, 3), (1, 1), (2, 3)]), 3));
+        assert!(at_home(&BTreeMap::from([(1, 1), (17, 2), (33, 3), (49, 1)]), 3));
+        assert!(!at_home(&BTreeMap::from([(1, 1), (33, 3)]), 3));
     }
 }

@@ -1,5 +1,5 @@
-//! Decides whether the leaders of shards are where a healthy cluster puts them. They are on nodes of the first leader
-//! region, and each of these nodes leads the same number of shards, plus or minus one. Without leader regions, all
+//! Decides whether the leaders of groups are where a healthy cluster puts them. They are on nodes of the first leader
+//! region, and each of these nodes leads the same number of groups, plus or minus one. Without leader regions, all
 //! nodes count.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,14 +20,14 @@ pub fn strays(view: &View) -> Vec<String> {
     let mut strays: Vec<String> = view.leaderless().into_iter().map(|shard| format!("shard {shard} has no leader")).collect();
     let mut led: BTreeMap<u64, usize> = home.iter().map(|node| (*node, 0)).collect();
     // Group 0 can have its leader anywhere.
-    for (shard, leader) in view.leaders().into_iter().filter(|(shard, _)| *shard > 0) {
+    for (group, leader) in view.group_leaders() {
         match led.get_mut(&leader) {
             Some(count) => *count += 1,
-            None => strays.push(format!("node {leader} leads shard {shard}")),
+            None => strays.push(format!("node {leader} leads group {group}")),
         }
     }
     if let Some((most, least)) = led.values().max().zip(led.values().min()).filter(|(most, least)| *most - *least > 1) {
-        strays.push(format!("one node leads {most} shards, another one {least}"));
+        strays.push(format!("one node leads {most} groups, another one {least}"));
     }
     strays
 }
@@ -59,13 +59,13 @@ mod tests {
     #[test]
     fn leaders_are_in_the_first_region_that_has_nodes() {
         assert_eq!(strays(&view(&["eu", "us"], &[3, 1, 2, 1])), Vec::<String>::new(), "group 0 does not count");
-        assert_eq!(strays(&view(&["eu", "us"], &[1, 1, 3, 2])), ["node 3 leads shard 2"]);
+        assert_eq!(strays(&view(&["eu", "us"], &[1, 1, 3, 2])), ["node 3 leads group 2"]);
         assert_eq!(strays(&view(&["ap", "us"], &[1, 3, 3])), Vec::<String>::new());
     }
 
     #[test]
     fn each_node_leads_its_share() {
-        assert_eq!(strays(&view(&["eu"], &[1, 1, 1, 1, 2])), ["one node leads 3 shards, another one 1"]);
+        assert_eq!(strays(&view(&["eu"], &[1, 1, 1, 1, 2])), ["one node leads 3 groups, another one 1"]);
         assert_eq!(strays(&view(&[], &[1, 1, 2, 3, 3])), Vec::<String>::new());
         assert_eq!(strays(&View::default()), ["group 0 has no leader"]);
     }

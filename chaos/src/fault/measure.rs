@@ -3,10 +3,10 @@
 //!
 //! | figure | meaning |
 //! |---|---|
-//! | `gap_ms` | the longest time in which a shard completed no start; measured for some of the shards that the targets led when the fault began |
+//! | `gap_ms` | the longest time in which a shard completed no start; measured for some of the shards that the targets led when the fault began; for `join`, of all shards |
 //! | `starts_per_second` | runs that were started as load |
-//! | `elections` | by how much the terms of all shards have risen |
-//! | `snapshots_installed` | copies of a shard's state that were sent to another node |
+//! | `elections` | by how much the terms of all groups have risen |
+//! | `snapshots_installed` | copies of a group's state that were sent to another node |
 //! | `snapshots_broken` | copies that broke before they were complete |
 //!
 //! The figures go to a file in the cluster's folder, and from there into the evidence of a game day. The runs that
@@ -68,7 +68,7 @@ pub(super) struct Meter {
 /// The counters of the nodes, which begin with the start of each process.
 #[derive(Default)]
 struct Counts {
-    /// The term of each shard, without group 0.
+    /// The term of each group, without group 0.
     terms: BTreeMap<u32, u64>,
     /// How many snapshots each node has sent, by the outcome.
     snapshots: BTreeMap<(u64, String), u64>,
@@ -81,14 +81,15 @@ struct Load {
 }
 
 impl Meter {
-    /// Begins to measure. `nodes` are the targets of the fault. `starts_per_second` is the number of runs to start as
-    /// load; 0 for none.
+    /// Begins to measure. `nodes` are those whose shards are measured. `starts_per_second` is the number of runs to start
+    /// as load; 0 for none.
     pub(super) async fn start(target: &TargetArgs, nodes: &[u64], starts_per_second: u64) -> anyhow::Result<Self> {
         let endpoints = target.endpoints()?;
-        let ids = probe::ids_by_shard(&Client::with_endpoints(endpoints.clone())?).await.context("preparing the measurement")?;
-        let view = View::take(target.nodes()?).await;
-        let led = view.led_by(nodes).into_iter().filter_map(|shard| ids.get(&shard)).take(PROBES_MAX);
-        let probes = led.map(|id| Probe::start(&endpoints, id)).collect::<Result<Vec<_>, _>>()?;
+        let led: Vec<u32> = View::take(target.nodes()?).await.led_by(nodes).into_iter().filter(|shard| *shard > 0).collect();
+        // The last shard is among them, because each split of its group moves it to the new one.
+        let shards = led.iter().copied().rev().step_by(led.len().div_ceil(PROBES_MAX).max(1)).collect();
+        let ids = probe::ids_by_shard(&Client::with_endpoints(endpoints.clone())?, &shards).await.context("preparing the measurement")?;
+        let probes = ids.values().map(|id| Probe::start(&endpoints, id)).collect::<Result<Vec<_>, _>>()?;
         let load = if starts_per_second == 0 { None } else { Some(Load::start(&endpoints, starts_per_second)?) };
         sleep(AROUND).await;
         Ok(Self { target: target.clone(), began: Instant::now(), before: Counts::take(target).await?, probes, load })

@@ -41,10 +41,10 @@ pub enum Question {
     },
     /// Does every shard have a leader that confirms it itself?
     NoLeaderlessShard,
-    /// Is the cluster whole: do all nodes answer, does nothing move, and has every shard its replicas,
+    /// Is the cluster whole: do all nodes answer, are all splits and moves done, and has every group its replicas,
     /// spread evenly?
     Whole,
-    /// Are all leaders in the first leader region, and do its nodes lead equally many shards, plus or minus one? Without
+    /// Are all leaders in the first leader region, and do its nodes lead equally many groups, plus or minus one? Without
     /// leader regions all nodes count
     LeadersHome,
     /// Are the replicas of each shard the same wherever they have applied the same log? Also works while runs go on, and

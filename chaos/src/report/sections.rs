@@ -223,14 +223,13 @@ impl Page<'_> {
             .bands
             .iter()
             .map(|band| {
-                let led: Vec<String> = band.led_shards.iter().map(u32::to_string).collect();
                 vec![
                     escape(&band.kind),
                     escape(&band.targets.join(", ")),
                     format!("{:.2}\u{a0}s", (band.from_us.saturating_sub(series.from_us)) as f64 / 1e6),
                     band.to_us.map_or_else(|| "–".to_owned(), |to| span(to.saturating_sub(band.from_us))),
                     escape(&band.state),
-                    led.join(", "),
+                    band.led(),
                     escape(&band.note),
                 ]
             })

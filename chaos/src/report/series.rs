@@ -93,6 +93,17 @@ pub struct Band {
     pub note: String,
 }
 
+impl Band {
+    /// The shards that its targets led, such as `0, 33–64`.
+    pub fn led(&self) -> String {
+        let range = |shards: &[u32]| match shards {
+            [first, .., last] => format!("{first}–{last}"),
+            _ => shards.iter().map(u32::to_string).collect(),
+        };
+        self.led_shards.chunk_by(|one, next| one + 1 == *next).map(range).collect::<Vec<_>>().join(", ")
+    }
+}
+
 /// The data of the timeline.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Series {

@@ -363,7 +363,7 @@ impl Canvas<'_> {
 pub fn describe(band: &Band, zero_us: u64) -> String {
     let at = |us: u64| format!("{:.2} s", us.saturating_sub(zero_us) as f64 / 1_000_000.0);
     let to = band.to_us.map_or_else(String::new, |to| format!(" to {}", at(to)));
-    let led = if band.led_shards.is_empty() { String::new() } else { format!(", led shards {:?}", band.led_shards) };
+    let led = if band.led_shards.is_empty() { String::new() } else { format!(", led shards {}", band.led()) };
     let note = if band.note.is_empty() { String::new() } else { format!(": {}", band.note) };
     format!("{} of {}, {}{to}, {}{led}{note}", band.kind, band.targets.join(", "), at(band.from_us), band.state)
 }

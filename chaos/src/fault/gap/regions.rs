@@ -1,8 +1,8 @@
 //! Measures for how long shards can't complete a start when the region of all leaders is lost.
 //!
 //! Leaders are in the first region, and the probes' clients stand in the second one. Each event waits
-//! until the first region leads all shards, starts a probe on every shard, and takes the region away.
-//! Its gap is the longest time in which any of the shards completed no start. Then the region comes
+//! until the first region leads all shards, starts a probe on every group, and takes the region away.
+//! Its gap is the longest time in which any of the groups completed no start. Then the region comes
 //! back. The clients know no node of that region, so only the cluster's own pause is measured.
 
 use std::{
@@ -117,7 +117,7 @@ async fn set_up(args: &Args, regions: &Regions, folder: &Path) -> anyhow::Result
 
 async fn measure(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Loss>> {
     let client = Client::with_endpoints(setting.endpoints.clone())?;
-    let ids = probe::ids_by_shard(&client).await.context("preparing the probes")?;
+    let ids = probe::ids_by_group(&client).await.context("preparing the probes")?;
     setting.prefer_leaders().await?;
     let mut losses = Vec::new();
     for number in 1..=args.events {
@@ -147,7 +147,7 @@ async fn measure(args: &Args, setting: &Setting) -> anyhow::Result<Vec<Loss>> {
             }
         }
         setting.controller.heal(made.fault).await?;
-        anstream::eprintln!("{number:>4}/{}  {} ms, the longest of {} shards", args.events, loss.gap.as_millis(), ids.len());
+        anstream::eprintln!("{number:>4}/{}  {} ms, the longest of {} groups", args.events, loss.gap.as_millis(), ids.len());
         losses.push(loss);
         let died = setting.controller.report().await?.ended_by_themselves;
         if !died.is_empty() {
@@ -178,9 +178,8 @@ impl Setting {
             let home: Vec<u64> = nodes.iter().filter(|node| node.region == self.lost).map(|node| node.id).collect();
             let view = View::take(nodes.into_iter().map(|node| (node.id, node.grpc))).await;
             let silent: Vec<u64> = view.answers.iter().filter(|(_, answer)| answer.is_none()).map(|(node, _)| *node).collect();
-            // Group 0 has no runs, so no probe asks for it.
-            let (mut away, leaderless) = (view.leaders(), view.leaderless());
-            away.retain(|shard, leader| *shard > 0 && !home.contains(leader));
+            let (mut away, leaderless) = (view.group_leaders(), view.leaderless());
+            away.retain(|_, leader| !home.contains(leader));
             if silent.is_empty() && leaderless.is_empty() && away.is_empty() {
                 if home_since.get_or_insert_with(Instant::now).elapsed() >= STILL {
                     return Ok(());
@@ -192,7 +191,7 @@ impl Setting {
                 let region = &self.lost;
                 bail!(
                     "region {region} does not lead all shards after {} s: nodes {silent:?} are silent, shards {leaderless:?} \
-                     have no leader, and these have one elsewhere (shard: node): {away:?}",
+                     have no leader, and these groups have one elsewhere (group: node): {away:?}",
                     RETURN_PATIENCE.as_secs()
                 );
             }

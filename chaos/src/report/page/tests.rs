@@ -45,7 +45,7 @@ fn material() -> Material {
         targets: vec!["node-2".to_owned()],
         phase,
         at_us,
-        led_shards: vec![1, 3],
+        led_shards: vec![1, 3, 4, 5],
         note: NASTY.to_owned(),
     };
     let runs = ["a", "b"].map(|id| RecordedRun {
@@ -146,7 +146,7 @@ fn the_data_of_runs_joins_calls_ledgers_and_replicas_and_puts_violations_first()
         ])
     );
     assert_eq!(list[1]["calls"], json!([{"row": "start", "from": 0.0, "to": 4.0, "end": "ok", "note": "client-1, running"}]));
-    let text = "kill of node-2, 0.25 s to 0.90 s, in force, led shards [1, 3]: ".to_owned() + NASTY;
+    let text = "kill of node-2, 0.25 s to 0.90 s, in force, led shards 1, 3–5: ".to_owned() + NASTY;
     assert_eq!(
         value["faults"],
         json!([{"kind": "kill", "from": 250.0, "to": 900.0, "state": "in force", "class": "process", "text": text}])
