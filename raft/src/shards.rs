@@ -26,7 +26,7 @@ const LATER_SHARD: u8 = 0xff;
 pub(crate) struct Shards {
     /// The number after that of the last shard.
     pub(crate) end: ShardId,
-    /// The last split that the state includes.
+    /// The last split that has lowered the end. A repetition does not count: the log of a replica may have only the first entry.
     pub(crate) split: Option<LogId>,
 }
 

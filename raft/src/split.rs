@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     Group, GroupId, ProposeError, ReadError, ReplicaId, ShardId, Term, codec,
-    disk::{Batch, Table},
+    disk::{Batch, Disk, DiskError, Table},
     group::GroupInner,
     keys::{self, Meta},
     shards::Shards,
@@ -104,18 +104,31 @@ impl Group {
     }
 }
 
-/// Adds to a batch the replica of a new group. Its state is the rows of its shards as they are at the entry `split`.
-pub(crate) fn seed(shards: Range<ShardId>, replica: &[u8], split: LogId, members: &StoredMembership, batch: &mut Batch) {
-    let group: GroupId = shards.start;
+/// Adds to a batch what the entry `split` changes for a replica with these shards: its end, and the replica of the group `at`.
+pub(crate) fn divide(
+    disk: &dyn Disk,
+    shards: Range<ShardId>,
+    at: GroupId,
+    split: LogId,
+    members: &StoredMembership,
+    batch: &mut Batch,
+) -> Result<(), DiskError> {
+    Shards { end: at, split: Some(split) }.write(shards.start, batch);
+    Shards { end: shards.end, split: None }.write(at, batch);
+    // If the rows differ from those of the leader, the new replica must not lead either.
+    for inherited in [Meta::Replica, Meta::Differs] {
+        if let Some(value) = disk.get(Table::Meta, &keys::meta(shards.start, inherited))? {
+            batch.put(Table::Meta, keys::meta(at, inherited), value);
+        }
+    }
     let members = StoredMembership::new(Some(split), members.membership().clone());
-    batch.put(Table::Meta, keys::meta(group, Meta::Replica), replica.to_vec());
-    batch.put(Table::Meta, keys::meta(group, Meta::Applied), codec::encode_applied(Some(split), &members));
-    batch.put(Table::Meta, keys::meta(group, Meta::Purged), codec::encode_log_id(split));
-    batch.put(Table::Meta, keys::meta(group, Meta::Vote), codec::encode_vote(&Vote::new(split.leader_id.term, NOBODY)));
-    Shards { end: shards.end, split: None }.write(group, batch);
+    batch.put(Table::Meta, keys::meta(at, Meta::Applied), codec::encode_applied(Some(split), &members));
+    batch.put(Table::Meta, keys::meta(at, Meta::Purged), codec::encode_log_id(split));
+    batch.put(Table::Meta, keys::meta(at, Meta::Vote), codec::encode_vote(&Vote::new(split.leader_id.term, NOBODY)));
+    Ok(())
 }
 
-/// True if this is the vote that [`seed`] has written: the replica has neither voted nor followed a leader.
+/// True if this is the vote that [`divide`] has written: the replica has neither voted nor followed a leader.
 pub(crate) fn is_first_vote(vote: &Vote) -> bool {
     vote.leader_id.term > 0 && vote.leader_id.voted_for == NOBODY
 }
@@ -135,5 +148,30 @@ pub(crate) async fn apply_if_logged(group: &Arc<GroupInner>, raft: &Raft, vote: 
             let applied = timeout(patience, handle.wait_applied(split.index)).await;
             applied.map_err(|_| "the split before the snapshot is not applied yet".to_owned())?.map_err(|error| error.to_string())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        GroupConfig,
+        disk::{Durability, MemoryDisk},
+        testing::{GROUP, Records, host, only_voter},
+    };
+
+    #[tokio::test]
+    async fn a_replica_that_differs_from_its_leader_makes_one_that_differs_too() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let host = host(&disk);
+        let old = host.open(GroupConfig { shard_count: 2, ..only_voter() }, Box::new(Records)).await.unwrap();
+        let term = old.leadership().wait_for(|leadership| leadership.here).await.unwrap().term;
+        let mut batch = Batch::new();
+        batch.put(Table::Meta, keys::meta(GROUP, Meta::Differs), 1_u64.to_be_bytes().to_vec());
+        disk.write(batch, Durability::Synced).unwrap();
+        old.split(term, GROUP + 1).await.unwrap();
+        let new = host.open(GroupConfig { group: GROUP + 1, ..only_voter() }, Box::new(Records)).await.unwrap();
+        assert_eq!(new.differs_at(), Some(1));
+        host.shutdown().await;
     }
 }

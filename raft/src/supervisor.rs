@@ -118,7 +118,7 @@ pub(crate) async fn start(group: &Arc<GroupInner>) -> Result<Raft, Error> {
     raft.run();
     tokio::spawn(apply_deferred(deferral, raft.clone()));
     initialize(group, &raft).await?;
-    if is_first_of_split(&raft, replica).await && wait.is_zero() {
+    if wait.is_zero() && group.differs_at().is_none() && is_first_of_split(&raft, replica).await {
         tokio::spawn(lead_first(group.leadership.subscribe(), raft.clone()));
     }
     tokio::spawn(trim::run(Arc::downgrade(group), raft.clone()));

@@ -130,7 +130,8 @@ impl LocalReplicas {
         let config = GroupConfig { group: shard, replica, shard_count: shards.end - shard, members, initialize };
         match self.host.open_even_if_damaged(config, Box::new(machine)).await {
             Ok(group) => changed.opened.push(group),
-            Err(quorus_raft::Error::Overlap { .. }) => changed.waits = true,
+            // A split may have stored a replica since the checks above.
+            Err(quorus_raft::Error::Overlap { .. } | quorus_raft::Error::OtherReplica { .. }) => changed.waits = true,
             Err(error) => return Err(error),
         }
         Ok(())

@@ -61,6 +61,8 @@ impl Installation<'_> {
             let kept = Shards { end: own.end.min(sent.end), split: own.split.max(sent.split) };
             kept.write(group, &mut batch);
             if kept.end < own.end {
+                // Reads must not be led to the rows that are about to be deleted.
+                self.state.set_shards(kept.end);
                 batch.delete_range(Table::State, keys::state(kept.end), keys::state(own.end));
             }
         }

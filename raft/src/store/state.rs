@@ -107,11 +107,12 @@ impl StateShared {
         &self.shards
     }
 
-    /// Publishes the end of the shards. This must come before the applied index that goes with it.
+    /// Publishes a lower end of the shards. This must come before the applied index that goes with it.
     pub(super) fn set_shards(&self, end: ShardId) {
         self.shards.send_if_modified(|shards| {
-            shards.led.end = shards.led.end.min(end);
-            std::mem::replace(&mut shards.stored.end, end) != end
+            let is_lower = end < shards.stored.end;
+            (shards.stored.end, shards.led.end) = (shards.stored.end.min(end), shards.led.end.min(end));
+            is_lower
         });
     }
 
@@ -429,18 +430,20 @@ impl StateStore {
         }
         let mut machine = shared.lock(self.generation)?;
         let before = Shards::read(&*shared.disk.view(), group)?.end;
-        let end = if at > group { before.min(at) } else { before };
-        Shards { end, split: Some(id) }.write(group, &mut batch);
-        if end < before {
-            let replica = shared.disk.get(Table::Meta, &keys::meta(group, Meta::Replica))?.unwrap_or_default();
-            split::seed(end..before, &replica, id, &self.membership, &mut batch);
+        if group < at && at < before {
+            split::divide(&*shared.disk, group..before, at, id, &self.membership, &mut batch)?;
+            // The node can open the new replica as soon as it is stored. That must come after the announcement, which it removes.
+            let mut written = Ok(());
+            shared.split_off.send_modify(|groups| {
+                written = shared.disk.write(batch, Durability::Buffered);
+                groups.insert(at, before);
+            });
+            shared.check(written.map_err(StoreError::from))?;
+            shared.set_shards(at);
+            tracing::info!(group, new_group = at, shards = before - at, "the group is split");
+        } else {
+            shared.check(shared.disk.write(batch, Durability::Buffered).map_err(StoreError::from))?;
         }
-        shared.check(shared.disk.write(batch, Durability::Buffered).map_err(StoreError::from))?;
-        if end < before {
-            tracing::info!(group, new_group = end, shards = before - end, "the group is split");
-            shared.split_off.send_modify(|groups| groups.extend([(end, before)]));
-        }
-        shared.set_shards(end);
         restore(machine.as_mut())?;
         drop(machine);
         shared.applied.send_replace(id.index);

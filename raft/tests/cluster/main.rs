@@ -8,5 +8,6 @@ mod hosts;
 mod kill;
 mod learners;
 mod snapshots;
+mod splits;
 mod support;
 mod turmoil;

@@ -181,6 +181,12 @@ impl Running {
         Self { host, group, disk, runtime: Some(runtime) }
     }
 
+    /// Opens another group on the runtime of the host, so that it ends with the host.
+    pub async fn open(&self, config: GroupConfig, machine: Box<dyn StateMachine>) -> Result<Group, quorus_raft::Error> {
+        let host = self.host.clone();
+        self.runtime.as_ref().unwrap().spawn(async move { host.open(config, machine).await }).await.unwrap()
+    }
+
     /// Ends the host as a crash would: it transfers no leadership and tells no other node. Returns
     /// when nothing uses the disk any more.
     pub async fn kill(self) {

@@ -15,12 +15,12 @@ use crate::{
     store::Epoch,
 };
 
-fn epoch(term: u64) -> log::Record {
+pub(super) fn epoch(term: u64) -> log::Record {
     let epoch = log::OpenEpoch { node_id: 3, boot_id: "boot".into(), time_ms: 77 };
     log::Record { term, open_epoch: Some(epoch), ..log::Record::default() }
 }
 
-fn record(term: u64, batches: Vec<log::RunBatch>) -> log::Record {
+pub(super) fn record(term: u64, batches: Vec<log::RunBatch>) -> log::Record {
     log::Record { term, batches, ..log::Record::default() }
 }
 
@@ -28,7 +28,7 @@ fn uid_bytes(uid: u128) -> Bytes {
     Bytes::copy_from_slice(&RunUid(uid).to_bytes())
 }
 
-fn batch(uid: u128, expected_seq: u64, events: &[EventKind]) -> log::RunBatch {
+pub(super) fn batch(uid: u128, expected_seq: u64, events: &[EventKind]) -> log::RunBatch {
     log::RunBatch {
         namespace: "ns".into(),
         run_id: "run".into(),
@@ -50,7 +50,7 @@ fn started(uid: u128) -> EventKind {
     }))
 }
 
-fn cancel_requested() -> EventKind {
+pub(super) fn cancel_requested() -> EventKind {
     EventKind::RunCancelRequested { principal: Principal::default(), reason: "enough".into(), compensate: false }
 }
 
@@ -58,7 +58,7 @@ fn ended() -> EventKind {
     EventKind::RunEnded { status: RunStatus::Cancelled, output: None, failure: None, principal: None, reason: String::new() }
 }
 
-fn start(uid: u128) -> log::RunBatch {
+pub(super) fn start(uid: u128) -> log::RunBatch {
     batch(uid, 0, &[started(uid)])
 }
 

@@ -4,6 +4,7 @@ mod agreement;
 mod cost;
 mod coverage;
 mod fencing;
+mod groups;
 mod indexes;
 mod marks;
 mod notices;
