@@ -8,16 +8,25 @@ use quorus_node_request::{
     routing,
     wire::{RequestContext, errors, limits, to_proto, value_location::run_name},
 };
-use quorus_node_service::{ServiceContext, apply_known, route::other_nodes, waiting_approvals};
-use quorus_node_state::store::{LoadedRun, RunPlace};
+use quorus_node_service::{
+    ServiceContext, apply_known,
+    route::{other_nodes, spread::Spread},
+    waiting_approvals,
+};
+use quorus_node_state::{
+    query::RunFilter,
+    store::{LoadedRun, RunPlace},
+};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::steps;
 
-/// The metadata key of forwarded requests with the number of the shard to list.
-const SHARD: &str = "quorus-shards";
+/// A page ends with the shard at which this node has read this many runs for it.
+const RUNS_READ_MAX: usize = 10_000;
+/// After about this many runs, other tasks may run.
+const RUNS_AT_ONCE: usize = 500;
 
 /// Where a page ends: everything up to `place` in this shard was read.
 struct Cursor {
@@ -74,25 +83,41 @@ async fn gather(
     request_context: &RequestContext,
     message: v1::ListApprovalsRequest,
 ) -> Result<v1::ListApprovalsResponse, Status> {
-    let mut cursor = Cursor::from_token(&message.page_token).ok_or_else(errors::bad_page_token)?;
+    let start = Cursor::from_token(&message.page_token).ok_or_else(errors::bad_page_token)?;
     let limit = limits::page_size(message.page_size);
-    let only: Option<GroupId> = request_context.metadata(SHARD).and_then(|shard| shard.parse().ok());
-    let mut approvals = Vec::new();
-    while cursor.shard <= context.shards()? && only.is_none_or(|only| only == cursor.shard) {
-        let left = limit - approvals.len();
-        let next = if context.group_of(cursor.shard).is_some() {
-            apply_known(context, &[cursor.shard]).await;
-            of_shard(context, &message, &cursor, left, &mut approvals)?
-        } else {
-            of_other_node(context, request_context, &message, &cursor, left, &mut approvals).await?
-        };
-        // If the shard was not read to its end, the page ends here, even if it is empty.
-        if let Some(next) = next {
-            return Ok(v1::ListApprovalsResponse { approvals, next_page_token: next.to_token() });
+    let cursor_in = |shard| Cursor { shard, place: start.place.clone().filter(|_| shard == start.shard) };
+    let page = |approvals, next: &Cursor| Ok(v1::ListApprovalsResponse { approvals, next_page_token: next.to_token() });
+    let (mut approvals, mut runs_read) = (Vec::new(), 0);
+    // If a shard was not read to its end, the page ends there, even if it is empty.
+    for (node, shards) in Spread::of(context, request_context, &RunFilter::all(&message.namespace))?.in_order(context, start.shard) {
+        if let Some(node) = node {
+            let (cursor, left) = (cursor_in(shards[0]), limit - approvals.len());
+            if left == 0 {
+                return page(approvals, &cursor);
+            }
+            let page_size = u32::try_from(left).unwrap_or(u32::MAX);
+            let part = v1::ListApprovalsRequest { page_size, page_token: cursor.to_token(), ..message.clone() };
+            let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let answer = other_nodes::lifecycle(channel).list_approvals(Spread::forward(request_context, &shards, part)).await;
+            let answer = answer.map_err(errors::of_other_node)?.into_inner();
+            approvals.extend(answer.approvals);
+            if !answer.next_page_token.is_empty() {
+                return Ok(v1::ListApprovalsResponse { approvals, next_page_token: answer.next_page_token });
+            }
+            continue;
         }
-        cursor = Cursor { shard: cursor.shard + 1, place: None };
-        if approvals.len() == limit && only.is_none() && cursor.shard <= context.shards()? {
-            return Ok(v1::ListApprovalsResponse { approvals, next_page_token: cursor.to_token() });
+        apply_known(context, &shards).await;
+        for shard in shards {
+            let (cursor, left, read_before) = (cursor_in(shard), limit - approvals.len(), runs_read);
+            if left == 0 || runs_read >= RUNS_READ_MAX {
+                return page(approvals, &cursor);
+            }
+            if let Some(next) = of_shard(context, &message, &cursor, left, &mut runs_read, &mut approvals)? {
+                return page(approvals, &next);
+            }
+            if runs_read / RUNS_AT_ONCE > read_before / RUNS_AT_ONCE {
+                tokio::task::yield_now().await;
+            }
         }
     }
     Ok(v1::ListApprovalsResponse { approvals, next_page_token: String::new() })
@@ -105,6 +130,7 @@ fn of_shard(
     message: &v1::ListApprovalsRequest,
     cursor: &Cursor,
     limit: usize,
+    runs_read: &mut usize,
     approvals: &mut Vec<v1::PendingApproval>,
 ) -> Result<Option<Cursor>, Status> {
     let wanted = (message.namespace.as_str(), message.role.as_str());
@@ -115,31 +141,10 @@ fn of_shard(
         started_by: Some(to_proto::principal(run.info.starter())),
         step: steps::step(plan, run, step),
     };
-    let (found, next) = waiting_approvals(&context.store(cursor.shard), &context.plans, cursor.place.as_ref(), wanted, limit, show)?;
+    let (found, next) =
+        waiting_approvals(&context.store(cursor.shard), &context.plans, cursor.place.as_ref(), wanted, limit, runs_read, show)?;
     approvals.extend(found);
     Ok(next.map(|place| Cursor { shard: cursor.shard, place: Some(place) }))
-}
-
-/// Adds the approvals of a shard without a replica on this node, by asking a node that has one.
-/// Returns where the next page begins, or `None` if the shard was read to its end.
-async fn of_other_node(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    message: &v1::ListApprovalsRequest,
-    cursor: &Cursor,
-    limit: usize,
-    approvals: &mut Vec<v1::PendingApproval>,
-) -> Result<Option<Cursor>, Status> {
-    let Some(node) = context.holder_of(cursor.shard).filter(|_| !request_context.forwarded) else { return Ok(None) };
-    let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
-    let page_size = u32::try_from(limit).unwrap_or(u32::MAX);
-    let mut forwarded = request_context.forward(v1::ListApprovalsRequest { page_size, page_token: cursor.to_token(), ..message.clone() });
-    if let Ok(shard) = cursor.shard.to_string().parse() {
-        forwarded.metadata_mut().insert(SHARD, shard);
-    }
-    let answer = other_nodes::lifecycle(channel).list_approvals(forwarded).await.map_err(errors::of_other_node)?.into_inner();
-    approvals.extend(answer.approvals);
-    Ok(if answer.next_page_token.is_empty() { None } else { Cursor::from_token(&answer.next_page_token) })
 }
 
 #[cfg(test)]

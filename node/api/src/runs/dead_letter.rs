@@ -1,8 +1,6 @@
 //! Dead letters of all shards: runs that can't continue without a person, and items that have
 //! failed for good in runs that continued without them.
 
-use std::collections::BTreeMap;
-
 use prost::Message;
 use quorus_engine::{RunUid, StepId};
 use quorus_node_leader::actors::DeadLetter;
@@ -19,7 +17,7 @@ use quorus_node_state::{
     store::{RunPlace, RunSummary, ShardStore, row_of},
 };
 use quorus_proto::v1;
-use quorus_raft::{GroupId, NodeId};
+use quorus_raft::GroupId;
 use tonic::Status;
 
 use super::{captions, index_service};
@@ -55,50 +53,49 @@ async fn gather(
     message.filter = filter.to_text();
     let limit = limits::page_size(message.page_size);
     let after = cursor(&message.page_token)?;
-    let Spread { here, elsewhere } = Spread::of(context, request_context, &filter)?;
-    let mut shards: BTreeMap<GroupId, Option<NodeId>> = here.into_iter().map(|shard| (shard, None)).collect();
-    shards.extend(elsewhere.into_iter().flat_map(|(node, shards)| shards.into_iter().map(move |shard| (shard, Some(node)))));
+    let first = after.as_ref().map_or(1, |(shard, _)| *shard);
     let mut page = v1::ListDeadLettersResponse::default();
-    for (shard, node) in shards {
-        let place = match &after {
-            Some((at, _)) if shard < *at => continue,
-            Some((at, place)) if shard == *at => Some(place.clone()),
-            _ => None,
-        };
-        let left = limit - page.dead_letters.len();
-        if left == 0 || page.encoded_len() >= size_limit.bytes() {
-            // The next page begins with this shard.
-            page.next_page_token = token(shard, &place.unwrap_or_else(first_place));
-            return Ok(page);
+    for (node, shards) in Spread::of(context, request_context, &filter)?.in_order(context, first) {
+        if node.is_none() {
+            apply_known(context, &shards).await;
         }
-        let part = match node {
-            None => {
-                apply_known(context, &[shard]).await;
-                let mut part = of_shard(context, shard, &filter, place, (left, size_limit))?;
-                captions::add_to_dead_letters(&context.plans, &context.store(shard), &mut part.dead_letters);
-                part
+        // Another node reads all of its shards in one call.
+        for shards in shards.chunks(if node.is_some() { shards.len() } else { 1 }) {
+            let shard = shards[0];
+            let place = after.as_ref().filter(|_| shard == first).map(|(_, place)| place.clone());
+            let left = limit - page.dead_letters.len();
+            if left == 0 || page.encoded_len() >= size_limit.bytes() {
+                // The next page begins with this shard.
+                page.next_page_token = token(shard, &place.unwrap_or_else(first_place));
+                return Ok(page);
             }
-            Some(node) => {
-                let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
-                let page_token = place.as_ref().map(|place| token(shard, place)).unwrap_or_default();
-                let page_size = u32::try_from(left).unwrap_or(u32::MAX);
-                let forwarded = v1::ListDeadLettersRequest { page_token, page_size, ..message.clone() };
-                let forwarded = Spread::forward(request_context, &[shard], forwarded);
-                index_service::client(channel).list_dead_letters(forwarded).await.map_err(errors::of_other_node)?.into_inner()
+            let part = match node {
+                None => {
+                    let mut part = of_shard(context, shard, &filter, place, (left, size_limit)).await?;
+                    captions::add_to_dead_letters(&context.plans, &context.store(shard), &mut part.dead_letters);
+                    part
+                }
+                Some(node) => {
+                    let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+                    let page_token = place.as_ref().map(|place| token(shard, place)).unwrap_or_default();
+                    let page_size = u32::try_from(left).unwrap_or(u32::MAX);
+                    let forwarded = v1::ListDeadLettersRequest { page_token, page_size, ..message.clone() };
+                    let forwarded = Spread::forward(request_context, shards, forwarded);
+                    index_service::client(channel).list_dead_letters(forwarded).await.map_err(errors::of_other_node)?.into_inner()
+                }
+            };
+            page.dead_letters.extend(part.dead_letters);
+            if !part.next_page_token.is_empty() {
+                page.next_page_token = part.next_page_token;
+                return Ok(page);
             }
-        };
-        page.dead_letters.extend(part.dead_letters);
-        if !part.next_page_token.is_empty() {
-            page.next_page_token = part.next_page_token;
-            return Ok(page);
         }
-        tokio::task::yield_now().await;
     }
     Ok(page)
 }
 
 /// Returns the dead letters of one shard, which has a replica on this node.
-fn of_shard(
+async fn of_shard(
     context: &ServiceContext,
     shard: GroupId,
     filter: &RunFilter,
@@ -122,6 +119,7 @@ fn of_shard(
             after = Some(place);
         }
         after = Some(last);
+        tokio::task::yield_now().await;
     }
 }
 

@@ -11,7 +11,7 @@ use quorus_node_service::{
     oldest, purge_run, read_fresh_shards, redrive,
     route::{spread, spread::Spread},
 };
-use quorus_node_state::query::RunFilter;
+use quorus_node_state::{query::RunFilter, store::LIST_SCANNED_MAX};
 use quorus_proto::v1::{
     self, index_service_client::IndexServiceClient, index_service_server::IndexService, run_service_server::RunService as _,
 };
@@ -139,10 +139,13 @@ impl Api {
                 counted.more |= runs > left;
                 counted.add(to_proto::run_status(status).into(), runs.min(left));
             }
+            counted.scanned += count.scanned;
+            if counted.scanned >= LIST_SCANNED_MAX {
+                counted.scanned = 0;
+                tokio::task::yield_now().await;
+            }
             let Some(next) = count.next else { break };
             after = Some(next);
-            // One part reads thousands of keys, so let other tasks of this thread run in between.
-            tokio::task::yield_now().await;
         }
         Ok(())
     }
@@ -173,6 +176,8 @@ struct Counted {
     total: u64,
     more: bool,
     by_status: BTreeMap<i32, u64>,
+    /// How many keys were read since other tasks could run.
+    scanned: usize,
 }
 
 impl Counted {

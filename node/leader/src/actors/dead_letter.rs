@@ -75,8 +75,8 @@ fn keeps_failed_items(plan: &Plan, item: &StepId) -> bool {
     })
 }
 
-/// Sets the metrics of a shard: the number of its dead letters and the age of the oldest one.
-pub(crate) fn measure(store: &ShardStore, plans: &PlanCache, now: Timestamp) -> Result<(), StoreError> {
+/// Sets the metrics of a shard: the number of its dead letters and the age of the oldest one. Returns that number.
+pub(crate) fn measure(store: &ShardStore, plans: &PlanCache, now: Timestamp) -> Result<usize, StoreError> {
     let (mut count, mut oldest, mut after) = (0, None::<Timestamp>, None);
     while count < COUNTED_MAX {
         let places = store.dead_letters_after(after.as_ref(), PART)?;
@@ -97,7 +97,7 @@ pub(crate) fn measure(store: &ShardStore, plans: &PlanCache, now: Timestamp) -> 
     }
     let age = oldest.map_or(0, |oldest| u64::try_from(now.0.saturating_sub(oldest.0)).unwrap_or(0));
     set_metrics(store.group(), count, Duration::from_millis(age));
-    Ok(())
+    Ok(count)
 }
 
 /// Sets the metrics of a shard. A node that stops leading the shard sets them to 0.

@@ -23,8 +23,13 @@ use crate::mailboxes::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
 const LOOK: Duration = Duration::from_secs(1);
-/// Dead letters are counted in every tenth round.
-const MEASURED_EVERY: u64 = 10;
+/// A group with more shards than this makes its pauses longer in proportion. So its shards together propose no more
+/// records than this many do.
+const SHARDS_AT_FULL_PACE: usize = 16;
+/// The shortest pause between two counts of the dead letters.
+const MEASURED_EVERY: Duration = Duration::from_secs(10);
+/// With many dead letters, that pause is this long for each of them.
+const MEASURE_PAUSE: Duration = Duration::from_millis(10);
 /// Runs that one record removes: a few thousand keys, which take some milliseconds to write.
 const REMOVED_AT_ONCE: usize = 100;
 /// Pause between two log records that remove runs, so that other work gets time in between.
@@ -108,7 +113,7 @@ pub(crate) struct PurgerState {
     pub clock: Arc<dyn Clock>,
     pub retention: Retention,
     pub plans: PlanCache,
-    /// How often this leadership has looked for runs whose retention time is over.
+    /// How many looks are left until the dead letters are counted again.
     pub looks: u64,
 }
 
@@ -125,7 +130,8 @@ impl Actor for Purger {
     type Arguments = PurgerState;
 
     async fn pre_start(&self, myself: ActorRef<LookForExpired>, with: PurgerState) -> Result<PurgerState, ActorProcessingErr> {
-        myself.send_after(LOOK, || LookForExpired);
+        // The shards of a group take turns.
+        myself.send_after(LOOK * (1 + with.led.shard % with.slowdown()), || LookForExpired);
         Ok(with)
     }
 
@@ -135,12 +141,15 @@ impl Actor for Purger {
         _look: LookForExpired,
         state: &mut PurgerState,
     ) -> Result<(), ActorProcessingErr> {
-        if state.looks.is_multiple_of(MEASURED_EVERY) {
-            dead_letter::measure(&state.store, &state.plans, state.clock.now())?;
+        let look = LOOK * state.slowdown();
+        if state.looks == 0 {
+            let letters = dead_letter::measure(&state.store, &state.plans, state.clock.now())?;
+            let pause = MEASURED_EVERY.max(MEASURE_PAUSE * u32::try_from(letters).unwrap_or(u32::MAX));
+            state.looks = pause.as_secs().div_ceil(look.as_secs());
         }
-        state.looks += 1;
+        state.looks -= 1;
         let again = match state.purge().await {
-            Ok(0) => LOOK,
+            Ok(0) => look,
             Ok(_) => EXPORT_AGAIN,
             Err(RemoveError::Store(error)) => return Err(error.into()),
             Err(error @ RemoveError::Export(_)) => {
@@ -149,7 +158,7 @@ impl Actor for Purger {
             }
             Err(RemoveError::Propose(error)) => {
                 tracing::debug!(shard = state.led.shard, %error, "expired runs could not be removed; the next look tries again");
-                LOOK
+                look
             }
         };
         myself.send_after(again, || LookForExpired);
@@ -158,6 +167,11 @@ impl Actor for Purger {
 }
 
 impl PurgerState {
+    /// The factor by which the pauses of this shard are longer, because its group has many shards.
+    fn slowdown(&self) -> u32 {
+        u32::try_from(self.led.group.shards().len().div_ceil(SHARDS_AT_FULL_PACE)).unwrap_or(1).max(1)
+    }
+
     /// Removes all runs whose retention time is over, in several records. Returns how many runs
     /// stay because their export failed.
     async fn purge(&self) -> Result<usize, RemoveError> {
@@ -185,7 +199,7 @@ impl PurgerState {
             // The next page begins after this run, so runs that could not be removed are not read
             // again.
             after = Some(last);
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAUSE * self.slowdown()).await;
         }
     }
 }

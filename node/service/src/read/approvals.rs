@@ -1,8 +1,10 @@
 //! Finds the steps of a shard that wait for an approval, in the index of steps that wait for a signal or for an
 //! approval.
 //!
-//! Any number of runs may wait for signals. So their states are not read, and a shard whose workflows ask for no
-//! approval is not searched at all.
+//! Any number of runs may wait for signals. So a run is read only if a workflow has an approval with the name of its
+//! step, and a shard whose workflows ask for no approval is not searched at all.
+
+use std::sync::Arc;
 
 use quorus_engine::{Plan, PlannedApproval, PlannedKind, StepId, StepStatus};
 use quorus_node_leader::actors::PlanCache;
@@ -19,17 +21,20 @@ const DEFINITIONS_MAX: usize = 64;
 /// Finds the next waiting approvals after a place, at most `limit`, which is not 0. With a role,
 /// only those that it can give. `show` gets each one: a run can be large, so only one is in memory
 /// at a time. Also returns the last place that was read, or `None` if that was the end.
+/// Adds to `runs_read` how many runs it has read.
 pub fn waiting_approvals<T>(
     store: &ShardStore,
     plans: &PlanCache,
     after: Option<&RunPlace>,
     (namespace, role): (&str, &str),
     limit: usize,
+    runs_read: &mut usize,
     show: impl Fn(&Plan, &LoadedRun, &StepId) -> T,
 ) -> Result<(Vec<T>, Option<RunPlace>), Status> {
     let internal = |error: StoreError| errors::internal(&error);
     let plan_of = |digest: &[u8; 32]| plans.get(store, digest).map_err(|error| errors::internal(&error));
-    if !may_have_approvals(store, plans).map_err(internal)? {
+    let asking = plans_with_approvals(store, plans).map_err(internal)?;
+    if asking.as_ref().is_some_and(Vec::is_empty) {
         return Ok((Vec::new(), None));
     }
     let places = store.awaiting_places_after(after, SCANNED_MAX).map_err(internal)?;
@@ -42,6 +47,10 @@ pub fn waiting_approvals<T>(
         }
         last = Some(place.clone());
         let RunPlace { uid, step: Some(step) } = place else { continue };
+        if asking.as_ref().is_some_and(|plans| plans.iter().all(|plan| approval(plan, &step).is_none())) {
+            continue;
+        }
+        *runs_read += 1;
         let Some(summary) = store.run_summary(uid).map_err(internal)? else { continue };
         if summary.info.namespace != namespace {
             continue;
@@ -62,12 +71,16 @@ pub fn waiting_approvals<T>(
     Ok((found, last.filter(|_| more)))
 }
 
-/// Returns false if no run of the shard can wait for an approval, because no workflow that the shard knows asks for one.
-fn may_have_approvals(store: &ShardStore, plans: &PlanCache) -> Result<bool, StoreError> {
+/// The plans of the shard that ask for an approval. `None` if that is not known.
+fn plans_with_approvals(store: &ShardStore, plans: &PlanCache) -> Result<Option<Vec<Arc<Plan>>>, StoreError> {
     let definitions = store.definitions(DEFINITIONS_MAX + 1)?;
-    let asks = |plan: &Plan| plan.steps.iter().any(|step| matches!(step.kind, PlannedKind::Approval(_)));
+    if definitions.len() > DEFINITIONS_MAX {
+        return Ok(None);
+    }
+    let asks = |plan: &Arc<Plan>| plan.steps.iter().any(|step| matches!(step.kind, PlannedKind::Approval(_)));
     // The search reports a definition that can't be used, if a run needs it.
-    Ok(definitions.len() > DEFINITIONS_MAX || definitions.iter().any(|digest| plans.get(store, digest).map_or(true, |plan| asks(&plan))))
+    let all: Option<Vec<_>> = definitions.iter().map(|digest| plans.get(store, digest).ok()).collect();
+    Ok(all.map(|all| all.into_iter().filter(asks).collect()))
 }
 
 /// The approval that a step asks for; `None` if it is another kind of step.
@@ -101,8 +114,12 @@ mod tests {
     const SIGNAL: [u8; 32] = [1; 32];
     const APPROVAL: [u8; 32] = [2; 32];
 
+    fn step_of(digest: [u8; 32]) -> &'static str {
+        if digest == SIGNAL { "go" } else { "sign_off" }
+    }
+
     fn workflow(digest: [u8; 32], kind: Kind) -> (Bytes, Bytes) {
-        let step = v1::Step { id: "s".to_owned(), kind: Some(kind), ..v1::Step::default() };
+        let step = v1::Step { id: step_of(digest).to_owned(), kind: Some(kind), ..v1::Step::default() };
         let workflow = v1::Workflow {
             api_version: "quorus/v1".to_owned(),
             kind: "Workflow".to_owned(),
@@ -114,7 +131,7 @@ mod tests {
 
     /// The state of a run whose only step waits.
     fn waiting(uid: u128, digest: [u8; 32]) -> [(Bytes, Bytes); 4] {
-        let (uid, step) = (RunUid(uid), StepId::from("s"));
+        let (uid, step) = (RunUid(uid), StepId::from(step_of(digest)));
         let info = RunInfo { namespace: "ns".to_owned(), run_id: "r".to_owned(), uid, digest, ..RunInfo::default() };
         let state = StepState { status: StepStatus::Awaiting, ..StepState::default() };
         [
@@ -134,9 +151,10 @@ mod tests {
             let workflow = workflow(SIGNAL, Kind::Signal(signal.clone()));
             signals.clone().flat_map(|uid| waiting(uid, SIGNAL)).chain([workflow])
         };
-        let uids = |disk, after: Option<&RunPlace>, role| {
+        let mut runs_read = 0;
+        let mut uids = |disk, after: Option<&RunPlace>, role| {
             let show = |_: &Plan, run: &LoadedRun, _: &StepId| run.info.uid.0;
-            waiting_approvals(&ShardStore::new(disk, SHARD), &PlanCache::default(), after, ("ns", role), 10, show).unwrap()
+            waiting_approvals(&ShardStore::new(disk, SHARD), &PlanCache::default(), after, ("ns", role), 10, &mut runs_read, show).unwrap()
         };
         assert_eq!(uids(disk_with(rows()), None, ""), (vec![], None));
 
@@ -147,5 +165,6 @@ mod tests {
         assert_eq!((first, next.is_some()), (vec![], true), "one call reads a part of the index");
         assert_eq!(uids(disk.clone(), next.as_ref(), "managers"), (vec![late], None));
         assert_eq!(uids(disk, next.as_ref(), "others"), (vec![], None));
+        assert_eq!(runs_read, 2, "no run that waits for a signal is read");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use quorus_engine::{Millis, RunUid};
 use quorus_node_request::wire::{RequestContext, errors, to_proto};
 use quorus_node_state::store::ShardStore;
@@ -105,7 +105,7 @@ pub async fn read_fresh(
 }
 
 /// Like [`read_fresh`], for all of these shards, which have replicas on this node. Returns a time for
-/// each. Without `max_staleness`, it asks no other node and returns no times: what nodes say of many
+/// each of their groups. Without `max_staleness`, it asks no other node and returns no times: what nodes say of many
 /// runs may lag behind.
 pub async fn read_fresh_shards(
     context: &ServiceContext,
@@ -117,9 +117,20 @@ pub async fn read_fresh_shards(
         apply_known(context, shards).await;
         return Ok(Vec::new());
     }
-    let groups = shards.iter().map(|shard| context.host.group_of(*shard).ok_or_else(|| errors::no_leader(*shard)));
-    let groups: Vec<Group> = groups.collect::<Result<_, _>>()?;
-    futures::future::try_join_all(groups.iter().map(|group| read_fresh(context, group, request_context, max_staleness))).await
+    let (mut times, mut stale) = (Vec::new(), shards.to_vec());
+    while !stale.is_empty() {
+        let groups = stale.iter().map(|shard| context.host.group_of(*shard).ok_or_else(|| errors::no_leader(*shard)));
+        let mut groups: Vec<Group> = groups.collect::<Result<_, _>>()?;
+        groups.dedup_by_key(|group| group.id());
+        times.extend(try_join_all(groups.iter().map(|group| read_fresh(context, group, request_context, max_staleness))).await?);
+        // A group may have applied a split meanwhile. Then it says nothing about the shards that it gave away.
+        let fresh: Vec<_> = groups.iter().map(Group::shards).collect();
+        stale.retain(|shard| !fresh.iter().any(|shards| shards.contains(shard)));
+        if let Some(shard) = stale.first() {
+            timeout_at(request_context.deadline, tokio::time::sleep(ASK_AGAIN)).await.map_err(|_| errors::no_leader(*shard))?;
+        }
+    }
+    Ok(times)
 }
 
 /// Lets this node's replicas of these shards apply the entries that they have deferred. Each read that promises no

@@ -1,8 +1,9 @@
 //! Lists runs over all shards.
 
+use futures::future::try_join_all;
 use quorus_engine::{RunUid, Timestamp};
 use quorus_node_request::wire::{RequestContext, errors, limits, to_proto, value_location::run_name};
-use quorus_node_state::store::{ListedRun, RunCursor, RunPage, row_of};
+use quorus_node_state::store::{ListMerge, ListedRun, RunCursor, row_of};
 use quorus_proto::v1;
 use tonic::Status;
 
@@ -25,13 +26,14 @@ pub async fn list_runs(
     let limit = limits::page_size(message.page_size);
     let Spread { here, elsewhere } = Spread::of(context, request_context, &filter)?;
     let mut times = read_fresh_shards(context, &here, request_context, message.max_staleness).await?;
-    let mut pages = Vec::new();
-    for &shard in &here {
-        pages.push(context.store(shard).list_runs(&filter, cursor, limit).map_err(|error| errors::internal(&error))?);
-        // A page may read thousands of keys, so let other tasks of this thread run in between.
-        tokio::task::yield_now().await;
-    }
-    let merged = RunPage::merge(pages, limit);
+    let mut merge = ListMerge::new(&here, context.shards()?, &filter, cursor, limit);
+    let merged = loop {
+        let page = merge.read_on(&*context.disk.view()).map_err(|error| errors::internal(&error))?;
+        match page {
+            Some(page) => break page,
+            None => tokio::task::yield_now().await,
+        }
+    };
     let mut runs: Vec<v1::Run> = Vec::with_capacity(merged.runs.len());
     // Each partial list may end before its last run. Beyond the nearest such end, runs could be
     // missing. So the page ends there, and the rest belongs to the next page.
@@ -58,10 +60,14 @@ pub async fn list_runs(
     if message.for_report {
         here.iter().try_for_each(|shard| removed.add_shard(&context.store(*shard), &filter))?;
     }
+    let mut asked = Vec::new();
     for (node, shards) in elsewhere {
         let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
         let forwarded = Spread::forward(request_context, &shards, message.clone());
-        let answer = other_nodes::runs(channel).list_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
+        asked.push(async move { other_nodes::runs(channel).list_runs(forwarded).await });
+    }
+    for answer in try_join_all(asked).await.map_err(errors::of_other_node)? {
+        let answer = answer.into_inner();
         runs.extend(answer.runs);
         removed.add_answer(answer.removed);
         removed_left_out += answer.removed_left_out;

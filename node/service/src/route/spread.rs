@@ -52,6 +52,19 @@ impl Spread {
         Ok(spread)
     }
 
+    /// The shards from `first` on in the order of their numbers, in parts that one call can read: consecutive shards of this
+    /// node, or the shards of one group with the node to ask. Nodes that know no groups expect a single shard.
+    pub fn in_order(self, context: &ServiceContext, first: GroupId) -> Vec<(Option<NodeId>, Vec<GroupId>)> {
+        let cluster = context.system.cluster();
+        let group_of = |shard| cluster.as_ref().map_or(shard, |cluster| cluster.group_of(shard));
+        let mut shards: Vec<_> = self.here.into_iter().map(|shard| (shard, None)).collect();
+        shards.extend(self.elsewhere.into_iter().flat_map(|(node, shards)| shards.into_iter().map(move |shard| (shard, Some(node)))));
+        shards.retain(|(shard, _)| *shard >= first);
+        shards.sort_unstable();
+        let parts = shards.chunk_by(|(one, at), (next, next_at)| at == next_at && (at.is_none() || group_of(*one) == group_of(*next)));
+        parts.map(|part| (part[0].1, part.iter().map(|(shard, _)| *shard).collect())).collect()
+    }
+
     /// Builds the request to another node, about the given shards only.
     pub fn forward<T>(request_context: &RequestContext, shards: &[GroupId], message: T) -> Request<T> {
         let mut forwarded = request_context.forward(message);

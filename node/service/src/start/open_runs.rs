@@ -23,6 +23,8 @@ use crate::{ServiceContext, StartRun};
 const KEYS_PER_MS: u64 = 100;
 /// How long a count is used at most. The node may lead other shards by then.
 const COUNT_KEPT: Duration = Duration::from_secs(10);
+/// After about this many keys, other tasks may run.
+const KEYS_AT_ONCE: u64 = 5_000;
 /// Maximum number of namespaces whose counts are kept.
 const NAMESPACES_MAX: usize = 10_000;
 
@@ -43,6 +45,8 @@ type Known = Arc<tokio::sync::Mutex<Option<Count>>>;
 struct Count {
     counted: u64,
     counted_at: Instant,
+    /// How many runs were allowed then. This changes with the number of shards that the node leads.
+    part: u64,
     /// The counted runs and the starts since then.
     runs: u64,
 }
@@ -51,7 +55,7 @@ impl Count {
     /// True if the runs have to be counted again before the next decision. `part` is how many are allowed.
     fn is_due(self, part: u64, now: Instant) -> bool {
         let age = now.duration_since(self.counted_at);
-        age >= pause_after(self.counted) && (self.runs >= part || age >= COUNT_KEPT)
+        age >= pause_after(self.counted) && (self.runs >= part || self.part != part || age >= COUNT_KEPT)
     }
 }
 
@@ -93,7 +97,7 @@ impl OpenRuns {
             Some(current) if !current.is_due(part, now) => current,
             _ => {
                 let counted = count.await?;
-                Count { counted, counted_at: now, runs: counted }
+                Count { counted, counted_at: now, part, runs: counted }
             }
         };
         let is_full = current.runs >= part;
@@ -156,9 +160,12 @@ fn opens_none(store: &ShardStore, start: &StartRun) -> Result<bool, StoreError> 
 async fn count_here(context: &ServiceContext, namespace: &str) -> Result<u64, StoreError> {
     let mut runs = 0;
     for (shard, _) in context.led.terms() {
+        let before = runs;
         runs += context.store(shard).open_runs(namespace, context.open_runs.quota)?;
-        // This may read thousands of keys, so let other tasks of this thread run in between.
-        tokio::task::yield_now().await;
+        // Starts wait for the count, so it does not pause after each shard.
+        if runs / KEYS_AT_ONCE > before / KEYS_AT_ONCE {
+            tokio::task::yield_now().await;
+        }
     }
     Ok(runs)
 }
@@ -205,6 +212,8 @@ mod tests {
         assert_eq!(open_runs.add("bank", 4, count()).await.unwrap(), None, "the other namespace has room");
         open.set(2);
         assert_eq!(open_runs.add("shop", 3, count()).await.unwrap(), None, "a run has ended");
+        open.set(9);
+        assert_eq!(open_runs.add("shop", 9, count()).await.unwrap(), Some(9), "the node leads more shards, which have runs");
     }
 
     #[tokio::test(start_paused = true)]

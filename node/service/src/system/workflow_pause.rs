@@ -1,7 +1,7 @@
-//! Pauses and resumes workflows. Group 0 records a pause; then the leaders of all shards are asked
+//! Pauses and resumes workflows. Group 0 records a pause; then the leaders of all groups are asked
 //! to confirm that they know of it.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use futures::{StreamExt, stream};
 use quorus_engine::Principal;
@@ -17,6 +17,8 @@ use crate::{LeaderCall, ServiceContext, route::other_nodes, version_of};
 
 /// A shard whose leader takes longer to confirm a pause is reported as unconfirmed.
 const LEARNT_WITHIN: Duration = Duration::from_secs(5);
+/// How long to wait for the current groups. Without them, each shard is asked by itself.
+const GROUPS_WITHIN: Duration = Duration::from_secs(1);
 /// Pause before the same leader is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// Maximum number of leaders that are asked at the same time.
@@ -108,12 +110,30 @@ pub(super) async fn find_unconfirmed(
         return Ok(Vec::new());
     }
     let until = request_context.deadline.min(Instant::now() + LEARNT_WITHIN);
-    let asked = stream::iter(1..=context.shards()?)
-        .map(|shard| async move { (shard, learns(context, request_context, peer::LearnRevisionRequest { shard, revision }, until).await) });
-    let mut missing: Vec<_> =
-        asked.buffer_unordered(ASKED_AT_ONCE).filter_map(|(shard, learnt)| async move { (!learnt).then_some(shard) }).collect().await;
+    let asked = stream::iter(led_together(context, until).await?).map(|shards| async move {
+        let message = peer::LearnRevisionRequest { shard: shards.start, revision };
+        (!learns(context, request_context, message, until).await).then_some(shards)
+    });
+    let missing: Vec<_> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
+    let mut missing: Vec<_> = missing.into_iter().flatten().flatten().collect();
     missing.sort_unstable();
     Ok(missing)
+}
+
+/// All shards, in ranges for which the leader of the first shard can confirm a change that group 0 has committed.
+///
+/// This node must know each split from before that change. A group that is split off later elects its leader later, and a
+/// new leader reads group 0 by itself.
+async fn led_together(context: &ServiceContext, until: Instant) -> Result<Vec<Range<GroupId>>, Status> {
+    let count = context.shards()?;
+    let has_large_groups = context.system.cluster().is_some_and(|cluster| (1..count as usize).contains(&cluster.groups().count()));
+    if has_large_groups
+        && matches!(tokio::time::timeout_at(until.min(Instant::now() + GROUPS_WITHIN), context.port.read_barrier()).await, Ok(Ok(_)))
+        && let Some(cluster) = context.system.cluster()
+    {
+        return Ok(cluster.groups().map(|(group, _)| cluster.shards_of(group)).collect());
+    }
+    Ok((1..=count).map(|shard| shard..shard + 1).collect())
 }
 
 /// Asks the leader of a shard until it confirms. In a new cluster, it may take a moment until every

@@ -59,7 +59,7 @@ pub use epoch::Epoch;
 pub use error::StoreError;
 pub use index::{
     expiry::{Expired, ExpiryPage},
-    list::{LIST_SCANNED_MAX, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of},
+    list::{LIST_SCANNED_MAX, ListMerge, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of},
     open::OpenStep,
     place::{PlaceEntry, RunPlace},
     timer::{Timer, TimerEntry},

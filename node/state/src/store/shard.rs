@@ -353,7 +353,7 @@ impl ShardStore {
     }
 
     /// Finds at most `limit` matching runs following the cursor, newest first. To merge the pages of
-    /// several shards, use [`RunPage::merge`]. Then read the runs with [`Self::run_summary`].
+    /// several shards, use [`super::ListMerge`]. Then read the runs with [`Self::run_summary`].
     ///
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.

@@ -86,6 +86,57 @@ async fn approvals_and_signals_survive_the_death_of_the_leader_that_waits_for_th
     assert_eq!((ended.unread_signals, unread), (1, vec![("other", 1, true)]), "what nobody took is told");
 }
 
+/// The ids of the runs on all pages of a list, sorted. `page` returns those of one page, and the next token.
+async fn on_all_pages(page: impl AsyncFn(String) -> (Vec<String>, String)) -> Vec<String> {
+    let (mut all, mut token) = page(String::new()).await;
+    while !token.is_empty() {
+        let (more, next) = page(token).await;
+        all.extend(more);
+        token = next;
+    }
+    all.sort();
+    all
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_have_each_run_once_if_half_of_64_shards_is_on_another_node() {
+    let settings = [("QUORUS_UNVERIFIED_APPROVALS", "allow"), ("QUORUS_SHARDS", "64"), ("QUORUS_REPLICATION_FACTOR", "1")];
+    let cluster = Cluster::start_with(2, &settings).await;
+    let client = cluster.client();
+    let asks = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: asks}\nspec:\n  on_failure: hold\n  steps:\n    - {id: sign_off, approval: {approvers: [managers]}}\n";
+    let revision = apply(&client, asks).await;
+    let ids: Vec<String> = (10..30).map(|number| format!("r{number}")).collect();
+    for id in &ids {
+        start(&client, "asks", id, revision).await;
+    }
+    let (page_size, nodes) = (3, [1, 2].map(|node| cluster.client_of(node)));
+    for node in &nodes {
+        let approvals = on_all_pages(async |page_token| {
+            let page = node.list_approvals(v1::ListApprovalsRequest { page_size, page_token, ..Default::default() }).await.unwrap();
+            (page.approvals.into_iter().map(|approval| approval.run_id).collect(), page.next_page_token)
+        });
+        let runs = on_all_pages(async |page_token| {
+            let request = v1::ListRunsRequest { page_size, page_token, max_staleness: Some(Default::default()), ..Default::default() };
+            let page = node.list_runs(request).await.unwrap();
+            assert!(page.as_of.is_some());
+            (page.runs.into_iter().map(|run| run.run_id).collect(), page.next_page_token)
+        });
+        assert_eq!((&approvals.await, &runs.await), (&ids, &ids));
+    }
+    for id in &ids {
+        let reject = v1::ApproveStepRequest { run_id: id.clone(), reject: true, reason: "no".into(), ..approve("ada", "managers") };
+        client.approve_step(reject).await.unwrap();
+        until_status(&client, id, RunStatus::NeedsAttention).await;
+    }
+    for node in &nodes {
+        let letters = on_all_pages(async |page_token| {
+            let page = node.list_dead_letters(v1::ListDeadLettersRequest { page_size, page_token, ..Default::default() }).await.unwrap();
+            (page.dead_letters.into_iter().map(|letter| letter.run_id).collect(), page.next_page_token)
+        });
+        assert_eq!(letters.await, ids);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_approval_is_not_evaded_by_a_restart_behind_it() {
     let cluster = Cluster::start_with(1, &[("QUORUS_UNVERIFIED_APPROVALS", "allow")]).await;

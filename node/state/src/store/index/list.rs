@@ -5,8 +5,10 @@
 //! by each change of the run's status, lives as long as the run is kept. Steps write nothing here.
 //!
 //! Every shard orders its runs by start time (newest first) and then by uid. So one [`RunCursor`]
-//! is a position in the lists of all shards, and [`RunPage::merge`] merges their pages. If a filter
+//! is a position in the lists of all shards, and [`ListMerge`] merges these lists. If a filter
 //! selects few runs, a smaller index leads to their entries: see [`ListIndex`].
+
+mod merge;
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -16,6 +18,7 @@ use quorus_engine::{RunHead, RunInfo, RunStatus, RunUid, Timestamp};
 use quorus_proto::log;
 use quorus_raft::GroupId;
 
+pub use self::merge::ListMerge;
 use super::listed::ListIndex;
 use crate::{
     codec,
@@ -23,7 +26,7 @@ use crate::{
     store::{StoreError, head, info, key::KeyReader, reader::Reader},
 };
 
-/// How many keys one call reads at most. If the filter matches few runs, the page may be short or even empty, and its
+/// How many keys one call for one shard reads at most. If the filter matches few runs, the page may be short or even empty, and its
 /// cursor is the position at which to continue.
 pub const LIST_SCANNED_MAX: usize = 10_000;
 /// How many list entries are read together if a smaller index leads to them. The number rises with each part, because
@@ -74,6 +77,16 @@ pub struct RunCount {
     pub by_status: BTreeMap<RunStatus, u64>,
     /// Where to continue counting; `None` if the whole list was counted.
     pub next: Option<RunCursor>,
+    /// How many keys were read, whether their runs match or not.
+    pub scanned: usize,
+}
+
+/// How much of a list a scan reads.
+struct Extent {
+    /// How many matching runs the visitor wants.
+    runs: usize,
+    /// How many keys the scan may still read. It lowers this number, which must not begin at 0.
+    keys_left: usize,
 }
 
 impl RunCount {
@@ -107,25 +120,6 @@ impl RunCursor {
         let (time, uid) = token.split_once('.')?;
         let started_at = Timestamp(u64::from_str_radix(time, 16).ok()? as i64);
         Some(Self { started_at, uid: RunUid(u128::from_str_radix(uid, 16).ok()?) })
-    }
-}
-
-impl RunPage {
-    /// Merges one page from each shard into one page of at most `limit` runs. All pages must have
-    /// been read with the same filter, cursor and limit.
-    pub fn merge(pages: Vec<RunPage>, limit: usize) -> RunPage {
-        // Pages end at different positions. After the end of the shortest one, its shard may have
-        // runs that were not read.
-        let horizon = pages.iter().filter_map(|page| page.next).min();
-        let mut runs: Vec<_> = pages.into_iter().flat_map(|page| page.runs).collect();
-        runs.sort_by_key(|run| run.cursor);
-        if let Some(horizon) = horizon {
-            runs.retain(|run| run.cursor <= horizon);
-        }
-        let more = runs.len() > limit;
-        runs.truncate(limit);
-        let next = if more { runs.last().map(|run| run.cursor) } else { horizon };
-        RunPage { runs, next }
     }
 }
 
@@ -174,12 +168,22 @@ pub(crate) fn page(
     after: Option<RunCursor>,
     limit: usize,
 ) -> Result<RunPage, StoreError> {
-    let mut page = RunPage::default();
+    page_within(reader, group, filter, after, &mut Extent { runs: limit, keys_left: LIST_SCANNED_MAX })
+}
+
+fn page_within(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    filter: &RunFilter,
+    after: Option<RunCursor>,
+    extent: &mut Extent,
+) -> Result<RunPage, StoreError> {
+    let (mut page, limit) = (RunPage::default(), extent.runs);
     if limit == 0 {
         return Ok(page);
     }
     let runs = &mut page.runs;
-    page.next = scan(reader, group, filter, after, |row| {
+    page.next = scan(reader, group, filter, after, extent, |row| {
         runs.push(ListedRun { shard: group, cursor: RunCursor { started_at: row.started_at, uid: row.uid } });
         Ok(if runs.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
@@ -197,21 +201,24 @@ pub(crate) fn count(
     let mut count = RunCount::default();
     let mut total = 0;
     let by_status = &mut count.by_status;
-    count.next = scan(reader, group, filter, after, |row| {
+    let mut extent = Extent { runs: usize::try_from(max).unwrap_or(usize::MAX), keys_left: LIST_SCANNED_MAX };
+    count.next = scan(reader, group, filter, after, &mut extent, |row| {
         *by_status.entry(row.status).or_default() += 1;
         total += 1;
         Ok(if total < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
+    count.scanned = LIST_SCANNED_MAX - extent.keys_left;
     Ok(count)
 }
 
 /// Visits the matching runs following `after`, newest first, until the visitor stops or
-/// [`LIST_SCANNED_MAX`] keys were read. Returns where to continue, if there is more.
+/// the extent has no keys left. Returns where to continue, if there is more.
 fn scan(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
     filter: &RunFilter,
     after: Option<RunCursor>,
+    extent: &mut Extent,
     mut visit: impl FnMut(RunRow) -> Result<ControlFlow<()>, StoreError>,
 ) -> Result<Option<RunCursor>, StoreError> {
     let source = ListIndex::of(filter);
@@ -228,11 +235,11 @@ fn scan(
         return Ok(None);
     }
     if source != ListIndex::List {
-        return scan_index(reader, group, filter, source, (from, end), visit);
+        return scan_index(reader, group, filter, source, (from, end), extent, visit);
     }
-    let (mut next, mut last, mut scanned, mut enough) = (None, None, 0, false);
+    let (mut next, mut last, mut enough) = (None, None, false);
     reader.visit(&(from, end), |key, value| {
-        if enough || scanned == LIST_SCANNED_MAX {
+        if enough || extent.keys_left == 0 {
             next = last;
             return Ok(ControlFlow::Break(()));
         }
@@ -240,7 +247,7 @@ fn scan(
         if oldest.is_some_and(|oldest| cursor.started_at < oldest) {
             return Ok(ControlFlow::Break(()));
         }
-        scanned += 1;
+        extent.keys_left -= 1;
         last = Some(cursor);
         let row = row(reader, group, cursor, value)?;
         if filter.matches(&row) {
@@ -258,11 +265,13 @@ fn scan_index(
     filter: &RunFilter,
     source: ListIndex<'_>,
     (mut from, end): (Bytes, Bytes),
+    extent: &mut Extent,
     mut visit: impl FnMut(RunRow) -> Result<ControlFlow<()>, StoreError>,
 ) -> Result<Option<RunCursor>, StoreError> {
     let (_, oldest) = filter.started_between();
-    let (mut scanned, mut together) = (0, READ_TOGETHER_MIN);
+    let mut together = extent.runs.clamp(1, READ_TOGETHER_MIN);
     loop {
+        together = together.min(extent.keys_left);
         // Find one more run, to know whether there are more.
         let mut runs = Vec::with_capacity(together + 1);
         reader.visit(&(from, end.clone()), |key, _| {
@@ -275,18 +284,18 @@ fn scan_index(
         })?;
         let more = runs.len() > together;
         runs.truncate(together);
+        extent.keys_left -= runs.len();
         let Some(last) = runs.last().copied() else { return Ok(None) };
         for (run, row) in runs.iter().zip(rows(reader, group, &filter.namespace, &runs)?) {
             if filter.matches(&row) && visit(row)?.is_break() {
                 return Ok(Some(*run).filter(|run| more || *run != last));
             }
         }
-        scanned += runs.len();
-        if !more || scanned == LIST_SCANNED_MAX {
+        if !more || extent.keys_left == 0 {
             return Ok(Some(last).filter(|_| more));
         }
         from = [source.key(group, &filter.namespace, last.started_at, last.uid).as_ref(), &[0]].concat().into();
-        together = (together * 2).min(READ_TOGETHER_MAX).min(LIST_SCANNED_MAX - scanned);
+        together = (together * 2).clamp(READ_TOGETHER_MIN, READ_TOGETHER_MAX);
     }
 }
 

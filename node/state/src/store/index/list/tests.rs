@@ -38,14 +38,27 @@ fn disk(runs: &[RunSummary]) -> Arc<dyn Disk> {
 
 /// A disk with the list entries and index keys of these runs.
 fn listed(rows: &[RunRow]) -> Arc<dyn Disk> {
-    disk_with(rows.iter().flat_map(|row| {
-        let key = |source: ListIndex<'_>| source.key(1, "ns", row.started_at, row.uid);
+    in_shards(rows, 1)
+}
+
+/// The same, with the runs spread over this many shards.
+fn in_shards(rows: &[RunRow], shards: u32) -> Arc<dyn Disk> {
+    disk_with(rows.iter().zip((1..=shards).cycle()).flat_map(|(row, shard)| {
+        let key = |source: ListIndex<'_>| source.key(shard, "ns", row.started_at, row.uid);
         let mut keys = vec![(key(ListIndex::List), encode(row)), (key(ListIndex::Workflow(&row.workflow)), Bytes::new())];
         if !row.status.is_final() {
             keys.push((key(ListIndex::Open), Bytes::new()));
         }
         keys
     }))
+}
+
+fn finish(mut merge: ListMerge<'_>, reader: &(impl Reader + ?Sized)) -> RunPage {
+    loop {
+        if let Some(page) = merge.read_on(reader).unwrap() {
+            return page;
+        }
+    }
 }
 
 fn filter() -> RunFilter {
@@ -77,23 +90,29 @@ proptest! {
     }
 
     #[test]
-    fn merged_pages_of_shards_are_the_pages_of_one(times in proptest::collection::vec(-20i64..20, 0..24), limit in 1usize..6) {
-        let runs: Vec<_> = times.iter().zip(0..).map(|(time, uid)| run(*time, uid)).collect();
-        let whole = disk(&runs);
-        let shards: Vec<_> =
-            (0..3).map(|shard| disk(&runs.iter().filter(|run| run.info.uid.0 % 3 == shard).cloned().collect::<Vec<_>>())).collect();
-        let mut after = None;
-        let mut merged = Vec::new();
+    fn merged_pages_of_shards_are_the_pages_of_one(
+        rows in proptest::collection::vec(tests::row(), 0..40),
+        filter in prop_oneof![Just(filter()), tests::filter()],
+        limit in 1usize..6,
+        keys in prop_oneof![1usize..20, Just(1_000)],
+    ) {
+        let rows: Vec<RunRow> = rows.into_iter().filter(|row| !row.run_id.is_empty()).collect();
+        let sharded = in_shards(&rows, 3);
+        let (mut merged, mut after) = (Vec::new(), None);
         loop {
-            let pages = shards.iter().map(|shard| page(&**shard, 1, &filter(), after, limit).unwrap()).collect();
-            let RunPage { runs, next } = RunPage::merge(pages, limit);
+            let RunPage { runs, next } = finish(ListMerge::new(&[1, 2, 3], 3, &filter, after, limit).with_keys(keys), &*sharded);
+            prop_assert!(runs.len() <= limit && (next.is_none() || next > after));
+            if keys > rows.len() {
+                prop_assert!(runs.len() == limit || next.is_none(), "only the last page is short");
+                prop_assert!(!runs.is_empty() || after.is_none(), "no token leads to an empty page");
+            }
             merged.extend(runs.iter().map(|run| run.cursor.uid.0));
             after = next;
             if after.is_none() {
                 break;
             }
         }
-        prop_assert_eq!(merged, all(&*whole, &filter(), 100));
+        prop_assert_eq!(merged, all(&*listed(&rows), &filter, 100));
     }
 
     #[test]
@@ -108,7 +127,7 @@ proptest! {
         let mut expected: Vec<&RunRow> = rows.iter().filter(|row| filter.matches(row)).collect();
         expected.sort_by_key(|row| RunCursor { started_at: row.started_at, uid: row.uid });
         let mut found = Vec::new();
-        let next = scan(&*disk, 1, &filter, None, |row| {
+        let next = scan(&*disk, 1, &filter, None, &mut Extent { runs: 1, keys_left: LIST_SCANNED_MAX }, |row| {
             found.push(row);
             Ok(ControlFlow::Continue(()))
         });
@@ -215,6 +234,20 @@ fn a_page_costs_as_much_with_100_000_runs_as_with_100_and_a_search_finds_the_old
 
     let team = Condition::Label { name: "team".into(), negated: false, any: vec![Pattern::Exact("payments".into())] };
     assert_eq!(all(&*large, &filter().and(team), SHOWN as usize), [0]);
+}
+
+#[test]
+fn a_page_of_64_shards_reads_a_few_runs_of_each() {
+    let row = |uid: u128| RunRow { uid: RunUid(uid), run_id: uid.to_string(), started_at: Timestamp(uid as i64), ..RunRow::default() };
+    let rows: Vec<RunRow> = (0..4_000).map(|uid| RunRow { status: RunStatus::Running, ..row(uid) }).collect();
+    let (disk, shards) = (in_shards(&rows, 64), Vec::from_iter(1..=64));
+    let open = filter().and(Condition::Status { negated: false, any: [RunStatus::Running].into() });
+    for filter in [filter(), open] {
+        let reader = Counting::new(&*disk);
+        let page = finish(ListMerge::new(&shards, 64, &filter, None, 50), &reader);
+        assert!(page.runs.iter().map(|run| run.cursor.uid.0).eq((3_950..4_000).rev()));
+        assert!(reader.keys.get() < 64 * 8, "{} keys", reader.keys.get());
+    }
 }
 
 #[test]
