@@ -18,7 +18,7 @@ use super::{
     render,
     table::{facts, table, table_with},
     term,
-    text::{shard_problem, span, time},
+    text::{ShardGroup, groups_summary, moved_shards, shard_groups, shard_names, shard_problem, span, time},
     trust,
 };
 
@@ -125,6 +125,7 @@ fn tables(status: &GetClusterStatusResponse) -> String {
         ("Held", status.held.as_ref().map(held).unwrap_or_default()),
         ("Nodes", up(&status.nodes)),
         ("Shards", summary(status)),
+        ("Groups", groups_summary(status)),
         ("To do", to_do(status)),
         ("Leaders in", status.leader_regions.join(", else ")),
         ("Format", status.format.as_ref().map(format).unwrap_or_default()),
@@ -134,10 +135,11 @@ fn tables(status: &GetClusterStatusResponse) -> String {
     let header = ["NODE", "ADDRESS", region, zone, "REACHABLE", "STATE", "LEADS", "REPLICAS", "VERSION", "TIME ZONES"];
     let nodes = table_with(header, &PLACES, status.nodes.iter().map(node));
     // While a new cluster waits for nodes to join, only group 0 has replicas.
-    let placed = status.shards.iter().filter(|shard| shard.shard == 0 || status.nodes_awaited == 0);
-    let shards = table(["SHARD", "LEADER", "TERM", "APPLIED", "REPLICAS", "HEALTHY"], placed.map(shard));
+    let groups = shard_groups(status);
+    let placed = groups.iter().filter(|group| group.shards.start == 0 || status.nodes_awaited == 0);
+    let shards = table_with(["SHARD", "LEADER", "TERM", "APPLIED", "REPLICAS", "HEALTHY", "SPLIT"], &["SPLIT"], placed.map(group));
     let workers = table(["WORKER", "QUEUES", "TASKS", "CAPACITY"], status.workers.iter().map(worker));
-    let unfit: String = status.shards.iter().flat_map(unfit_node_lines).collect();
+    let unfit: String = groups.iter().flat_map(unfit_node_lines).collect();
     let parts = [head, nodes, shards, unfit, moves::table(&status.moves), workers];
     parts.iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join("\n")
 }
@@ -221,7 +223,7 @@ fn to_do(status: &GetClusterStatusResponse) -> String {
 /// Number of shards that have fewer replicas than they should, or one that is silent or can't lead.
 fn lacking(status: &GetClusterStatusResponse) -> usize {
     let up: BTreeSet<u64> = status.nodes.iter().filter(|node| node.reachable).map(|node| node.node_id).collect();
-    let missing = status.moves.iter().filter(|moved| moved.reason() == MoveReason::Missing).map(|moved| moved.shard);
+    let missing = status.moves.iter().filter(|moved| moved.reason() == MoveReason::Missing).flat_map(moved_shards);
     let missing: BTreeSet<u32> = missing.collect();
     let is_whole = |shard: &ShardStatus| {
         !missing.contains(&shard.shard) && shard.unfit_nodes.is_empty() && shard.replica_nodes.iter().all(|node| up.contains(node))
@@ -236,7 +238,8 @@ fn node(node: &NodeStatus) -> [String; 10] {
     [node.node_id.to_string(), node.address.clone(), region, zone, reachable(node), state(node), leads, replicas, version, time_zones]
 }
 
-fn shard(shard: &ShardStatus) -> [String; 6] {
+fn group(group: &ShardGroup<'_>) -> [String; 7] {
+    let shard = group.status;
     let leader = if shard.leader_node == 0 { "-".to_owned() } else { shard.leader_node.to_string() };
     let replicas: Vec<_> = shard.replica_nodes.iter().map(u64::to_string).collect();
     let healthy = match shard.state() {
@@ -244,15 +247,15 @@ fn shard(shard: &ShardStatus) -> [String; 6] {
         ShardState::Unspecified => "no".to_owned(),
         state => format!("no, {}", shard_problem(state)),
     };
-    [shard.shard.to_string(), leader, shard.term.to_string(), shard.applied_index.to_string(), replicas.join(","), healthy]
+    let split = if shard.splitting { "being split off" } else { "" }.to_owned();
+    [group.numbers(), leader, shard.term.to_string(), shard.applied_index.to_string(), replicas.join(","), healthy, split]
 }
 
-/// One line for each node that has a replica of the shard but can't lead it.
-fn unfit_node_lines(shard: &ShardStatus) -> impl Iterator<Item = String> {
-    let line = |node: &u64| {
-        format!("Node {node} can't lead shard {}: its replica can't be read, or stops again and again. Its log says why.\n", shard.shard)
-    };
-    shard.unfit_nodes.iter().map(line)
+/// One line for each node that has a replica of the group but can't lead it.
+fn unfit_node_lines(group: &ShardGroup<'_>) -> Vec<String> {
+    let shards = shard_names(group.shards.clone());
+    let line = |node| format!("Node {node} can't lead {shards}: its replica can't be read, or stops again and again. Its log says why.\n");
+    group.status.unfit_nodes.iter().map(line).collect()
 }
 
 fn worker(worker: &WorkerStatus) -> [String; 4] {
@@ -286,6 +289,34 @@ mod tests {
         let text = tables(&status);
         assert!(text.contains("waits for other nodes to join, 1 of 3 are there\n"), "{text}");
         assert_eq!(text.matches("without a leader").count(), 1, "only group 0 is there: {text}");
+    }
+
+    #[test]
+    fn the_shards_of_a_group_share_their_lines() {
+        let shard = |shard: u32| ShardStatus {
+            shard,
+            group: [33, 1, 0].into_iter().find(|group| *group <= shard),
+            splitting: shard >= 33,
+            unfit_nodes: if shard >= 33 { vec![1] } else { Vec::new() },
+            leader_node: 2,
+            healthy: true,
+            ..ShardStatus::default()
+        };
+        let missing = v1::ReplicaMove { shard: 1, shard_count: 32, reason: MoveReason::Missing.into(), ..v1::ReplicaMove::default() };
+        let shards = (0..=64).map(shard).collect();
+        let text = tables(&GetClusterStatusResponse { shards, moves: vec![missing], splits_pending: 3, ..Default::default() });
+        let lines: Vec<_> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        for line in [
+            "Shards: 65, all healthy; 64 lack a replica",
+            "Groups: 2 besides group 0; 3 splits to go, so that each node can lead a group",
+            "0 2 0 0 yes -",
+            "1-32 2 0 0 yes -",
+            "33-64 2 0 0 yes being split off",
+            "1-32 - - replica is missing begins soon",
+        ] {
+            assert!(lines.iter().any(|printed| printed == line), "{line}\n{text}");
+        }
+        assert!(text.matches("can't lead").count() == 1 && text.contains("Node 1 can't lead shards 33-64: "), "{text}");
     }
 
     #[test]

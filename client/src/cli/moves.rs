@@ -13,7 +13,7 @@ use super::{
     client,
     failure::Failure,
     render, table, term,
-    text::{move_progress, move_reason, plural},
+    text::{move_progress, move_reason, moved_shards, plural, shard_names, shard_numbers},
     wait::{self, Wait},
 };
 
@@ -21,7 +21,7 @@ use super::{
 /// takes a moment to plan the next move.
 const EMPTY_ANSWERS: u32 = 4;
 
-/// Waits until no replica has to move. With `dry_run`, lists the replicas that move because their
+/// Waits until no group has to be split, and no replica has to move. With `dry_run`, lists the replicas that move because their
 /// nodes have more than others.
 pub(crate) async fn rebalance(globals: &Globals, dry_run: bool) -> Result<(), Failure> {
     let client = if dry_run { client::connect(globals)? } else { client::connect_to_wait(globals, None)? };
@@ -31,13 +31,14 @@ pub(crate) async fn rebalance(globals: &Globals, dry_run: bool) -> Result<(), Fa
         return Err(failure.hint("`quorus cluster status` shows the versions"));
     }
     if dry_run {
-        let all = status.moves.len();
+        let (all, splits_pending) = (status.moves.len(), status.splits_pending);
         status.moves.retain(|moved| moved.reason() == MoveReason::Balance);
-        let answer = GetClusterStatusResponse { moves: status.moves, ..GetClusterStatusResponse::default() };
+        let answer = GetClusterStatusResponse { moves: status.moves, splits_pending, ..GetClusterStatusResponse::default() };
         if answer.moves.is_empty() && globals.output == Format::Table {
             term::remark(
                 globals,
                 match all {
+                    _ if splits_pending > 0 => "groups are split first, and then replicas move: see `quorus cluster status`",
                     0 => "nothing to move: the nodes have equal shares of the replicas",
                     _ => "nothing to balance: replicas move for other reasons, see `quorus cluster status`",
                 },
@@ -54,15 +55,21 @@ pub(crate) async fn rebalance(globals: &Globals, dry_run: bool) -> Result<(), Fa
     Ok(())
 }
 
-/// Returns how many replicas have moved meanwhile.
+/// Returns how many replicas have moved meanwhile. A replica counts once for each of its shards, as in the list of nodes.
 async fn until_none_moves(client: &Client, globals: &Globals, status: &GetClusterStatusResponse) -> Result<usize, Failure> {
     let mut wait = Wait::new(client, globals, status);
-    let (mut done, mut left, mut empty) = (0, status.moves.len(), 0);
+    let replicas = |status: &GetClusterStatusResponse| status.moves.iter().flat_map(moved_shards).count();
+    let (mut done, mut left, mut empty) = (0, replicas(status), 0);
     while empty < EMPTY_ANSWERS {
         let status = wait.next().await?;
-        done += left.saturating_sub(status.moves.len());
-        left = status.moves.len();
-        if left == 0 {
+        done += left.saturating_sub(replicas(&status));
+        left = replicas(&status);
+        if status.splits_pending > 0 {
+            empty = 0;
+            wait.report(format!("splitting groups: {} to go", plural(status.splits_pending as usize, "split")), || {
+                obstacles(&status.moves)
+            });
+        } else if left == 0 {
             empty += 1;
         } else {
             empty = 0;
@@ -78,26 +85,12 @@ pub(crate) fn table(moves: &[ReplicaMove]) -> String {
     for moved in moves {
         let what = what(moved);
         match rows.iter_mut().find(|(known, _)| *known == what) {
-            Some((_, shards)) => shards.push(moved.shard),
-            None => rows.push((what, vec![moved.shard])),
+            Some((_, shards)) => shards.extend(moved_shards(moved)),
+            None => rows.push((what, moved_shards(moved).collect())),
         }
     }
-    let row = |([from, to, why, next], shards): ([String; 4], Vec<u32>)| [ranges(shards), from, to, why, next];
+    let row = |([from, to, why, next], shards): ([String; 4], Vec<u32>)| [shard_numbers(shards), from, to, why, next];
     table::table(["SHARD", "FROM", "TO", "WHY", "NEXT"], rows.into_iter().map(row))
-}
-
-/// The numbers of shards, such as `1-4, 7`.
-fn ranges(mut shards: Vec<u32>) -> String {
-    shards.sort_unstable();
-    let mut ranges: Vec<(u32, u32)> = Vec::new();
-    for shard in shards {
-        match ranges.last_mut() {
-            Some((_, last)) if shard <= *last + 1 => *last = shard,
-            _ => ranges.push((shard, shard)),
-        }
-    }
-    let range = |(first, last): &(u32, u32)| if first == last { first.to_string() } else { format!("{first}-{last}") };
-    ranges.iter().map(range).collect::<Vec<_>>().join(", ")
 }
 
 /// The nodes of a move, its reason, and what comes next.
@@ -106,16 +99,16 @@ fn what(moved: &ReplicaMove) -> [String; 4] {
     [node(moved.from_node), node(moved.to_node), move_reason(moved.reason()).to_owned(), move_progress(moved)]
 }
 
-/// What each of these moves does or waits for, with its shard. Without moves, a hint where to look.
+/// What each of these moves does or waits for, with its shards. Without moves, a hint where to look.
 pub(crate) fn obstacles<'m>(moves: impl IntoIterator<Item = &'m ReplicaMove>) -> String {
     let mut shards = BTreeMap::<String, Vec<u32>>::new();
     for moved in moves {
-        shards.entry(move_progress(moved)).or_default().push(moved.shard);
+        shards.entry(move_progress(moved)).or_default().extend(moved_shards(moved));
     }
     if shards.is_empty() {
         return "nothing has changed for a minute; see `quorus cluster status`\n".to_owned();
     }
-    shards.into_iter().map(|(next, shards)| format!("{next}: shard {}\n", ranges(shards))).collect()
+    shards.into_iter().map(|(next, shards)| format!("{next}: {}\n", shard_names(shards))).collect()
 }
 
 #[cfg(test)]
@@ -165,7 +158,7 @@ mod tests {
     fn shards_with_the_same_obstacle_are_told_together() {
         let waiting = |shard| ReplicaMove { waits_for: "node 4".to_owned(), ..moved(shard, MoveReason::Removed) };
         let moves = [waiting(3), ReplicaMove { begun: true, ..moved(4, MoveReason::Removed) }, waiting(9)];
-        assert_eq!(obstacles(&moves), "copying: shard 4\nwaits for node 4: shard 3, 9\n");
+        assert_eq!(obstacles(&moves), "copying: shard 4\nwaits for node 4: shards 3, 9\n");
         assert!(obstacles(&[]).contains("quorus cluster status"));
     }
 }

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use quorus_client::{
     Client,
-    v1::{ChangeNodeRequest, GetClusterStatusResponse, NodeChange, NodeState, NodeStatus, ShardStatus},
+    v1::{ChangeNodeRequest, GetClusterStatusResponse, NodeChange, NodeState, NodeStatus},
 };
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
     render,
     table::table_with,
     term,
-    text::{age, lower, plural, time},
+    text::{ShardGroup, age, lower, plural, shard_groups, shard_names, time},
     trust,
     wait::{self, Wait},
 };
@@ -208,6 +208,10 @@ async fn until_done(
     loop {
         let status = wait.next().await?;
         match progress(request, &first, find(&status).as_ref()) {
+            // The new group has to elect a leader first, which may be this node.
+            Progress::Done(_) if request.change() == NodeChange::Drain && is_in_split(node_id, &status) => {
+                wait.report(format!("draining node {node_id}: one of its groups is being split"), || moves::obstacles([]));
+            }
             Progress::Done(text) if request.change() == NodeChange::Drain => {
                 return Ok(format!("{text} {}", may_stop(node_id, &status)));
             }
@@ -226,16 +230,21 @@ async fn until_done(
     }
 }
 
+fn is_in_split(node_id: u64, status: &GetClusterStatusResponse) -> bool {
+    status.shards.iter().any(|shard| shard.splitting && shard.replica_nodes.contains(&node_id))
+}
+
 /// Whether a drained node may be stopped. Other nodes may have become silent after the drain began.
 fn may_stop(node_id: u64, status: &GetClusterStatusResponse) -> String {
     let silent: Vec<u64> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.node_id).collect();
-    let needs_node = |shard: &&ShardStatus| {
+    let needs_node = |group: &ShardGroup<'_>| {
+        let shard = group.status;
         let left = shard.replica_nodes.iter().filter(|node| **node != node_id && !silent.contains(node)).count();
         shard.replica_nodes.contains(&node_id) && 2 * left <= shard.replica_nodes.len()
     };
-    match status.shards.iter().find(needs_node) {
-        Some(shard) => {
-            format!("Don't stop node {node_id} now: shard {} would lose its majority, because other nodes are silent.", shard.shard)
+    match shard_groups(status).into_iter().find(needs_node) {
+        Some(group) => {
+            format!("Don't stop node {node_id} now: {} would have no majority, because other nodes are silent.", shard_names(group.shards))
         }
         None => format!("Node {node_id} may be stopped."),
     }
@@ -276,6 +285,8 @@ fn progress(request: &ChangeNodeRequest, before: &NodeStatus, now: Option<&NodeS
 
 #[cfg(test)]
 mod tests {
+    use quorus_client::v1::ShardStatus;
+
     use super::*;
 
     fn node(state: NodeState, shards_led: u32, workers: u32, replicas: u32) -> NodeStatus {

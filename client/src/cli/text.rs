@@ -8,9 +8,10 @@ use prost_types::Timestamp;
 use quorus_client::v1::{RunStatus, StepStatus};
 
 pub(crate) use quorus_spec::text::{
-    amount, between, brief, budget, budget_use, clock, failure, firing_reason, limit_target, lower, move_progress, move_reason, named,
-    namespace_option, overlap, owner, payload, plural, rate, run_status, schedule_timing, shard_problem, shared_budget, shell_word,
-    slo_demand, slo_left, slo_state, span, step_status, time, trigger_auth, trigger_format, trigger_start, usage,
+    ShardGroup, amount, between, brief, budget, budget_use, clock, failure, firing_reason, groups_summary, limit_target, lower,
+    move_progress, move_reason, moved_shards, named, namespace_option, overlap, owner, payload, plural, rate, run_status, schedule_timing,
+    shard_groups, shard_names, shard_numbers, shard_problem, shared_budget, shell_word, slo_demand, slo_left, slo_state, span, step_status,
+    time, trigger_auth, trigger_format, trigger_start, usage,
 };
 
 /// Colour of a run's status: green for success, red for failure, yellow while failing or

@@ -149,11 +149,10 @@ async fn pause(globals: &Globals, name: String, reason: String) -> Result<(), Fa
     let answer = client::connect(globals)?.pause_workflow(request).await?;
     term::remark(globals, &format!("workflow {name} {}", if answer.changed { "paused" } else { "was paused before" }));
     if !answer.unconfirmed_shards.is_empty() {
-        let shards: Vec<_> = answer.unconfirmed_shards.iter().map(ToString::to_string).collect();
         term::note(&format!(
             "the leaders of shards {} have not confirmed the pause, so new runs may still begin there; repeat the command \
              to ask them again\n",
-            shards.join(", ")
+            super::text::shard_numbers(answer.unconfirmed_shards.iter().copied())
         ));
     }
     Ok(())

@@ -81,6 +81,21 @@ fn a_drain_says_what_has_moved() {
 }
 
 #[test]
+fn a_drain_and_a_rebalance_wait_for_splits() {
+    let still = status(vec![node(2, NodeState::Drained, 64)]);
+    let shard = v1::ShardStatus { shard: 33, splitting: true, replica_nodes: vec![1, 2, 3], ..v1::ShardStatus::default() };
+    let splits = GetClusterStatusResponse { shards: vec![shard], splits_pending: 1, ..still.clone() };
+    let (_, _, stderr) = quorus(&FakeNode::start(cluster(vec![splits.clone(), splits.clone(), still.clone()])), &["nodes", "drain", "2"]);
+    assert!(stderr.starts_with("draining node 2: one of its groups is being split\n") && stderr.ends_with("may be stopped.\n"), "{stderr}");
+
+    let moves = vec![ReplicaMove { shard: 33, shard_count: 32, ..ReplicaMove::default() }];
+    let statuses = vec![splits.clone(), splits, GetClusterStatusResponse { moves, ..still.clone() }, still];
+    let (_, _, stderr) = quorus(&FakeNode::start(cluster(statuses)), &["cluster", "rebalance"]);
+    let lines = ["splitting groups: 1 split to go", "moving 32 replicas: 0 done", "32 replicas moved, nothing is left to move"];
+    assert_eq!(stderr.lines().collect::<Vec<_>>(), lines);
+}
+
+#[test]
 fn a_change_is_not_waited_for_if_nobody_wants_that() {
     let script = Script::default().on_change_node(|request, _| {
         let changed = request.dry_run || request.change() == NodeChange::Remove;

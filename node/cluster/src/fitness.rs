@@ -1,4 +1,4 @@
-//! Tracks the shards that this node can't lead although it has a replica.
+//! Tracks the groups that this node can't lead although it has a replica.
 //!
 //! A leader that can't read its replica reports it here, and gives its leadership away
 //! (`supervisor`). The other nodes learn of this from the answers to their probes. They
@@ -29,6 +29,7 @@ use quorus_raft::{
     disk::{Disk, DiskError, Order, Table},
     stored_shards,
 };
+use quorus_spec::text::shard_names;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +47,7 @@ const DAMAGED_AFTER: Duration = Duration::from_secs(60);
 /// After this many rows, other tasks may run.
 const ROWS_AT_ONCE: usize = 1000;
 
-/// The shards that this node can't lead. Cheap to clone.
+/// The groups that this node can't lead. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Fitness {
     inner: Arc<Mutex<Inner>>,
@@ -110,7 +111,7 @@ impl Fitness {
         self.inner.lock().disk_unfit
     }
 
-    /// The shards that this node can't lead, with the reasons.
+    /// The groups that this node can't lead, with the reasons.
     pub fn unfit(&self) -> BTreeMap<GroupId, String> {
         let inner = self.inner.lock();
         let failing = inner.groups.iter().filter(|(_, group)| group.is_failing());
@@ -120,7 +121,7 @@ impl Fitness {
         failing.chain(unreadable).collect()
     }
 
-    /// The shards whose replica on this node is damaged, and has to be replaced. A shard is listed here later than in
+    /// The groups whose replica on this node is damaged, and has to be replaced. A group is listed here later than in
     /// [`Self::unfit`], because an unreadable replica can become readable again.
     pub fn damaged(&self) -> Vec<GroupId> {
         let inner = self.inner.lock();
@@ -151,13 +152,13 @@ impl Fitness {
             self.note_failing();
             let unfit = self.unfit();
             if unfit != told {
-                for shard in told.keys().filter(|shard| !unfit.contains_key(shard)) {
-                    tracing::info!(shard, "this node can lead the shard again");
+                for group in told.keys().filter(|group| !unfit.contains_key(group)) {
+                    tracing::info!(group, "this node can lead the group again");
                 }
-                for (shard, why) in unfit.iter().filter(|(shard, _)| !told.contains_key(shard)) {
-                    tracing::error!(shard, why, "this node can't lead the shard; the other nodes with a replica have to");
+                for (group, why) in unfit.iter().filter(|(group, _)| !told.contains_key(group)) {
+                    tracing::error!(group, why, "this node can't lead the group; the other nodes with a replica have to");
                 }
-                match warning(&unfit) {
+                match self.warning(&unfit) {
                     Some(warning) => check.warn(warning),
                     None => check.pass(),
                 }
@@ -181,7 +182,7 @@ impl Fitness {
                     inner.unreadable.remove(&shard);
                 }
                 Err(error) => {
-                    tracing::debug!(shard, %error, "the replica still can't be read");
+                    tracing::debug!(group = shard, %error, "the replica still can't be read");
                     // The replica may have been deleted in the meantime.
                     if let Some(known) = inner.unreadable.get_mut(&shard) {
                         known.pause = PROOF_AFTER_MAX.min(known.pause * 2);
@@ -191,11 +192,12 @@ impl Fitness {
             }
         }
     }
-}
 
-fn warning(unfit: &BTreeMap<GroupId, String>) -> Option<String> {
-    let each: Vec<_> = unfit.iter().map(|(shard, why)| format!("this node can't lead shard {shard}: {why}")).collect();
-    (!each.is_empty()).then(|| each.join("; "))
+    fn warning(&self, unfit: &BTreeMap<GroupId, String>) -> Option<String> {
+        let shards = |group: GroupId| shard_names(self.inner.lock().groups.get(&group).map_or(group..group + 1, Group::shards));
+        let each: Vec<_> = unfit.iter().map(|(group, why)| format!("this node can't lead {}: {why}", shards(*group))).collect();
+        (!each.is_empty()).then(|| each.join("; "))
+    }
 }
 
 /// Reads a whole replica, beginning with the run that could not be read before.

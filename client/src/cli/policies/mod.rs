@@ -199,7 +199,7 @@ async fn override_policy(args: OverrideArgs, globals: &Globals) -> Result<(), Fa
 
 fn warn_of_shards(unconfirmed: &[u32]) {
     if !unconfirmed.is_empty() {
-        let shards = unconfirmed.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
+        let shards = super::text::shard_numbers(unconfirmed.iter().copied());
         term::note(&format!("warning: the leaders of these shards have not confirmed the change, and may not know it yet: {shards}\n"));
     }
 }

@@ -86,6 +86,7 @@ impl ClusterService for Api {
                 .collect(),
             leader_regions: cluster.as_ref().map(|cluster| cluster.leader_regions.clone()).unwrap_or_default(),
             nodes_awaited: cluster.as_ref().map_or(0, |cluster| cluster.nodes_awaited),
+            splits_pending: cluster.as_ref().map_or(0, |cluster| u32::try_from(context.planner.splits_pending(cluster)).unwrap_or(0)),
         }))
     }
 

@@ -43,7 +43,9 @@ fn of_group(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: Grou
         let placement = cluster.and_then(|cluster| cluster.placements.get(&shard));
         placement.is_some_and(|placement| placement.replicas.values().any(|replica| replica.node == *node && replica.learner))
     };
-    let group = context.host.group(shard);
+    let splitting = cluster.is_some_and(|cluster| cluster.new_groups.contains(&shard));
+    // Until the old group has committed a split, it leads the shards of the new one.
+    let group = if splitting { context.host.group_of(shard) } else { context.host.group(shard) };
     let known = group.as_ref().map(|group| group.status()).unwrap_or_default();
     let says_so = |node: &NodeId| context.liveness.seen(*node).is_some_and(|seen| seen.differing_groups.contains(&shard));
     let differs = group.is_some_and(|group| group.differs_at().is_some()) || replica_nodes.iter().any(says_so);
@@ -70,7 +72,7 @@ fn of_group(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: Grou
         state: state.into(),
         unfit_nodes,
         group: Some(shard),
-        splitting: cluster.is_some_and(|cluster| cluster.new_groups.contains(&shard)),
+        splitting,
     }
 }
 

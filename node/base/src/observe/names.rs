@@ -98,7 +98,7 @@ pub const SCHEDULE_MISSING: &str = "quorus_schedule_missing_total";
 pub const NOTIFICATIONS: &str = "quorus_notifications_total";
 /// Events that notifiers did not report because of maintenance; label `event`.
 pub const NOTIFICATIONS_MUTED: &str = "quorus_notifications_muted_total";
-/// Delay of the backup; label `shard`.
+/// Delay of the backup; label `shard`, with the first shard of a group.
 pub const BACKUP_LAG: &str = "quorus_backup_lag_seconds";
 /// Log records that this node has written to the backup.
 pub const BACKUP_BYTES: &str = "quorus_backup_bytes_total";
@@ -188,7 +188,7 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(SLOTS_USED, Kind::Gauge, "Slots that tasks take of the workers at this node, by each queue that they serve"),
     row(RPC_REQUESTS, Kind::Counter, "gRPC calls answered, by method and code"),
     row(RPC_DURATION, Kind::Histogram, "Seconds from a gRPC call's arrival to the head of its answer, by method"),
-    row(RECORD_BATCHES, Kind::Histogram, "Decisions that shared one record of a shard's log, on its leader"),
+    row(RECORD_BATCHES, Kind::Histogram, "Decisions that shared one record of a group's log, on its leader"),
     row(FORMAT, Kind::Gauge, "The active format of stored data"),
     row(SCHEDULES, Kind::Gauge, "Schedules, on the node that fires them; 0 on the others"),
     row(SCHEDULE_FIRINGS, Kind::Counter, "Nominal times of schedules, by outcome: started, skipped or failed"),
@@ -202,9 +202,9 @@ pub const DESCRIPTIONS: &[Description] = &[
         Kind::Counter,
         "Events that notifiers did not report because of maintenance, by event: failed, late or missing",
     ),
-    row(BACKUP_LAG, Kind::Gauge, "Seconds since all of a shard was in the backup, by shard, on its leader; 0 on the others"),
+    row(BACKUP_LAG, Kind::Gauge, "Seconds since all of a group was in the backup, by its first shard, on its leader; 0 on others"),
     row(BACKUP_BYTES, Kind::Counter, "Bytes of log records written to the backup, without copies of the state"),
-    row(BACKUP_FAILURES, Kind::Counter, "Failed attempts to write the backup of a shard"),
+    row(BACKUP_FAILURES, Kind::Counter, "Failed attempts to write the backup of a group"),
     row(AUDIT_LINES, Kind::Counter, "Calls written into the audit log of this node, by verdict: ok, denied, failed or unknown"),
     row(AUDIT_LOST, Kind::Counter, "Lines of the audit log that could not be written and are lost"),
     row(SPANS_SENT, Kind::Counter, "Spans of runs that the receiver of traces accepted from this node"),

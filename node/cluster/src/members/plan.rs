@@ -190,7 +190,7 @@ impl<'a> Plan<'a> {
         let mut others = self.cluster.nodes.iter().filter(|(node, _)| !taken.contains(node) && self.answers(**node));
         match others.find(|(_, info)| matches!(info.state, NodeState::Drained { .. })) {
             Some((node, _)) => format!("node {node}, which is drained: restart it, or use `quorus nodes undrain {node}`"),
-            None => "another node: no node without a replica of the shard can take one".to_owned(),
+            None => "another node: no node without a replica of the group can take one".to_owned(),
         }
     }
 
@@ -214,7 +214,7 @@ impl<'a> Plan<'a> {
             // needs all other replicas, because the shard has one less meanwhile.
             let gives_up = to.is_none() && reason == Reason::Damaged && there == taken.len() && taken.len() > 2;
             let waits_for = if 2 * there <= taken.len() {
-                Some("a majority of the shard's replicas".to_owned())
+                Some("a majority of the group's replicas".to_owned())
             } else if to.is_none() && !gives_up {
                 Some(self.missing_node(&taken))
             } else {

@@ -79,6 +79,11 @@ impl Planner {
         moves(cluster, |node| self.health(node), self.inner.rules)
     }
 
+    /// How many splits of groups have begun, or will, as far as this node knows.
+    pub fn splits_pending(&self, cluster: &ClusterInfo) -> usize {
+        if cluster.nodes_awaited > 0 { 0 } else { cluster.new_groups.len() + splits::lacking(cluster, &|node| self.health(node)) }
+    }
+
     /// Applies a change of the members.
     ///
     /// # Errors

@@ -1,10 +1,10 @@
 //! Decides whether an operator may change the state of a node.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use quorus_node_state::system::{ClusterInfo, NodeState};
-use quorus_raft::{GroupId, NodeId};
-use quorus_spec::text::plural;
+use quorus_raft::{NodeId, ShardId};
+use quorus_spec::text::{plural, shard_names};
 
 use super::Health;
 
@@ -35,39 +35,42 @@ pub enum Refusal {
     },
     /// A shard would be without a majority if the node failed now.
     #[error(
-        "shard {shard} would have no majority without node {node}, because {there} of its {of} replicas answer: start or replace silent nodes first, or let more nodes join (`quorus cluster status`)"
+        "the group of {} would have no majority without node {node}, because {there} of its {of} replicas answer: start or replace silent nodes first, or let more nodes join (`quorus cluster status`)",
+        shard_names(shards.clone())
     )]
     NeedsMajority {
         /// The node that was to leave or to be drained.
         node: NodeId,
-        /// The shard that would have no majority without the node.
-        shard: GroupId,
-        /// How many replicas of the shard are on nodes that answer.
+        /// The shards of the group that would have no majority without the node.
+        shards: Range<ShardId>,
+        /// How many replicas of the group are on nodes that answer.
         there: usize,
-        /// How many replicas the shard has.
+        /// How many replicas the group has.
         of: usize,
     },
     /// The node has the only replica of a shard.
     #[error(
-        "node {node} has the only replica of shard {shard}: let other nodes join first (`quorusd serve --join ...`). If its disk is destroyed, see `quorusd recover --help`"
+        "node {node} has the only replica of {}: let other nodes join first (`quorusd serve --join ...`). If its disk is destroyed, see `quorusd recover --help`",
+        shard_names(shards.clone())
     )]
     OnlyReplica {
         /// The node that was to leave or to be drained.
         node: NodeId,
-        /// The shard that has no other replica.
-        shard: GroupId,
+        /// The shards of the group that has no other replica.
+        shards: Range<ShardId>,
     },
     /// Two drained nodes may be stopped at the same time, and a shard would be without a majority then.
     #[error(
-        "node {other} is drained, too, and shard {shard} would have no majority if both were stopped: restart node {other}, or use `quorus nodes undrain {other}`, before you drain node {node}"
+        "node {other} is drained, too, and {} would have no majority if both were stopped: restart node {other}, or use `quorus nodes undrain {other}`, before you drain node {node}",
+        shard_names(shards.clone())
     )]
     AlsoDrained {
         /// The node that was to be drained.
         node: NodeId,
         /// The node that is drained already.
         other: NodeId,
-        /// The shard that would have no majority without both nodes.
-        shard: GroupId,
+        /// The shards of the group that would have no majority without both nodes.
+        shards: Range<ShardId>,
     },
     /// The node is to be drained, but it is leaving the cluster.
     #[error(
@@ -112,15 +115,17 @@ pub fn refuse(cluster: &ClusterInfo, node: NodeId, state: NodeState, is_lost: bo
         (_, Some(silent_for)) if !is_lost => return Some(Refusal::Silent { node, silent_for }),
         _ => {}
     }
-    let placements = || cluster.groups().map(|(shard, placement)| (shard, placement.staying().map(|(_, node)| node).collect::<Vec<_>>()));
-    let needs_majority = placements().filter(|(_, nodes)| nodes.contains(&node)).find_map(|(shard, nodes)| {
+    let placements = || {
+        cluster.groups().map(|(group, placement)| (cluster.shards_of(group), placement.staying().map(|(_, node)| node).collect::<Vec<_>>()))
+    };
+    let needs_majority = placements().filter(|(_, nodes)| nodes.contains(&node)).find_map(|(shards, nodes)| {
         let there = nodes.iter().filter(|node| answers(**node)).count();
         let without = there - usize::from(answers(node));
         // If the shard has only this replica, it is copied to another node before it is removed.
         let alone = state == NodeState::Removing && nodes.len() == 1 && !is_lost;
         (2 * without <= nodes.len() && !alone).then_some(match nodes.len() {
-            1 => Refusal::OnlyReplica { node, shard },
-            of => Refusal::NeedsMajority { node, shard, there, of },
+            1 => Refusal::OnlyReplica { node, shards },
+            of => Refusal::NeedsMajority { node, shards, there, of },
         })
     });
     if needs_majority.is_some() {
@@ -132,10 +137,10 @@ pub fn refuse(cluster: &ClusterInfo, node: NodeId, state: NodeState, is_lost: bo
             Some(NodeState::Drained { boot_id }) => other != node && health(other).boot_id.is_none_or(|now| now == boot_id),
             _ => false,
         };
-        return placements().filter(|(_, nodes)| nodes.contains(&node)).find_map(|(shard, nodes)| {
+        return placements().filter(|(_, nodes)| nodes.contains(&node)).find_map(|(shards, nodes)| {
             let other = nodes.iter().copied().find(|other| may_stop(*other))?;
             let left = nodes.iter().filter(|left| **left != node && answers(**left) && !may_stop(**left)).count();
-            (2 * left <= nodes.len()).then_some(Refusal::AlsoDrained { node, other, shard })
+            (2 * left <= nodes.len()).then_some(Refusal::AlsoDrained { node, other, shards })
         });
     }
     let stays = |other: &NodeId| *other != node && cluster.state_of(*other) != Some(NodeState::Removing) && answers(*other);
@@ -177,7 +182,7 @@ mod tests {
         assert!(matches!(asked(3, 2, DRAINED, false, &[1]), Some(Refusal::NeedsMajority { node: 2, there: 2, of: 3, .. })));
         assert!(matches!(asked(5, 5, REMOVING, false, &[1]), Some(Refusal::NeedsMajority { .. })));
         assert!(matches!(asked(4, 2, REMOVING, true, &[1, 2]), Some(Refusal::NeedsMajority { .. })), "its data are gone");
-        assert_eq!(asked(1, 1, DRAINED, false, &[]), Some(Refusal::OnlyReplica { node: 1, shard: 1 }));
+        assert_eq!(asked(1, 1, DRAINED, false, &[]), Some(Refusal::OnlyReplica { node: 1, shards: 1..2 }));
     }
 
     #[test]

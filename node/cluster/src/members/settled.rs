@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use quorus_node_state::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
 use quorus_raft::{GroupId, GroupStatus, Index, NodeId};
+use quorus_spec::text::shard_names;
 
 use super::{
     matching::LAG_MAX,
@@ -28,10 +29,11 @@ pub fn unsettled(cluster: &ClusterInfo, me: NodeId, replica: impl Fn(GroupId) ->
     }
     let factor = cluster.replication_factor as usize;
     let staying = cluster.nodes.values().filter(|info| info.state != NodeState::Removing).count();
-    cluster.groups().find_map(|(shard, placement)| match cluster.replica_on(shard, me) {
+    let shards = |group| shard_names(cluster.shards_of(group));
+    cluster.groups().find_map(|(group, placement)| match cluster.replica_on(group, me) {
         Some((_, own)) if own.leaving => None,
-        Some(_) => lacks(replica(shard), me, true).map(|what| format!("the replica of shard {shard} {what}")),
-        None if placement.staying().count() < factor && staying >= factor => Some(format!("shard {shard} lacks a replica")),
+        Some(_) => lacks(replica(group), me, true).map(|what| format!("the replica of {} {what}", shards(group))),
+        None if placement.staying().count() < factor && staying >= factor => Some(format!("a replica of {} is missing", shards(group))),
         None => None,
     })
 }

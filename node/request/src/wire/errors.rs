@@ -223,9 +223,9 @@ pub fn retry_later(code: Code, reason: &str, message: impl Into<String>, after: 
     details::refusal(code, reason, message, Vec::new(), Some(after))
 }
 
-/// Builds the error NO_LEADER: this node can't reach a leader of the shard.
-pub fn no_leader(group: u32) -> Status {
-    let message = format!("shard {group} has no leader that this node can reach; a majority of its nodes may be down");
+/// Builds the error NO_LEADER: this node can't reach a leader of the shard. The number of a group names its first shard.
+pub fn no_leader(shard: u32) -> Status {
+    let message = format!("the group of shard {shard} has no leader that this node can reach; a majority of its nodes may be down");
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 

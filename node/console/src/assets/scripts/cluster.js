@@ -14,10 +14,11 @@ function read() {
   };
 }
 
-/** @param {string[]} shards */
-function named(shards) {
-  if (shards.length > NAMED_MAX) return `${shards.length} shards`;
-  return `${shards.length === 1 ? "shard" : "shards"} ${shards.join(", ")}`;
+/** @param {string[]} groups The shards of each group, such as "3" or "1-32". */
+function named(groups) {
+  if (groups.length > NAMED_MAX) return `${groups.length} groups`;
+  const shards = groups.join(", ");
+  return `${/[-,]/.test(shards) ? "shards" : "shard"} ${shards}`;
 }
 
 /** @param {HTMLElement} card */

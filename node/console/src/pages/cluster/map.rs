@@ -1,17 +1,17 @@
-//! The map of the cluster: regions, their nodes, and on each node a cell for each shard.
+//! The map of the cluster: regions, their nodes, and on each node a cell for each group of shards.
 //!
-//! A shard has the same place on all nodes. So when a leader changes, its mark moves to the same place of another node.
+//! A group has the same place on all nodes. So when a leader changes, its mark moves to the same place of another node.
 //! `cluster.js` reads the attributes `data-...`, and tells what has changed.
 
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use quorus_proto::v1::{GetClusterStatusResponse, NodeState, NodeStatus, ShardStatus};
-use quorus_spec::text::{plural, shard_problem};
+use quorus_proto::v1::{GetClusterStatusResponse, NodeState, NodeStatus, ReplicaMove, ShardStatus};
+use quorus_spec::text::{ShardGroup, moved_shards, plural, shard_groups, shard_names, shard_problem};
 
 use crate::parts::{Tone, badge, when};
 
-/// With more shards than this, cells are small and have no numbers.
+/// With more groups than this, cells are small and have no numbers.
 const NUMBERED_MAX: usize = 33;
 /// The label that says where a node is.
 const REGION: &str = "region";
@@ -35,7 +35,8 @@ impl Role {
 
     fn of(status: &GetClusterStatusResponse, node: &NodeStatus, shard: &ShardStatus) -> Self {
         if !shard.replica_nodes.contains(&node.node_id) {
-            let receives = status.moves.iter().any(|moved| moved.begun && (moved.shard, moved.to_node) == (shard.shard, node.node_id));
+            let arrives = |moved: &ReplicaMove| moved.begun && moved.to_node == node.node_id && moved_shards(moved).contains(&shard.shard);
+            let receives = status.moves.iter().any(arrives);
             return if receives { Self::Receives } else { Self::None };
         }
         match (node.reachable, shard.leader_node == node.node_id, shard.healthy) {
@@ -66,10 +67,12 @@ pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
         regions.entry((region.is_empty(), region)).or_default().push(node);
     }
     let has_regions = regions.keys().any(|(is_unnamed, _)| !is_unnamed);
-    let occurs = |role: &Role| status.nodes.iter().any(|node| status.shards.iter().any(|shard| Role::of(status, node, shard) == *role));
-    let leaders: Vec<_> = status.shards.iter().map(|shard| format!("{}:{}", shard.shard, shard.leader_node)).collect();
+    let groups = shard_groups(status);
+    let occurs = |role: &Role| status.nodes.iter().any(|node| groups.iter().any(|group| Role::of(status, node, group.status) == *role));
+    let leaders: Vec<_> = groups.iter().map(|group| format!("{}:{}", group.numbers(), group.status.leader_node)).collect();
+    let class = if groups.len() > NUMBERED_MAX { Some("dense") } else { (groups.len() < status.shards.len()).then_some("ranges") };
     html! {
-        section id="map" class=[(status.shards.len() > NUMBERED_MAX).then_some("dense")] data-live data-leaders=(leaders.join(" ")) {
+        section id="map" class=[class] data-live data-leaders=(leaders.join(" ")) {
             div class="titled" {
                 h2 { "Nodes and their shards" }
                 ul class="roles" {
@@ -82,7 +85,7 @@ pub(super) fn map(status: &GetClusterStatusResponse) -> Markup {
                 @for ((_, region), nodes) in &regions {
                     div class="region" {
                         @if has_regions { (region_head(status, region, nodes)) }
-                        div class="nodes" { @for one in nodes { (node(status, one)) } }
+                        div class="nodes" { @for one in nodes { (node(status, &groups, one)) } }
                     }
                 }
             }
@@ -105,20 +108,24 @@ fn region_head(status: &GetClusterStatusResponse, region: &str, nodes: &[&NodeSt
     }
 }
 
-fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
+fn node(status: &GetClusterStatusResponse, groups: &[ShardGroup<'_>], node: &NodeStatus) -> Markup {
     let (tone, state) = match node.state() {
         _ if !node.reachable => (Tone::Bad, "does not answer"),
         NodeState::Drained => (Tone::Paused, "drained"),
         NodeState::Removing => (Tone::Unsure, "leaves the cluster"),
         NodeState::Active | NodeState::Unspecified => (Tone::Good, "active"),
     };
-    let roles: Vec<_> = status.shards.iter().map(|shard| (shard, Role::of(status, node, shard))).collect();
-    let led = roles.iter().filter(|(_, role)| *role == Role::Leads).count();
+    let roles: Vec<_> = groups.iter().map(|group| (group, Role::of(status, node, group.status))).collect();
+    let led: usize = roles.iter().filter(|(_, role)| *role == Role::Leads).map(|(group, _)| group.shards.len()).sum();
     // The counts of the API leave out group 0, which the map has.
     let replicas = plural(status.shards.iter().filter(|shard| shard.replica_nodes.contains(&node.node_id)).count(), "replica");
-    let title = |shard: &ShardStatus, role: Role| {
-        let words = if role == Role::Stuck { shard_problem(shard.state()) } else { role.names().1 };
-        if shard.shard == 0 { format!("Group 0: {words}") } else { format!("Shard {}: {words}", shard.shard) }
+    let title = |group: &ShardGroup<'_>, role: Role| {
+        let words = if role == Role::Stuck { shard_problem(group.status.state()) } else { role.names().1 };
+        if group.shards.start == 0 {
+            format!("Group 0: {words}")
+        } else {
+            format!("Group of {}: {words}", shard_names(group.shards.clone()))
+        }
     };
     html! {
         article class={ "one-node" @if !node.reachable { " down" } } id={ "node-" (node.node_id) } data-node=(node.node_id) data-state=(state) {
@@ -134,8 +141,8 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
             }
             // The table of shards has the same facts for screen readers.
             div class="cells" aria-hidden="true" {
-                @for (shard, role) in &roles {
-                    i class=(role.names().0) data-shard=(shard.shard) title=(title(shard, *role)) { @if roles.len() <= NUMBERED_MAX { (shard.shard) } }
+                @for (group, role) in &roles {
+                    i class=(role.names().0) data-shard=(group.numbers()) title=(title(group, *role)) { @if roles.len() <= NUMBERED_MAX { (group.numbers()) } }
                 }
             }
             p class="quiet" {
@@ -152,8 +159,6 @@ fn node(status: &GetClusterStatusResponse, node: &NodeStatus) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::ReplicaMove;
-
     use super::*;
 
     #[test]

@@ -1,11 +1,14 @@
-//! The page about the cluster: a map of its nodes, and the shards with their leaders.
+//! The page about the cluster: a map of its nodes, and the groups of shards with their leaders.
 
 mod map;
 
 use axum::response::Response;
 use maud::{Markup, html};
-use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, ReplicaMove, ShardState, ShardStatus};
-use quorus_spec::text::{move_progress, move_reason, plural, shard_problem, time};
+use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, ReplicaMove, ShardState};
+use quorus_spec::text::{
+    ShardGroup, groups_summary, move_progress, move_reason, moved_shards, plural, shard_groups, shard_names, shard_numbers, shard_problem,
+    time,
+};
 
 use crate::{
     answer::{Page, Refusal},
@@ -16,8 +19,8 @@ use crate::{
 
 /// The largest number of replicas to move that are listed.
 const MOVES: usize = 20;
-/// With more shards than this, their table is closed at first.
-const SHARDS_OPEN: usize = 17;
+/// With more groups than this, their table is closed at first.
+const GROUPS_OPEN: usize = 17;
 
 /// Shows the cluster from the view of this node. Also works without a majority.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
@@ -34,9 +37,11 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
     };
     let led = status.shards.iter().filter(|shard| shard.leader_node > 0).count();
     let answering = status.nodes.iter().filter(|node| node.reachable).count();
+    let groups = shard_groups(status);
     let about = vec![
         ("Nodes", html! { (answering) " of " (status.nodes.len()) " answer" }),
         ("Shards", html! { (led) " of " (status.shards.len()) " have a leader, including group 0" }),
+        ("Groups", plain(&groups_summary(status))),
         ("Replicas to move", html! { (status.moves.len()) }),
         ("Leaders in", plain(&status.leader_regions.join(", else "))),
         ("Format of stored data", status.format.as_ref().map(|format| html! { (format.active) }).unwrap_or_default()),
@@ -59,9 +64,9 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
             }
             div id="moves" data-live { @if !status.moves.is_empty() { h2 { "Replicas to move" } (moves(&status.moves)) } }
             section id="shards" data-live {
-                details open[status.shards.len() <= SHARDS_OPEN] {
+                details open[groups.len() <= GROUPS_OPEN] {
                     summary { h2 { (plural(status.shards.len(), "shard")) } }
-                    (table("Shards", &SHARD_HEADERS, &status.shards.iter().map(shard_row).collect::<Vec<_>>()))
+                    (table("Shards", &SHARD_HEADERS, &groups.iter().map(group_row).collect::<Vec<_>>()))
                 }
             }
         }
@@ -87,13 +92,13 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
     for state in [ShardState::NoMajority, ShardState::NoLeader, ShardState::Differs, ShardState::Unspecified] {
         let ill: Vec<_> = status.shards.iter().filter(|shard| !shard.healthy && shard.state() == state).collect();
         if !ill.is_empty() {
-            let numbers: Vec<_> = ill.iter().map(|shard| shard.shard.to_string()).collect();
-            problems.push(html! { (plural(ill.len(), "shard")) " " (shard_problem(state)) ": " (numbers.join(", ")) });
+            let numbers = shard_numbers(ill.iter().map(|shard| shard.shard));
+            problems.push(html! { (plural(ill.len(), "shard")) " " (shard_problem(state)) ": " (numbers) });
         }
     }
-    for shard in status.shards.iter().filter(|shard| !shard.unfit_nodes.is_empty()) {
-        let nodes: Vec<_> = shard.unfit_nodes.iter().map(u64::to_string).collect();
-        problems.push(html! { "Node " (nodes.join(", ")) " can't lead shard " (shard.shard) ". Its log says why" });
+    for group in shard_groups(status).into_iter().filter(|group| !group.status.unfit_nodes.is_empty()) {
+        let nodes: Vec<_> = group.status.unfit_nodes.iter().map(u64::to_string).collect();
+        problems.push(html! { "Node " (nodes.join(", ")) " can't lead " (shard_names(group.shards)) ". Its log says why" });
     }
     problems
 }
@@ -102,7 +107,7 @@ fn moves(moves: &[ReplicaMove]) -> Markup {
     let node = |node: u64| if node == 0 { "none".to_owned() } else { format!("node {node}") };
     let row = |moved: &ReplicaMove| {
         vec![
-            html! { (moved.shard) },
+            html! { (shard_numbers(moved_shards(moved))) },
             plain(&node(moved.from_node)),
             plain(&node(moved.to_node)),
             plain(move_reason(moved.reason())),
@@ -117,21 +122,22 @@ fn moves(moves: &[ReplicaMove]) -> Markup {
 
 const SHARD_HEADERS: [&str; 5] = ["Shard", "Leader", "Replicas on", "Health", "Term"];
 
-fn shard_row(shard: &ShardStatus) -> Vec<Markup> {
+fn group_row(group: &ShardGroup<'_>) -> Vec<Markup> {
+    let shard = group.status;
     let replicas: Vec<_> = shard.replica_nodes.iter().map(u64::to_string).collect();
     let health = if shard.healthy { badge(Tone::Good, "healthy") } else { badge(Tone::Bad, shard_problem(shard.state())) };
     vec![
-        html! { (shard.shard) },
+        html! { (group.numbers()) },
         html! { @if shard.leader_node == 0 { "none" } @else { "node " (shard.leader_node) } },
         plain(&replicas.join(", ")),
-        health,
+        html! { (health) @if shard.splitting { " " (badge(Tone::Unsure, "being split off")) } },
         html! { (shard.term) },
     ]
 }
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::NodeStatus;
+    use quorus_proto::v1::{NodeStatus, ShardStatus};
 
     use super::*;
 
@@ -160,6 +166,12 @@ mod tests {
         status.moves = vec![ReplicaMove { shard: 1, from_node: 2, waits_for: "another node".into(), ..ReplicaMove::default() }; 21];
         let text = body(&status).into_string();
         assert!(text.contains("waits for another node") && text.contains("1 more replica."), "{text}");
-        assert!(text.contains("Node 2 has not answered since") && text.contains("2 shards without a majority: 1, 2"), "{text}");
+        assert!(text.contains("Node 2 has not answered since") && text.contains("2 shards without a majority: 1-2"), "{text}");
+        for shard in &mut status.shards[1..] {
+            (shard.group, shard.splitting, shard.unfit_nodes) = (Some(1), true, vec![2]);
+        }
+        let text = body(&status).into_string();
+        assert!(text.matches("being split off").count() == 1 && text.contains("lead shards 1-2."), "{text}");
+        assert!(text.contains("one node leads all shards") && text.contains(r#"data-leaders="0:0 1-2:0""#), "{text}");
     }
 }

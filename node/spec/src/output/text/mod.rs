@@ -7,6 +7,7 @@ mod colours;
 mod command;
 mod dry_run;
 mod event;
+mod groups;
 mod moves;
 mod policy;
 mod resource;
@@ -28,7 +29,8 @@ pub use colours::{after_colour, without_colours};
 pub use command::{command_line, namespace_option, shell_word, with_secret_names, with_secrets_masked};
 pub use dry_run::{Would, would};
 pub use event::{event, violation};
-pub use moves::{move_progress, move_reason};
+pub use groups::{ShardGroup, groups_summary, shard_groups, shard_names, shard_numbers};
+pub use moves::{move_progress, move_reason, moved_shards};
 pub use policy::{override_scope, policy_mode, policy_point};
 pub use resource::{
     breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,

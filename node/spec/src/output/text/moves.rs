@@ -1,10 +1,15 @@
 //! Texts about replicas that move to another node.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use quorus_proto::v1::{MoveReason, ReplicaMove};
 
 use super::span;
+
+/// The shards of a replica that moves.
+pub fn moved_shards(moved: &ReplicaMove) -> Range<u32> {
+    moved.shard..moved.shard.saturating_add(moved.shard_count.max(1))
+}
 
 /// Why a replica moves.
 pub fn move_reason(reason: MoveReason) -> &'static str {
