@@ -15,9 +15,8 @@ x-container: &container
 
 x-node: &node
   <<: *container
-  # On one machine, four shards are faster than the default of sixteen.
   command: >-
-    quorusd serve --init --join node-1:7401,node-2:7401,node-3:7401 --shards 4
+    quorusd serve --init --join node-1:7401,node-2:7401,node-3:7401
     --listen 0.0.0.0:7401 --http-listen 0.0.0.0:8401 --data-dir /var/lib/quorus
     --credentials-dir /var/lib/quorus-credentials --tls-names localhost,127.0.0.1
   restart: unless-stopped

@@ -19,7 +19,7 @@ nodes:
   replicas: 3
   # With false, pods only join. Then they make no new cluster even if all volumes are lost.
   init: true
-  # Settings of `quorusd` by their names in the file, such as `shards: 32` or `raft.profile: region`.
+  # Settings of `quorusd` by their names in the file, such as `lease: 1m` or `raft.profile: region`.
   settings: {}
   storage:
     size: 50Gi
