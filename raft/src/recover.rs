@@ -10,19 +10,21 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::ControlFlow,
+    ops::{ControlFlow, Range},
 };
 
 use bytes::Bytes;
 use openraft::EntryPayload;
 
 use crate::{
-    Entry, Error, GroupId, Index, NodeId, ReplicaId, Term, applied_state,
+    Entry, Error, GroupId, Index, NodeId, ReplicaId, ShardId, Term, applied_state,
     codec::{self, Malformed},
     disk::{Batch, Disk, Order, Table, View},
     keys::{self, Meta},
     log_holds_state,
+    shards::Shards,
     store::finish_installation,
+    stored_shards,
     types::{LogId, Membership, RaftEntry, ReplicaLocation, StoredMembership, Vote, log_id},
 };
 
@@ -45,6 +47,10 @@ pub struct StoredReplica {
     /// True if the replica has applied another entry than its leader had. Such a replica does not stand
     /// for election.
     pub differs: bool,
+    /// The shards that the state has.
+    pub shards: Range<ShardId>,
+    /// The first shards of the new groups of splits that are in the log, and not applied yet.
+    pub splits: BTreeSet<ShardId>,
 }
 
 /// What is on the disk, in the types of openraft.
@@ -70,7 +76,18 @@ pub fn stored(disk: &dyn Disk, group: GroupId) -> Result<Option<StoredReplica>, 
     let view = disk.view();
     let Some(found) = find(&*view, group)? else { return Ok(None) };
     let differs = view.get(Table::Meta, &keys::meta(group, Meta::Differs)).map_err(|source| Error::Disk { group, source })?;
-    let membership = found.membership.membership();
+    let (membership, mut splits) = (found.membership.membership(), BTreeSet::new());
+    if found.log_holds_state {
+        visit_log(&*view, group, &mut |entry| {
+            if found.applied.is_some_and(|applied| entry.log_id.index <= applied.index) {
+                return ControlFlow::Break(());
+            }
+            if let EntryPayload::Normal(record) = entry.payload {
+                splits.extend(record.splits_at());
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
     Ok(Some(StoredReplica {
         replica: found.replica,
         term: found.vote.map_or(0, |vote| vote.leader_id.term),
@@ -79,6 +96,8 @@ pub fn stored(disk: &dyn Disk, group: GroupId) -> Result<Option<StoredReplica>, 
         voters: membership.get_joint_config().clone(),
         nodes: membership.nodes().map(|(replica, location)| (*replica, location.node)).collect(),
         differs: differs.is_some(),
+        shards: stored_shards(&*view, group).map_err(|source| Error::Disk { group, source })?,
+        splits,
     }))
 }
 
@@ -174,6 +193,20 @@ pub fn lead_alone(disk: &dyn Disk, group: GroupId, node: NodeId, term: Term, bat
     // A log never has an entry of a later term than the vote.
     batch.put(Table::Meta, keys::meta(group, Meta::Vote), codec::encode_vote(&Vote::new_committed(term, replica)));
     batch.delete(Table::Meta, keys::meta(group, Meta::Differs));
+    Ok(())
+}
+
+/// Adds to a batch what takes the shards from `end` on away from the stored replica of a group, with their rows. This is for
+/// a replica that has missed a split, if other replicas have later data of these shards. The batch must be synced.
+///
+/// # Errors
+/// If the disk fails.
+pub fn give_up_shards(disk: &dyn Disk, group: GroupId, end: ShardId, batch: &mut Batch) -> Result<(), Error> {
+    let stored = Shards::read(&*disk.view(), group).map_err(|source| Error::Disk { group, source })?;
+    if group < end && end < stored.end {
+        Shards { end, ..stored }.write(group, batch);
+        batch.delete_range(Table::State, keys::state(end), keys::state(stored.end));
+    }
     Ok(())
 }
 

@@ -10,7 +10,7 @@
 
 use std::{collections::BTreeMap, panic::resume_unwind, sync::Arc, time::Duration};
 
-use quorus_node_cluster::{fitness, fitness::Fitness};
+use quorus_node_cluster::{fitness, fitness::Fitness, recover};
 use quorus_node_state::{
     changes::Changes,
     replica::ShardReplica,
@@ -100,6 +100,10 @@ impl LocalReplicas {
     async fn match_group(&self, cluster: &ClusterInfo, shard: GroupId, changed: &mut ChangedReplicas) -> Result<(), quorus_raft::Error> {
         let Some(placement) = cluster.placements.get(&shard) else { return Ok(()) };
         let wanted = cluster.replica_on(shard, self.me).map(|(replica, _)| replica);
+        if !recover::take_over(&*self.disk, shard, self.me, wanted)? {
+            changed.waits = true;
+            return Ok(());
+        }
         let stored = self.host.stored_replica(shard)?;
         if stored.is_some() && stored != wanted {
             tracing::info!(shard, replica = stored, "deletes a replica that has left the shard");

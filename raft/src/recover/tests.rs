@@ -74,6 +74,28 @@ async fn a_log_that_its_state_has_overtaken_goes_on_after_the_state() {
 }
 
 #[test]
+fn a_replica_tells_of_a_split_in_its_log_and_gives_up_shards() {
+    let (disk, mut batch) = (MemoryDisk::new(), Batch::new());
+    write(&disk, 1, None);
+    let split = RaftEntry { log_id: log_id(3, 2), payload: EntryPayload::Normal(Record::split(3, GROUP + 2)) };
+    batch.put(Table::Log, keys::log(GROUP, 2), codec::encode_entry(&split));
+    Shards { end: GROUP + 4, split: None }.write(GROUP, &mut batch);
+    let rows = [GROUP + 2, GROUP + 3, GROUP + 4].map(|shard| [&shard.to_be_bytes()[..], b"row"].concat());
+    for row in &rows {
+        batch.put(Table::State, row.clone(), "value");
+    }
+    disk.write(batch, Durability::Synced).unwrap();
+    let found = stored(&disk, GROUP).unwrap().unwrap();
+    assert_eq!((found.shards, found.splits), (GROUP..GROUP + 4, [GROUP + 2].into()));
+
+    let mut batch = Batch::new();
+    give_up_shards(&disk, GROUP, GROUP + 3, &mut batch).unwrap();
+    disk.write(batch, Durability::Synced).unwrap();
+    assert_eq!(stored(&disk, GROUP).unwrap().unwrap().shards, GROUP..GROUP + 3);
+    assert_eq!(rows.map(|row| disk.get(Table::State, &row).unwrap().is_some()), [true, false, true]);
+}
+
+#[test]
 fn a_stored_replica_tells_its_end_and_its_voters() {
     let disk = MemoryDisk::new();
     assert_eq!(stored(&disk, GROUP).unwrap(), None);

@@ -95,7 +95,8 @@ impl Mover {
         if cluster.new_groups.contains(&group.id()) {
             return Some(Step::RecordSplit);
         }
-        if let Some(at) = cluster.splits_off(group.id()).filter(|at| group.shards().contains(at)) {
+        // After a recovery, the leader may also lack a split that has ended.
+        if let Some(at) = Some(cluster.shards_of(group.id()).end).filter(|at| group.shards().contains(at)) {
             return Some(Step::Split(at));
         }
         let status = group.status();

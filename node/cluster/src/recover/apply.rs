@@ -6,10 +6,10 @@ use anyhow::Context as _;
 use quorus_node_base::folder::identity::Identity;
 use quorus_raft::{
     disk::{Batch, Disk, Durability},
-    recover::{lead_alone, stored as stored_replica},
+    recover::{give_up_shards, lead_alone, stored as stored_replica},
 };
 
-use super::{End, Plan, record};
+use super::{End, Plan, heir, record};
 
 /// Changes a data folder as a plan says, as a whole or not at all. Returns the number of its node, and
 /// false if the folder was changed by this plan before.
@@ -37,8 +37,17 @@ pub fn apply(disk: &dyn Disk, plan: &Plan) -> anyhow::Result<(u64, bool)> {
         "node {node} has run since its data folder was inspected: stop all nodes, inspect them again, and make a new plan"
     );
     let mut batch = Batch::new();
-    for (group, alone) in plan.alone.iter().filter(|(_, alone)| alone.node == node) {
-        lead_alone(disk, *group, node, alone.term, &mut batch)?;
+    for (group, alone) in &plan.alone {
+        if alone.node == node {
+            lead_alone(disk, *group, node, alone.term, &mut batch)?;
+        }
+        // The log that continues may lack a split. Then no replica that follows it would learn of that.
+        let last = plan.heirs.iter().filter(|(_, from)| *from == group).map(|(heir, _)| heir).max().unwrap_or(group);
+        give_up_shards(disk, *group, plan.shards_of(*last).end, &mut batch)?;
+    }
+    for group in plan.recovery.keepers.keys() {
+        let keeper = plan.heirs.get(group).and_then(|from| plan.alone.get(from));
+        heir::note(*group, keeper.is_some_and(|keeper| keeper.node == node), &mut batch);
     }
     record::put(&plan.recovery, &mut batch)?;
     disk.write(batch, Durability::Synced)?;

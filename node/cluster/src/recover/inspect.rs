@@ -3,7 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    ops::ControlFlow,
+    ops::{ControlFlow, Range},
     sync::Arc,
     time::Duration,
 };
@@ -19,7 +19,7 @@ use quorus_node_state::{
 };
 use quorus_proto::log::{Record, RunBatch};
 use quorus_raft::{
-    GroupId, Index, NodeId, ReplicaId, StateMachine as _, Term,
+    GroupId, Index, NodeId, ReplicaId, ShardId, StateMachine as _, Term,
     disk::{Batch, Disk},
     recover::{StoredReplica, stored, visit_records},
 };
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 /// Runs that changed so shortly before the last entry of a shard are listed, because later changes of
 /// them may be lost.
 pub const IN_DOUBT: Duration = Duration::from_secs(10);
-/// Maximum number of runs that are listed for a shard.
+/// Maximum number of runs that are listed for a group, divided by the number of its shards.
 const RUNS_MAX: usize = 100;
 
 /// The content of a data folder.
@@ -44,8 +44,14 @@ pub struct Inspection {
     pub reads_format: u32,
     /// The addresses of all nodes, as group 0 has recorded them.
     pub nodes: BTreeMap<NodeId, String>,
-    /// The replicas of each shard, as group 0 has recorded them.
+    /// The replicas of each group with shards, as group 0 has recorded them.
     pub placements: BTreeMap<GroupId, BTreeSet<ReplicaId>>,
+    /// The groups whose split has not ended, as group 0 has recorded them.
+    #[serde(default)]
+    pub new_groups: BTreeSet<GroupId>,
+    /// The number of shards. 0 from a program before format 4, whose groups have one shard each.
+    #[serde(default)]
+    pub shard_count: u32,
     /// The replicas in the folder.
     pub groups: BTreeMap<GroupId, Replica>,
 }
@@ -63,11 +69,17 @@ pub struct Replica {
     pub nodes: BTreeMap<ReplicaId, NodeId>,
     /// True if the replica has applied another log entry than its leader had.
     pub differs: bool,
+    /// The number of shards that the state has. 0 from a program before format 4.
+    #[serde(default)]
+    pub shard_count: u32,
+    /// The new groups of the splits that are in the log, and not applied yet.
+    #[serde(default)]
+    pub splits: BTreeSet<GroupId>,
     /// Unix time of the last record in milliseconds, if the log has any.
     pub last_time_ms: Option<i64>,
     /// How many runs changed within [`IN_DOUBT`] before the last record.
     pub latest_runs_count: usize,
-    /// The latest of these runs, at most a hundred. The run that changed last comes first.
+    /// The latest of these runs, at most a hundred times the number of shards. The run that changed last comes first.
     pub latest_runs: Vec<LatestRun>,
 }
 
@@ -85,12 +97,22 @@ pub struct End {
 /// A run that changed shortly before the end of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LatestRun {
+    /// The shard of the run. 0 from a program before format 4.
+    #[serde(default)]
+    pub shard: ShardId,
     /// Namespace of the run.
     pub namespace: String,
     /// Run id of the run.
     pub run_id: String,
     /// Unix time of the run's last event in the log, in milliseconds.
     pub time_ms: i64,
+}
+
+impl Replica {
+    /// The shards that the state has. `group` is the group of the replica.
+    pub fn shards(&self, group: GroupId) -> Range<ShardId> {
+        group..group.saturating_add(self.shard_count.max(1))
+    }
 }
 
 impl From<&StoredReplica> for End {
@@ -109,7 +131,8 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> anyhow::Result<Inspection> {
     let cluster = recorded_cluster(disk)?
         .context("the data folder does not know the nodes of its cluster yet: leave it out, and let its machine join again")?;
     let mut groups = BTreeMap::new();
-    for group in std::iter::once(SYSTEM_GROUP).chain(cluster.groups().map(|(shard, _)| shard)) {
+    // The folder may have the new group of a split that its replica of group 0 does not know.
+    for group in SYSTEM_GROUP..=cluster.shard_count {
         if let Some(replica) = stored(&**disk, group)? {
             groups.insert(group, describe(&**disk, group, replica)?);
         }
@@ -121,6 +144,8 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> anyhow::Result<Inspection> {
         reads_format: Format::NEWEST.number(),
         nodes: cluster.nodes.iter().map(|(node, info)| (*node, info.address.clone())).collect(),
         placements: cluster.groups().map(|(shard, placement)| (shard, placement.replicas.keys().copied().collect())).collect(),
+        new_groups: cluster.new_groups.clone(),
+        shard_count: cluster.shard_count,
         groups,
     })
 }
@@ -151,10 +176,11 @@ fn describe(disk: &dyn Disk, group: GroupId, replica: StoredReplica) -> anyhow::
         if group == SYSTEM_GROUP { (last_command(disk)?, Vec::new()) } else { latest(disk, group, replica.applied)? };
     latest_runs.sort_by_key(|run| Reverse(run.time_ms));
     let latest_runs_count = latest_runs.len();
-    latest_runs.truncate(RUNS_MAX);
+    latest_runs.truncate(RUNS_MAX * replica.shards.len());
     let end = End::from(&replica);
-    let StoredReplica { applied, voters, nodes, differs, .. } = replica;
-    Ok(Replica { end, applied, voters, nodes, differs, last_time_ms, latest_runs_count, latest_runs })
+    let StoredReplica { applied, voters, nodes, differs, shards, splits, .. } = replica;
+    let shard_count = shards.end - group;
+    Ok(Replica { end, applied, voters, nodes, differs, shard_count, splits, last_time_ms, latest_runs_count, latest_runs })
 }
 
 /// The time of the last command in the log of group 0.
@@ -167,11 +193,11 @@ fn last_command(disk: &dyn Disk) -> anyhow::Result<Option<i64>> {
     Ok(last.transpose()?.map(|(time, _)| time.0))
 }
 
-/// The time of the last record in the log of a shard, and the runs that changed shortly before. Removed runs are left
+/// The time of the last record in the log of a group with shards, and the runs that changed shortly before. Removed runs are left
 /// out. `applied` is the last entry that the state includes.
-fn latest(disk: &dyn Disk, shard: GroupId, applied: Option<Index>) -> anyhow::Result<(Option<i64>, Vec<LatestRun>)> {
-    let (mut changes, mut damaged) = (LatestChanges::default(), None);
-    visit_records(disk, shard, &mut |entry| match codec::decode_record(entry.record) {
+fn latest(disk: &dyn Disk, group: GroupId, applied: Option<Index>) -> anyhow::Result<(Option<i64>, Vec<LatestRun>)> {
+    let (mut changes, mut damaged) = (LatestChanges { group, ..LatestChanges::default() }, None);
+    visit_records(disk, group, &mut |entry| match codec::decode_record(entry.record) {
         Ok(record) => changes.add(record, applied.is_some_and(|applied| entry.index <= applied)),
         Err(error) => {
             damaged = Some(error);
@@ -179,20 +205,20 @@ fn latest(disk: &dyn Disk, shard: GroupId, applied: Option<Index>) -> anyhow::Re
         }
     })?;
     if let Some(error) = damaged {
-        return Err(error).with_context(|| format!("reading the log of shard {shard}"));
+        return Err(error).with_context(|| format!("reading the log of group {group}"));
     }
     let LatestChanges { last, runs, .. } = changes;
     // Runs with the same id are combined, because people know a run by its id.
-    let mut latest: BTreeMap<(String, String), i64> = BTreeMap::new();
-    for (uid, LatestRun { mut namespace, mut run_id, time_ms }) in runs {
+    let mut latest: BTreeMap<(ShardId, String, String), i64> = BTreeMap::new();
+    for (uid, LatestRun { shard, mut namespace, mut run_id, time_ms }) in runs {
         if run_id.is_empty() {
             let Some(info) = info::get(disk, shard, uid)? else { continue };
             (namespace, run_id) = (info.namespace, info.run_id);
         }
-        let time = latest.entry((namespace, run_id)).or_insert(time_ms);
+        let time = latest.entry((shard, namespace, run_id)).or_insert(time_ms);
         *time = time_ms.max(*time);
     }
-    Ok((last, latest.into_iter().map(|((namespace, run_id), time_ms)| LatestRun { namespace, run_id, time_ms }).collect()))
+    Ok((last, latest.into_iter().map(|((shard, namespace, run_id), time_ms)| LatestRun { shard, namespace, run_id, time_ms }).collect()))
 }
 
 /// The time of the last event of a decision.
@@ -203,6 +229,7 @@ fn time_of(batch: &RunBatch) -> Option<i64> {
 /// The runs that changed shortly before the end of a log, whose records are added one by one, the last one first.
 #[derive(Default)]
 struct LatestChanges {
+    group: GroupId,
     /// The time of the last record, if any has one.
     last: Option<i64>,
     runs: BTreeMap<RunUid, LatestRun>,
@@ -225,7 +252,8 @@ impl LatestChanges {
         for batch in record.batches {
             let Some((uid, time_ms)) = RunUid::from_bytes(&batch.run_uid).zip(time_of(&batch)) else { continue };
             if !self.is_earlier {
-                self.runs.entry(uid).or_insert_with(|| LatestRun { time_ms, ..LatestRun::default() });
+                let shard = self.group.saturating_add(record.shard_offset).saturating_add(batch.shard_offset);
+                self.runs.entry(uid).or_insert_with(|| LatestRun { shard, time_ms, ..LatestRun::default() });
             }
             // Some decisions have only the uid of the run, so the name may come from another decision.
             if let Some(run) = self.runs.get_mut(&uid).filter(|run| run.run_id.is_empty()) {

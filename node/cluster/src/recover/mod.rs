@@ -11,16 +11,21 @@
 //!    ([`follow`]). From then on the shards get their other replicas back as after any loss of a node
 //!    ([`crate::members`]).
 //!
+//! The replica that continues may have missed a split. Then it is split after its start, and its node makes the new replica the
+//! only voter, too ([`take_over`]). But if another folder has the new group, that has later data, and the replica gives its shards up.
+//!
 //! Invariant: a group that can still elect a leader is not touched. Otherwise two of its replicas could lead
 //! at the same time.
 
 mod apply;
+mod heir;
 mod inspect;
 mod plan;
 mod record;
 pub mod report;
 
 pub use apply::apply;
+pub use heir::take_over;
 pub use inspect::{End, IN_DOUBT, Inspection, LatestRun, Replica, inspect};
 pub use plan::{Alone, Plan, Survivor, plan};
 pub use record::{follow, stored};

@@ -3,6 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
 };
 
 use anyhow::{Context as _, bail, ensure};
@@ -10,7 +11,7 @@ use quorus_node_state::{
     formats::Format,
     system::{Recovery, SYSTEM_GROUP},
 };
-use quorus_raft::{GroupId, NodeId, ReplicaId, Term};
+use quorus_raft::{GroupId, Index, NodeId, ReplicaId, ShardId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{End, Inspection, Replica};
@@ -24,8 +25,74 @@ pub struct Plan {
     pub recovery: Recovery,
     /// The groups that continue with a single voter, by number.
     pub alone: BTreeMap<GroupId, Alone>,
+    /// The groups whose shards are still in the replica with which another group continues, each with that group.
+    #[serde(default)]
+    pub heirs: BTreeMap<GroupId, GroupId>,
+    /// For each group with several shards, the number after that of its last shard.
+    #[serde(default)]
+    pub ends: BTreeMap<GroupId, ShardId>,
     /// The nodes that are left.
     pub survivors: BTreeMap<NodeId, Survivor>,
+}
+
+impl Plan {
+    /// The shards of a group.
+    pub fn shards_of(&self, group: GroupId) -> Range<ShardId> {
+        group..self.ends.get(&group).copied().unwrap_or(group.saturating_add(1))
+    }
+
+    /// Decides how a group continues. That was decided for all groups before it.
+    fn add(&mut self, group: GroupId, found: &[Inspection], record: &Inspection) {
+        // A replica that has left its group is deleted at the next start of its node. A new group has the replicas of the old one.
+        let placed = record.placements.range(..=group).next_back().map(|(_, placed)| placed);
+        let counts = |replica: &Replica| placed.is_none_or(|placed| placed.contains(&replica.end.replica));
+        let left: Vec<(NodeId, &Replica)> =
+            found.iter().filter_map(|folder| Some((folder.node, folder.groups.get(&group).filter(|replica| counts(replica))?))).collect();
+        // The replicas of earlier groups that have not applied the split. Each becomes a replica of this group, with the same id.
+        let unsplit: Vec<(GroupId, NodeId, &Replica)> = found
+            .iter()
+            .filter_map(|folder| folder.groups.range(..group).next_back().map(|(old, replica)| (*old, folder.node, replica)))
+            .filter(|(old, _, replica)| replica.shards(*old).contains(&group))
+            .collect();
+        let voting = unsplit.iter().filter(|(_, _, replica)| counts(replica)).map(|(_, _, replica)| (replica.end.replica, None));
+        let voting: Vec<_> = voting.chain(left.iter().map(|(_, replica)| (replica.end.replica, replica.end.last))).collect();
+
+        let keeper = latest(&left);
+        let is_recorded = group == SYSTEM_GROUP || record.placements.contains_key(&group);
+        let has_not_begun = keeper.is_none() && (!is_recorded || record.new_groups.contains(&group));
+        let gets_majority = has_not_begun && unsplit.iter().any(|(old, ..)| self.has_majority(*old));
+        if gets_majority || left.iter().any(|(_, replica)| can_lead(replica, &voting)) {
+            if !is_recorded {
+                self.recovery.keepers.insert(group, Some(Recovery::MAJORITY));
+            }
+            return;
+        }
+        let mut keeper = keeper.map(|(node, replica)| {
+            let terms = left.iter().flat_map(|(_, replica)| [replica.end.term, replica.end.last.map_or(0, |(term, _)| term)]);
+            let term = terms.max().unwrap_or(0) + 1;
+            self.alone.insert(group, Alone { node, replica: replica.end.replica, term });
+            replica.end.replica
+        });
+        if keeper.is_none()
+            && let Some((old, _, replica)) = unsplit.iter().find(|(old, node, _)| self.keeps_until(*old, *node, group))
+        {
+            self.heirs.insert(group, *old);
+            keeper = Some(replica.end.replica);
+        }
+        if group != SYSTEM_GROUP {
+            self.recovery.keepers.insert(group, keeper);
+        }
+    }
+
+    fn has_majority(&self, group: GroupId) -> bool {
+        self.recovery.keepers.get(&group).is_none_or(|keeper| *keeper == Some(Recovery::MAJORITY))
+    }
+
+    /// True if the group `old` continues with its replica on this node, and so do all groups between it and `group`.
+    fn keeps_until(&self, old: GroupId, node: NodeId, group: GroupId) -> bool {
+        let last = self.heirs.iter().filter(|(_, from)| **from == old).map(|(heir, _)| *heir).max().unwrap_or(old);
+        self.alone.get(&old).is_some_and(|alone| alone.node == node) && self.shards_of(last).end == group
+    }
 }
 
 /// The replica that becomes the only voter of its group.
@@ -65,29 +132,18 @@ pub fn plan(found: &[Inspection], lost: &BTreeSet<NodeId>) -> anyhow::Result<Pla
         let groups = folder.groups.iter().map(|(group, replica)| (*group, replica.end)).collect();
         (folder.node, Survivor { incarnation: folder.incarnation.clone(), groups })
     };
+    let groups = groups(found, record);
+    let ends = groups.iter().copied().zip(groups.iter().copied().skip(1).chain([record.shard_count.saturating_add(1)]));
     let mut plan = Plan {
         cluster_id: record.cluster_id.clone(),
         recovery: Recovery { lost: lost.clone(), keepers: BTreeMap::new() },
         alone: BTreeMap::new(),
+        heirs: BTreeMap::new(),
+        ends: ends.filter(|(group, end)| end.saturating_sub(*group) > 1).collect(),
         survivors: found.iter().map(survivor).collect(),
     };
-    for group in std::iter::once(SYSTEM_GROUP).chain(record.placements.keys().copied()) {
-        // A replica that has left its shard is deleted at the next start of its node.
-        let counts = |replica: &Replica| record.placements.get(&group).is_none_or(|placed| placed.contains(&replica.end.replica));
-        let left: Vec<(NodeId, &Replica)> =
-            found.iter().filter_map(|folder| Some((folder.node, folder.groups.get(&group).filter(|replica| counts(replica))?))).collect();
-        if left.iter().any(|(_, replica)| can_lead(replica, &left)) {
-            continue;
-        }
-        let keeper = latest(&left);
-        if let Some((node, replica)) = keeper {
-            let terms = left.iter().flat_map(|(_, replica)| [replica.end.term, replica.end.last.map_or(0, |(term, _)| term)]);
-            let term = terms.max().unwrap_or(0) + 1;
-            plan.alone.insert(group, Alone { node, replica: replica.end.replica, term });
-        }
-        if group != SYSTEM_GROUP {
-            plan.recovery.keepers.insert(group, keeper.map(|(_, replica)| replica.end.replica));
-        }
+    for group in groups {
+        plan.add(group, found, record);
     }
     let has_majority = plan.alone.is_empty() && plan.recovery.keepers.is_empty() && 2 * found.len() > record.nodes.len();
     ensure!(
@@ -97,6 +153,14 @@ pub fn plan(found: &[Inspection], lost: &BTreeSet<NodeId>) -> anyhow::Result<Pla
     Ok(plan)
 }
 
+/// Group 0 and the groups with shards. The folders may know of splits that the record lacks.
+fn groups(found: &[Inspection], record: &Inspection) -> BTreeSet<GroupId> {
+    let replicas = found.iter().flat_map(|folder| &folder.groups);
+    let known =
+        replicas.flat_map(|(group, replica)| [*group, replica.shards(*group).end].into_iter().chain(replica.splits.iter().copied()));
+    known.filter(|group| *group <= record.shard_count).chain([SYSTEM_GROUP]).chain(record.placements.keys().copied()).collect()
+}
+
 /// The replica with the latest log. One that differed from its leader is taken only if there is no other.
 fn latest<'a>(left: &[(NodeId, &'a Replica)]) -> Option<(NodeId, &'a Replica)> {
     let with_data = left.iter().filter(|(_, replica)| replica.end.last.is_some());
@@ -104,9 +168,9 @@ fn latest<'a>(left: &[(NodeId, &'a Replica)]) -> Option<(NodeId, &'a Replica)> {
 }
 
 /// True if a replica can win an election among those that are left. It gets votes only from replicas whose
-/// log is not later than its own.
-fn can_lead(candidate: &Replica, left: &[(NodeId, &Replica)]) -> bool {
-    let votes = |voter: &ReplicaId| left.iter().any(|(_, other)| other.end.replica == *voter && other.end.last <= candidate.end.last);
+/// log is not later than its own. `left` has the id and the last entry of each.
+fn can_lead(candidate: &Replica, left: &[(ReplicaId, Option<(Term, Index)>)]) -> bool {
+    let votes = |voter: &ReplicaId| left.iter().any(|(other, last)| other == voter && *last <= candidate.end.last);
     let wins = |voters: &BTreeSet<ReplicaId>| 2 * voters.iter().filter(|voter| votes(voter)).count() > voters.len();
     candidate.voters.iter().any(|voters| voters.contains(&candidate.end.replica)) && candidate.voters.iter().all(wins)
 }

@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeSet,
     fmt::{Display, Write as _},
+    ops::Range,
 };
 
 use quorus_engine::Timestamp;
 use quorus_node_request::definitions::timing::rfc3339;
-use quorus_raft::{GroupId, Index, NodeId, Term};
+use quorus_raft::{GroupId, Index, NodeId, ShardId, Term};
 
 use super::{IN_DOUBT, Inspection, Plan, Replica};
 
@@ -22,7 +23,7 @@ pub fn inspection(found: &Inspection) -> String {
         let voters = replica.voters.iter().flatten().collect::<BTreeSet<_>>().into_iter();
         let voters = listed(voters.map(|voter| nodes.get(voter).map_or_else(|| "?".to_owned(), NodeId::to_string)));
         let applied = applied.map_or_else(|| "-".to_owned(), |applied| applied.to_string());
-        [group.to_string(), end.replica.to_string(), entry(end.last), time(*last_time_ms), applied, voters]
+        [numbers(replica.shards(*group)), end.replica.to_string(), entry(end.last), time(*last_time_ms), applied, voters]
     });
     table(&mut text, ["SHARD", "REPLICA", "LAST ENTRY", "TIME", "APPLIED", "VOTERS ON NODES"], groups);
     text
@@ -33,28 +34,32 @@ pub fn plan(plan: &Plan, found: &[Inspection]) -> String {
     let (lost, left) = (listed(&plan.recovery.lost), listed(plan.survivors.keys()));
     let mut text = format!("lost for ever: nodes {lost}\nleft: nodes {left}\n\n");
     let kept = |group: GroupId| {
+        let group = plan.heirs.get(&group).copied().unwrap_or(group);
         let alone = plan.alone.get(&group)?;
         Some((alone.node, found.iter().find(|folder| folder.node == alone.node)?.groups.get(&group)?))
     };
-    let groups: BTreeSet<GroupId> = plan.alone.keys().chain(plan.recovery.keepers.keys()).copied().collect();
+    let empty = plan.recovery.keepers.iter().filter(|(_, keeper)| keeper.is_none()).map(|(group, _)| group);
+    let groups: BTreeSet<GroupId> = plan.alone.keys().chain(plan.heirs.keys()).chain(empty).copied().collect();
     if groups.is_empty() {
         text.push_str("The nodes that are left are a majority of every shard, so nothing is lost.\n");
         return text;
     }
     text.push_str("These shards lost their majority, and continue with the latest data that are left. Later changes are lost:\n\n");
-    let rows = groups.iter().map(|group| match kept(*group) {
-        Some((node, replica)) => [group.to_string(), node.to_string(), entry(replica.end.last), time(replica.last_time_ms)],
-        None => [group.to_string(), "-".to_owned(), "all data are lost: the shard begins without runs".to_owned(), String::new()],
+    let rows = groups.iter().map(|group| (numbers(plan.shards_of(*group)), kept(*group))).map(|(shards, kept)| match kept {
+        Some((node, replica)) => [shards, node.to_string(), entry(replica.end.last), time(replica.last_time_ms)],
+        None => [shards, "-".to_owned(), "all data are lost: begins without runs".to_owned(), String::new()],
     });
     table(&mut text, ["SHARD", "KEPT BY", "LAST ENTRY", "TIME"], rows);
 
     let mut runs = Vec::new();
-    for (group, (_, replica)) in groups.iter().filter_map(|group| Some((group, kept(*group)?))) {
+    for (group, (_, replica)) in plan.alone.keys().filter_map(|group| Some((group, kept(*group)?))) {
         let latest = replica.latest_runs.iter();
-        runs.extend(latest.map(|run| [group.to_string(), run.namespace.clone(), run.run_id.clone(), time(Some(run.time_ms))]));
+        runs.extend(
+            latest.map(|run| [run.shard.max(*group).to_string(), run.namespace.clone(), run.run_id.clone(), time(Some(run.time_ms))]),
+        );
         let more = replica.latest_runs_count.saturating_sub(replica.latest_runs.len());
         if more > 0 {
-            runs.push([group.to_string(), String::new(), format!("and {more} more"), String::new()]);
+            runs.push([numbers(replica.shards(*group)), String::new(), format!("and {more} more"), String::new()]);
         }
     }
     if !runs.is_empty() {
@@ -67,6 +72,11 @@ pub fn plan(plan: &Plan, found: &[Inspection]) -> String {
         table(&mut text, ["SHARD", "NAMESPACE", "RUN", "LAST CHANGE"], runs);
     }
     text
+}
+
+/// Names consecutive shards.
+fn numbers(shards: Range<ShardId>) -> String {
+    if shards.len() > 1 { format!("{}-{}", shards.start, shards.end - 1) } else { shards.start.to_string() }
 }
 
 fn entry(last: Option<(Term, Index)>) -> String {

@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command};
 
 use quorus_client::Output;
-use quorus_proto::v1::RunStatus;
+use quorus_proto::v1::{self, RunStatus};
 
 use crate::harness::*;
 
@@ -76,6 +76,56 @@ async fn the_last_node_goes_on_with_all_its_runs() {
     for run in ["waiting", "new"] {
         assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded, "{run}");
     }
+}
+
+/// Lets a fourth node join, so that the only group is split, and stops all nodes once one has died at the crash point `place`.
+/// `left` chooses the node whose disk is not destroyed.
+async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> u64) {
+    let marker = tempfile::tempdir().unwrap();
+    let wanted = format!("{place}@{}", marker.path().join("died").display());
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted)]).await;
+    let revision = apply(&cluster.client(), &chain("chain", 1)).await;
+    let runs: Vec<String> = (0..12).map(|run| format!("r{run}")).collect();
+    for run in &runs {
+        start(&cluster.client(), "chain", run, revision).await;
+    }
+    for node in 1..=3 {
+        let client = cluster.client_of(node);
+        eventually("the node has all runs", || async {
+            client.list_runs(v1::ListRunsRequest::default()).await.ok().filter(|listed| listed.runs.len() == runs.len())
+        })
+        .await;
+    }
+    cluster.begin_to_join(4);
+    let died = cluster.crashed().await;
+    (1..=4).filter(|node| *node != died).for_each(|node| cluster.kill(node));
+
+    let left = left(died);
+    let lost: Vec<u64> = (1..=4).filter(|node| *node != left).collect();
+    let said = recover_with(&mut cluster, &[left], &lost);
+    assert!(said.contains("\n1-2 ") && said.contains("\n3-4 ") && !said.contains("all data are lost"), "{said}");
+    cluster.restart(left);
+    cluster.ready().await;
+    is_whole(&cluster, left, 1).await;
+    let _worker = work(&cluster, "w", 4, &Record::default(), |_| async { Ok(Output::from(serde_json::json!(1))) });
+    let client = cluster.client_of(left);
+    for run in &runs {
+        assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded, "{run}");
+    }
+    eventually("the split has ended", || async {
+        client.cluster_status().await.ok().filter(|status| status.shards.iter().all(|shard| !shard.splitting))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_that_was_only_recorded_loses_no_run() {
+    is_recovered_in_a_split("split-begun", |died| died).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_that_a_lost_leader_has_applied_loses_no_run() {
+    is_recovered_in_a_split("split-applied", |died| died % 3 + 1).await;
 }
 
 /// Of the five shards, two keep a majority, two keep one replica, and one loses all its data.

@@ -4,6 +4,8 @@
 //! Each of these shards continues with the replica that was chosen as its keeper. The Raft group of the keeper has no
 //! other voter, so the other replicas that are left join it again. A shard without any data begins again, empty and
 //! with a single replica.
+//!
+//! The keeper of a group may still be the replica of the group that it is split off. Both have the same id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +14,21 @@ use quorus_raft::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use super::members::take_back;
-use crate::system::{ClusterInfo, ReplicaInfo, SYSTEM_GROUP};
+use crate::system::{ClusterInfo, PlacementInfo, ReplicaInfo, SYSTEM_GROUP};
 
 /// Nodes that are lost for ever, and the shards that lost their majority with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
     /// The nodes that are lost for ever.
     pub lost: BTreeSet<NodeId>,
-    /// The replica with which each of the shards continues; `None` if no data of the shard are left.
+    /// The replica with which each of the groups continues; `None` if no data of the group are left. A group that the record
+    /// lacks is added to it: its split was lost with the majority of group 0.
     pub keepers: BTreeMap<GroupId, Option<ReplicaId>>,
+}
+
+impl Recovery {
+    /// Stands for the keeper of a group that has a majority, and only has to be added to the record. No replica has this id.
+    pub const MAJORITY: ReplicaId = ReplicaId::MAX;
 }
 
 impl ClusterInfo {
@@ -36,12 +44,19 @@ impl ClusterInfo {
         self.last_replica = self.last_replica.max(highest.copied().unwrap_or(0));
         self.last_node = self.last_node.max(self.nodes.keys().last().copied().unwrap_or(0));
         self.nodes.retain(|node, _| !lost.contains(node));
+        self.place_keepers(keepers);
+        let groups: Vec<GroupId> = self.placements.keys().copied().collect();
         for (shard, placement) in self.placements.iter_mut().filter(|(shard, _)| **shard != SYSTEM_GROUP) {
             let before = placement.replicas.clone();
             placement.replicas.retain(|_, replica| !lost.contains(&replica.node));
             let keeper = keepers.get(shard).copied();
             if placement.replicas.is_empty() || keeper == Some(None) {
                 self.last_replica += 1;
+                // The new replica begins with its own shards, so nothing is left to split.
+                self.new_groups.remove(shard);
+                if let Some(next) = groups.iter().find(|group| *group > shard) {
+                    self.new_groups.remove(next);
+                }
                 let node = left[*shard as usize % left.len()];
                 placement.replicas = [(self.last_replica, ReplicaInfo { node, ..ReplicaInfo::default() })].into();
             } else if let Some(keeper) = keeper.flatten().filter(|keeper| placement.replicas.contains_key(keeper)) {
@@ -56,6 +71,23 @@ impl ClusterInfo {
             }
         }
         true
+    }
+
+    /// Adds the groups and the replicas that come from splits to the placements, if these lack them.
+    fn place_keepers(&mut self, keepers: &BTreeMap<GroupId, Option<ReplicaId>>) {
+        for (group, keeper) in keepers.iter().filter(|(group, _)| (1..=self.shard_count).contains(*group)) {
+            let mut earlier = self.placements.range(1..*group).rev().map(|(_, placement)| placement);
+            let Some(old) = earlier.clone().next() else { continue };
+            // Replicas create their group in the first epoch.
+            let split_off = PlacementInfo { epoch: old.epoch + 1, replicas: old.replicas.clone() };
+            let kept = keeper.and_then(|keeper| Some((keeper, earlier.find_map(|old| old.replicas.get(&keeper))?.node)));
+            let placement = self.placements.entry(*group).or_insert(split_off);
+            if let Some((keeper, node)) = kept.filter(|(keeper, _)| !placement.replicas.contains_key(keeper)) {
+                placement.replicas.retain(|_, replica| replica.node != node);
+                placement.replicas.insert(keeper, ReplicaInfo { node, ..ReplicaInfo::default() });
+                placement.epoch += 1;
+            }
+        }
     }
 }
 
@@ -74,7 +106,7 @@ pub(in crate::system) fn from_proto(proto: log::Recover) -> Recovery {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::system::{NodeInfo, PlacementInfo};
+    use crate::system::NodeInfo;
 
     /// Five nodes. Each shard has replicas on the nodes that `shards` names, whose ids are 1, 2 and 3 plus ten times
     /// the number of the shard.
@@ -109,6 +141,29 @@ mod tests {
         let before = cluster.clone();
         assert!(!cluster.recover(&recovery), "only once");
         assert_eq!(cluster, before);
+    }
+
+    /// The replicas of each group after the loss of nodes 2 and 3, and the unfinished splits.
+    fn recovered(mut cluster: ClusterInfo, keepers: &[(GroupId, Option<ReplicaId>)]) -> (Vec<(GroupId, Vec<ReplicaId>)>, usize) {
+        assert!(cluster.recover(&Recovery { lost: [2, 3].into(), keepers: keepers.iter().copied().collect() }));
+        let groups = cluster.groups().map(|(group, placement)| (group, placement.replicas.keys().copied().collect())).collect();
+        (groups, cluster.new_groups.len())
+    }
+
+    #[test]
+    fn a_group_that_is_split_off_continues_with_the_keeper_of_its_shards() {
+        let whole = ClusterInfo { shard_count: 2, ..cluster(&[[1, 2, 3]]) };
+        let mut splitting = whole.clone();
+        assert!(splitting.begin_split(2));
+        let moved = ClusterInfo { shard_count: 2, ..cluster(&[[1, 2, 3], [1, 2, 3]]) };
+        let (keepers, kept) = ([(1, Some(11)), (2, Some(11))], vec![(1, vec![11]), (2, vec![11])]);
+        assert_eq!(recovered(splitting.clone(), &keepers), (kept.clone(), 1));
+        assert_eq!(recovered(whole, &keepers), (kept.clone(), 0), "the record lacks the split");
+        assert_eq!(recovered(moved, &keepers), (kept, 0), "the keeper has missed the split, and the moves after it");
+        assert_eq!(recovered(splitting, &[(1, None), (2, None)]), (vec![(1, vec![14]), (2, vec![15])], 0));
+
+        let with_majority = ClusterInfo { shard_count: 2, ..cluster(&[[1, 4, 3]]) };
+        assert_eq!(recovered(with_majority, &[(2, Some(Recovery::MAJORITY))]).0, [(1, vec![11, 12]), (2, vec![11, 12])]);
     }
 
     #[test]
