@@ -179,6 +179,51 @@ async fn a_secure_cluster_comes_back_with_its_root_and_lets_neither_strangers_no
     assert_eq!(operator.trust().await.unwrap().issuers, [2], "the nodes of the old cluster have certificates of issuer 1");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn times_before_and_after_splits_are_restored() {
+    let backup = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", backup.path().display());
+    // An empty variable is not set.
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "")]).await;
+    let client = cluster.client();
+    client.start_backup(v1::StartBackupRequest { to: url.clone(), ..Default::default() }).await.unwrap();
+    let revision = apply(&client, &chain("chain", 1)).await;
+    let runs: Vec<String> = (0..32).map(|run| format!("r{run}")).collect();
+    for run in &runs[..16] {
+        start(&client, "chain", run, revision).await;
+    }
+    let before = archived(&client).await;
+    let since = client.backup_status().await.unwrap().restorable_since;
+    cluster.join(4).await;
+    whole(&cluster).await;
+    for run in &runs[16..] {
+        start(&client, "chain", run, revision).await;
+    }
+    let after = archived(&client).await;
+    let status =
+        eventually("all leaders answer", || async { client.backup_status().await.ok().filter(|status| status.restorable_since.is_some()) })
+            .await;
+    assert_eq!((status.restorable_since, status.shards.len()), (since, 65), "{status:#?}");
+    assert_eq!(client.list_backups(String::new()).await.unwrap().restorable[0].first, since);
+    let leader = status.shards[64].node_id;
+    assert!(cluster.metrics(leader).await.contains(r#"quorus_backup_lag_seconds{shard="64"}"#));
+    drop(cluster);
+
+    for (at, runs, groups) in [(before, &runs[..16], 1), (after, &runs[..], 4)] {
+        assert_eq!(digests(&url, &at).len(), 64);
+        let restored = Cluster::start_restored(&url, &at, &[("QUORUS_SHARDS", "")]).await;
+        let client = restored.client();
+        let shards = client.cluster_status().await.unwrap().shards;
+        assert_eq!(shards.iter().filter(|shard| shard.shard > 0 && shard.shard == shard.group()).count(), groups);
+        assert_eq!(client.restore_report().await.unwrap().open_runs.len(), runs.len(), "no worker has executed them");
+        let _worker = work(&restored, "w", 8, &Record::default(), |_| async { Ok(Output::from(serde_json::json!(1))) });
+        client.release_cluster(v1::ReleaseClusterRequest::default()).await.unwrap();
+        for run in runs {
+            assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded, "{run} at {at}");
+        }
+    }
+}
+
 /// The digest of each shard's state in a backup, from `quorusd backup verify`.
 fn digests(url: &str, at: &str) -> BTreeMap<u32, String> {
     let checked = Command::new(env!("CARGO_BIN_EXE_quorusd")).args(["backup", "verify", url, "--at", at, "-o", "json"]).output().unwrap();

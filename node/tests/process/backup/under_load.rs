@@ -104,7 +104,7 @@ fn check(runs: &BTreeMap<String, v1::Run>, load: &Load, moment: &Moment) {
 async fn a_backup_that_is_made_under_load_while_a_node_is_replaced_is_whole() {
     let backup = tempfile::tempdir().unwrap();
     let url = format!("file://{}", backup.path().display());
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "4")]).await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_GROUPS", "3")]).await;
     let client = cluster.client();
     apply(&client, &chain("chain", 1)).await;
     let revision = apply(&client, PARENT).await;
