@@ -94,7 +94,11 @@ pub(crate) fn watch(
                     _ => store.history_within(uid, next, EVENTS_MAX, size_limit.bytes()).map_err(|error| errors::internal(&error))?,
                 };
                 let summary = store.run_summary(uid).map_err(|error| errors::internal(&error))?;
-                let summary = summary.ok_or_else(|| errors::status(Code::NotFound, reason::RUN_NOT_FOUND, "the run was deleted"))?;
+                let summary = summary.ok_or_else(|| match watching.context.group_of(shard) {
+                    Some(_) => errors::status(Code::NotFound, reason::RUN_NOT_FOUND, "the run was deleted"),
+                    // The shard has left this node, or its replica has missed a split.
+                    None => errors::no_leader(shard),
+                })?;
                 let mut run = to_proto::run_summary(shard, &summary.info, &summary.head);
                 size_limit.half().run(&mut run);
                 let mut wire: Vec<_> = events.iter().map(|(sequence, event)| history_event::event(*sequence, event)).collect();
