@@ -1,7 +1,7 @@
 //! Checks what a step costs in records, fsyncs, bytes, messages and allocations. Unlike times,
 //! these counts don't depend on how busy the machine is.
 //!
-//! Three real nodes, a worker and a client do real work in a simulation without faults
+//! Three real nodes with the default shards and groups, a worker and a client do real work in a simulation without faults
 //! ([`quorus_chaos::sim::quiet`]), so the counts are the same each time. `budget.txt` has the
 //! accepted counts. The test fails if a count exceeds its budget by more than [`table::margin`]. If
 //! a change is worth a higher cost, write new figures, which are reviewed like code:
@@ -19,7 +19,7 @@ mod table;
 
 use quorus_chaos::sim::quiet;
 
-/// Any seed would do. With another seed other nodes lead the shards, and the figures differ within
+/// Any seed would do. With another seed other nodes lead, and the figures differ within
 /// the margins.
 const SEED: u64 = 1;
 

@@ -78,6 +78,10 @@ mutants! {
     /// After a move, a node without a replica of the shard looks for runs on its own disk.
     ReadAfterMove: "read-after-move", ["I10"];
 
+    // Splits of groups.
+    /// A replica stores a split before the rows of its shards are in files, so a crash loses some of them.
+    SplitWithoutFlush: "split-without-flush", ["I13", "I1", "I14"];
+
     // Backups.
     /// A log file counts as archived although the storage has not taken it.
     BackupIgnoresFailure: "backup-ignores-failure", ["I19"];

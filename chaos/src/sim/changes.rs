@@ -10,6 +10,7 @@ use std::{
 
 use quorus_client::v1::NodeChange;
 use quorus_node_base::folder::Progress;
+use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::{
     NodeId,
     disk::{Disk as _, MemoryDisk, Table},
@@ -184,7 +185,7 @@ impl Crashes {
             }
             Some((at, shard)) if at <= now => {
                 self.next = None;
-                let system_leader = harvest::system_leader(world).and_then(|node| world.machine_of(node));
+                let system_leader = harvest::elected(world, SYSTEM_GROUP).and_then(|node| world.machine_of(node));
                 let leaders: BTreeSet<u64> = system_leader.into_iter().chain(world.leaders().get(&shard).copied()).collect();
                 world.story.note(format_args!("the leaders of group 0 and of shard {shard}, which moves, die: machines {leaders:?}"));
                 for machine in leaders {

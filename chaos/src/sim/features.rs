@@ -5,6 +5,8 @@
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
+use super::layout;
+
 /// Something that only some seeds have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Feature {
@@ -18,11 +20,13 @@ pub(super) enum Feature {
     Secure,
     /// The seed has random workflows, and a policy denies some of their steps.
     Policies,
+    /// Nodes join a cluster whose groups have several shards, and nodes die while these are split.
+    Splits,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 5] = [
+const ALL: [(Feature, &str, u64, u64); 6] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -33,13 +37,15 @@ const ALL: [(Feature, &str, u64, u64); 5] = [
     (Feature::Secure, "secure", 13, 5),
     // Seeds 16, 21, 26, 31, 36 and so on.
     (Feature::Policies, "policies", 5, 1),
+    // Most of the seeds whose members change, see `layout`.
+    (Feature::Splits, "splits", 3, 1),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.
 const PLAIN_UP_TO: u64 = 13;
 /// Later seeds that are recorded for other situations, in `regressions.txt`, for planted bugs and in tests.
 /// They have no features, either.
-const RECORDED: [u64; 22] =
+pub(super) const RECORDED: [u64; 22] =
     [15, 54, 64, 78, 101, 110, 115, 124, 190, 213, 271, 321, 325, 331, 338, 413, 853, 877, 1136, 1169, 1717, 770_033];
 
 /// The features of a run. As text, their names with commas between them.
@@ -52,7 +58,8 @@ impl Features {
         if seed <= PLAIN_UP_TO || RECORDED.contains(&seed) {
             return Self::default();
         }
-        Self(ALL.into_iter().filter(|(_, _, every, rest)| seed % every == *rest).map(|(feature, ..)| feature).collect())
+        let chosen = ALL.into_iter().filter(|(_, _, every, rest)| seed % every == *rest).map(|(feature, ..)| feature);
+        Self(chosen.filter(|feature| *feature != Feature::Splits || layout::wants_splits(seed)).collect())
     }
 
     /// True if the run has this feature.

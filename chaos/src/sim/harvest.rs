@@ -10,8 +10,9 @@ use quorus_node_api::{ExportError, export_replica};
 use quorus_node_state::{query::RunFilter, replica::state_digest, store::ShardStore, system::ClusterInfo};
 use quorus_proto::peer::RaftMembership;
 use quorus_raft::{
-    NodeId, applied_state,
+    GroupId, ReplicaId, applied_state,
     disk::{Disk, Table},
+    stored_group,
 };
 
 use super::{node::Machine, world::World};
@@ -20,7 +21,8 @@ use crate::record::Replica;
 /// The namespace in which the workloads run.
 pub(super) const NAMESPACE: &str = "default";
 
-/// The last applied entry of a replica, and a digest of its state.
+/// The last applied entry of a replica, and a digest of one of its shards. The log of a new group goes on at the index of its
+/// split, so an index means the same for a shard in all of its groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ReplicaState {
     /// Term of the last applied entry.
@@ -33,7 +35,9 @@ pub(super) struct ReplicaState {
 
 /// Term and index of the last applied entry; None if the disk has no complete state of the shard.
 fn applied(disk: &Arc<dyn Disk>, shard: u32) -> anyhow::Result<Option<(u64, u64)>> {
-    match applied_state(&*disk.view(), shard) {
+    let view = disk.view();
+    let Some(group) = stored_group(&*view, shard)? else { return Ok(None) };
+    match applied_state(&*view, group) {
         Ok(applied) => Ok(applied.filter(|applied| !applied.derived.is_empty()).map(|applied| (applied.term, applied.index))),
         Err(quorus_raft::Error::Installing { .. }) => Ok(None),
         Err(error) => Err(error.into()),
@@ -56,7 +60,8 @@ pub(super) fn replicas(world: &World) -> anyhow::Result<Vec<Replica>> {
         let node = machine.number;
         for shard in 0..=world.scene.shards {
             // A replica that has left its shard knows nothing that counts any more.
-            let has_left = |cluster: &ClusterInfo| machine.node().is_none_or(|node| cluster.replica_on(shard, node).is_none());
+            let has_left =
+                |cluster: &ClusterInfo| machine.node().is_none_or(|node| cluster.replica_on(cluster.group_of(shard), node).is_none());
             if shard > 0 && record.as_deref().is_some_and(has_left) {
                 continue;
             }
@@ -83,16 +88,20 @@ pub(super) fn furthest(world: &World, shard: u32) -> anyhow::Result<Option<Arc<d
     Ok(furthest.map(|(_, disk)| disk))
 }
 
-/// The node that leads group 0, as far as its replicas know.
-pub(super) fn system_leader(world: &World) -> Option<NodeId> {
+/// The highest index that a replica with this shard has applied.
+pub(super) fn furthest_index(world: &World, shard: u32) -> anyhow::Result<u64> {
+    world.inhabited().try_fold(0, |highest, machine| Ok(applied(&(machine.disk() as _), shard)?.map_or(0, |(_, index)| index).max(highest)))
+}
+
+/// The replica that leads a group, as far as its replicas know. Those of group 0 have the numbers of their nodes.
+pub(super) fn elected(world: &World, group: GroupId) -> Option<ReplicaId> {
     let vote = |machine: &Machine| {
-        // Key: `[group u32][kind u8]`. Value: `[format 1][term u64][replica u64][is elected u8]`. The
-        // replicas of group 0 have the numbers of their nodes.
-        let vote = machine.disk().get(Table::Meta, &[0, 0, 0, 0, 1]).ok()??;
+        // Key: `[group u32][kind u8]`. Value: `[format 1][term u64][replica u64][is elected u8]`.
+        let vote = machine.disk().get(Table::Meta, &[&group.to_be_bytes()[..], &[1]].concat()).ok()??;
         let is_elected = vote.last() == Some(&1);
         number(&vote, 1).zip(number(&vote, 9)).filter(|_| is_elected)
     };
-    world.inhabited().filter_map(vote).max().map(|(_, node)| node)
+    world.inhabited().filter_map(vote).max().map(|(_, replica)| replica)
 }
 
 /// The replicas of a Raft group, from what a replica has stored with its last applied entry.

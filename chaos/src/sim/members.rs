@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::{
     dice::Dice,
+    features::{Feature, Features},
     plan::{self, FaultKind, Planned, Target},
     scene::Scene,
 };
@@ -31,11 +32,12 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Draws how the members of a seed's cluster can change. None if they don't.
-    pub(super) fn draw(seed: u64) -> Option<Self> {
+    /// Draws how the members of a seed's cluster can change. None if they don't. Splits need nodes that join.
+    pub(super) fn draw(seed: u64, features: &Features) -> Option<Self> {
         let mut dice = Dice::new(seed, "spares");
         let (spares, repair_after) = (dice.between(1, 2), Duration::from_secs(dice.between(15, 90)));
-        (seed % EVERY == REST && !RECORDED.contains(&seed)).then_some(Self { spares, repair_after })
+        let changes = features.has(Feature::Splits) || (seed % EVERY == REST && !RECORDED.contains(&seed));
+        changes.then_some(Self { spares, repair_after })
     }
 }
 

@@ -7,12 +7,13 @@
 //! - `seed`: runs one seed from the start of the cluster to the verdict. `shrink` looks for fewer
 //!   faults with which a failing seed still fails.
 //! - `scene` and `plan`: the configuration and the faults that a seed draws before the run begins.
-//!   `dice`: the random numbers for that. `features`: what only some seeds have.
+//!   `dice`: the random numbers for that. `features`: what only some seeds have. `layout`: the shards and groups.
 //! - `world`: the simulated hosts. `net`, `links`, `node` and `chance` give them a network, disks,
 //!   clocks and random numbers. `nemesis` injects the planned faults. `formats` lets some clusters
 //!   begin with the first format of stored data.
 //! - `members`: how the members of the cluster change in some seeds. `changes` carries that out, with an
 //!   `operator` who calls the API. `settled` judges where the replicas are in the end.
+//! - `splits`: the feature in which groups are split while nodes die, and the checks of which replica has which shards.
 //! - `regions` and `addresses`: the features that put hosts into regions and that change the addresses
 //!   of nodes, each with its faults and checks.
 //! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
@@ -42,6 +43,7 @@ mod dice;
 mod features;
 mod formats;
 mod harvest;
+mod layout;
 mod links;
 mod members;
 mod nemesis;
@@ -61,6 +63,7 @@ mod seen;
 mod settled;
 mod shrink;
 mod site;
+mod splits;
 mod storage;
 mod story;
 mod traffic;

@@ -13,6 +13,7 @@ use super::{
     net,
     plan::{CLOCK_JUMP, FaultKind, Planned, Target},
     scene,
+    splits::{self, Splits},
     world::{KEEPS_ALL, World},
 };
 use crate::record::{Fault, FaultPhase};
@@ -24,6 +25,8 @@ pub(super) struct Nemesis {
     coming: Vec<Planned>,
     in_force: BTreeMap<u64, InForce>,
     changes: Changes,
+    /// The splits of groups, and the crashes that wait for them.
+    pub(super) splits: Splits,
 }
 
 struct InForce {
@@ -49,26 +52,35 @@ impl Nemesis {
         let chosen = |fault: &&Planned| only.is_none_or(|only| only.contains(&fault.id));
         let mut coming: Vec<Planned> = world.scene.faults.iter().filter(chosen).cloned().collect();
         coming.sort_by_key(|fault| std::cmp::Reverse((fault.at, fault.id)));
-        Self { began: world.elapsed(), coming, in_force: BTreeMap::new(), changes: Changes::default() }
+        Self { began: world.elapsed(), coming, in_force: BTreeMap::new(), changes: Changes::default(), splits: Splits::default() }
     }
 
     /// Ends and begins all faults that are due.
-    pub(super) fn look(&mut self, world: &mut World) {
+    pub(super) fn look(&mut self, world: &mut World) -> anyhow::Result<()> {
         let now = world.elapsed();
         while let Some((id, fault)) = self.in_force.iter().find(|(_, fault)| fault.until <= now).map(|(id, fault)| (*id, fault.kind)) {
             self.end(world, id, fault);
         }
         while self.coming.last().is_some_and(|next| self.began + next.at <= now) {
-            if let Some(next) = self.coming.pop() {
-                self.begin(world, &next);
+            match self.coming.pop() {
+                Some(next @ Planned { what: FaultKind::InSplit(_), .. }) => self.splits.expect(next),
+                Some(next) => self.begin(world, &next),
+                None => {}
             }
         }
+        for crash in self.splits.look(world)? {
+            self.begin(world, &crash);
+        }
         self.changes.look(world);
+        Ok(())
     }
 
     /// Ends all faults, drops those that have not begun, and starts every host that is down.
     pub(super) fn heal(&mut self, world: &mut World) {
         self.coming.clear();
+        for unused in self.splits.unused() {
+            self.begin(world, &unused);
+        }
         while let Some((id, kind)) = self.in_force.iter().next().map(|(id, fault)| (*id, fault.kind)) {
             self.end(world, id, kind);
         }
@@ -98,7 +110,7 @@ impl Nemesis {
 
     fn begin(&mut self, world: &mut World, planned: &Planned) {
         let mut leaders = world.leaders();
-        leaders.extend(harvest::system_leader(world).and_then(|node| Some((SYSTEM_GROUP, world.machine_of(node)?))));
+        leaders.extend(harvest::elected(world, SYSTEM_GROUP).and_then(|node| Some((SYSTEM_GROUP, world.machine_of(node)?))));
         let begun = carry_out(world, &mut self.changes, planned, &leaders);
         let kind = planned.what.kind();
         match begun {
@@ -231,6 +243,7 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
         FaultKind::Region(outage) => outage.begin(world, planned.id),
         FaultKind::Addresses(change) => change.begin(world, resolve),
         FaultKind::Storage(trouble) => trouble.begin(world, planned),
+        FaultKind::InSplit(_) => Begun::Not("no split has met it".to_owned()),
     }
 }
 
@@ -267,6 +280,9 @@ pub(super) fn lose(world: &mut World, nodes: &[u64], kept: usize) -> Begun {
         disk.crash_keeping(kept);
         world.story.note(format_args!("{host} is gone; of {unsynced} unsynced batches {} were kept", kept.min(unsynced)));
         look_at_logs(world, *node);
+        for wrong in splits::wrong_owners(world, &world.machines[node]).unwrap_or_else(|error| vec![format!("{error:#}")]) {
+            world.story.find(format!("owned: {wrong}"));
+        }
     }
     let hosts: Vec<String> = hosts.into_iter().map(|(_, host)| host).collect();
     Begun::Lasting(hosts.clone(), hosts)
@@ -279,11 +295,12 @@ fn look_at_logs(world: &World, node: u64) {
         return;
     }
     let view = world.disk(node).view();
-    for shard in 0..=world.scene.shards {
-        match quorus_raft::log_holds_state(&*view, shard) {
+    // The log of a group that was split off begins late, so its replicas get snapshots.
+    for group in world.scene.first_groups() {
+        match quorus_raft::log_holds_state(&*view, group) {
             Ok(true) => {}
-            Ok(false) => world.story.find(format!("durable: node {node} has applied state of shard {shard} without its log")),
-            Err(error) => world.story.find(format!("durable: shard {shard} on the disk of node {node}: {error}")),
+            Ok(false) => world.story.find(format!("durable: node {node} has applied state of group {group} without its log")),
+            Err(error) => world.story.find(format!("durable: group {group} on the disk of node {node}: {error}")),
         }
     }
 }

@@ -8,6 +8,7 @@ use super::{
     members::{self, Change},
     regions::{self, Outage},
     scene::{OFFSET_MAX_MS, Scene},
+    splits::{self, Crash},
     storage::{self, Trouble},
 };
 
@@ -27,7 +28,7 @@ pub(super) struct Planned {
 /// The node that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// The node on this machine, which is one of the first.
+    /// The node on this machine.
     Node(u64),
     /// The node that leads this shard, or group 0, when the fault begins. If no leader is known,
     /// the number of the fault selects a node.
@@ -89,6 +90,8 @@ pub(super) enum FaultKind {
     Addresses(AddressChange),
     /// The storage of the backup fails or is slow.
     Storage(Trouble),
+    /// A node dies at some phase of the next split, whenever that is.
+    InSplit(Crash),
 }
 
 impl FaultKind {
@@ -117,6 +120,7 @@ impl FaultKind {
             Self::Region(outage) => outage.kind(),
             Self::Addresses(change) => change.kind(),
             Self::Storage(trouble) => trouble.kind(),
+            Self::InSplit(_) => "crash-in-split",
         }
     }
 }
@@ -201,6 +205,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
     faults.extend(regions::draw(scene, faults.len() as u64 + 1));
     faults.extend(addresses::draw(scene, faults.len() as u64 + 1));
     faults.extend(storage::draw(scene, faults.len() as u64 + 1));
+    faults.extend(splits::draw(scene, faults.len() as u64 + 1));
     faults
 }
 
@@ -257,7 +262,7 @@ pub(super) fn node(scene: &Scene, dice: &mut Dice) -> Target {
 }
 
 /// How many of the unsynced writes survive a loss of power.
-fn kept(dice: &mut Dice) -> usize {
+pub(super) fn kept(dice: &mut Dice) -> usize {
     if dice.percent(50) { 0 } else { dice.between(1, 12) as usize }
 }
 

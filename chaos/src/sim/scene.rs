@@ -15,7 +15,7 @@ use super::{
     admin, backup, crowd,
     dice::Dice,
     features::{Feature, Features},
-    formats,
+    formats, layout,
     members::Members,
     net, operator,
     plan::{self, Planned},
@@ -44,6 +44,8 @@ pub(super) struct Scene {
     pub(super) clients: u64,
     /// Number of shards, without group 0.
     pub(super) shards: u32,
+    /// Number of Raft groups that have the shards at first.
+    pub(super) groups: u32,
     /// Duration of a lease.
     pub(super) lease: Duration,
     /// Heartbeat and election timeouts of Raft.
@@ -100,13 +102,14 @@ impl Scene {
         let mut scene = Self {
             seed,
             turmoil,
+            members: Members::draw(seed, &features),
             features,
             nodes,
-            members: Members::draw(seed),
             regions: None,
             workers: dice.between(2, 3),
             clients: dice.between(1, 3),
             shards: u32::try_from(dice.between(1, 3)).unwrap_or(1),
+            groups: 0,
             lease: Duration::from_secs(if gentle { 30 } else { *dice.pick(&[10, 15, 30]) }),
             raft: Raft { heartbeat, election_min, election_max: election_min + Duration::from_millis(dice.between(300, 1500)) },
             snapshot_every,
@@ -121,13 +124,18 @@ impl Scene {
             formats_hidden_for: formats::hidden_for(seed, turmoil),
         };
         scene.offsets = (1..=nodes).map(|node| (node, dice.between(0, 2 * OFFSET_MAX_MS as u64) as i64 - OFFSET_MAX_MS)).collect();
+        if scene.features.has(Feature::Splits) && dice.percent(70) {
+            // A replica misses a split only if the log is purged while it is away.
+            (scene.snapshot_every, scene.keep_logs) = (dice.between(3, 12), dice.between(1, 2));
+        }
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
-        if scene.features.has(Feature::Secure) {
-            // The first format has no certificates.
+        if scene.features.has(Feature::Secure) || scene.features.has(Feature::Splits) {
+            // The first format has neither certificates nor splits.
             scene.formats_hidden_for = None;
         }
+        (scene.shards, scene.groups) = layout::draw(&scene);
         scene.regions = Regions::draw(&scene);
         scene.faults = plan::draw(&scene);
         scene
@@ -146,7 +154,13 @@ impl Scene {
     /// How many changes the cluster can process at once in a seed with overloads: the capacity of a
     /// node times the number of nodes that can lead a shard.
     pub(super) fn room(&self) -> usize {
-        crowd::ROOM * self.nodes.min(self.shards.into()) as usize
+        let groups = if self.features.has(Feature::Splits) { self.shards } else { self.groups };
+        crowd::ROOM * self.machines().count().min(groups as usize)
+    }
+
+    /// The numbers of group 0 and of the groups that the cluster begins with.
+    pub(super) fn first_groups(&self) -> impl Iterator<Item = u32> {
+        std::iter::once(0).chain((0..self.groups).map(|before| 1 + before * self.shards / self.groups))
     }
 
     /// The numbers of all machines that can have a node.
@@ -185,7 +199,9 @@ impl Scene {
             labels: self.region_of(&net::host(node)).map(|region| (regions::LABEL.to_owned(), region)).into_iter().collect(),
             bootstrap_expect: self.nodes as usize,
             shards: self.shards,
-            replication_factor: 3,
+            shards_are_given: true,
+            groups: self.groups,
+            replication_factor: layout::REPLICATION as usize,
             lease: self.lease,
             raft: self.raft,
             // The simulation has no logins, and approvals name their subjects themselves.

@@ -21,7 +21,7 @@ use super::{
     random::Random,
     restore::Restores,
     scene::{CLOCK_BOUND_MS, Scene},
-    secure, seen, settled,
+    secure, seen, settled, splits,
     story::Story,
     work,
     world::World,
@@ -139,7 +139,7 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     let mut nemesis = Nemesis::new(&world, wanted.only.as_deref());
     let turmoil_begins = world.elapsed();
     while world.elapsed() < turmoil_begins + scene.turmoil {
-        nemesis.look(&mut world);
+        nemesis.look(&mut world)?;
         if scene.formats_hidden_for.is_some_and(|hidden_for| world.elapsed() >= turmoil_begins + hidden_for) {
             hidden.end(&world)?;
         }
@@ -171,6 +171,9 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
         outcome.violations.extend(admin::unfinished(&world)?.into_iter().map(|what| format!("secure: {what}")));
     }
     run_until(&mut world, SETTLES_WITHIN, agree)?;
+    if !settles {
+        outcome.violations.extend(splits::unfinished(&world)?.into_iter().map(|what| format!("owned: {what}")));
+    }
     story.note("the end");
     outcome.violations.extend(story.look(|told| told.found.clone()));
 
@@ -178,6 +181,7 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     let mut judged = check::judge(&evidence);
     outcome.seen = seen::count(&evidence, &judged.coverage);
     outcome.seen.extend(scene.features.seen());
+    outcome.seen.extend(nemesis.splits.seen(&world)?);
     if let Some(activated) = hidden.activated(&world)? {
         outcome.seen.insert("formats.activated".to_owned(), u64::from(activated));
     }
@@ -217,8 +221,9 @@ fn describe(scene: &Scene) -> String {
     let members = scene.members.as_ref().map_or_else(String::new, |members| {
         format!(", {} more may join, silent ones are replaced after {:?}", members.spares, members.repair_after)
     });
+    let groups = if scene.groups < scene.shards { format!(" (groups: {})", scene.groups) } else { String::new() };
     format!(
-        "{} nodes, {} shards, {} workers, {} clients, lease {:?}, heartbeat {:?}, elections {:?} to {:?}, snapshot every {}, syncs up to {:?}, latency up to {:?}{}{members}",
+        "{} nodes, {} shards{groups}, {} workers, {} clients, lease {:?}, heartbeat {:?}, elections {:?} to {:?}, snapshot every {}, syncs up to {:?}, latency up to {:?}{}{members}",
         scene.nodes,
         scene.shards,
         scene.workers,
@@ -269,7 +274,7 @@ fn agree(world: &World) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Checks during the run that replicas with the same applied index have the same state.
+/// Checks during the run that replicas with the same applied index have the same state, and that each shard on a disk has one replica.
 #[derive(Default)]
 struct Watch {
     next: Duration,
@@ -277,6 +282,8 @@ struct Watch {
     /// Node and shard of replicas already reported as different, so that each is reported only
     /// once.
     told: BTreeSet<(u64, u32)>,
+    /// What was reported about the owners of shards.
+    told_owners: BTreeSet<String>,
 }
 
 impl Watch {
@@ -286,6 +293,8 @@ impl Watch {
         }
         self.next = world.elapsed() + LOOK_EVERY;
         for (node, machine) in &world.machines {
+            let wrong = splits::wrong_owners(world, machine)?.into_iter().filter(|wrong| self.told_owners.insert(wrong.clone()));
+            outcome.violations.extend(wrong.map(|wrong| format!("owned: {wrong}")));
             for shard in 0..=world.scene.shards {
                 let Some(standing) = harvest::standing(&(machine.disk() as Arc<dyn Disk>), shard)? else { continue };
                 let known = self.seen.entry((shard, standing.index)).or_insert_with(|| standing.clone());

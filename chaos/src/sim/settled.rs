@@ -2,8 +2,9 @@
 //! faults are healed.
 //!
 //! - The node on each machine is a member with the address that it has now, and there are no other members.
-//! - No replica joins or leaves. Each shard has as many replicas as the replication factor says, and the
+//! - No replica joins or leaves. Each group has as many replicas as the replication factor says, and the
 //!   nodes of a region have the same number of them, plus or minus one.
+//! - No group is being split or has to be, and each replica has the recorded shards.
 //! - Each Raft group has exactly the recorded replicas, and each disk has only those of its node.
 //! - Group 0 has a replica on each node, and an odd number of voters.
 //! - With regions, each shard has a replica in each of them, and none has a majority of the votes in group 0.
@@ -13,14 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorus_node_state::system::{ClusterInfo, NodeState, SYSTEM_GROUP};
 use quorus_raft::{AppliedState, GroupId, NodeId, ReplicaId, disk::Disk as _};
 
-use super::{addresses, harvest, net, regions, world::World};
+use super::{addresses, harvest, net, regions, splits, world::World};
 
 /// What is not as it should be. Empty if nothing is left to do.
 pub(super) fn missing(world: &World) -> anyhow::Result<Vec<String>> {
     let Some(cluster) = world.record()? else { return Ok(vec!["no node knows the cluster".to_owned()]) };
     let mut missing = members(world, &cluster);
     missing.extend(placements(&cluster));
-    for group in SYSTEM_GROUP..=cluster.shard_count {
+    missing.extend(splits::unfinished(world)?);
+    for group in std::iter::once(SYSTEM_GROUP).chain(cluster.groups().map(|(group, _)| group)) {
         missing.extend(replicas(world, &cluster, group)?);
     }
     Ok(missing)
@@ -42,8 +44,8 @@ pub(super) fn moved(world: &World) -> anyhow::Result<Option<u64>> {
         return Ok(None);
     }
     let Some(cluster) = world.record()? else { return Ok(None) };
-    // The first replicas of the shards have the numbers after those of the first nodes.
-    let first = world.scene.nodes + u64::from(cluster.shard_count) * u64::from(cluster.replication_factor);
+    // The first replicas of the groups have the numbers after those of the first nodes.
+    let first = world.scene.nodes + u64::from(world.scene.groups) * u64::from(cluster.replication_factor);
     Ok(Some(cluster.last_replica.saturating_sub(first)))
 }
 
@@ -68,9 +70,9 @@ fn placements(cluster: &ClusterInfo) -> Vec<String> {
     let mut missing = Vec::new();
     let wanted = (cluster.replication_factor as usize).min(cluster.nodes.len());
     let mut load: BTreeMap<NodeId, usize> = cluster.nodes.keys().map(|node| (*node, 0)).collect();
-    for (shard, placement) in cluster.groups() {
+    for (group, placement) in cluster.groups() {
         if placement.is_moving() || placement.replicas.len() != wanted {
-            missing.push(format!("shard {shard} should have {wanted} replicas that stay: {:?}", placement.replicas));
+            missing.push(format!("group {group} should have {wanted} replicas that stay: {:?}", placement.replicas));
         }
         for replica in placement.replicas.values() {
             *load.entry(replica.node).or_default() += 1;
