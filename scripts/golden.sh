@@ -61,6 +61,7 @@ step_is() { quorus runs get "$1" -o json | jq -e --arg step "$2" --arg wanted "$
 has_event() { quorus runs history "$1" -o json | jq -e --arg wanted "$2" --argjson count "${3:-1}" '[.events[] | select(.type == $wanted)] | length == $count'; }
 has_fired() { quorus schedules firings "$1" -o json | jq -e '.firings[] | select(.status == "started")'; }
 is_muted() { quorus schedules firings "$1" -o json | jq -e '.firings[] | select(.muted_by)'; }
+cluster_is() { quorus cluster status -o json | jq -e "$1"; }
 until_run() { until_true "run $1 is $2" run_is "$1" "$2"; }
 until_step() { until_true "step $2 of run $1 is $3" step_is "$1" "$2" "$3"; }
 start() { # start WORKFLOW RUN [ARGUMENT...]
@@ -69,7 +70,10 @@ start() { # start WORKFLOW RUN [ARGUMENT...]
 
 echo "golden: starts the cluster" >&2
 echo $((($(date -d "$began" +%s) - $(date +%s)) * 1000)) >"$work/clock"
-"$programs/quorusd" dev --nodes 3 --data "$work/data" --port "$port" --http-port "$http_port" --quiet -- --shards 2 >"$work/cluster.log" 2>&1 &
+# Where a group can have several shards, one group still has two after the splits below.
+shards=2
+if [[ $("$programs/quorusd" serve --help) == *--groups* ]]; then shards=5; fi
+"$programs/quorusd" dev --nodes 3 --data "$work/data" --port "$port" --http-port "$http_port" --quiet -- --shards "$shards" >"$work/cluster.log" 2>&1 &
 cluster=$!
 children+=("$cluster")
 until_true "the cluster serves" quorus runs list
@@ -127,6 +131,16 @@ start versions first-version
 start versions migrated
 until_true "the stub serves" test -s "$work/stub"
 start calls calls --input "{\"url\": \"$(cat "$work/stub")\"}"
+
+if ((shards > 2)); then
+    echo "golden: splits the group, with a fourth node that leaves again" >&2
+    "$programs/quorusd" serve --data-dir "$work/fourth" --listen "127.0.0.1:$((port + 3))" --http-listen "127.0.0.1:$((http_port + 3))" \
+        --join "127.0.0.1:$port" >"$work/fourth.log" 2>&1 &
+    children+=("$!")
+    until_true "the splits have ended" cluster_is '[.shards[] | select(.shard > 0 and .shard == .group and (.splitting | not))] | length == 4'
+    quietly nodes remove 4
+    until_true "the fourth node has left" cluster_is '.nodes | length == 3'
+fi
 
 echo "golden: acts" >&2
 quietly runs cancel cancelled --reason "not needed"
