@@ -80,7 +80,7 @@ mutants! {
 
     // Splits of groups.
     /// A replica stores a split before the rows of its shards are in files, so a crash loses some of them.
-    SplitWithoutFlush: "split-without-flush", ["I13", "I1", "I14"];
+    SplitWithoutFlush: "split-without-flush", ["I10", "I13", "I1", "I14"];
 
     // Backups.
     /// A log file counts as archived although the storage has not taken it.
