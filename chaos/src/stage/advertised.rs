@@ -12,7 +12,9 @@ use std::{
     collections::BTreeMap,
     fs,
     net::{IpAddr, SocketAddr, SocketAddrV4},
+    path::PathBuf,
     sync::Arc,
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
@@ -97,37 +99,50 @@ impl Routes {
 
 async fn accept(listener: TcpListener, port: u16, routes: Arc<Mutex<Routes>>, pids: Pids) {
     loop {
-        let Ok((stream, from)) = listener.accept().await else {
+        let Ok(first) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (Ok(to), pids) = (stream.local_addr(), pids.lock().clone()) else { continue };
-        // One at a time: on a busy machine, nodes would connect again faster than these searches end.
-        let node = spawn_blocking(move || opened_by(&pids, from, to)).await.ok().flatten();
-        let link = routes.lock().link(port, node);
-        if let Some(link) = link {
-            // Fails if the link is closed. Then the connection closes, too.
-            tokio::spawn(async move { link.send(stream).await });
+        // One search for all connections that wait: on a busy machine, nodes connect again faster than a search ends.
+        let mut accepted = vec![first];
+        while let Poll::Ready(Ok(next)) = listener.poll_accept(&mut Context::from_waker(Waker::noop())) {
+            accepted.push(next);
+        }
+        let (Ok(to), pids) = (listener.local_addr(), pids.lock().clone()) else { continue };
+        let sources: Vec<SocketAddr> = accepted.iter().map(|(_, from)| *from).collect();
+        let nodes = spawn_blocking(move || opened_by(&pids, &sources, to)).await.unwrap_or_default();
+        for (stream, from) in accepted {
+            let link = routes.lock().link(port, nodes.get(&from).copied());
+            if let Some(link) = link {
+                // Fails if the link is closed. Then the connection closes, too.
+                tokio::spawn(async move { link.send(stream).await });
+            }
         }
     }
 }
 
-/// The node whose process has opened the connection between two addresses; None if none of them has.
-fn opened_by(pids: &BTreeMap<u64, u32>, from: SocketAddr, to: SocketAddr) -> Option<u64> {
-    let (SocketAddr::V4(from), SocketAddr::V4(to)) = (from, to) else { return None };
-    pids.iter().find(|(_, pid)| has_opened(**pid, from, to)).map(|(node, _)| *node)
+/// The nodes whose processes have opened the connections from these addresses. Those of other processes are left out.
+fn opened_by(pids: &BTreeMap<u64, u32>, sources: &[SocketAddr], to: SocketAddr) -> BTreeMap<SocketAddr, u64> {
+    let (mut networks, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+    for (node, pid) in pids {
+        // Reading the table is slow, and processes in the same network have the same one.
+        let Ok(network) = fs::read_link(format!("/proc/{pid}/ns/net")) else { continue };
+        let sockets = networks.entry(network).or_insert_with(|| sockets_of(*pid, sources, to));
+        let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        nodes.extend(files.filter_map(|file| Some((*sockets.get(&fs::read_link(file.path()).ok()?)?, *node))));
+    }
+    nodes
 }
 
-fn has_opened(pid: u32, from: SocketAddrV4, to: SocketAddrV4) -> bool {
-    // The table has all connections of the process's network, each with the number of its socket.
-    let Ok(table) = fs::read_to_string(format!("/proc/{pid}/net/tcp")) else { return false };
-    let ends = format!(" {} {} ", in_table(from), in_table(to));
-    let Some(number) = table.lines().find(|line| line.contains(&ends)).and_then(|line| line.split_whitespace().nth(9)) else {
-        return false;
+/// The connections from these addresses in the network of a process, by the names that their sockets have as open files.
+fn sockets_of(pid: u32, sources: &[SocketAddr], to: SocketAddr) -> BTreeMap<PathBuf, SocketAddr> {
+    let table = fs::read_to_string(format!("/proc/{pid}/net/tcp")).unwrap_or_default();
+    let socket = |from: &SocketAddr| {
+        let (SocketAddr::V4(source), SocketAddr::V4(to)) = (from, to) else { return None };
+        let line = &table[table.find(&format!(" {} {} ", in_table(*source), in_table(to)))?..];
+        Some((format!("socket:[{}]", line.split_whitespace().nth(8)?).into(), *from))
     };
-    let socket = format!("socket:[{number}]");
-    let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    files.flatten().filter_map(|file| fs::read_link(file.path()).ok()).any(|file| file.to_str() == Some(socket.as_str()))
+    sources.iter().filter_map(socket).collect()
 }
 
 /// An address as the kernel writes it into its table.
@@ -146,9 +161,9 @@ mod tests {
         let stream = std::net::TcpStream::connect(to).unwrap();
         let from = stream.local_addr().unwrap();
         let own = BTreeMap::from([(4, std::process::id())]);
-        assert_eq!(opened_by(&own, from, to), Some(4));
-        assert_eq!(opened_by(&BTreeMap::new(), from, to), None);
+        assert_eq!(opened_by(&own, &[to, from], to), [(from, 4)].into());
+        assert!(opened_by(&BTreeMap::new(), &[from], to).is_empty());
         drop(stream);
-        assert_eq!(opened_by(&own, from, to), None);
+        assert!(opened_by(&own, &[from], to).is_empty());
     }
 }
