@@ -2,7 +2,7 @@
 
 use quorus_client::{Client, Options, Worker, v1};
 
-use crate::fake::{FakeNode, Script};
+use crate::fake::{FakeNode, Script, dead_endpoint};
 
 /// A node that names itself in the uid of the run.
 fn named(uid: &'static str) -> Script {
@@ -88,4 +88,28 @@ async fn requests_about_a_run_go_to_its_leader_while_that_answers() {
     leader.kill();
     assert_eq!(showing(&client).await, "other");
     assert_eq!(answering(&client).await, "other");
+}
+
+#[tokio::test]
+async fn a_worker_follows_its_tasks_only_to_a_node_of_its_own_that_serves() {
+    let [one, other, stranger] = [(); 3].map(|()| FakeNode::start(Script::default()));
+    let dead = dead_endpoint();
+    let worker = Worker::builder([&one.endpoint, &dead, &other.endpoint]).register("nothing", |_| async { Ok(()) }).build().unwrap();
+    let working = tokio::spawn(worker.run(std::future::pending()));
+    // It begins with a random node.
+    let (mut session, better) = tokio::select! {
+        session = one.session() => (session, &other),
+        session = other.session() => (session, &one),
+    };
+    session.registered(30_000);
+    let advice = |address: &String| v1::work_response::Message::BetterNode(v1::BetterNode { address: address.clone() });
+    for (lease, address) in [("a", &stranger.endpoint), ("b", &dead)] {
+        session.send(advice(address));
+        session.task(v1::Task { lease: lease.into(), r#type: "nothing".to_owned(), ..Default::default() });
+        assert_eq!(session.outcome().await.lease, lease);
+    }
+    session.send(advice(&better.endpoint));
+    let next = better.session().await.register;
+    assert_eq!((next.session, next.held), (session.register.session + 1, vec!["a".into(), "b".into()]));
+    working.abort();
 }

@@ -1,6 +1,8 @@
-//! Tests of a start with a run id that is taken, by an open run or by one that has ended.
+//! Tests of starts: with a run id that is taken, and with a wait for the end of the run.
 
-use quorus_client::{Client, Error};
+use std::{sync::Arc, time::Duration};
+
+use quorus_client::{Client, Error, TaskContext, Worker};
 use quorus_proto::v1::{self, ConflictPolicy, ReusePolicy, RunStatus, StartRunResponse};
 
 use crate::harness::*;
@@ -82,4 +84,101 @@ async fn a_run_whose_id_was_taken_over_is_removed_after_its_retention_time() {
         client.get_run(of_first).await.err().filter(|error| error.reason() == "RUN_NOT_FOUND").map(drop)
     })
     .await;
+}
+
+/// The calls of a method of `RunService` that a node has answered.
+async fn answered(cluster: &Cluster, id: u64, method: &str) -> u64 {
+    let metrics = cluster.metrics(id).await;
+    let lines = metrics.lines().filter(|line| line.starts_with("quorus_rpc_requests_total") && line.contains(&format!("{method}\"")));
+    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_call_to_the_leader_starts_a_run_and_reports_its_end_even_if_the_leader_dies() {
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_GROUPS", "1")]).await;
+    let leader = cluster.leader_of(1).await;
+    let follower = leader % 3 + 1;
+    let endpoints = [follower, follower % 3 + 1, leader].map(|id| cluster.endpoint_of(id));
+    let client = Client::with_endpoints(endpoints.clone()).unwrap();
+    let min_revision = apply(&client, &chain("chain", 10)).await;
+    let request = || v1::StartRunRequest { workflow: "chain".into(), min_revision, ..Default::default() };
+
+    let (record, gate) = (Record::default(), Arc::new(tokio::sync::RwLock::new(())));
+    let has_connected = |id: u64, name: &str| cluster.log(id).lines().any(|line| line.contains("worker connected") && line.contains(name));
+    // A worker begins with a random node. This test needs one that does not begin with the leader.
+    let mut name = "worker".to_owned();
+    let working = loop {
+        name.push('x');
+        let (record, gate) = (record.clone(), gate.clone());
+        let worker = Worker::builder(endpoints.clone()).name(&name).concurrency(8).register("work", move |context: TaskContext| {
+            record.begin(&context);
+            let gate = gate.clone();
+            async move {
+                drop(gate.read().await);
+                Ok(serde_json::json!(7))
+            }
+        });
+        let working = tokio::spawn(worker.build().unwrap().run(std::future::pending()));
+        if eventually("the worker is connected", || async { (1..=3).find(|id| has_connected(*id, &name)) }).await != leader {
+            break working;
+        }
+        working.abort();
+    };
+
+    // A node that forwards the start reports the end, too.
+    let waits_long = v1::StartRunRequest { wait: LONG.try_into().ok(), ..request() };
+    let run = cluster.client_of(follower).start_run(waits_long).await.unwrap().run.unwrap();
+    assert_eq!((run.status(), &run.steps[9].output.as_ref().unwrap().data[..]), (RunStatus::Succeeded, &b"7"[..]));
+
+    eventually("the client and the worker use the leader", || async {
+        let before = answered(&cluster, follower, "StartRun").await;
+        let run = client.start_and_wait(v1::StartRunRequest { summary_only: true, ..request() }).await.unwrap();
+        assert_eq!((run.status(), run.steps.len()), (RunStatus::Succeeded, 0));
+        let has_worker = has_connected(cluster.leader_of(1).await, &name);
+        (has_worker && answered(&cluster, follower, "StartRun").await == before).then_some(())
+    })
+    .await;
+
+    // If the wait is over before the run, a watch does the rest.
+    let closed = gate.write().await;
+    let briefly = v1::StartRunRequest { wait: Duration::from_millis(10).try_into().ok(), ..request() };
+    let started = client.start_to_wait(briefly).await.unwrap();
+    assert_eq!(started.run.status(), RunStatus::Running);
+
+    let kill = async {
+        eventually("the run has begun", || async { record.attempts().into_iter().find(|attempt| attempt.run_id == "r") }).await;
+        let leader = cluster.leader_of(1).await;
+        cluster.kill(leader);
+        drop(closed);
+    };
+    let (run, ()) = tokio::join!(client.start_and_wait(v1::StartRunRequest { run_id: "r".into(), ..request() }), kill);
+    for run in [run.unwrap(), started.end().await.unwrap()] {
+        assert_eq!((run.status(), run.steps.len()), (RunStatus::Succeeded, 10));
+    }
+    assert!(record.counts().values().all(|count| *count == 1), "{:?}", record.counts());
+    working.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_that_waits_shows_and_records_what_a_watch_would() {
+    let (cluster, _) = Cluster::start_secure(1).await;
+    let owner = cluster.secure_client();
+    let steps = "  output: '${input.word}'\n  steps: [{id: nap, wait: {for: 20ms}}]\n";
+    apply(&owner, &format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: nap}}\nspec:\n{steps}")).await;
+    let starter = key(&owner, "00000000000000aa", |key| key.roles = vec!["starter".to_owned()]).await;
+    let starter = cluster.secure_client_with(cluster.secure_endpoints(), Some(starter));
+    for (client, run_id, shown) in [(&owner, "a", r#""hush""#), (&starter, "b", r#""[redacted]""#)] {
+        let input = Some(v1::Payload { data: r#"{"word": "hush"}"#.into(), encoding: String::new() });
+        let wait = LONG.try_into().ok();
+        let request = v1::StartRunRequest { workflow: "nap".into(), run_id: run_id.into(), input, wait, ..Default::default() };
+        assert_eq!(client.start_run(request).await.unwrap().run.unwrap().output.unwrap().data, shown);
+    }
+    let mut methods = eventually("the calls are in the audit log", || async {
+        let entries = owner.list_audit_entries(v1::ListAuditEntriesRequest::default()).await.ok()?.entries;
+        let of_run = entries.into_iter().filter(|entry| entry.object.get("run_id").is_some_and(|id| id == "b"));
+        Some(of_run.map(|entry| format!("{} {}", entry.method, entry.verdict)).collect::<Vec<_>>()).filter(|methods| methods.len() > 1)
+    })
+    .await;
+    methods.sort();
+    assert_eq!(methods, ["RunService/StartRun ok", "RunService/WatchRun ok"]);
 }
