@@ -65,12 +65,14 @@ pub(crate) struct Verb {
     pub(crate) noun: &'static str,
     /// True if the action lets a run go forward again. The parent of such a run may need a repair, too.
     pub(crate) repairs: bool,
+    /// True if the request names the uid of the run. Otherwise it acts on the newest run with the id.
+    pub(crate) names_uid: bool,
 }
 
 impl Verb {
     /// An action whose object is a run.
     pub(crate) fn of_runs(name: &'static str, done: &'static str, only: &'static str) -> Self {
-        Self { name, done, only, noun: "run", repairs: false }
+        Self { name, done, only, noun: "run", repairs: false, names_uid: false }
     }
 }
 
@@ -108,7 +110,16 @@ where
         term::remark(globals, &text);
     }
     let runs = runs.into_iter().map(|run| (run.run_id.clone(), run)).collect();
-    all(globals, &client, &targets, verb, runs, act).await
+    let act_on_same = |client: Client, run: v1::Run| {
+        let (run_id, uid, acting) = (run.run_id.clone(), run.run_uid.clone(), act(client.clone(), run));
+        async move {
+            if !verb.names_uid && client.get_run(v1::GetRunRequest { run_id: run_id.clone(), ..Default::default() }).await?.run_uid != uid {
+                return Err(Error::RunReplaced { run_id });
+            }
+            acting.await
+        }
+    };
+    all(globals, &client, &targets, verb, runs, act_on_same).await
 }
 
 /// Asks for a confirmation, and then does an action on everything that was found. Each found object
@@ -281,6 +292,7 @@ impl Summary {
             // The run has ended or was deleted since it was found. The action is no longer possible
             // or necessary.
             Ok((_, Err(error))) if matches!(error.reason(), "RUN_ENDED" | "RUN_NOT_FOUND") => self.skipped += 1,
+            Ok((_, Err(Error::RunReplaced { .. }))) => self.skipped += 1,
             Ok((id, Err(error))) => drop(self.failed.insert(id, error.to_string())),
             Err(error) => drop(self.failed.insert("?".to_owned(), error.to_string())),
         }

@@ -131,7 +131,7 @@ async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
         term::remark(globals, &format!("would redrive {}", plural(letters.len(), "item")));
         return print(globals, &letters);
     }
-    let verb = Verb { name: "redrive", done: "redriven", only: "", noun: "item", repairs: false };
+    let verb = Verb { name: "redrive", done: "redriven", only: "", noun: "item", repairs: false, names_uid: false };
     let found =
         letters.into_iter().map(|letter| (format!("{} {}", letter.run_id, named(&letter.step, &letter.item_name)), letter)).collect();
     bulk::all(globals, &client, &targets, verb, found, |client, letter: v1::DeadLetter| {

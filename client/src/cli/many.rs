@@ -76,7 +76,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Reject(of) => decide(globals, of, true).await,
         Command::Skip { of: OfStep { step, targets, why }, value } => {
             let output = payload("--value", value.as_deref())?;
-            let verb = Verb { name: "skip-many", done: "skipped", only: "status=open", noun: "step", repairs: false };
+            let verb = Verb { name: "skip-many", done: "skipped", only: "status=open", noun: "step", repairs: false, names_uid: false };
             bulk::each(globals, targets, verb, |client, run| {
                 let (step, output, reason, principal) = (step.clone(), output.clone(), why.reason.clone(), why.principal(globals));
                 let request = v1::SkipStepRequest { run_id: run.run_id, step, output, reason, principal, ..Default::default() };

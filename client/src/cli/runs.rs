@@ -219,7 +219,7 @@ async fn terminate(globals: &Globals, stop: Stop) -> Result<(), Failure> {
 }
 
 async fn purge(globals: &Globals, stop: Stop) -> Result<(), Failure> {
-    let verb = Verb::of_runs("purge", "purged", "status=ended");
+    let verb = Verb { names_uid: true, ..Verb::of_runs("purge", "purged", "status=ended") };
     let Stop { targets, reason } = stop;
     bulk::each(globals, targets, verb, |client, run| {
         let v1::Run { run_id, run_uid, .. } = run;

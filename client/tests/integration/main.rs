@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test that can't go on says so by panicking")]
 
 mod bench;
+mod bulk;
 mod cli;
 mod client;
 mod definitions;
