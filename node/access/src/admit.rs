@@ -102,7 +102,8 @@ impl Access {
         let decided = decide_about(&caller, needs, request).await;
         let (mut request, target) = decided.map_err(|status| Refused { status, caller: Some(caller.clone()) })?;
         let shows_data = || decide(&caller, Permission::Data, Where::Namespace(&target.namespace)).is_ok();
-        let hides_data = matches!(needs, Needs::Permission(Permission::Read, _)) && !shows_data();
+        // The answers to starts, signals and approvals show a run, which may be that of another caller.
+        let hides_data = matches!(needs, Needs::Permission(Permission::Read | Permission::Start | Permission::Approve, _)) && !shows_data();
         if node.is_none() && caller.kind != CallerKind::Stranger {
             request.headers_mut().insert(CALLER_METADATA, encode(&caller)?);
         }

@@ -11,8 +11,7 @@ use std::{sync::Arc, time::Duration};
 use quorus_engine::RunUid;
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::{
-    audit,
-    caller::{self, Serving},
+    audit, caller,
     wire::{RequestContext, SizeLimit, errors, to_proto},
 };
 use quorus_node_service::{ServiceContext, apply_known};
@@ -106,7 +105,7 @@ impl<'a> Wait<'a> {
         if self.have_rules_changed() {
             return None;
         }
-        let run = as_to_watcher(|| self.read(context, shard, uid))?;
+        let run = self.read(context, shard, uid)?;
         if !self.summary_only {
             audit::write_success(&context.audit, WATCH_RUN);
         }
@@ -132,9 +131,4 @@ impl<'a> Wait<'a> {
 /// True if the caller has a permission in the namespace of the request, or if no access rules apply.
 fn may(permission: Permission) -> bool {
     caller::serving(|serving| decide(&serving.caller, permission, Where::Namespace(&serving.namespace)).is_ok()).unwrap_or(true)
-}
-
-/// Hides the data of a run from a caller who could not see them in a watch.
-fn as_to_watcher<T>(show: impl FnOnce() -> T) -> T {
-    if may(Permission::Data) { show() } else { Arc::new(Serving { hides_data: true, ..Serving::default() }).call(show) }
 }

@@ -173,6 +173,10 @@ async fn a_start_that_waits_shows_and_records_what_a_watch_would() {
         let request = v1::StartRunRequest { workflow: "nap".into(), run_id: run_id.into(), input, wait, ..Default::default() };
         assert_eq!(client.start_run(request).await.unwrap().run.unwrap().output.unwrap().data, shown);
     }
+    let of_owner = v1::StartRunRequest { workflow: "nap".into(), run_id: "a".into(), ..Default::default() };
+    let input = Some(v1::Payload { data: r#"{"word": "hush"}"#.into(), encoding: String::new() });
+    let again = starter.start_run(v1::StartRunRequest { input, ..of_owner }).await.unwrap();
+    assert_eq!(again.run.unwrap().input.unwrap().data, r#""[redacted]""#, "also in an answer that does not wait");
     let mut methods = eventually("the calls are in the audit log", || async {
         let entries = owner.list_audit_entries(v1::ListAuditEntriesRequest::default()).await.ok()?.entries;
         let of_run = entries.into_iter().filter(|entry| entry.object.get("run_id").is_some_and(|id| id == "b"));
