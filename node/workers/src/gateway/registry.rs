@@ -242,9 +242,7 @@ impl WorkerRegistry {
         }
         self.links.insert(node, link);
         self.distribute_all();
-        for id in self.sessions.keys().copied().collect::<Vec<_>>() {
-            self.even_out(id);
-        }
+        self.even_out_all();
     }
 
     /// Removes the link to a node. The worker credits that the node had are free again.
@@ -275,7 +273,11 @@ impl WorkerRegistry {
         if self.leaders.get(&leading.shard).is_some_and(|(term, _)| *term > leading.term) {
             return;
         }
+        let before = self.leading_nodes();
         self.leaders.insert(leading.shard, (leading.term, node));
+        if self.leading_nodes() != before {
+            self.even_out_all();
+        }
         let Some(link) = self.links.get(&node).cloned() else { return };
         for (id, session) in &mut self.sessions {
             link.send(session.opened(*id, leading.shard)).ok();

@@ -1,7 +1,10 @@
 //! Distributes a worker's capacity among the leaders: first to leaders at which tasks wait that the
-//! worker can take, then evenly.
+//! worker can take, then evenly to the nodes that lead a shard.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use quorus_proto::peer::{self, LinkRequest, link_request::Message};
 
@@ -14,11 +17,12 @@ impl WorkerRegistry {
         if self.takes_turns(id) {
             self.grant_in_turns(id);
         }
-        let Some(session) = self.sessions.get_mut(&id) else { return };
-        let mut free = u32::try_from(session.free()).unwrap_or(0);
+        let mut free = self.sessions.get(&id).map_or(0, |session| u32::try_from(session.free()).unwrap_or(0));
         if free == 0 || self.links.is_empty() {
             return;
         }
+        let leading = self.leading_nodes();
+        let Some(session) = self.sessions.get_mut(&id) else { return };
         let mut grants: BTreeMap<u64, u32> = BTreeMap::new();
         let wanted: BTreeMap<u64, u32> = self.links.keys().map(|node| (*node, session.wanted_by(self.demand.get(node)))).collect();
         let wants = |node: &u64| wanted.get(node).copied().unwrap_or(0);
@@ -40,7 +44,7 @@ impl WorkerRegistry {
         }
         while free > 0 {
             let has = |node: &u64| session.idle.get(node).copied().unwrap_or(0) + grants.get(node).copied().unwrap_or(0);
-            let Some(node) = self.links.keys().copied().min_by_key(|node| (has(node), *node)) else { break };
+            let Some(node) = leading.iter().copied().min_by_key(|node| (has(node), *node)) else { break };
             *grants.entry(node).or_default() += 1;
             session.last_granted = node;
             free -= 1;
@@ -50,6 +54,19 @@ impl WorkerRegistry {
             if let Some(link) = self.links.get(&node) {
                 link.send(LinkRequest { message: Some(Message::Grant(peer::GrantCredits { session: id, credits })) }).ok();
             }
+        }
+    }
+
+    /// The linked nodes that lead a shard. All linked nodes while none is known to, because one of them soon will.
+    pub(super) fn leading_nodes(&self) -> BTreeSet<u64> {
+        let leading: BTreeSet<u64> = self.leaders.values().map(|(_, node)| *node).filter(|node| self.links.contains_key(node)).collect();
+        if leading.is_empty() { self.links.keys().copied().collect() } else { leading }
+    }
+
+    /// Evens out the credits of all workers, see [`Self::even_out`].
+    pub(super) fn even_out_all(&mut self) {
+        for id in self.sessions.keys().copied().collect::<Vec<_>>() {
+            self.even_out(id);
         }
     }
 
@@ -104,12 +121,13 @@ impl WorkerRegistry {
 
     /// Asks leaders to return the unspent credits that they have above an even share. Called when a leader has come
     /// that has none. Without credits, it would queue the first step of each run, and lease it with a second record.
-    pub(super) fn even_out(&mut self, id: u64) {
+    fn even_out(&mut self, id: u64) {
+        let leading = self.leading_nodes();
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        let leaders = u32::try_from(self.links.len()).unwrap_or(u32::MAX).max(1);
+        let leaders = u32::try_from(leading.len()).unwrap_or(u32::MAX).max(1);
         let share = session.idle.values().sum::<u32>().div_ceil(leaders);
         for (node, link) in &self.links {
-            let surplus = session.idle.get(node).copied().unwrap_or(0).saturating_sub(share);
+            let surplus = session.idle.get(node).copied().unwrap_or(0).saturating_sub(if leading.contains(node) { share } else { 0 });
             if surplus == 0 || session.recalled.contains_key(node) {
                 continue;
             }

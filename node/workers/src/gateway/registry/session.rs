@@ -135,7 +135,7 @@ impl Session {
                 worker_session: self.register.session,
                 queues: self.register.queues.clone(),
                 labels: self.register.labels.clone(),
-                held: self.held.keys().cloned().collect(),
+                held: self.held.keys().filter(|lease| shard == 0 || LeaseName::decode_shard(lease) == Some(shard)).cloned().collect(),
                 shard,
                 slots: self.register.capacity,
             })),

@@ -71,6 +71,18 @@ fn the_only_room_goes_where_tasks_wait() {
 }
 
 #[test]
+fn all_room_goes_to_the_only_node_that_leads() {
+    let mut world = World::new(4);
+    assert_eq!((world.told(1), world.told(2)), ((2, 0), (2, 0)));
+    world.registry.leading(2, peer::Leading { shard: 1, term: 1 });
+    assert_eq!(world.told(1), (0, 2));
+    world.give_back(1, 2);
+    assert_eq!((world.told(1), world.told(2)), ((0, 0), (2, 0)));
+    world.registry.leading(1, peer::Leading { shard: 2, term: 1 });
+    assert_eq!(world.told(2), (0, 2), "two nodes lead");
+}
+
+#[test]
 fn a_demand_that_was_met_does_not_hide_the_next_one() {
     let mut world = World::new(1);
     world.told(1);
