@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, panic::resume_unwind, sync::Arc, time::Duration
 use quorus_node_cluster::{fitness, fitness::Fitness, recover};
 use quorus_node_state::{
     changes::Changes,
-    replica::ShardReplica,
+    replica::{AppliedSink as _, ShardReplica},
     system::{ClusterInfo, SystemStore},
 };
 use quorus_raft::{
@@ -108,6 +108,8 @@ impl LocalReplicas {
         if stored.is_some() && stored != wanted {
             tracing::info!(shard, replica = stored, "deletes a replica that has left the shard");
             self.host.destroy(shard).await?;
+            // Watchers of its runs have to go to another node.
+            self.changes.clone().restored(shard);
             changed.deleted.push(shard);
         }
         let Some(replica) = wanted.filter(|_| self.host.group(shard).is_none()) else { return Ok(()) };

@@ -105,6 +105,11 @@ pub struct LeaderContext {
 }
 
 impl LeaderContext {
+    /// True if this node has so many run actors that idle ones should stop soon.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.run_actors.load(Ordering::Relaxed) > CROWD
+    }
+
     /// Returns a new seed for a decision. The seed is not stored: events record the times that are
     /// computed from it.
     pub(crate) fn next_seed(&self) -> u64 {
@@ -314,7 +319,7 @@ impl ShardState {
     /// Stops idle run actors.
     fn sweep(&self) {
         let Some(open) = &self.open else { return };
-        let idle = if self.context.run_actors.load(Ordering::Relaxed) > CROWD { IDLE_IN_CROWD } else { IDLE };
+        let idle = if self.context.is_crowded() { IDLE_IN_CROWD } else { IDLE };
         let Some(before) = Instant::now().checked_sub(idle) else { return };
         open.led.close_idle(before, SWEPT_AT_ONCE);
     }

@@ -38,6 +38,8 @@ const FIRE_AGAIN: Duration = Duration::from_secs(5);
 /// How many timers of this leadership are remembered as its own. If there are more, the ones due
 /// last are forgotten: they fire `clock_offset_max` late, as timers of other leaders do.
 const OWN_MAX: usize = 10_000;
+/// [`OWN_MAX`] and [`CATCH_UP_PAUSE`] are for a group with up to this many shards. More shards share them.
+const SHARDS_PER_LIMIT: u32 = 8;
 /// Pause before the next check for due timers while this leader has no quorum, and so can decide nothing.
 const NO_QUORUM_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after a scan that found as many timers as it may, so that other work gets time after a
@@ -72,6 +74,8 @@ pub(crate) struct TimersArguments {
 /// The state of the timer actor.
 pub(crate) struct TimersState {
     with: TimersArguments,
+    /// This shard gets one of so many parts of the limits.
+    parts: u32,
     /// Timers whose command was sent, and when to send it again.
     fired: BTreeMap<Timer, Instant>,
     /// Timers that this leadership armed, by its own clock.
@@ -101,7 +105,9 @@ impl Actor for Timers {
 
     async fn pre_start(&self, myself: ActorRef<TimerMessage>, with: TimersArguments) -> Result<TimersState, ActorProcessingErr> {
         myself.cast(TimerMessage::Look(0))?;
+        let shards = with.led.group.shards();
         Ok(TimersState {
+            parts: (shards.end - shards.start).div_ceil(SHARDS_PER_LIMIT),
             with,
             fired: BTreeMap::new(),
             own: BTreeSet::new(),
@@ -122,7 +128,7 @@ impl Actor for Timers {
             TimerMessage::Armed(timer) => {
                 let left = state.until(timer.due);
                 state.own.insert(timer);
-                if state.own.len() > OWN_MAX {
+                if state.own.len() > OWN_MAX / state.parts as usize {
                     state.own.pop_last();
                 }
                 state.sleep_for(&myself, left);
@@ -178,7 +184,7 @@ impl TimersState {
             sooner(left);
         }
         match scan.end {
-            ScanEnd::More => sooner(CATCH_UP_PAUSE),
+            ScanEnd::More => sooner(CATCH_UP_PAUSE * self.parts),
             // This scan did not start with the first timer, so timers before its start may be due.
             ScanEnd::Last => sooner(WRAP_PAUSE),
             ScanEnd::All => {

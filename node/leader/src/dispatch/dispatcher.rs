@@ -139,7 +139,9 @@ impl Dispatcher {
         let offset = u64::try_from(self.inner.times.clock_offset_max.as_millis()).unwrap_or(0);
         let mut sub_queues = Vec::new();
         let mut tables = self.inner.tables.lock();
-        tables.remove_shard(shard, self.permits_linger());
+        if self.inner.shards.get(shard).is_some() {
+            tables.remove_shard(shard, self.permits_linger());
+        }
         for (mut lease, limits) in leases {
             tables.permits.inherit(lease.name.uid, lease.name.attempt.step.clone(), shard, limits);
             // If a lease has no time of its own, its worker has until `until` to reconnect.

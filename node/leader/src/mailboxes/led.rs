@@ -154,6 +154,13 @@ impl LedShard {
         self.inner.mailboxes.lock().get(key).cloned()
     }
 
+    /// Closes the mailbox of a run unless a request waits in it. Only the run actor may call this. If the result is true, it
+    /// must stop.
+    pub(crate) fn close_if_empty(&self, key: &RunKey) -> bool {
+        let mut mailboxes = self.inner.mailboxes.lock();
+        mailboxes.get(key).is_some_and(|mailbox| mailbox.is_empty()) && mailboxes.remove(key).is_some()
+    }
+
     /// Closes at most `most` mailboxes that got no request since `before` and whose run actors have
     /// nothing to do. These run actors stop.
     pub(crate) fn close_idle(&self, before: Instant, most: usize) {

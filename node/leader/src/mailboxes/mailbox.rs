@@ -4,7 +4,7 @@
 //! requests don't go through the mailbox that each actor has by itself: it hands over one message
 //! at a time.
 //!
-//! Invariant: a mailbox is closed only while it is empty and its run actor waits for requests. So
+//! Invariant: a mailbox is closed only while it is empty and its run actor is between two turns. So
 //! a run actor that stops has no proposal and no answer pending.
 
 use std::collections::VecDeque;
@@ -92,6 +92,11 @@ impl Mailbox {
         }
         self.changed.notify_one();
         true
+    }
+
+    /// True if no request waits.
+    pub(super) fn is_empty(&self) -> bool {
+        self.state.lock().waiting.is_empty()
     }
 
     /// Drops all requests, which answers them.
