@@ -9,6 +9,7 @@
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
+    error::Error,
     sync::Arc,
     time::Duration,
 };
@@ -17,7 +18,7 @@ use futures::future::BoxFuture;
 use quorus_node_base::causes::with_causes;
 use quorus_node_cluster::balance;
 use quorus_node_state::{store::StoreError, system::SystemStore};
-use quorus_raft::{Group, GroupId, Leadership, ShardId};
+use quorus_raft::{Group, GroupId, Leadership, ProposeError, ShardId};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 
 use crate::{
@@ -263,15 +264,22 @@ impl NodeState {
             self.offer(myself, group, term);
             return Ok(());
         }
+        let is_hand_over = error.as_deref().is_some_and(|error| is_not_leader(error));
         let error = error.as_deref().map(|error| with_causes(error));
-        if self.warned.insert(group, term) == Some(term) {
-            tracing::debug!(shard, term, error, "the shard's supervisor ended again");
+        if is_hand_over || self.warned.insert(group, term) == Some(term) {
+            tracing::debug!(shard, term, error, "the shard's supervisor ended");
         } else {
             tracing::warn!(shard, term, error, "the shard's supervisor ended; it is started again unless the leadership is over");
         }
         myself.send_after(RETRY, move || NodeMessage::Retry(group));
         Ok(())
     }
+}
+
+/// True if a supervisor ended only because a record was refused. That is usual when a leadership moves, and during a split.
+fn is_not_leader(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| (*error).source())
+        .any(|error| matches!(error.downcast_ref(), Some(ProposeError::NotLeader { .. })))
 }
 
 /// Logs why the cluster is held, and what to do. Does nothing if it is not.
