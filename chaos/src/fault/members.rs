@@ -43,13 +43,11 @@ pub(super) struct MemberChange {
 }
 
 impl State {
-    /// The part of a change that has an effect at once: new nodes start, lost ones are killed.
+    /// The part of a change that has an effect at once: the first new node starts, lost ones are killed.
     pub(super) async fn begin_change(&mut self, resolved: &ResolvedFault) -> anyhow::Result<()> {
         match resolved.kind.name {
             FaultName::Join => {
-                for _ in &resolved.chosen {
-                    self.cluster.stage()?.join().await?;
-                }
+                self.cluster.stage()?.join().await?;
             }
             FaultName::Replace | FaultName::Wipe => {
                 self.must_live(&resolved.chosen)?;
@@ -78,7 +76,14 @@ impl MemberChange {
     async fn carry_out(&self, controller: &FaultController) -> anyhow::Result<String> {
         let mut came = Vec::new();
         match self.kind {
-            FaultName::Join => came.clone_from(&self.nodes),
+            FaultName::Join => {
+                // The cluster numbers nodes in the order in which they ask. So the next one starts when one has its number.
+                for before in self.nodes.iter().take(self.nodes.len().saturating_sub(1)) {
+                    await_member(controller, *before).await?;
+                    controller.lock().await.cluster.stage()?.join().await?;
+                }
+                came.clone_from(&self.nodes);
+            }
             FaultName::Drain => {
                 for node in &self.nodes {
                     ask(controller, *node, NodeChange::Drain).await?;
