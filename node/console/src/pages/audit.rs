@@ -114,7 +114,7 @@ where
             }
         }
         found.entries.extend(entries.into_iter().rev());
-        found.unread_ms = (!token.is_empty()).then_some((from, until));
+        found.unread_ms = (!token.is_empty()).then_some((from, until.min(now)));
         until = from;
         if found.entries.len() > ENTRIES || found.unread_ms.is_some() {
             break;
@@ -202,7 +202,7 @@ fn list(params: &Params, found: &Found) -> Markup {
         @if let Some((from, until)) = found.unread_ms {
             p class="unsure" {
                 "There are too many entries between " (when(Some(&timestamp(from)))) " and " (when(Some(&timestamp(until))))
-                ". Narrow the search, or use " code { "quorus audit list" } "."
+                ", so the newest of them are not shown. Narrow the search, or use " code { "quorus audit list" } "."
             }
         }
         @if let Some(rest) = &found.rest {
