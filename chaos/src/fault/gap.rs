@@ -1,8 +1,8 @@
 //! Measures for how long a shard can't complete a start when its leader is killed or shuts down.
 //! This uses the probe of the demo, many times.
 //!
-//! Each event uses the first shard of the next group. It waits until every shard has a leader and leadership no longer
-//! moves. Then it starts a probe on the shard, ends the leader, and takes the longest time between
+//! The events take the groups in turn, each by its first shard. An event waits until all groups have leaders that
+//! stay. Then it starts a probe on the shard, ends the leader, and takes the longest time between
 //! two completed starts. There is no other load on the cluster.
 //!
 //! Afterwards the last start before that time is sent again. If the cluster does not know it, an acknowledged start

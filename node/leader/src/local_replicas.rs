@@ -3,7 +3,7 @@
 //! Invariant: a replica is deleted only after its Raft group has removed it, because the record has it until
 //! then ([`quorus_node_cluster::members`]).
 //!
-//! The first replicas of a shard create its Raft group. So does the only voter of a shard that lost all of its
+//! The first replicas of a Raft group create it. So does the only voter of a group that lost all of its
 //! data ([`quorus_node_cluster::recover`]). All other replicas wait until the group's leader adds them.
 //!
 //! The replica of a group that is split off is stored by the replica that had its shards. It is opened after that.
@@ -55,7 +55,7 @@ pub struct LocalReplicas {
 pub struct ChangedReplicas {
     /// The groups whose replicas were opened.
     pub opened: Vec<Group>,
-    /// The shards whose replica was deleted.
+    /// The groups whose replica was deleted.
     pub deleted: Vec<GroupId>,
     /// True if a new replica has to wait, because another one still has its shards.
     pub waits: bool,
