@@ -34,6 +34,7 @@ pub use change::{
     once::{RunChange, change_once},
     purge::purge_run,
     redrive::redrive,
+    trial::possible_repairs,
 };
 pub use compare::{Baselines, compare_run};
 pub use context::ServiceContext;

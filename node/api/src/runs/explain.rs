@@ -13,7 +13,7 @@ use quorus_node_request::{
     caller::Serving,
     wire::{SizeLimit, errors, history_event::attention_cause, to_proto},
 };
-use quorus_node_service::{ServiceContext, captions, compare_run, system::vouching};
+use quorus_node_service::{ServiceContext, captions, compare_run, possible_repairs, system::vouching};
 use quorus_node_state::{
     slo::{Count, SloKey, is_change},
     store::LoadedRun,
@@ -48,7 +48,10 @@ pub(crate) async fn explain(
     let compared = if message.compare { compare_run(context, shard, &plan, &run).boxed().await } else { v1::ExplainRunResponse::default() };
     let explain = || explanation(context, shard, &plan, &run, compared, size_limit);
     // The permission to read was checked before. This caller has no roles, so it sees no values of approvals either.
-    if message.without_data { Arc::new(Serving { hides_data: true, ..Serving::default() }).call(explain) } else { explain() }
+    let hidden = Arc::new(Serving { hides_data: true, ..Serving::default() });
+    let explained = if message.without_data { hidden.call(explain) } else { explain() }?;
+    let possible_repairs = message.try_repairs.then(|| possible_repairs(context, run, plan, &message.step)).transpose()?;
+    Ok(v1::ExplainRunResponse { possible_repairs, ..explained })
 }
 
 /// Adds the explanation of a run to its comparison with earlier runs.

@@ -63,6 +63,7 @@ pub(crate) fn show_run(context: &ServiceContext, store: &ShardStore, shard: Grou
     wire.output = run.head.output.as_ref().map(to_proto::payload);
     (wire.steps, wire.item_steps_left_out) = steps::steps(&plan, run);
     wire.undone = steps::undone(&plan, run);
+    (wire.skipped_compensations, wire.skipped_compensations_left_out) = steps::skipped_compensations(run);
     wire.unread = to_proto::unread(&run.signals);
     wire.budget = plan.budget.as_ref().map(|budget| used_budget(context, budget, run)).transpose()?;
     let can_undo = || plan.steps.iter().any(|step| step.compensation.is_some() || matches!(step.kind, PlannedKind::Workflow(_)));

@@ -76,6 +76,16 @@ pub(crate) fn undone(plan: &Plan, run: &LoadedRun) -> Vec<String> {
     run.steps.iter().filter(|(id, state)| is_left(id, state)).map(|(id, _)| id.to_string()).collect()
 }
 
+/// The first steps whose compensations were skipped, and how many more there are.
+pub(crate) fn skipped_compensations(run: &LoadedRun) -> (Vec<String>, u32) {
+    let skipped = run.steps.iter().filter(|(_, undo)| undo.status == StepStatus::Skipped);
+    let mut steps = skipped.filter_map(|(id, undo)| {
+        id.undoes().filter(|step| belongs(run, step) && run.steps.get(step).is_some_and(|state| state.generation == undo.epoch))
+    });
+    let first = steps.by_ref().take(INSTANCES_MAX).map(|step| step.to_string()).collect();
+    (first, u32::try_from(steps.count()).unwrap_or(u32::MAX))
+}
+
 /// Converts one step of a run. `None` if the plan has no such step.
 pub(crate) fn step(plan: &Plan, run: &LoadedRun, id: &StepId) -> Option<v1::StepState> {
     let view = StepsView { plan, run, items: BTreeMap::new() };

@@ -1,6 +1,9 @@
 //! The service for the audit logs of the nodes, and for what group 0 keeps for audits.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use quorus_engine::Timestamp;
 use quorus_node_request::{
@@ -44,26 +47,30 @@ impl AuditLogService for Api {
             let (entries, next) = kept_changes(&self.context, &query, limit)?;
             (entries, next, Vec::new())
         } else {
-            let log = self.context.audit.clone();
-            let here = tokio::task::spawn_blocking(move || log.read(&query, limit));
+            let (log, own, newest_first) = (self.context.audit.clone(), query.clone(), query.newest_first);
+            let here = tokio::task::spawn_blocking(move || log.read(&own, limit));
             let there = |channel| {
                 let request = request_context.forward(message.clone());
-                async move { client(channel).list_audit_entries(request).await }
+                async move {
+                    let answer = client(channel).list_audit_entries(request).await?;
+                    if answer.get_ref().newest_first == newest_first { Ok(answer) } else { Err(Status::unimplemented("an older version")) }
+                }
             };
             let (here, (mut answers, missing)) = tokio::join!(here, ask_others(&self.context, &request_context, there));
             let (lines, next) = here.map_err(|error| errors::internal(&error))?.map_err(|error| errors::internal(&error))?;
             answers.push(v1::ListAuditEntriesResponse {
                 entries: lines.into_iter().map(entry_of_line).collect(),
                 next_page_token: next.map(token).unwrap_or_default(),
-                missing_nodes: Vec::new(),
+                ..v1::ListAuditEntriesResponse::default()
             });
-            let (entries, next) = merge(answers, limit)?;
+            let (entries, next) = merge(answers, &query, limit)?;
             (entries, next, missing)
         };
         if size_limit.cut(&mut entries) > 0 {
             next = entries.last().map(if message.changes { place_of_change } else { place });
         }
-        Ok(Response::new(v1::ListAuditEntriesResponse { entries, next_page_token: next.map(token).unwrap_or_default(), missing_nodes }))
+        let (next_page_token, newest_first) = (next.map(token).unwrap_or_default(), query.newest_first);
+        Ok(Response::new(v1::ListAuditEntriesResponse { entries, next_page_token, missing_nodes, newest_first }))
     }
 
     async fn read_audit_lines(&self, request: Request<v1::ReadAuditLinesRequest>) -> Result<Response<v1::ReadAuditLinesResponse>, Status> {
@@ -128,11 +135,12 @@ impl AuditLogService for Api {
 }
 
 fn query(message: &v1::ListAuditEntriesRequest) -> Result<Query, Status> {
-    let after = if message.page_token.is_empty() { Some(Position::default()) } else { position(&message.page_token) };
+    let after = if message.page_token.is_empty() { None } else { Some(position(&message.page_token).ok_or_else(errors::bad_page_token)?) };
     Ok(Query {
         since: message.since.as_ref().map(time).unwrap_or_default(),
         until: message.until.as_ref().map(time),
-        after: after.ok_or_else(errors::bad_page_token)?,
+        newest_first: message.newest_first,
+        after,
         who: message.who.clone(),
         object: message.object.clone(),
         verdict: message.verdict.clone(),
@@ -143,42 +151,56 @@ fn query(message: &v1::ListAuditEntriesRequest) -> Result<Query, Status> {
 /// Returns at most `limit` of the changes that group 0 keeps, and where the next page begins if there may be
 /// more.
 fn kept_changes(context: &ServiceContext, query: &Query, limit: usize) -> Result<(Vec<v1::AuditEntry>, Option<Position>), Status> {
-    let (mut entries, mut after) = (Vec::new(), query.after.2);
-    loop {
+    // The changes can only be read from old to new. So for the other order, all are read and the last ones are kept.
+    let (mut found, mut after) = (VecDeque::new(), query.after.filter(|_| !query.newest_first).map_or(0, |after| after.2));
+    'pages: loop {
         let changes = context.system.kept_changes(after, CHANGES_READ).map_err(|error| errors::internal(&error))?;
         if changes.is_empty() {
-            return Ok((entries, None));
+            break;
         }
         for (number, change) in changes {
             after = number;
             let origin = change.origin.clone().unwrap_or_default();
             let time = Timestamp(change.time_ms);
             if time >= query.since
+                && !query.has_passed((0, 0, number))
                 && query.until.is_none_or(|until| time < until)
                 && query.is_by(&origin.subject, &origin.credential)
                 && query.is_about([&change.namespace, &change.name].into_iter().chain(change.details.values()).map(String::as_str))
                 && query.is_judged(Verdict::Ok)
             {
-                entries.push(entry_of_change(number, change));
+                found.push_back((number, change));
             }
-            if entries.len() >= limit {
-                return Ok((entries, Some((0, 0, after))));
+            if found.len() > limit {
+                found.pop_front();
+            } else if found.len() == limit && !query.newest_first {
+                break 'pages;
             }
         }
     }
+    let mut entries: Vec<_> = found.into_iter().map(|(number, change)| entry_of_change(number, change)).collect();
+    if query.newest_first {
+        entries.reverse();
+    }
+    let next = entries.last().filter(|_| entries.len() == limit).map(place_of_change);
+    Ok((entries, next))
 }
 
 /// Merges the entries of all nodes by time. Returns at most `limit` of them, and where the next page begins
 /// if there may be more.
-fn merge(answers: Vec<v1::ListAuditEntriesResponse>, limit: usize) -> Result<(Vec<v1::AuditEntry>, Option<Position>), Status> {
+fn merge(
+    answers: Vec<v1::ListAuditEntriesResponse>,
+    query: &Query,
+    limit: usize,
+) -> Result<(Vec<v1::AuditEntry>, Option<Position>), Status> {
     // A node that has not read all of its audit log may have more entries after this place.
     let read_until = answers.iter().filter(|answer| !answer.next_page_token.is_empty());
     let read_until = read_until.map(|answer| position(&answer.next_page_token).ok_or_else(errors::bad_page_token));
-    let mut next = read_until.collect::<Result<Vec<_>, _>>()?.into_iter().min();
+    let mut next = read_until.collect::<Result<Vec<_>, _>>()?.into_iter().min_by(|one, other| query.order(*one, *other));
     let mut entries: Vec<_> = answers.into_iter().flat_map(|answer| answer.entries).collect();
-    entries.sort_by_key(place);
+    entries.sort_by(|one, other| query.order(place(one), place(other)));
     if let Some(end) = next {
-        entries.retain(|entry| place(entry) <= end);
+        entries.retain(|entry| query.order(place(entry), end).is_le());
     }
     if entries.len() > limit {
         entries.truncate(limit);
@@ -275,13 +297,16 @@ mod tests {
     #[test]
     fn entries_of_all_nodes_come_by_time_and_none_is_passed_over() {
         let merged = |answers, limit| {
-            let (entries, next) = merge(answers, limit).unwrap();
+            let (entries, next) = merge(answers, &Query::default(), limit).unwrap();
             (entries.iter().map(|entry| place(entry).0).collect::<Vec<_>>(), next)
         };
         let both = |more| vec![answer(1, &[1, 4, 9], false), answer(2, &[2, 3, 5], more)];
         assert_eq!(merged(both(false), 10), (vec![1, 2, 3, 4, 5, 9], None));
         assert_eq!(merged(both(true), 10), (vec![1, 2, 3, 4, 5], Some((5, 2, 3))), "node 2 may have 6");
         assert_eq!(merged(both(true), 2), (vec![1, 2], Some((2, 2, 1))));
+        let backwards = Query { newest_first: true, ..Query::default() };
+        let (entries, next) = merge(vec![answer(1, &[9, 4, 1], false), answer(2, &[5, 3], true)], &backwards, 10).unwrap();
+        assert_eq!((entries.iter().map(|entry| place(entry).0).collect::<Vec<_>>(), next), (vec![9, 5, 4, 3], Some((3, 2, 2))));
     }
 
     #[test]

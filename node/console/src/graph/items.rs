@@ -35,7 +35,13 @@ pub(crate) fn class_of(item: &StepState) -> &'static str {
 /// The counts of a container that are not zero.
 pub(crate) fn counts(container: &StepState, rollback: Rollback) -> Vec<Count> {
     let Some(scope) = &container.scope else { return Vec::new() };
-    let good = rollback.look().unwrap_or((Tone::Good, "succeeded"));
+    let (tone, words) = rollback.look().unwrap_or((Tone::Good, "succeeded"));
+    // Some of the items may be undone and others not. The counts don't tell how many.
+    let good = match rollback {
+        Rollback::Running => (tone, "in rollback"),
+        Rollback::Partial | Rollback::Incomplete => (tone, "in partial rollback"),
+        _ => (tone, words),
+    };
     let open = if container.ended_at.is_some() { (Tone::Quiet, "cancelled") } else { (Tone::Busy, "running") };
     let all = [
         ("succeeded", good, scope.succeeded),

@@ -60,8 +60,7 @@ impl<'r> Progress<'r> {
             // A step without a compensation is listed if it may have had an effect.
             run.undone.iter().map(String::as_str).filter(|path| outline.compensations(path).is_some()).collect()
         } else {
-            let skipped = run.repairs.iter().filter(|repair| repair.repair == "skip");
-            skipped.filter_map(|repair| repair.step.strip_suffix(":compensate")).collect()
+            run.skipped_compensations.iter().map(String::as_str).collect()
         };
         let remaining = remaining.into_iter().flat_map(|path| outline.around(path).into_iter().chain([path.to_owned()])).collect();
         Self { run, outline, states, undoing, remaining, contents: BTreeMap::new() }
@@ -134,6 +133,7 @@ impl<'r> Progress<'r> {
     /// The result of a rollback that has ended, and of which no remaining effect is known.
     fn ended(&self, path: &str) -> Rollback {
         let may_skip = self.outline.compensations(path).is_some_and(|compensations| compensations.are_conditional);
-        if may_skip && !lists_remaining(self.run) { Rollback::Ended } else { Rollback::Complete }
+        let is_list_cut = !lists_remaining(self.run) && self.run.skipped_compensations_left_out > 0;
+        if may_skip && is_list_cut { Rollback::Ended } else { Rollback::Complete }
     }
 }

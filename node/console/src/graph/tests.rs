@@ -118,6 +118,7 @@ fn items_look_undone_whatever_the_status_of_their_run() {
     }
     let run = with(RunStatus::Compensating, &[in_phase(hosts(2, 0), "compensating")], &[]);
     assert_eq!(words(&rollout(), &run, [Unspecified, Completed]), "being undone, succeeded, succeeded, undone, undone");
+    assert!(drawn(&rollout(), &run, "id=r").contains("2 in rollback"), "the count does not say that both are being undone");
 }
 
 #[test]
@@ -145,7 +146,14 @@ fn nothing_is_called_undone_if_its_compensation_may_have_been_skipped() {
     let of = |status, remaining: &[&str]| {
         words(&plan, &with(status, &[in_phase(hosts(2, 0), "compensated")], remaining), [CompensationState::Completed; 2])
     };
-    assert_eq!(of(RunStatus::Running, &[]), ["rolled back"; 5].join(", "));
+    assert_eq!(of(RunStatus::Running, &[]), ["undone"; 5].join(", "));
+    let running = |skipped: &str, skipped_compensations_left_out| {
+        let run = with(RunStatus::Running, &[in_phase(hosts(2, 0), "compensated")], &[]);
+        let run = v1::Run { skipped_compensations: vec![skipped.to_owned()], skipped_compensations_left_out, ..run };
+        words(&plan, &run, [CompensationState::Completed; 2])
+    };
+    assert_eq!(running("hosts[0].patch", 0), "not fully undone, not fully undone, succeeded, undone, undone");
+    assert_eq!(running("hosts[0].patch", 1), "not fully undone, not fully undone, succeeded, rolled back, rolled back");
     assert_eq!(of(RunStatus::Failed, &["hosts[0].patch"]), "not fully undone, not fully undone, succeeded, undone, undone");
 }
 

@@ -264,7 +264,8 @@ pub(crate) fn unknown() -> Refusal {
 
 /// Fails if a newer run has the same id. The API would change that one, and not the run on the visitor's page.
 pub(crate) async fn still_newest(api: &Calls, namespace: &str, run_id: &str, uid: &str) -> Result<(), Status> {
-    let explain = v1::ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), without_data: true, compare: false };
+    let explain =
+        v1::ExplainRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), without_data: true, ..Default::default() };
     let newest = api.lifecycle().explain_run(explain).await?.into_inner().run.unwrap_or_default();
     if newest.run_uid == uid { Ok(()) } else { Err(Status::failed_precondition("A newer run has this id now. Nothing was changed.")) }
 }

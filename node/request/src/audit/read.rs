@@ -1,8 +1,10 @@
 //! Reads the audit log while it is written. All functions here block on the disk.
 
 use std::{
+    cmp::Ordering,
     fs::File,
     io::{self, BufRead, BufReader},
+    ops::ControlFlow,
 };
 
 use bytes::Bytes;
@@ -27,8 +29,10 @@ pub struct Query {
     pub since: Timestamp,
     /// Only audit log lines before this time.
     pub until: Option<Timestamp>,
-    /// Only audit log lines after this position.
-    pub after: Position,
+    /// True to read from new to old.
+    pub newest_first: bool,
+    /// Only audit log lines that come after this position, in the order of the query.
+    pub after: Option<Position>,
     /// Only entries with this text in the caller's name or in the id of the credential. Empty for entries of all
     /// callers.
     pub who: String,
@@ -74,9 +78,25 @@ impl Query {
         self.verdict.is_empty() || self.verdict == verdict.name()
     }
 
+    /// Compares positions in the order of the query.
+    pub fn order(&self, one: Position, other: Position) -> Ordering {
+        if self.newest_first { other.cmp(&one) } else { one.cmp(&other) }
+    }
+
+    /// True if a position is on an earlier page.
+    pub fn has_passed(&self, position: Position) -> bool {
+        self.after.is_some_and(|after| self.order(position, after).is_le())
+    }
+
+    /// True if a time is after the end of the query's span.
+    fn is_too_new(&self, time: Timestamp) -> bool {
+        self.until.is_some_and(|until| time >= until)
+    }
+
     fn takes(&self, line: &Line) -> bool {
         line.time >= self.since
-            && line.position() > self.after
+            && !self.is_too_new(line.time)
+            && !self.has_passed(line.position())
             && (self.forwarded || !line.forwarded)
             && self.is_by(&line.subject, &line.credential)
             && self.is_about(line.object.values().map(String::as_str))
@@ -84,32 +104,61 @@ impl Query {
     }
 }
 
+/// The lines that a query has found so far.
+struct Page<'q> {
+    query: &'q Query,
+    limit: usize,
+    found: Vec<Line>,
+    /// How many bytes were read.
+    scanned: usize,
+}
+
+impl Page<'_> {
+    /// Takes the next line. Breaks when the page ends, with the position after which the next page begins.
+    fn add(&mut self, text: &[u8]) -> ControlFlow<Option<Position>> {
+        self.scanned += text.len();
+        // Skip damaged audit log lines. `quorus audit verify` finds them by their hashes.
+        let Some(line) = parse(text) else { return ControlFlow::Continue(()) };
+        if if self.query.newest_first { line.time < self.query.since } else { self.query.is_too_new(line.time) } {
+            return ControlFlow::Break(None);
+        }
+        let last = Some(line.position());
+        if self.query.takes(&line) {
+            self.found.push(line);
+        }
+        if self.found.len() >= self.limit || self.scanned >= SCANNED_MAX { ControlFlow::Break(last) } else { ControlFlow::Continue(()) }
+    }
+}
+
 impl AuditLog {
     /// Returns at most `limit` audit log lines that match a query, and where the next page begins if there may be more.
     pub fn read(&self, query: &Query, limit: usize) -> io::Result<(Vec<Line>, Option<Position>)> {
-        let (mut found, mut scanned) = (Vec::new(), 0);
-        let Some(folder) = self.folder() else { return Ok((found, None)) };
-        let from = query.since.max(Timestamp(query.after.0));
-        let files = list(folder)?;
-        for file in &files[first_with(&files, from)?..] {
-            for text in texts(file)? {
-                let text = text?;
-                scanned += text.len();
-                // Skip damaged audit log lines. `quorus audit verify` finds them by their hashes.
-                let Ok(line) = serde_json::from_slice::<Line>(&text) else { continue };
-                if query.until.is_some_and(|until| line.time >= until) {
-                    return Ok((found, None));
+        let Some(folder) = self.folder() else { return Ok((Vec::new(), None)) };
+        let (files, mut page) = (list(folder)?, Page { query, limit, found: Vec::new(), scanned: 0 });
+        let passed = query.after.map(|after| Timestamp(after.0));
+        if query.newest_first {
+            let end = query.until.into_iter().chain(passed.map(|time| Timestamp(time.0.saturating_add(1)))).min();
+            let last = end.map_or(Ok(files.len()), |end| last_with(&files, end))?;
+            for file in files[..last].iter().rev() {
+                let texts = texts(file)?.collect::<io::Result<Vec<_>>>()?;
+                // A damaged line counts as old, so that no line is passed over.
+                let is_old = |text: &Vec<u8>| end.zip(parse(text)).is_none_or(|(end, line)| line.time < end);
+                for text in texts[..texts.partition_point(is_old)].iter().rev() {
+                    if let ControlFlow::Break(next) = page.add(text) {
+                        return Ok((page.found, next));
+                    }
                 }
-                let last = Some(line.position());
-                if query.takes(&line) {
-                    found.push(line);
-                }
-                if found.len() >= limit || scanned >= SCANNED_MAX {
-                    return Ok((found, last));
+            }
+        } else {
+            for file in &files[first_with(&files, query.since.max(passed.unwrap_or_default()))?..] {
+                for text in texts(file)? {
+                    if let ControlFlow::Break(next) = page.add(&text?) {
+                        return Ok((page.found, next));
+                    }
                 }
             }
         }
-        Ok((found, None))
+        Ok((page.found, None))
     }
 
     /// Returns audit log lines with numbers above `after`, from files with lines of the day of `since` or later. They
@@ -150,13 +199,31 @@ fn first_with(files: &[LogFile], time: Timestamp) -> io::Result<usize> {
     let mut begin = files.partition_point(|file| file.day < day);
     // A day can have many files, so skip those that end before `time`.
     while let Some(next) = files.get(begin + 1) {
-        let first = texts(next)?.next().transpose()?.and_then(|text| serde_json::from_slice::<Line>(&text).ok());
-        if first.is_none_or(|line| line.time >= time) {
+        if first_time(next)?.is_none_or(|first| first >= time) {
             break;
         }
         begin += 1;
     }
     Ok(begin)
+}
+
+/// The number of files, from the first on, that can have audit log lines before this time.
+fn last_with(files: &[LogFile], time: Timestamp) -> io::Result<usize> {
+    let day = day(time);
+    let mut end = files.partition_point(|file| file.day <= day);
+    while end > 0 && first_time(&files[end - 1])?.is_some_and(|first| first >= time) {
+        end -= 1;
+    }
+    Ok(end)
+}
+
+/// `None` if the file is empty, or if its first line is damaged.
+fn first_time(file: &LogFile) -> io::Result<Option<Timestamp>> {
+    Ok(texts(file)?.next().transpose()?.and_then(|text| parse(&text)).map(|line| line.time))
+}
+
+fn parse(text: &[u8]) -> Option<Line> {
+    serde_json::from_slice(text).ok()
 }
 
 /// The complete lines of a file, without their line ends. An incomplete last line is still being written, and
@@ -202,7 +269,25 @@ mod tests {
         assert_eq!(found(Query { verdict: "denied".to_owned(), ..Query::default() }), [2]);
         let (first, more) = log.read(&Query::default(), 2).unwrap();
         assert_eq!(first.len(), 2);
-        assert_eq!(found(Query { after: more.unwrap(), ..Query::default() }), [3]);
+        assert_eq!(found(Query { after: more, ..Query::default() }), [3]);
+    }
+
+    #[tokio::test]
+    async fn the_newest_entries_come_first_however_many_files_there_are() {
+        let data = tempfile::tempdir().unwrap();
+        let log = log(data.path(), &[]).await;
+        for _ in 0..40 {
+            assert!(log.append_synced(Line { reason: "x".repeat(1 << 20), ..Line::default() }).await);
+        }
+        assert!(list(log.folder().unwrap()).unwrap().len() > 2);
+        let (mut query, mut numbers) = (Query { newest_first: true, ..Query::default() }, Vec::new());
+        loop {
+            let (lines, next) = log.read(&query, 15).unwrap();
+            numbers.extend(lines.iter().map(|line| line.number));
+            let Some(next) = next else { break };
+            query.after = Some(next);
+        }
+        assert_eq!(numbers, (2..=41).rev().collect::<Vec<_>>());
     }
 
     #[tokio::test]

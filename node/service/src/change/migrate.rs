@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorus_engine::{Command, Context, Millis, NoCredits, Plan, PlanRef, PlannedStep, Principal, Run, decide};
+use quorus_engine::{Command, Plan, PlanRef, PlannedStep, Principal};
 use quorus_node_leader::mailboxes::Refusal;
 use quorus_node_request::wire::{RequestContext, errors, limits};
 use quorus_node_state::{
@@ -14,7 +14,7 @@ use quorus_proto::v1;
 use quorus_raft::GroupId;
 use tonic::Status;
 
-use super::command_check::check_reason;
+use super::{command_check::check_reason, trial::Trial};
 use crate::{Answered, ServiceContext, read_barrier, route::other_nodes, run_error, version_of};
 
 /// The move of a run to another version of its workflow.
@@ -83,27 +83,9 @@ impl Migration {
     /// # Errors
     /// If the run can't move.
     pub fn try_out(self, context: &ServiceContext, command: &Command) -> Result<(), Status> {
-        let LoadedRun { info, head, steps, signals } = self.run;
-        let run = Run::load(info, head, steps, signals, self.from);
-        let behind = context.plans.approvals_behind(&context.system, &run).map_err(|error| errors::internal(&error))?;
-        let book = context.system.policies();
-        let mut inputs = Context {
-            now: context.clock.now(),
-            seed: 0,
-            lease: Millis(0),
-            cancel_grace: Millis(0),
-            allow_unverified: context.system.allows_unverified_approvals(),
-            parks: false,
-            used_by_all: 0.0,
-            behind: &behind,
-            era: 0,
-            format: context.system.format().number(),
-            last_lines: &|_, _| None,
-            policies: book.policies(),
-            credits: &mut NoCredits,
-        };
-        let decided = decide(&run, command, &mut inputs).map(drop);
-        decided.map_err(|rejection| run_error(&run.info().namespace, &run.info().run_id, &Refusal::Rejected(rejection)))
+        let trial = Trial::new(context, self.run, self.from)?;
+        let info = trial.run.info();
+        trial.decide(command).map_err(|rejection| run_error(&info.namespace, &info.run_id, &Refusal::Rejected(rejection)))
     }
 
     /// The differences between the version that the run has and the new one.

@@ -4,6 +4,7 @@
 //! - [`once`]: the other changes of a run, which have request ids.
 //! - [`migrate`]: moves a run to another version of its workflow.
 //! - [`dead_letters`], [`redrive`]: discards items that have failed, or executes them again.
+//! - [`trial`]: finds out whether a run would accept a change.
 //! - [`purge`]: removes a run that has ended.
 //! - [`command_check`], [`schemas`]: what is refused before it gets to a run.
 
@@ -14,6 +15,7 @@ pub(crate) mod once;
 pub(crate) mod purge;
 pub(crate) mod redrive;
 pub mod schemas;
+pub(crate) mod trial;
 
 use quorus_engine::{Command, Payload, Principal};
 use quorus_node_leader::mailboxes::Ask;

@@ -127,3 +127,40 @@ async fn a_change_of_all_runs_spares_a_newer_run_with_the_same_id() {
     assert!(text.contains("A newer run has this id"), "{text}");
     assert!(!get(&client, "r").await.repaired);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_point_of_no_return_in_an_item_that_has_succeeded_takes_away_the_repairs_that_it_prevents() {
+    let cluster = node().await;
+    let (client, browser) = (cluster.client(), Browser::of(&cluster));
+    let _worker = work(&cluster, "w", 1, &Record::default(), |_| async { Ok(Output::json(&"done").unwrap()) });
+    let steps = "{id: before, task: {type: work}, compensate: {task: {type: work}}},
+        {id: hosts, needs: [before], for_each: {in: [a], steps: [{id: wipe, point_of_no_return: true, task: {type: work}}]}},
+        {id: check, needs: [hosts], fail: {type: Bad, message: bad}}";
+    start(&client, "fleet", "r", apply(&client, &workflow("fleet", steps)).await).await;
+    until_status(&client, "r", RunStatus::NeedsAttention).await;
+
+    let page = browser.text("run?id=r").await;
+    assert!(page.contains("data-offer=\"retry\"") && !page.contains("data-offer=\"compensate\""), "{page}");
+    assert!(client.compensate_run(v1::CompensateRunRequest { run_id: "r".into(), ..Default::default() }).await.is_err());
+    for (step, is_taken) in [("before", false), ("hosts", false), ("check", true)] {
+        let text = part(&browser, &format!("step={step}"), PANEL).await;
+        assert_eq!(["restart", "skip"].map(|name| text.contains(&format!("data-offer=\"{name}\""))), [is_taken; 2], "{step}: {text}");
+        let restart = v1::RestartRunRequest { run_id: "r".into(), step: step.into(), ..Default::default() };
+        assert_eq!(client.restart_run(restart).await.is_ok(), is_taken, "{step}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_goes_on_tells_which_compensations_their_condition_has_skipped() {
+    let cluster = node().await;
+    let (client, browser) = (cluster.client(), Browser::of(&cluster));
+    let _worker = work(&cluster, "w", 1, &Record::default(), |_| async { Ok(Output::json(&"done").unwrap()) });
+    let hosts = HOSTS.replace("compensate: {", "compensate: {if: \"self.item == 'b'\", ");
+    let group = format!("{{steps: [{hosts}, {{id: check, needs: [hosts], fail: {{type: Bad, message: bad}}}}]}}");
+    let steps = format!("{{id: first, continue_on_error: true, group: {group}}}, {{id: go, needs: [first], signal: {{name: go}}}}");
+    start(&client, "fleet", "r", apply(&client, &workflow("fleet", &steps)).await).await;
+    until_step(&client, "r", "go", StepStatus::Awaiting).await;
+
+    let items = part(&browser, "items=hosts", VIEW).await;
+    assert!(items.contains("(a): not fully undone") && items.contains("(b): undone"), "{items}");
+}

@@ -25,7 +25,6 @@ struct Step<'r> {
 /// The work of a run. Without a plan, it has no steps.
 pub(crate) struct Effects<'r> {
     plan: Option<&'r Plan>,
-    run: &'r v1::Run,
     /// The steps of the body that are not inside of a loop, by their index in the plan.
     steps: BTreeMap<usize, Step<'r>>,
 }
@@ -49,7 +48,7 @@ impl<'r> Effects<'r> {
             let planned = plan?.step(&state.step.as_str().into()).filter(|planned| planned.role == Role::Body)?;
             Some((planned.index, Step { plan: plan?, planned, state }))
         };
-        Self { plan, run, steps: run.steps.iter().filter_map(step).collect() }
+        Self { plan, steps: run.steps.iter().filter_map(step).collect() }
     }
 
     pub(crate) fn has_plan(&self) -> bool {
@@ -142,43 +141,10 @@ impl<'r> Effects<'r> {
         told
     }
 
-    /// False if the engine refuses to restart from the step or item with this path, wherever the run stands. `unlisted`
-    /// has the items around it, and the steps in its item.
-    pub(super) fn can_restart_from(&self, path: &str, unlisted: &[StepState]) -> bool {
-        let Some(plan) = self.plan else { return true };
-        let id = StepId::from(path);
-        let Some(planned) = plan.planned(&id).filter(|planned| planned.role == Role::Body) else { return false };
-        // An item is in the loop whose id it has.
-        let containers: Vec<_> = around(plan, planned).skip(usize::from(id.as_item().is_none())).collect();
-        if containers.iter().any(|container| container.compensation.is_some() || matches!(container.kind, PlannedKind::Repeat(_))) {
-            return false;
-        }
-        let is_around = |state: &StepState| {
-            let is_container = |container: &&PlannedStep| {
-                let item = state.step.strip_suffix(container.id.as_str());
-                item.is_some_and(|item| (item.is_empty() || item.ends_with('.')) && path.starts_with(item))
-            };
-            path.strip_prefix(&state.step).is_some_and(|rest| rest.starts_with('.')) || containers.iter().any(is_container)
-        };
-        let anew = following(plan, &BTreeSet::new(), [planned.index].into());
-        let item_of = |path: &str| StepId::from(path.split('.').next().unwrap_or_default()).as_item();
-        let is_past_no_return = |state: &StepState| {
-            let is_bound = |step: &PlannedStep| step.point_of_no_return && anew.contains(&step.index) && has_acted(state);
-            let is_in_other_item = || item_of(path).zip(item_of(&state.step)).is_some_and(|(own, other)| own.0 == other.0 && own != other);
-            plan.planned(&state.step.as_str().into()).is_some_and(is_bound) && !is_in_other_item()
-        };
-        !self.run.steps.iter().chain(unlisted).any(|state| (is_undone(state) && is_around(state)) || is_past_no_return(state))
-    }
-
     /// The steps that need this one directly.
     pub(super) fn after(&self, path: &str) -> Vec<String> {
         let dependents = self.outermost(path).filter(|step| step.state.step == path).into_iter().flat_map(|step| &step.planned.dependents);
         names(dependents.filter_map(|index| self.steps.get(index)).map(|step| step.state))
-    }
-
-    /// True if the workflow has gone on after the failure of this step.
-    pub(super) fn is_tolerated(&self, path: &str) -> bool {
-        self.outermost(path).is_some_and(|step| self.is_handled(step) || step.state.status() == StepStatus::Succeeded)
     }
 
     /// True if `continue_on_error` has handled the failure of this step, or of a group around it.
@@ -254,33 +220,6 @@ mod tests {
 
     fn told(plan: &Continuation) -> [String; 4] {
         [&plan.undone, &plan.again, &plan.then, &plan.kept].map(|steps| steps.join(" "))
-    }
-
-    /// The paths from which a run of this workflow can be restarted.
-    fn restarts(workflow: &str, run: &v1::Run, unlisted: &[StepState]) -> String {
-        let definition = definition(workflow);
-        let effects = Effects::new(Some(&definition.plan), run);
-        let paths = ["migrate", "hosts", "hosts[1]", "hosts[1].copy", "hosts[10].copy", "switch", "deploy", "tidy"];
-        paths.into_iter().filter(|path| effects.can_restart_from(path, unlisted)).collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn nothing_is_restarted_inside_of_what_was_undone() {
-        let mut run = held();
-        assert_eq!(restarts(RELEASE, &run, &[]), "migrate hosts hosts[1] hosts[1].copy hosts[10].copy switch deploy");
-        let mut item = StepState { step: "hosts[1]".into(), kind: "item".into(), ..StepState::default() };
-        item.set_compensation(CompensationState::Completed);
-        assert_eq!(restarts(RELEASE, &run, &[item]), "migrate hosts hosts[1] hosts[10].copy switch deploy");
-        change(&mut run, &["hosts", "switch"], |step| step.scope = phase("compensated"));
-        assert_eq!(restarts(RELEASE, &run, &[]), "migrate hosts switch");
-    }
-
-    #[test]
-    fn nothing_is_restarted_in_an_iteration_or_before_a_point_of_no_return() {
-        let repeat = RELEASE.replace("for_each: {in: [1],", "repeat: {until: 'true', max_iterations: 2,");
-        assert_eq!(restarts(&repeat, &held(), &[]), "migrate hosts switch deploy");
-        let bound = RELEASE.replace("compensate: {task: {type: unmigrate}}", "point_of_no_return: true");
-        assert_eq!(restarts(&bound, &held(), &[]), "hosts hosts[1] hosts[1].copy hosts[10].copy switch deploy");
     }
 
     #[test]

@@ -29,6 +29,8 @@ const NAMED: usize = 12;
 pub(crate) struct Repairs<'p> {
     /// The plan of the run. Without it, dialogs name no steps.
     plan: Option<&'p Plan>,
+    /// What the run, and its selected step, would accept.
+    possible: v1::PossibleRepairs,
     /// The latest version of the workflow. 0 if it can't be read.
     latest: u64,
     why_no_repair: Option<String>,
@@ -39,7 +41,13 @@ pub(crate) struct Repairs<'p> {
 
 impl<'p> Repairs<'p> {
     /// Reads the latest version of the run's workflow, and the visitor's permissions.
-    pub(crate) async fn read(visitor: &Visitor, params: &Params, run: &v1::Run, plan: Option<&'p Plan>) -> Self {
+    pub(crate) async fn read(
+        visitor: &Visitor,
+        params: &Params,
+        run: &v1::Run,
+        plan: Option<&'p Plan>,
+        possible: v1::PossibleRepairs,
+    ) -> Self {
         let request = v1::GetWorkflowRequest { namespace: params.namespace().to_owned(), name: run.workflow.clone(), version: 0 };
         let mut workflows = visitor.api.workflows();
         let (latest, why_no_repair, why_no_start) = tokio::join!(
@@ -48,7 +56,7 @@ impl<'p> Repairs<'p> {
             offer::why_not(visitor, params, "StartRun")
         );
         let latest = latest.ok().and_then(|answer| answer.into_inner().workflow).map_or(0, |latest| latest.version);
-        Self { plan, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
+        Self { plan, possible, latest, why_no_repair, why_no_start, knows_roles: !visitor.name.is_empty() }
     }
 
     /// The buttons for the whole run. `run` is the newest run with its id, and has its steps.
@@ -57,10 +65,10 @@ impl<'p> Repairs<'p> {
         subject.show(subject.of_run())
     }
 
-    /// The buttons for a step or an item of the run. `unlisted` has the items around it, and the steps in its item.
-    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState, unlisted: &[StepState]) -> Markup {
+    /// The buttons for the selected step or item of the run.
+    pub(crate) fn for_step(&self, params: &Params, run: &v1::Run, step: &StepState) -> Markup {
         let subject = Subject { repairs: self, params, run, effects: Effects::new(self.plan, run) };
-        subject.show(subject.of_step(step, unlisted))
+        subject.show(subject.of_step(step))
     }
 }
 
@@ -110,44 +118,36 @@ impl Subject<'_> {
         self.needs_attention() && self.failed_compensations().is_empty()
     }
 
-    /// The changes that make sense in the status of the run. The API still checks whether they are possible.
+    /// The changes that are possible, and make sense in the status of the run.
     fn of_run(&self) -> Vec<Offer> {
         let (run, status, latest) = (self.run, self.run.status(), self.repairs.latest);
         let is_active = matches!(status, RunStatus::Running | RunStatus::Queued | RunStatus::Failing | RunStatus::Compensating);
         let is_out_of_budget = run.budget.as_ref().is_some_and(|budget| budget.exceeded);
         let (is_open, is_real) = (!self.has_ended(), !run.dry_run);
-        let can_retry = is_real && (self.needs_attention() || self.has_ended() && status != RunStatus::Succeeded);
-        let has_work_to_undo = self.is_held() || self.has_ended() && !self.effects.undoable().is_empty();
+        let possible = self.repairs.possible;
         let is_rare = |offer: Offer, is_rare: bool| Offer { is_rare, ..offer };
         let offers = [
             (is_open && (run.paused || is_out_of_budget)).then(|| self.resume()),
-            can_retry.then(|| self.retry()),
+            possible.retry.then(|| self.retry()),
             (is_active && !run.paused).then(|| self.pause()),
             (is_real && latest > 0).then(|| is_rare(self.start_again(), is_open)),
             (is_real && is_open).then(|| self.signal(None)).flatten().map(|offer| is_rare(offer, true)),
             (is_real && is_open && latest > 1).then(|| is_rare(self.migrate(), !self.needs_attention() || latest == run.workflow_version)),
             Some(is_rare(self.offer(Change::Annotate, "").labelled("Add note").titled(format!("Add a note to {}", run.run_id)), true)),
-            (is_real && has_work_to_undo && self.effects.no_return().is_none()).then(|| is_rare(self.compensate(), !is_open)),
+            possible.compensate.then(|| is_rare(self.compensate(), !is_open)),
             (matches!(status, RunStatus::Running | RunStatus::Queued) || self.is_held()).then(|| is_rare(self.cancel(), self.is_held())),
             is_open.then(|| is_rare(self.terminate(), status == RunStatus::Running || self.is_held())),
         ];
         offers.into_iter().flatten().collect()
     }
 
-    fn of_step(&self, step: &StepState, unlisted: &[StepState]) -> Vec<Offer> {
+    fn of_step(&self, step: &StepState) -> Vec<Offer> {
         if self.run.dry_run {
             return Vec::new();
         }
-        let (id, status) = (StepId::from(step.step.as_str()), step.status());
-        let is_item = id.as_item().is_some();
-        let waits = matches!(status, StepStatus::Queued | StepStatus::Waiting | StepStatus::BackingOff | StepStatus::Awaiting);
-        let has_failed = status == StepStatus::Failed;
-        let holds_up = match id.undoes() {
-            Some(_) => self.is_stuck(step),
-            None => has_failed && step.role != "on_attention" && self.is_held() && !self.effects.is_tolerated(&step.step),
-        };
-        let is_own_work = step.role.is_empty() && id.undoes().is_none() && !text::is_copied(self.run, step);
-        let is_own_work = is_own_work && (has_begun(step) || step.skip_cause == "operator");
+        let (id, status, possible) = (StepId::from(step.step.as_str()), step.status(), self.repairs.possible);
+        let (is_item, has_failed) = (id.as_item().is_some(), status == StepStatus::Failed);
+        let is_own_work = !text::is_copied(self.run, step) && (has_begun(step) || step.skip_cause == "operator");
         let loop_succeeded = || self.run.steps.iter().any(|state| state.step == step.parent && state.status() == StepStatus::Succeeded);
         // The page of a step stands for its compensation, too.
         let undo = id.compensation();
@@ -155,10 +155,9 @@ impl Subject<'_> {
         let offers = [
             (status == StepStatus::Awaiting && !step.signal.is_empty()).then(|| self.signal(Some(step))).flatten(),
             (is_item && has_failed && self.has_ended() && loop_succeeded()).then(|| self.redrive(step)),
-            (!self.has_ended() && !is_item && step.role != "guard" && (waits || holds_up)).then(|| self.skip(step)),
-            stuck.map(|compensation| self.skip(compensation)),
-            (is_own_work && (self.has_ended() || self.is_held()) && self.effects.can_restart_from(&step.step, unlisted))
-                .then(|| self.restart(step)),
+            (possible.skip && has_begun(step)).then(|| self.skip(step)),
+            stuck.filter(|_| possible.skip_compensation).map(|compensation| self.skip(compensation)),
+            (possible.restart && is_own_work).then(|| self.restart(step)),
         ];
         offers.into_iter().flatten().collect()
     }
@@ -375,26 +374,32 @@ mod tests {
         names.collect::<Vec<_>>().join(" ")
     }
 
+    const ALL: v1::PossibleRepairs =
+        v1::PossibleRepairs { retry: true, compensate: true, restart: true, skip: true, skip_compensation: true };
+
     #[test]
     fn only_changes_that_suit_the_status_are_offered() {
         let (definition, held) = (definition(RELEASE), held());
-        let repairs = Repairs { plan: Some(&definition.plan), latest: 1, ..Repairs::default() };
-        let of = |run: v1::Run| changes(&repairs.for_run(&Params::default(), &run));
-        let run = |status: RunStatus| v1::Run { status: status.into(), ..v1::Run::default() };
-        assert_eq!(of(run(RunStatus::Running)), "pause cancel more again annotate terminate");
-        assert_eq!(of(v1::Run { paused: true, ..run(RunStatus::Running) }), "resume cancel more again annotate terminate");
-        assert_eq!(of(held), "retry compensate more again annotate cancel terminate");
-        assert_eq!(of(run(RunStatus::Failed)), "retry again annotate");
-        assert_eq!(of(v1::Run { dry_run: true, ..run(RunStatus::Failed) }), "annotate");
+        let of = |run: v1::Run, possible| {
+            let repairs = Repairs { plan: Some(&definition.plan), possible, latest: 1, ..Repairs::default() };
+            changes(&repairs.for_run(&Params::default(), &run))
+        };
+        let (run, none) = (|status: RunStatus| v1::Run { status: status.into(), ..v1::Run::default() }, v1::PossibleRepairs::default());
+        assert_eq!(of(run(RunStatus::Running), none), "pause cancel more again annotate terminate");
+        assert_eq!(of(v1::Run { paused: true, ..run(RunStatus::Running) }, none), "resume cancel more again annotate terminate");
+        assert_eq!(of(held, ALL), "retry compensate more again annotate cancel terminate");
+        assert_eq!(of(run(RunStatus::Failed), v1::PossibleRepairs { retry: true, ..none }), "retry again annotate");
+        assert_eq!(of(v1::Run { dry_run: true, ..run(RunStatus::Failed) }, none), "annotate");
     }
 
     #[test]
-    fn only_the_step_that_holds_up_the_run_can_be_skipped() {
+    fn a_step_has_only_repairs_that_are_possible_and_only_once_it_has_begun() {
         let (definition, run) = (definition(RELEASE), held());
-        let repairs = Repairs { plan: Some(&definition.plan), ..Repairs::default() };
-        let of =
-            |id: &str| changes(&repairs.for_step(&Params::default(), &run, run.steps.iter().find(|step| step.step == id).unwrap(), &[]));
-        assert_eq!(["deploy", "lint", "build", "announce"].map(of), ["skip restart", "restart", "restart", ""]);
+        let of = |id: &str, possible| {
+            let repairs = Repairs { plan: Some(&definition.plan), possible, ..Repairs::default() };
+            changes(&repairs.for_step(&Params::default(), &run, run.steps.iter().find(|step| step.step == id).unwrap()))
+        };
+        assert_eq!([of("deploy", ALL), of("deploy", v1::PossibleRepairs::default()), of("announce", ALL)], ["skip restart", "", ""]);
     }
 
     #[test]
@@ -416,8 +421,8 @@ mod tests {
     #[test]
     fn dialogs_name_the_steps_and_commands_name_the_run() {
         let (definition, run) = (definition(RELEASE), held());
-        let shown =
-            Repairs { plan: Some(&definition.plan), latest: 2, ..Repairs::default() }.for_run(&Params::parse("id=r&namespace=shop"), &run);
+        let shown = Repairs { plan: Some(&definition.plan), possible: ALL, latest: 2, ..Repairs::default() }
+            .for_run(&Params::parse("id=r&namespace=shop"), &run);
         assert!(shown.0.contains(r#"action="run?id=r&amp;namespace=shop""#), "{}", shown.0);
         let text = words(&shown);
         for part in [
@@ -435,10 +440,11 @@ mod tests {
     fn a_compensation_that_failed_in_an_item_is_only_retried_or_skipped() {
         let (definition, mut run) = (definition(RELEASE), held());
         run.steps.push(step("hosts[0].copy:compensate", StepStatus::Failed));
-        let repairs = Repairs { plan: Some(&definition.plan), ..Repairs::default() };
+        let possible = v1::PossibleRepairs { retry: true, skip_compensation: true, ..v1::PossibleRepairs::default() };
+        let repairs = Repairs { plan: Some(&definition.plan), possible, ..Repairs::default() };
         let of_run = repairs.for_run(&Params::default(), &run);
         assert_eq!(changes(&of_run), "retry terminate annotate");
         assert!(words(&of_run).contains("Undone now hosts[0].copy"), "{}", of_run.0);
-        assert_eq!(changes(&repairs.for_step(&Params::default(), &run, &step("hosts[0].copy", StepStatus::Succeeded), &[])), "skip");
+        assert_eq!(changes(&repairs.for_step(&Params::default(), &run, &step("hosts[0].copy", StepStatus::Succeeded))), "skip");
     }
 }

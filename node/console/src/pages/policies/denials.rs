@@ -9,7 +9,7 @@ use quorus_node_request::wire::errors::reason;
 use quorus_proto::v1::{self, PolicyPoint};
 use quorus_spec::{
     DEFAULT_NAMESPACE,
-    report::{Period, instant, millis, timestamp},
+    report::{Period, millis, timestamp},
 };
 use tonic::{Code, Status};
 
@@ -19,8 +19,6 @@ use crate::calls::Calls;
 const DENIALS_READ: usize = 1000;
 /// No further call begins after this time.
 const SEARCH_TIME: Duration = Duration::from_millis(400);
-/// The audit log is read from old to new. So the newest spans of time, in milliseconds, are read first.
-const SPANS_MS: [i64; 2] = [3_600_000, 86_400_000];
 
 /// Something that a policy has denied.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -117,33 +115,26 @@ fn of_run(run: &v1::Run) -> Vec<Denial> {
 
 async fn of_calls(api: &Calls, namespace: &str, period: Period, deadline: Instant) -> Result<Denials, Status> {
     let mut denials = Denials::default();
-    let (mut until, mut silent) = (None, Vec::new());
-    'spans: for since in SPANS_MS.map(|span| period.until - span).into_iter().filter(|since| *since > period.since).chain([period.since]) {
-        let mut request = v1::ListAuditEntriesRequest {
-            since: Some(timestamp(since)),
-            until: until.map(timestamp),
-            verdict: "failed".to_owned(),
-            page_size: DENIALS_READ as u32,
-            ..v1::ListAuditEntriesRequest::default()
-        };
-        loop {
-            let is_first = until.is_none() && request.page_token.is_empty();
-            if !is_first && Instant::now() >= deadline {
-                let before = until.map(|until| format!(" before {}", instant(until))).unwrap_or_default();
-                denials
-                    .gaps
-                    .push(format!("Denied starts and workflows{before} may be missing: the search of the audit log took too long."));
-                break 'spans;
-            }
-            let page = api.audit().list_audit_entries(request.clone()).await?.into_inner();
-            denials.found.extend(page.entries.into_iter().filter_map(|entry| of_entry(entry, namespace)));
-            silent.extend(page.missing_nodes);
-            if page.next_page_token.is_empty() {
-                break;
-            }
-            request.page_token = page.next_page_token;
+    let mut silent = Vec::new();
+    let mut request = v1::ListAuditEntriesRequest {
+        since: Some(timestamp(period.since)),
+        verdict: "failed".to_owned(),
+        newest_first: true,
+        page_size: DENIALS_READ as u32,
+        ..v1::ListAuditEntriesRequest::default()
+    };
+    loop {
+        let page = api.audit().list_audit_entries(request.clone()).await?.into_inner();
+        denials.found.extend(page.entries.into_iter().filter_map(|entry| of_entry(entry, namespace)));
+        silent.extend(page.missing_nodes);
+        if page.next_page_token.is_empty() {
+            break;
         }
-        until = Some(since);
+        if Instant::now() >= deadline {
+            denials.gaps.push("Older denied starts and workflows may be missing: the search of the audit log took too long.".to_owned());
+            break;
+        }
+        request.page_token = page.next_page_token;
     }
     silent.sort_unstable();
     silent.dedup();

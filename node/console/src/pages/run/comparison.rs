@@ -30,7 +30,7 @@ pub(super) fn link(params: &Params, run: &v1::Run) -> Markup {
 /// A page that has only the comparison.
 pub(super) async fn page(visitor: &Visitor, params: &Params) -> Result<Response, Refusal> {
     let (namespace, run_id) = (params.namespace().to_owned(), params.get("id").to_owned());
-    let request = v1::ExplainRunRequest { namespace, run_id: run_id.clone(), compare: true, without_data: true };
+    let request = v1::ExplainRunRequest { namespace, run_id: run_id.clone(), compare: true, without_data: true, ..Default::default() };
     let explained = visitor.api.lifecycle().explain_run(request).await?.into_inner();
     let lines = lines(params, &explained);
     let body = html! {

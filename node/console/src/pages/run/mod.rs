@@ -101,9 +101,13 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let (namespace, run_id) = (params.namespace(), params.get("id"));
     let asked = Subject { namespace, run_id, run_uid: params.get("uid").to_owned() };
     // The page asks first whether the visitor may see data, because a refused call is written to the audit log.
-    let (run, explained, hidden) =
-        tokio::join!(whole(&visitor, &asked), explain(&visitor, &asked), denial(&visitor, &params, "GetRunLogs"));
-    let (run, explained, hidden) = (run?, explained?, hidden.unwrap_or_default());
+    let (run, hidden) = tokio::join!(whole(&visitor, &asked), denial(&visitor, &params, "GetRunLogs"));
+    let (run, hidden) = (run?, hidden.unwrap_or_default());
+    let selected = match params.get("step") {
+        "" => selection::default(&run).map_or("", |step| &step.step),
+        asked => asked,
+    };
+    let explained = explain(&visitor, &asked, selected).await?;
     // The API explains and changes only the newest run with an id.
     let is_newest = explained.run.as_ref().is_some_and(|newest| newest.run_uid == run.run_uid);
     let explained = if is_newest { explained } else { ExplainRunResponse::default() };
@@ -112,19 +116,16 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let definition = Definition::read(&visitor, &subject, &run).boxed().await;
     let (definition, known) = (definition.as_ref(), definition.as_ref().ok());
     let context = Context { params: &params, run: &run, definition, explained: &explained, hidden: hidden.as_deref(), may_approve };
-    let selected = match params.get("step") {
-        "" => selection::default(&run).map_or("", |step| &step.step),
-        asked => asked,
-    };
+    let (plan, possible) = (known.map(|known| &known.plan), explained.possible_repairs.unwrap_or_default());
     // Boxed, because the compiler limits how deep futures are nested.
     let (view, panel, repairs) = tokio::join!(
         view(&visitor, &subject, &context, selected).boxed(),
         Panel::read(&visitor, &subject, &context, selected).boxed(),
-        async { if is_newest { Some(Repairs::read(&visitor, &params, &run, known.map(|known| &known.plan)).await) } else { None } }.boxed(),
+        async { if is_newest { Some(Repairs::read(&visitor, &params, &run, plan, possible).await) } else { None } }.boxed(),
     );
     let panel = match panel {
         Ok(Some(panel)) => {
-            let of_step = |repairs: &Repairs<'_>| repairs.for_step(&params, &run, &panel.selected.step, &panel.selected.unlisted());
+            let of_step = |repairs: &Repairs<'_>| repairs.for_step(&params, &run, &panel.selected.step);
             panel.show(&context, &repairs.as_ref().map(of_step).unwrap_or_default())
         }
         Ok(None) => panel::without_step(&html! { p class="empty" { "The run has no step " code { (selected) } ", or it has not begun." } }),
@@ -134,7 +135,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
         Some(repairs) => repairs.for_run(&params, &run),
         None => html! { a class="button" href=(params.to_run(run_id, "").link("run")) { "Open the newest run with this id" } },
     };
-    let (effects, rollbacks) = (Effects::new(known.map(|known| &known.plan), &run), Rollbacks::new(&run, context.plan(), &[]));
+    let (effects, rollbacks) = (Effects::new(plan, &run), Rollbacks::new(&run, context.plan(), &[]));
     let story = Story { params: &params, run: &run, reasons: &explained.run_reasons, effects, rollbacks };
     let has_problem = run.failure.is_some() || matches!(run.status(), RunStatus::NeedsAttention | RunStatus::Terminated);
     let runbook = known.and_then(|known| known.workflow.metadata.as_ref()).filter(|_| has_problem).map_or("", |about| &about.runbook);
@@ -216,8 +217,8 @@ async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Refu
     Ok(run)
 }
 
-async fn explain(visitor: &Visitor, subject: &Subject<'_>) -> Result<ExplainRunResponse, Status> {
-    let request =
-        v1::ExplainRunRequest { namespace: subject.namespace.to_owned(), run_id: subject.run_id.to_owned(), ..Default::default() };
+async fn explain(visitor: &Visitor, subject: &Subject<'_>, step: &str) -> Result<ExplainRunResponse, Status> {
+    let (namespace, run_id, step) = (subject.namespace.to_owned(), subject.run_id.to_owned(), step.to_owned());
+    let request = v1::ExplainRunRequest { namespace, run_id, try_repairs: true, step, ..Default::default() };
     Ok(visitor.api.lifecycle().explain_run(request).await?.into_inner())
 }

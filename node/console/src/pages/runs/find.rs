@@ -14,7 +14,7 @@ pub(super) async fn address(api: &Calls, params: &Params) -> Option<String> {
     let word = word(params.get("filter"))?;
     let namespace = params.namespace().to_owned();
     let to_run = |run: v1::Run| params.to_run(&run.run_id, &run.run_uid).link("run");
-    let request = v1::ExplainRunRequest { namespace: namespace.clone(), run_id: word.to_owned(), without_data: true, compare: false };
+    let request = v1::ExplainRunRequest { namespace: namespace.clone(), run_id: word.to_owned(), without_data: true, ..Default::default() };
     // After an error, the list of the runs whose ids begin with the word has the run, too.
     if let Some(run) = api.lifecycle().explain_run(request).await.ok().and_then(|answer| answer.into_inner().run) {
         return Some(to_run(run));

@@ -47,7 +47,7 @@ impl Waits {
                 break;
             }
             let (namespace, run_id, mut lifecycle) = (run.namespace.clone(), run.run_id.clone(), api.lifecycle());
-            let request = v1::ExplainRunRequest { namespace, run_id, without_data: true, compare: false };
+            let request = v1::ExplainRunRequest { namespace, run_id, without_data: true, ..Default::default() };
             calls.push(async move { lifecycle.explain_run(request).await });
         }
         let answers: Vec<_> = stream::iter(calls).buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(EXPLAIN_WITHIN)).collect().await;
