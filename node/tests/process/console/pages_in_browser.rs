@@ -52,6 +52,7 @@ fn after<'p>(page: &'p str, begin: &str) -> Option<&'p str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs browser, axe"]
 async fn a_definition_is_repaired_and_applied_and_its_policy_is_overridden() {
     let (cluster, browser) = tokio::join!(node(), Browser::start());
     let client = cluster.client();
