@@ -9,7 +9,7 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorus/target
 
 CARGO := scripts/cargo
 WORKSPACE := --workspace --locked
-# Simulations and game days use debug builds, unless PROFILE is `measure` or `release`.
+# Simulations and game days use debug builds, unless PROFILE is `measure`, `release` or `dist`.
 PROGRAMS = $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(PROFILE)),debug)
 
 .PHONY: help
@@ -25,7 +25,7 @@ build: setup ## Compile everything
 	$(CARGO) build $(WORKSPACE) --all-targets
 
 .PHONY: dist
-dist: setup ## Archive, .deb, wheel, image and chart in dist/, from a release build (FORMS="deb image", PROFILE=measure)
+dist: setup ## Archive, .deb, wheel, image and chart in dist/, from the fastest build (FORMS="deb image", PROFILE=measure)
 	@deploy/dist.sh
 
 .PHONY: demo

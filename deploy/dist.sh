@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # `make dist`: builds `quorusd` and `quorus`, and packs them into the folder dist.
 #
-#   PROFILE   cargo's profile; by default `release`
+#   PROFILE   cargo's profile; by default `dist`
 #   FORMS     some of `archive deb wheel image chart`; by default all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
-profile=${PROFILE:-release}
+profile=${PROFILE:-dist}
 read -ra forms <<<"${FORMS:-}"
 
 # A missing tool must not be found only after the long build.

@@ -3,14 +3,14 @@
 # into the target folder. Both do the same work. The comparison itself is in benches/peer. If the
 # peer can't be installed, this script says so and succeeds.
 #
-#   scripts/bench-peer.sh                                   three rounds with 1, 64, 256 and 1024 clients, release builds
+#   scripts/bench-peer.sh                                   three rounds with 1, 64, 256 and 1024 clients, the profile `dist`
 #   PROFILE=measure scripts/bench-peer.sh --rounds 1 --concurrency 16
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 version=1.8.1
 package=@restatedev/restate-server-linux-x64
-profile=${PROFILE:-release}
+profile=${PROFILE:-dist}
 target=${CARGO_TARGET_DIR:-$PWD/target}
 scratch=$target/peer
 export CARGO_TARGET_DIR=$target

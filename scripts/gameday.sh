@@ -10,7 +10,7 @@
 # releases below, whose programs it builds if they are not there, and uses their clients and workers with
 # nodes of this version.
 #
-# With PROFILE=measure or PROFILE=release, the programs are optimised, and the experiments judge speeds, too.
+# With PROFILE=measure, release or dist, the programs are optimised, and the experiments judge speeds, too.
 #
 # Exit code 0: all experiments are valid. 1: an experiment showed a broken promise. 2: an experiment
 # proved nothing.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Compiles the C++ code of RocksDB once for all checkouts, and prints the folder with librocksdb.a.
 #
-#   scripts/rocksdb.sh          optimised, for the profiles `release` and `measure`
+#   scripts/rocksdb.sh          optimised, for the profiles `dist`, `release` and `measure`
 #   scripts/rocksdb.sh debug    hardly optimised, which compiles in half the time
 #
 # The build script of librocksdb-sys compiles 343 files one by one, and spends most of the time on
