@@ -201,10 +201,7 @@ impl Access {
         if let Some(node) = self.inner.trust.node_in(certificate)
             && self.inner.system.cluster().is_some_and(|cluster| cluster.has_removed(node))
         {
-            return Err(not_accepted(format!(
-                "this is the certificate of node {node}, which was removed from the cluster: to come back, it joins as a new node, with an \
-                 empty data folder"
-            )));
+            return Err(errors::node_removed(node));
         }
         let mut caller = Caller {
             kind: CallerKind::Service,

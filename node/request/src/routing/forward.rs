@@ -363,6 +363,15 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_was_removed_sends_its_clients_to_other_nodes() {
+        let answer = errors::node_removed(4).into_http::<()>();
+        let refusal = Status::from_header_map(answer.headers()).unwrap();
+        assert_eq!(refusal.code(), tonic::Code::Unauthenticated);
+        let passed_on = errors::of_other_node(refusal);
+        assert_eq!((passed_on.code(), errors::reason_of(&passed_on).as_deref()), (tonic::Code::Unavailable, Some(reason::DRAINING)));
+    }
+
+    #[test]
     fn a_broken_connection_is_an_unknown_outcome_whatever_its_code() {
         let mut closed = Status::permission_denied("h2 protocol error");
         closed.set_source(std::sync::Arc::new(std::io::Error::other("connection closed")));

@@ -263,9 +263,28 @@ pub fn outcome_unknown() -> Status {
     retry_later(Code::Unavailable, reason::OUTCOME_UNKNOWN, message, Duration::from_millis(200))
 }
 
-/// The error to pass on after a call to another node has failed. The answer of that node stays as it is. A broken
-/// connection becomes OUTCOME_UNKNOWN: the transport reports it with any code, which callers would take for a refusal.
+/// The header of a refusal that is meant for a removed node, and not for the client whose request it has forwarded.
+const NODE_REMOVED: &str = "quorus-node-removed";
+
+/// Builds the error for a call with the certificate of a node that was removed.
+pub fn node_removed(node: u64) -> Status {
+    let message = format!(
+        "this is the certificate of node {node}, which was removed from the cluster: to come back, it joins as a new node, with an empty \
+         data folder"
+    );
+    let mut status = status(Code::Unauthenticated, reason::NOT_LOGGED_IN, message);
+    status.metadata_mut().insert(NODE_REMOVED, node.into());
+    status
+}
+
+/// The error to pass on after a call to another node has failed. The answer of that node stays as it is, with two
+/// exceptions that clients would take for a final refusal. A broken connection, which the transport reports with any
+/// code, becomes OUTCOME_UNKNOWN. The refusal of this node's own certificate becomes DRAINING.
 pub fn of_other_node(status: Status) -> Status {
+    if status.metadata().contains_key(NODE_REMOVED) {
+        let message = "this node was removed from the cluster; use another one";
+        return retry_later(Code::Unavailable, reason::DRAINING, message, Duration::from_millis(100));
+    }
     // A status without a source may be of the transport, too: the answer ended early, or an older node passed it on.
     let may_be_transport =
         matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::Unknown | Code::Internal | Code::ResourceExhausted);
