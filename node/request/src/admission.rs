@@ -184,7 +184,7 @@ impl Admission {
     pub fn has_time_for(&self, namespace: &str, workflow: &str) -> Result<(), Status> {
         let Some(waits) = &self.waits else { return Ok(()) };
         let admitted = waits.lock().admit(namespace, workflow, Instant::now());
-        admitted.map_err(errors::too_busy)
+        admitted.map_err(|refusal| errors::too_busy(refusal.waited, refusal.retry_after))
     }
 
     /// Counts the start of a run in a namespace.

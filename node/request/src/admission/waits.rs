@@ -26,6 +26,11 @@ const USUAL_RISE_MAX: Duration = Duration::from_millis(10);
 /// In each second of an overload, this many workflows can start one run. So a flood of one workflow does not stop the others.
 const WORKFLOWS_MAX: usize = 8;
 const SECOND: Duration = Duration::from_secs(1);
+/// A refused start may be repeated after this time and a part of a second. With the same delay for all, the clients would come back
+/// together. Their requests alone would make the waits long, and the node would be idle in between.
+const DELAY_MIN: Duration = Duration::from_millis(500);
+/// How far the part moves from one refusal to the next, in milliseconds. The golden ratio spreads any number of them evenly.
+const DELAY_STEP_MS: u64 = 617;
 
 /// The waits on one node, and what follows from them.
 pub(super) struct Waits {
@@ -39,6 +44,16 @@ pub(super) struct Waits {
     overload: Option<Overload>,
     /// The begin of the current second of an overload, and the workflows that have started a run in it.
     started: (Instant, BTreeSet<(String, String)>),
+    /// The part of a second in the last delay, in milliseconds.
+    delay_ms: u64,
+}
+
+/// The refusal of a start.
+#[derive(Debug)]
+pub(super) struct TooBusy {
+    /// How long decisions wait.
+    pub(super) waited: Duration,
+    pub(super) retry_after: Duration,
 }
 
 struct Overload {
@@ -74,7 +89,7 @@ impl Busy {
 impl Waits {
     pub(super) fn new(limit: Duration, now: Instant) -> Self {
         let window = Window { began: now, count: 0, sum: Duration::ZERO };
-        Self { limit, usual: Duration::ZERO, window, busy: None, overload: None, started: (now, BTreeSet::new()) }
+        Self { limit, usual: Duration::ZERO, window, busy: None, overload: None, started: (now, BTreeSet::new()), delay_ms: 0 }
     }
 
     /// Records a decision that was asked for at `asked`, and has taken effect now.
@@ -97,15 +112,18 @@ impl Waits {
         self.busy = Some(Busy { seen: now, average, beyond_limit: (average > self.limit).then_some(since) });
     }
 
-    /// Decides about the start of a run. The error is how long decisions wait.
-    pub(super) fn admit(&mut self, namespace: &str, workflow: &str, now: Instant) -> Result<(), Duration> {
+    /// Decides about the start of a run.
+    pub(super) fn admit(&mut self, namespace: &str, workflow: &str, now: Instant) -> Result<(), TooBusy> {
         let Some(waited) = self.holds_back(now) else { return Ok(()) };
         if now.saturating_duration_since(self.started.0) >= SECOND {
             self.started = (now, BTreeSet::new());
         }
         let workflows = &mut self.started.1;
-        let is_first = workflows.len() < WORKFLOWS_MAX && workflows.insert((namespace.to_owned(), workflow.to_owned()));
-        if is_first { Ok(()) } else { Err(waited) }
+        if workflows.len() < WORKFLOWS_MAX && workflows.insert((namespace.to_owned(), workflow.to_owned())) {
+            return Ok(());
+        }
+        self.delay_ms = (self.delay_ms + DELAY_STEP_MS) % 1_000;
+        Err(TooBusy { waited, retry_after: DELAY_MIN + Duration::from_millis(self.delay_ms) })
     }
 
     /// How long decisions wait, if there is no time for a start now.
@@ -166,7 +184,7 @@ mod tests {
         assert_eq!(node.decides(5_000, 1, 250).admitted("flood"), 20, "busy, but within the limit");
         assert_eq!(node.decides(300, 1, 500).admitted("flood"), 20, "it may be a burst");
         assert_eq!(node.decides(200, 1, 500).admitted("flood"), 1);
-        assert_eq!(node.waits.admit("default", "flood", node.now), Err(500 * MS));
+        assert_eq!(node.waits.admit("default", "flood", node.now).unwrap_err().waited, 500 * MS);
         assert_eq!(node.decides(100, 1, 30).admitted("flood"), 20);
         assert_eq!(node.decides(100, 1, 120).admitted("flood"), 0, "the same overload goes on");
         node.now += SECOND;
@@ -184,6 +202,20 @@ mod tests {
         };
         assert_eq!(of_a_thousand(), 24);
         assert_eq!((0..30).map(|_| of_a_thousand()).last(), Some(1_000));
+    }
+
+    #[test]
+    fn clients_that_are_refused_together_come_back_one_by_one() {
+        for clients in [30, 1_000] {
+            let mut node = Node::new();
+            assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
+            let mut by_tenth = [0_u32; 10];
+            for _ in 0..clients {
+                let delay = node.waits.admit("default", "flood", node.now).unwrap_err().retry_after;
+                by_tenth[usize::try_from((delay.as_millis() - 500) / 100).unwrap()] += 1;
+            }
+            assert!(by_tenth.iter().all(|count| count.abs_diff(clients / 10) <= 1), "{by_tenth:?}");
+        }
     }
 
     #[test]

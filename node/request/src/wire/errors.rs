@@ -300,13 +300,13 @@ pub fn overloaded(what: &str) -> Status {
     retry_later(Code::ResourceExhausted, reason::OVERLOADED, format!("too many {what} at a time on this node"), Duration::from_millis(100))
 }
 
-/// Builds the error for the start of a run on a node whose runs wait for this long.
-pub fn too_busy(wait: Duration) -> Status {
+/// Builds the error for the start of a run on a node whose runs wait for `wait`. `after` is the time until it may be repeated.
+pub fn too_busy(wait: Duration, after: Duration) -> Status {
     let message = format!(
         "this node has more work than it can do: each decision of its runs waits for {} ms (`limits.wait`). Start fewer runs, or add nodes",
         wait.as_millis()
     );
-    retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, Duration::from_millis(500))
+    retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after)
 }
 
 /// Builds the error for the start of a run in a namespace that has started as many as it may. `after` is the time until it
