@@ -1,6 +1,6 @@
 //! Decides which groups are split, so that each node can lead one.
 //!
-//! Groups are never merged. So only nodes that answer count: one that replaces a lost node causes no split.
+//! Groups are never merged. So only nodes that can lead count: one that replaces a lost or a drained node causes no split.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use super::Health;
 
 /// How many groups the cluster lacks.
 pub(super) fn lacking(cluster: &ClusterInfo, health: &impl Fn(NodeId) -> Health) -> usize {
-    let nodes = cluster.nodes.iter().filter(|(node, info)| info.state != NodeState::Removing && health(**node).silent_for.is_none());
+    let nodes = cluster.nodes.iter().filter(|(node, info)| info.state == NodeState::Active && health(**node).silent_for.is_none());
     let needed = groups_needed(nodes.count(), cluster.replication_factor).min(cluster.shard_count);
     (needed as usize).saturating_sub(cluster.groups().count())
 }
@@ -81,9 +81,12 @@ mod tests {
     fn a_node_that_replaces_another_causes_no_split() {
         let silent = |node| Health { silent_for: (node == 2).then_some(Duration::ZERO), ..Health::default() };
         assert_eq!(lacking(&grown_to(4, 64), &silent), 0);
-        let mut removing = grown_to(4, 64);
-        removing.nodes.get_mut(&2).unwrap().state = NodeState::Removing;
-        assert_eq!(lacking(&removing, &|_| Health::default()), 0);
+        let lacking_with = |state| {
+            let mut cluster = grown_to(4, 64);
+            cluster.nodes.get_mut(&2).unwrap().state = state;
+            lacking(&cluster, &|_| Health::default())
+        };
+        assert_eq!([NodeState::Removing, NodeState::Drained { boot_id: 1 }, NodeState::Active].map(lacking_with), [0, 0, 3]);
     }
 
     #[test]

@@ -176,6 +176,28 @@ async fn a_drained_node_leads_nothing_until_it_has_restarted() {
     eventually("node 2 leads again", || async { led(2).await.filter(|count| *count > 0) }).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_replaces_a_drained_one_causes_no_split() {
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "4")]).await;
+    let client = cluster.client_of(1);
+    let revision = apply(&client, &chain("chain", 1)).await;
+    start_runs(&cluster, revision, runs("before")).await;
+    assert!(change(&client, 2, NodeChange::Drain).await.unwrap());
+    cluster.begin_to_join(4);
+    let has_joined = |status: &v1::GetClusterStatusResponse| status.nodes.iter().filter(|node| node.reachable).count() == 4;
+    let status = eventually("node 4 answers", || async { client.cluster_status().await.ok().filter(has_joined) }).await;
+    assert_eq!(status.splits_pending, 0);
+
+    eventually("node 2 may be removed", || async { change(&client, 2, NodeChange::Remove).await.ok() }).await;
+    assert_eq!(fewest_replicas(&client, 2).await, 3);
+    assert_eq!(cluster.ended(2), Some(0));
+    cluster.forget(2);
+    assert_eq!(whole(&cluster).await, [(1, 4), (3, 4), (4, 4)].into());
+    let groups: BTreeSet<u32> = client.cluster_status().await.unwrap().shards.iter().map(|shard| shard.group()).collect();
+    assert_eq!(groups, [0, 1].into());
+    all_there(&client, runs("before")).await;
+}
+
 /// Kills all nodes, and checks that the Raft group of each shard has exactly the replicas that are recorded for it,
 /// and that each of them votes.
 fn groups_match_the_record(cluster: &mut Cluster, nodes: &[u64]) {
