@@ -25,7 +25,7 @@ build: setup ## Compile everything
 	$(CARGO) build $(WORKSPACE) --all-targets
 
 .PHONY: dist
-dist: setup ## Archive, .deb, wheel, image and chart in dist/, from the fastest build (FORMS="deb image", PROFILE=measure)
+dist: setup ## Archive, .deb, wheel, image and chart in dist/, from the fastest build (FORMS="deb image", PGO=0, PROFILE=measure)
 	@deploy/dist.sh
 
 .PHONY: demo

@@ -2,6 +2,7 @@
 # `make dist`: builds `quorusd` and `quorus`, and packs them into the folder dist.
 #
 #   PROFILE   cargo's profile; by default `dist`
+#   PGO       0 builds the profile `dist` without profile-guided optimisation, in half the time
 #   FORMS     some of `archive deb wheel image chart`; by default all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -12,6 +13,11 @@ read -ra forms <<<"${FORMS:-}"
 
 # A missing tool must not be found only after the long build.
 deploy/pack.sh --prepare "${forms[@]}"
-scripts/cargo build --workspace --locked --bin quorusd --bin quorus --profile "$profile"
-[[ $profile != dev ]] || profile=debug
-deploy/pack.sh "$CARGO_TARGET_DIR/$profile" dist "${forms[@]}"
+if [[ $profile == dist && ${PGO:-} != 0 ]]; then
+    programs=$(scripts/pgo.sh quorusd quorus)
+else
+    scripts/cargo build --workspace --locked --bin quorusd --bin quorus --profile "$profile"
+    [[ $profile != dev ]] || profile=debug
+    programs=$CARGO_TARGET_DIR/$profile
+fi
+deploy/pack.sh "$programs" dist "${forms[@]}"

@@ -3,7 +3,7 @@
 # into the target folder. Both do the same work. The comparison itself is in benches/peer. If the
 # peer can't be installed, this script says so and succeeds.
 #
-#   scripts/bench-peer.sh                                   three rounds with 1, 64, 256 and 1024 clients, the profile `dist`
+#   scripts/bench-peer.sh                                   three rounds with 1, 64, 256 and 1024 clients, the build of `make dist`
 #   PROFILE=measure scripts/bench-peer.sh --rounds 1 --concurrency 16
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -35,8 +35,13 @@ case $profile in
 dev) built=$target/debug ;;
 *) built=$target/$profile ;;
 esac
-scripts/cargo build --workspace --locked --bin quorusd --bin quorus --bin quorus-bench --profile "$profile"
+if [[ $profile == dist && ${PGO:-} != 0 ]]; then
+    programs=$(scripts/pgo.sh quorusd quorus quorus-bench)
+else
+    scripts/cargo build --workspace --locked --bin quorusd --bin quorus --bin quorus-bench --profile "$profile"
+    programs=$built
+fi
 scripts/cargo build --manifest-path benches/peer/Cargo.toml --locked --profile "$profile"
 
-exec "$built/quorus-bench-peer" compare --server "$server" --server-version "$version" --quorus-bench "$built/quorus-bench" \
+exec "$built/quorus-bench-peer" compare --server "$server" --server-version "$version" --quorus-bench "$programs/quorus-bench" \
     --folder "$scratch/data" --out "$scratch/result.json" "$@"
