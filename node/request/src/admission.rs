@@ -23,6 +23,7 @@ use std::{
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node_base::disk_space::DiskSpace;
+use quorus_raft::NodeId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::Instant,
@@ -177,14 +178,21 @@ impl Admission {
         }
     }
 
-    /// Checks that this node has time for another run of a workflow.
+    /// Checks that this node has time for another run of a workflow. `leader` is the other node that would get the start.
     ///
     /// # Errors
-    /// OVERLOADED if the runs that it has wait too long.
-    pub fn has_time_for(&self, namespace: &str, workflow: &str) -> Result<(), Status> {
+    /// OVERLOADED if the runs of this node wait too long, or if the leader would probably refuse the start for that reason.
+    pub fn has_time_for(&self, namespace: &str, workflow: &str, leader: Option<NodeId>) -> Result<(), Status> {
         let Some(waits) = &self.waits else { return Ok(()) };
-        let admitted = waits.lock().admit(namespace, workflow, Instant::now());
+        let admitted = waits.lock().admit(namespace, workflow, leader, Instant::now());
         admitted.map_err(|refusal| errors::too_busy(refusal.waited, refusal.retry_after))
+    }
+
+    /// Records the error with which a leader has answered a start that this node forwarded.
+    pub fn refused_by(&self, leader: NodeId, error: &Status) {
+        if let Some((waits, waited)) = self.waits.as_ref().zip(errors::waited_of(error)) {
+            waits.lock().refused_by(leader, waited, Instant::now());
+        }
     }
 
     /// Counts the start of a run in a namespace.

@@ -18,21 +18,29 @@ const MORE: u64 = 24;
 pub(super) struct Pace {
     began: Instant,
     accepted: u64,
+    /// Starts that this node has accepted, and their leader has refused.
+    refused: u64,
     usual: u64,
 }
 
 impl Pace {
     pub(super) fn new(now: Instant) -> Self {
-        Self { began: now, accepted: 0, usual: 0 }
+        Self { began: now, accepted: 0, refused: 0, usual: 0 }
     }
 
     /// Counts a start. False if there have been enough for now.
     pub(super) fn take(&mut self, now: Instant) -> bool {
         if now.saturating_duration_since(self.began) >= PERIOD {
-            *self = Self { began: now, accepted: 0, usual: (self.usual * (PERIODS - 1) + self.accepted) / PERIODS };
+            let started = self.accepted.saturating_sub(self.refused);
+            *self = Self { usual: (self.usual * (PERIODS - 1) + started) / PERIODS, ..Self::new(now) };
         }
         let has_room = self.accepted < self.usual + self.usual / 2 + MORE;
         self.accepted += u64::from(has_room);
         has_room
+    }
+
+    /// Records that the leader has refused a start. It makes no room in this period, and does not count as usual.
+    pub(super) fn refused(&mut self) {
+        self.refused += 1;
     }
 }

@@ -2,9 +2,15 @@
 //!
 //! A count of requests can't tell this. A start takes a moment, but its run keeps the node busy for all its steps. If a node
 //! accepted every start that it has room for, all runs would get slower and slower, and few would end.
+//!
+//! A node also holds back the starts that their leader would probably refuse. Forwarding one takes more time than refusing it.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use quorus_raft::NodeId;
 use tokio::time::Instant;
 
 use super::pace::Pace;
@@ -29,8 +35,10 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A refused start may be repeated after this time and a part of a second. With the same delay for all, the clients would come back
 /// together. Their requests alone would make the waits long, and the node would be idle in between.
 const DELAY_MIN: Duration = Duration::from_millis(500);
-/// How far the part moves from one refusal to the next, in milliseconds. The golden ratio spreads any number of them evenly.
+/// How far the part moves from one delay to the next, in milliseconds. The golden ratio spreads any number of them evenly.
 const DELAY_STEP_MS: u64 = 617;
+/// This many refusals in a row have the same delay. HTTP/2 sends a repeated header as one byte, and neither side encodes it again.
+const SAME_DELAY: u64 = 16;
 
 /// The waits on one node, and what follows from them.
 pub(super) struct Waits {
@@ -42,10 +50,11 @@ pub(super) struct Waits {
     /// Set while many runs wait at a time.
     busy: Option<Busy>,
     overload: Option<Overload>,
+    /// The overloads of other nodes, which have refused starts that this node forwarded.
+    of_leaders: BTreeMap<NodeId, Overload>,
     /// The begin of the current second of an overload, and the workflows that have started a run in it.
     started: (Instant, BTreeSet<(String, String)>),
-    /// The part of a second in the last delay, in milliseconds.
-    delay_ms: u64,
+    refusals: u64,
 }
 
 /// The refusal of a start.
@@ -62,6 +71,16 @@ struct Overload {
     /// The last average wait that was too long.
     waited: Duration,
     pace: Pace,
+}
+
+impl Overload {
+    fn new(waited: Duration, now: Instant) -> Self {
+        Self { seen: now, waited, pace: Pace::new(now) }
+    }
+
+    fn is_over(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.seen) >= OVER_AFTER
+    }
 }
 
 struct Window {
@@ -89,7 +108,8 @@ impl Busy {
 impl Waits {
     pub(super) fn new(limit: Duration, now: Instant) -> Self {
         let window = Window { began: now, count: 0, sum: Duration::ZERO };
-        Self { limit, usual: Duration::ZERO, window, busy: None, overload: None, started: (now, BTreeSet::new()), delay_ms: 0 }
+        let started = (now, BTreeSet::new());
+        Self { limit, usual: Duration::ZERO, window, busy: None, overload: None, of_leaders: BTreeMap::new(), started, refusals: 0 }
     }
 
     /// Records a decision that was asked for at `asked`, and has taken effect now.
@@ -112,9 +132,16 @@ impl Waits {
         self.busy = Some(Busy { seen: now, average, beyond_limit: (average > self.limit).then_some(since) });
     }
 
-    /// Decides about the start of a run.
-    pub(super) fn admit(&mut self, namespace: &str, workflow: &str, now: Instant) -> Result<(), TooBusy> {
-        let Some(waited) = self.holds_back(now) else { return Ok(()) };
+    /// Records that a leader has refused a start, because its decisions wait for `waited`.
+    pub(super) fn refused_by(&mut self, leader: NodeId, waited: Duration, now: Instant) {
+        let overload = self.of_leaders.entry(leader).or_insert_with(|| Overload::new(waited, now));
+        (overload.seen, overload.waited) = (now, waited);
+        overload.pace.refused();
+    }
+
+    /// Decides about the start of a run. `leader` is the other node that would get it.
+    pub(super) fn admit(&mut self, namespace: &str, workflow: &str, leader: Option<NodeId>, now: Instant) -> Result<(), TooBusy> {
+        let Some(waited) = self.holds_back(now).or_else(|| self.holds_back_for(leader?, now)) else { return Ok(()) };
         if now.saturating_duration_since(self.started.0) >= SECOND {
             self.started = (now, BTreeSet::new());
         }
@@ -122,17 +149,29 @@ impl Waits {
         if workflows.len() < WORKFLOWS_MAX && workflows.insert((namespace.to_owned(), workflow.to_owned())) {
             return Ok(());
         }
-        self.delay_ms = (self.delay_ms + DELAY_STEP_MS) % 1_000;
-        Err(TooBusy { waited, retry_after: DELAY_MIN + Duration::from_millis(self.delay_ms) })
+        let part = self.refusals / SAME_DELAY * DELAY_STEP_MS % 1_000;
+        self.refusals += 1;
+        Err(TooBusy { waited, retry_after: DELAY_MIN + Duration::from_millis(part) })
+    }
+
+    /// How long the decisions of a leader wait, if it has got more starts from this node than it is likely to accept.
+    fn holds_back_for(&mut self, leader: NodeId, now: Instant) -> Option<Duration> {
+        self.of_leaders.retain(|_, overload| !overload.is_over(now));
+        let overload = self.of_leaders.get_mut(&leader)?;
+        if overload.pace.take(now) {
+            return None;
+        }
+        overload.seen = now;
+        Some(overload.waited)
     }
 
     /// How long decisions wait, if there is no time for a start now.
     fn holds_back(&mut self, now: Instant) -> Option<Duration> {
         let busy = self.busy.filter(|busy| busy.lasts(now));
-        self.overload.take_if(|overload| now.saturating_duration_since(overload.seen) >= OVER_AFTER);
+        self.overload.take_if(|overload| overload.is_over(now));
         let Some(overload) = &mut self.overload else {
             let waited = busy.filter(|busy| busy.beyond_limit.is_some_and(|since| busy.seen - since >= GRACE))?.average;
-            self.overload = Some(Overload { seen: now, waited, pace: Pace::new(now) });
+            self.overload = Some(Overload::new(waited, now));
             return Some(waited);
         };
         let longest = self.limit.min(self.usual + self.limit / PART_OF_LIMIT);
@@ -174,7 +213,7 @@ mod tests {
 
         /// How many of 20 starts are admitted.
         fn admitted(&mut self, workflow: &str) -> usize {
-            (0..20).filter(|_| self.waits.admit("default", workflow, self.now).is_ok()).count()
+            (0..20).filter(|_| self.waits.admit("default", workflow, None, self.now).is_ok()).count()
         }
     }
 
@@ -184,7 +223,7 @@ mod tests {
         assert_eq!(node.decides(5_000, 1, 250).admitted("flood"), 20, "busy, but within the limit");
         assert_eq!(node.decides(300, 1, 500).admitted("flood"), 20, "it may be a burst");
         assert_eq!(node.decides(200, 1, 500).admitted("flood"), 1);
-        assert_eq!(node.waits.admit("default", "flood", node.now).unwrap_err().waited, 500 * MS);
+        assert_eq!(node.waits.admit("default", "flood", None, node.now).unwrap_err().waited, 500 * MS);
         assert_eq!(node.decides(100, 1, 30).admitted("flood"), 20);
         assert_eq!(node.decides(100, 1, 120).admitted("flood"), 0, "the same overload goes on");
         node.now += SECOND;
@@ -205,17 +244,44 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_are_refused_together_come_back_one_by_one() {
-        for clients in [30, 1_000] {
+    fn clients_that_are_refused_together_come_back_in_small_groups() {
+        for clients in [480, 16_000] {
             let mut node = Node::new();
             assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
             let mut by_tenth = [0_u32; 10];
             for _ in 0..clients {
-                let delay = node.waits.admit("default", "flood", node.now).unwrap_err().retry_after;
+                let delay = node.waits.admit("default", "flood", None, node.now).unwrap_err().retry_after;
                 by_tenth[usize::try_from((delay.as_millis() - 500) / 100).unwrap()] += 1;
             }
-            assert!(by_tenth.iter().all(|count| count.abs_diff(clients / 10) <= 1), "{by_tenth:?}");
+            assert!(by_tenth.iter().all(|count| count.abs_diff(clients / 10) <= 16), "{by_tenth:?}");
         }
+    }
+
+    #[test]
+    fn a_follower_forwards_little_more_than_the_leader_accepts() {
+        let mut node = Node::new();
+        // Of 1,000 starts in a quarter of a second, how many are forwarded to a leader that has room for `room`.
+        let mut forwarded = |leader: NodeId, workflow: &str, room: usize| {
+            node.now += 250 * MS;
+            let forwarded = (0..1_000).filter(|_| node.waits.admit("default", workflow, Some(leader), node.now).is_ok()).count();
+            (room..forwarded).for_each(|_| node.waits.refused_by(leader, 500 * MS, node.now));
+            forwarded
+        };
+        assert_eq!(forwarded(2, "flood", 100), 1_000, "nothing is known of the overload");
+        let lasting = (0..40).map(|_| forwarded(2, "flood", 100)).last().unwrap();
+        assert!((101..=175).contains(&lasting), "{lasting}");
+        assert_eq!(forwarded(3, "flood", 1_000), 1_000, "another leader has time");
+        assert_eq!((0..30).map(|_| forwarded(2, "flood", 1_000)).last(), Some(1_000), "the leader has time again");
+    }
+
+    #[test]
+    fn a_follower_forwards_other_workflows_during_a_flood_and_forgets_an_overload() {
+        let Node { mut waits, now } = Node::new();
+        waits.refused_by(2, 500 * MS, now);
+        let refusal = (0..100).find_map(|_| waits.admit("default", "flood", Some(2), now).err()).unwrap();
+        assert_eq!(refusal.waited, 500 * MS);
+        waits.admit("default", "release", Some(2), now).unwrap();
+        assert!((0..1_000).all(|_| waits.admit("default", "flood", Some(2), now + OVER_AFTER).is_ok()));
     }
 
     #[test]

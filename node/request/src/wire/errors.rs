@@ -182,6 +182,9 @@ pub mod reason {
     pub const INTERNAL: &str = "INTERNAL";
 }
 
+/// The metadata of an error from [`too_busy`] that has the wait, in milliseconds.
+const WAITED: &str = "quorus-waited-ms";
+
 /// Builds an error with a reason and no further details.
 pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {
     details::refusal(code, reason, message, Vec::new(), None)
@@ -306,7 +309,14 @@ pub fn too_busy(wait: Duration, after: Duration) -> Status {
         "this node has more work than it can do: each decision of its runs waits for {} ms (`limits.wait`). Start fewer runs, or add nodes",
         wait.as_millis()
     );
-    retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after)
+    let mut status = retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after);
+    status.metadata_mut().insert(WAITED, u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).into());
+    status
+}
+
+/// The wait of an error from [`too_busy`]. `None` for all others, such as the limit of one namespace or identity.
+pub(crate) fn waited_of(status: &Status) -> Option<Duration> {
+    status.metadata().get(WAITED)?.to_str().ok()?.parse().ok().map(Duration::from_millis)
 }
 
 /// Builds the error for the start of a run in a namespace that has started as many as it may. `after` is the time until it

@@ -24,7 +24,7 @@ use quorus_node_request::{
 };
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
-use quorus_raft::GroupId;
+use quorus_raft::{GroupId, NodeId};
 use serde_json::Value;
 use tonic::{Request, Response, Status, transport::Channel};
 
@@ -68,24 +68,28 @@ pub async fn start_run(
 ) -> Result<Answered<StartedRun, v1::StartRunResponse>, Status> {
     start.complete(request_context)?;
     let start = &*start;
-    // A node that would only forward the request checks this, too, because a refusal takes less of its time.
-    admit(&context.admission, start)?;
     let (shard, group) = context.shard_of(&start.namespace, &start.run_id)?;
+    let other_leader = group.as_ref().and_then(|group| group.leadership().borrow().leader).filter(|node| *node != context.node_id);
+    // A node that would only forward the request checks this, too, because a refusal takes less of its time.
+    admit(&context.admission, start, other_leader)?;
     let here = || async {
         let led = context.led.get(shard)?;
         Some(start_here(context, &led, start).await.map(Answered::Here))
     };
-    let answer = LeaderCall::new(context, request_context, start).of_shard(shard, group.as_ref(), here, start_elsewhere).await?;
-    Ok(answer.into_inner())
+    let answer = LeaderCall::new(context, request_context, start).of_shard(shard, group.as_ref(), here, start_elsewhere).await;
+    if let (Some(leader), Err(error)) = (other_leader, &answer) {
+        context.admission.refused_by(leader, error);
+    }
+    Ok(answer?.into_inner())
 }
 
 /// Refuses a start during an overload. A schedule is no source of overload, and its run should not be late because of others.
-fn admit(admission: &Admission, start: &StartRun) -> Result<(), Status> {
+fn admit(admission: &Admission, start: &StartRun, leader: Option<NodeId>) -> Result<(), Status> {
     // Only nodes set this label, whereas clients choose request ids.
     if start.labels.contains_key(labels::SCHEDULE) {
         return Ok(());
     }
-    admission.has_time_for(&start.namespace, &start.workflow)
+    admission.has_time_for(&start.namespace, &start.workflow, leader)
 }
 
 /// Sends the request to another node.
@@ -211,10 +215,24 @@ mod tests {
         let request = v1::StartRunRequest { workflow: "w".into(), request_id: "schedule:nightly:1".into(), ..Default::default() };
         let mut start = StartRun::from(request);
         // Each workflow can start one run in each second of an overload.
-        admit(&admission, &start).unwrap();
-        assert_eq!(errors::reason_of(&admit(&admission, &start).unwrap_err()).as_deref(), Some("OVERLOADED"));
+        admit(&admission, &start, None).unwrap();
+        assert_eq!(errors::reason_of(&admit(&admission, &start, None).unwrap_err()).as_deref(), Some("OVERLOADED"));
         start.labels.insert(labels::SCHEDULE.to_owned(), "nightly".to_owned());
-        admit(&admission, &start).unwrap();
+        admit(&admission, &start, None).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_overload_of_a_leader_makes_a_follower_refuse_starts() {
+        let admission = Admission::new(1, 1, 1, 1).with_wait(Duration::from_millis(300));
+        let start = StartRun::from(v1::StartRunRequest { workflow: "w".into(), ..Default::default() });
+        let second = Duration::from_secs(1);
+        let forwards_all_after = |error: Status| {
+            admission.refused_by(2, &Status::from_header_map(error.into_http::<()>().headers()).unwrap());
+            (0..100).all(|_| admit(&admission, &start, Some(2)).is_ok())
+        };
+        assert!(forwards_all_after(errors::too_many_starts("other", 10, second)));
+        assert!(forwards_all_after(errors::overloaded("requests of another identity")));
+        assert!(!forwards_all_after(errors::too_busy(second, second)));
     }
 
     #[test]

@@ -103,7 +103,7 @@ async fn signal_here(context: &ServiceContext, led: &LedShard, request: &SignalW
         Err(Refusal::Rejected(Rejection::UnknownRun | Rejection::RunEnded(_))) => {}
         Err(refusal) => return Err(refused(refusal)),
     }
-    context.admission.has_time_for(&start.namespace, &start.workflow)?;
+    context.admission.has_time_for(&start.namespace, &start.workflow, None)?;
     // Boxed, because the compiler limits how deep futures are nested.
     let started = start_here(context, led, start).boxed().await?;
     // If the run was started, but there is no permit for the signal, an error such as OVERLOADED
