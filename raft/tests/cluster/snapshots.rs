@@ -59,6 +59,16 @@ async fn raft_client(addresses: &Addresses, node: NodeId) -> RaftServiceClient<C
     RaftServiceClient::new(channel)
 }
 
+/// Sends a snapshot again while the receiver is busy. It may begin an abandoned snapshot after it has answered later ones.
+async fn refusal(client: &mut RaftServiceClient<Channel>, messages: Vec<InstallSnapshotRequest>) -> Status {
+    loop {
+        let refused = client.install_snapshot(futures::stream::iter(messages.clone())).await.unwrap_err();
+        if refused.code() != Code::ResourceExhausted {
+            return refused;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_that_is_cut_off_changes_nothing() {
     let cluster = Cluster::start(Options::default()).await;
@@ -80,16 +90,8 @@ async fn a_snapshot_that_is_cut_off_changes_nothing() {
         _ = taken.recv() => {}
     }
 
-    // The second sender ends its stream without a seal. While the receiver is still busy with the
-    // first snapshot, it answers `ResourceExhausted` instead.
-    let refused = loop {
-        let messages = futures::stream::iter(strange_snapshot(*to, term + 1));
-        let refused = client.install_snapshot(messages).await.unwrap_err();
-        if refused.code() != Code::ResourceExhausted {
-            break refused;
-        }
-    };
-    assert_eq!(refused.message(), "the snapshot was cut off");
+    // The second sender ends its stream without a seal.
+    assert_eq!(refusal(&mut client, strange_snapshot(*to, term + 1)).await.message(), "the snapshot was cut off");
 
     // A seal that does not match the chunks is refused, too.
     let more = RaftSnapshotEnd { chunks: 2, bytes: 20, digest: Bytes::new() };
@@ -97,7 +99,7 @@ async fn a_snapshot_that_is_cut_off_changes_nothing() {
     for end in [more, other] {
         let mut messages = strange_snapshot(*to, term + 1);
         messages.push(request(Part::End(end)));
-        let refused = client.install_snapshot(futures::stream::iter(messages)).await.unwrap_err();
+        let refused = refusal(&mut client, messages).await;
         assert_eq!(refused.code(), Code::DataLoss, "{refused}");
     }
 
