@@ -39,21 +39,6 @@ enum Fate {
     NotUndone,
 }
 
-const FATES: [Fate; 12] = [
-    Fate::Repeated,
-    Fate::FailsOnce,
-    Fate::Fails,
-    Fate::FailsForGood,
-    Fate::TimesOut,
-    Fate::AbandonedOnce,
-    Fate::Abandoned,
-    Fate::ReleasedOnce,
-    Fate::Released,
-    Fate::OutOfTime,
-    Fate::Undone,
-    Fate::NotUndone,
-];
-
 /// A run in which one step has a fate.
 struct Course<'a> {
     seed: u64,
@@ -166,18 +151,44 @@ fn victims(nodes: &[Node], seed: u64) -> BTreeSet<String> {
     picked.into_values().collect()
 }
 
+fn each_step_meets(fates: &[Fate], nodes: &[Node], seed: u64) -> Result<(), TestCaseError> {
+    let workflow = Workflow::new(nodes, false);
+    for victim in victims(nodes, seed) {
+        for &fate in fates {
+            let mut course = Course { seed, victim: Some((&victim, fate)), met: 0, then: None };
+            compare(&workflow, |model, time| course.next(model, time))
+                .map_err(|error| TestCaseError::fail(format!("{victim} meets {fate:?}: {error}")))?;
+        }
+    }
+    Ok(())
+}
+
+// One test of all fates would be too long for the time limit of a test.
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_one_step_meets_the_engine_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
-        let workflow = Workflow::new(&nodes, false);
-        for victim in victims(&nodes, seed) {
-            for fate in FATES {
-                let mut course = Course { seed, victim: Some((&victim, fate)), met: 0, then: None };
-                compare(&workflow, |model, time| course.next(model, time))
-                    .map_err(|error| TestCaseError::fail(format!("{victim} meets {fate:?}: {error}")))?;
-            }
-        }
+    fn a_step_that_fails_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
+        each_step_meets(&[Fate::FailsOnce, Fate::Fails, Fate::FailsForGood], &nodes, seed)?;
+    }
+
+    #[test]
+    fn a_step_that_times_out_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
+        each_step_meets(&[Fate::TimesOut, Fate::OutOfTime], &nodes, seed)?;
+    }
+
+    #[test]
+    fn a_step_that_loses_its_worker_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
+        each_step_meets(&[Fate::AbandonedOnce, Fate::Abandoned], &nodes, seed)?;
+    }
+
+    #[test]
+    fn a_step_that_is_given_back_or_reported_twice_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
+        each_step_meets(&[Fate::ReleasedOnce, Fate::Released, Fate::Repeated], &nodes, seed)?;
+    }
+
+    #[test]
+    fn a_step_that_is_undone_does_what_the_model_says(nodes in plans::plans(2, 4), seed in any::<u64>()) {
+        each_step_meets(&[Fate::Undone, Fate::NotUndone], &nodes, seed)?;
     }
 }
