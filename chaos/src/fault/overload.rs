@@ -7,6 +7,7 @@
 //! That is a short burst. `sustained` offers multiples of the cluster's capacity for a time, with the runs of `chains`.
 
 pub(super) mod chains;
+mod connection;
 pub(super) mod sustained;
 
 use std::{fmt, fs::File, io::Write as _, path::PathBuf, sync::Arc, time::Duration};

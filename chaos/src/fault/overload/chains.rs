@@ -15,19 +15,16 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use quorus_client::{ApiError, Client, TaskError, Worker, WorkerError};
-use quorus_proto::v1::{self, StartRunRequest, run_service_client::RunServiceClient};
+use quorus_proto::v1::{self, StartRunRequest};
 use tokio::{
     sync::oneshot,
     task::JoinSet,
     time::{Instant, sleep, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{
-    Code, Request,
-    transport::{Channel, Endpoint},
-};
+use tonic::Code;
 
-use super::PATIENCE;
+use super::{PATIENCE, connection::Connection};
 
 /// Name of the workflow, of its queue, and of the type of its tasks.
 const NAME: &str = "unrecorded-chain";
@@ -55,7 +52,7 @@ const SATURATED_SECONDS: f64 = 2.0;
 /// Starts runs and executes their tasks. Clones share the worker and the connections.
 #[derive(Clone)]
 pub(in crate::fault) struct Chains {
-    nodes: Arc<[RunServiceClient<Channel>]>,
+    nodes: Arc<[Connection]>,
     revision: u64,
     seen: Arc<Seen>,
 }
@@ -110,7 +107,7 @@ impl Chains {
         let revision = applied.context("applying the workflow of the load")?.revision;
         let mut nodes = Vec::new();
         for endpoint in endpoints.iter().cycle().take(CONNECTIONS * endpoints.len()) {
-            nodes.push(RunServiceClient::new(Endpoint::from_shared(endpoint.clone())?.connect_timeout(PATIENCE).connect_lazy()));
+            nodes.push(Connection::to(endpoint)?);
         }
         let chains = Self { nodes: nodes.into(), revision, seen: Arc::default() };
         let stop = CancellationToken::new();
@@ -176,18 +173,17 @@ impl Chains {
         let run_id = format!("chain-{:x}-{number}", quorus_client::monotonic_us());
         let (sender, ended) = oneshot::channel();
         self.seen.waiting.lock().insert(run_id.clone(), sender);
-        let mut request = Request::new(StartRunRequest {
+        let request = StartRunRequest {
             workflow: NAME.to_owned(),
             run_id: run_id.clone(),
             request_id: run_id.clone(),
             min_revision: self.revision,
             ..StartRunRequest::default()
-        });
-        request.set_timeout(PATIENCE);
+        };
         let (nodes, number) = (self.nodes.len() / CONNECTIONS, number as usize);
-        let mut node = self.nodes[number / IN_A_ROW % CONNECTIONS * nodes + number % nodes].clone();
-        let miss = match timeout_at(due + PATIENCE, node.start_run(request)).await {
-            Ok(Ok(_)) => return Ok(ended),
+        let node = &self.nodes[number / IN_A_ROW % CONNECTIONS * nodes + number % nodes];
+        let miss = match timeout_at(due + PATIENCE, node.start(&request)).await {
+            Ok(Ok(())) => return Ok(ended),
             Ok(Err(status)) => Miss::of(status.into()),
             Err(_) => Miss::Failed(format!("no answer after {} s", PATIENCE.as_secs())),
         };
