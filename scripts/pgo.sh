@@ -5,6 +5,7 @@
 #
 # It builds a node that counts which of its branches are taken, runs workloads on three such nodes, and builds
 # again with the counts. QUORUS_PROGRAMS may name a folder with `quorus-bench`; otherwise a debug build makes the load.
+# With PGO=last, it uses the counts of the last call if there are any.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -37,18 +38,20 @@ train() {
     LLVM_PROFILE_FILE=$counts/raw/%p.profraw "$bench" "$@" --cluster 3 --quorusd "$built/quorusd" --quiet >/dev/null
 }
 
-if [[ -z ${QUORUS_PROGRAMS:-} ]]; then scripts/cargo build --workspace --locked --bin quorus-bench >&2; fi
-bench=${QUORUS_PROGRAMS:-$CARGO_TARGET_DIR/debug}/quorus-bench
-build '"-Cprofile-generate","--cfg","pgo_training"' quorusd
+if [[ ${PGO:-} != last || ! -f $counts/node.profdata ]]; then
+    if [[ -z ${QUORUS_PROGRAMS:-} ]]; then scripts/cargo build --workspace --locked --bin quorus-bench >&2; fi
+    bench=${QUORUS_PROGRAMS:-$CARGO_TARGET_DIR/debug}/quorus-bench
+    build '"-Cprofile-generate","--cfg","pgo_training"' quorusd
 
-rm -rf "$counts"
-# Code that no workload executes is optimised for its size. So the workloads differ, and have both small and full records.
-train mixed --runs 500 --concurrency 1
-train mixed --runs 3000 --concurrency 128
-train fanout --runs 4 --items 2000
-train waiting --parked 10000 --parking 128 --runs 1000 --concurrency 16
-"$tools/llvm-profdata" merge --output "$counts/node.profdata" "$counts/raw"
-rm -r "$counts/raw"
+    rm -rf "$counts"
+    # Code that no workload executes is optimised for its size. So the workloads differ, and have both small and full records.
+    train mixed --runs 500 --concurrency 1
+    train mixed --runs 3000 --concurrency 128
+    train fanout --runs 4 --items 2000
+    train waiting --parked 10000 --parking 128 --runs 1000 --concurrency 16
+    "$tools/llvm-profdata" merge --output "$counts/node.profdata" "$counts/raw"
+    rm -r "$counts/raw"
+fi
 
 build "\"-Cprofile-use=$counts/node.profdata\"" "$@"
 echo "$built"
