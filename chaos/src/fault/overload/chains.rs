@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use quorus_client::{ApiError, Client, TaskError, Worker, WorkerError};
 use quorus_proto::v1::{self, StartRunRequest};
@@ -48,6 +49,8 @@ pub(in crate::fault) const AT_A_TIME: [u64; 4] = [16, 64, 256, 1_024];
 pub(in crate::fault) const EACH: Duration = Duration::from_secs(4);
 /// Once a run takes longer than this many seconds, more runs at a time would only wait.
 const SATURATED_SECONDS: f64 = 2.0;
+/// Runs that are purged at a time.
+const PURGES: usize = 256;
 
 /// Starts runs and executes their tasks. Clones share the worker and the connections.
 #[derive(Clone)]
@@ -89,6 +92,8 @@ impl Miss {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::fault) struct Capacity {
     pub(in crate::fault) steps_per_second: f64,
+    /// The number of runs at a time that gave this rate.
+    pub(super) at_a_time: u64,
 }
 
 impl Capacity {
@@ -207,7 +212,7 @@ impl Chains {
     /// It counts tasks, because runs that begin together also end together. Their ends would give no even rate in a
     /// short time.
     pub(in crate::fault) async fn capacity(&self, at_a_time: &[u64], each: Duration) -> anyhow::Result<Capacity> {
-        let mut best = Capacity { steps_per_second: 0.0 };
+        let mut best = Capacity { steps_per_second: 0.0, at_a_time: 0 };
         let (mut clients, stop) = (JoinSet::new(), CancellationToken::new());
         for count in at_a_time {
             while (clients.len() as u64) < *count {
@@ -217,7 +222,9 @@ impl Chains {
             let (began, before) = (Instant::now(), self.tasks());
             sleep(each).await;
             let rate = (self.tasks() - before) as f64 / began.elapsed().as_secs_f64();
-            best.steps_per_second = best.steps_per_second.max(rate);
+            if rate > best.steps_per_second {
+                best = Capacity { steps_per_second: rate, at_a_time: *count };
+            }
             if *count as f64 > SATURATED_SECONDS * best.runs_per_second() {
                 break;
             }
@@ -237,6 +244,29 @@ impl Chains {
             }
         }
         Ok(())
+    }
+}
+
+/// Removes all runs of the load that have ended. A fast cluster has more of them than `quorus runs purge` takes, and than
+/// fit into the memory of an export.
+pub(super) async fn purge(endpoints: &[String]) -> anyhow::Result<()> {
+    let client = &Client::with_endpoints(endpoints.to_vec())?;
+    let mut request = v1::ListRunsRequest { filter: format!("workflow={NAME} status=ended"), page_size: 1_000, ..Default::default() };
+    loop {
+        let page = client.list_runs(request.clone()).await?;
+        let purges = stream::iter(page.runs).map(|v1::Run { run_id, run_uid, .. }| async move {
+            let request = v1::PurgeRunRequest { run_id, run_uid, reason: "a game day".to_owned(), ..Default::default() };
+            match client.purge_run(request).await {
+                // Runs of an earlier load may reach the end of their retention meanwhile.
+                Err(error) if error.api().is_some_and(|error| error.code == Code::NotFound) => Ok(()),
+                purged => purged.map(drop),
+            }
+        });
+        purges.buffer_unordered(PURGES).try_collect::<()>().await?;
+        if page.next_page_token.is_empty() {
+            return Ok(());
+        }
+        request.page_token = page.next_page_token;
     }
 }
 

@@ -9,7 +9,9 @@
 //! | `failed_starts` | starts with another error, or without an answer within their deadline |
 //! | `slowest_answer_ms` | the longest time from when a start was due to its answer |
 //! | `slowest_run_ms` | the same to the last task of its run, for runs that finished before the last start was answered |
-//! | `finished_percent` | runs that finished per second of the overload, as a percentage of the capacity |
+//! | `finished_per_second` | runs that finished per second of the overload |
+//! | `unhindered_per_second` | the same without an overload: the mean of the measurements before and after it |
+//! | `finished_percent` | the first of these two, as a percentage of the second |
 //! | `recovery_ms` | the time after the overload until all accepted runs have finished, and single runs are fast again |
 //! | `elections` | by how much the terms of all groups have risen |
 //! | `memory_mib` | the most resident memory that a node has had since its start; only on Linux |
@@ -27,7 +29,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::chains::{AT_A_TIME, Chains, EACH, Miss};
+use super::chains::{AT_A_TIME, Capacity, Chains, EACH, Miss, purge};
 use crate::{
     check::figure_in_words,
     experiment::{library, read::read},
@@ -92,6 +94,7 @@ impl Sustained {
             }
         };
         Chains::with(&endpoints, load).await?;
+        purge(&endpoints).await.context("removing the runs of the load")?;
         Ok(if figures.all_kept { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -99,24 +102,38 @@ impl Sustained {
         let target = figures.target;
         let mut terms = settled(target).await?;
         let usual = single_runs(chains).await?.context("the cluster does not accept single runs, although there is no overload yet")?;
-        let capacity = chains.capacity(&AT_A_TIME, EACH).await?.runs_per_second();
+        let highest = chains.capacity(&AT_A_TIME, EACH).await?;
+        let capacity = highest.runs_per_second();
+        // A cluster does not keep the best rate of its first seconds: its files begin to be merged, and the speed of a shared
+        // machine drifts. So an overload is compared with the times right before and after it.
+        let lasting = (Duration::from_millis(order.for_ms.unwrap_or_default()) / 3).max(EACH);
+        let unhindered = async || chains.capacity(&[highest.at_a_time], lasting).await.map(Capacity::runs_per_second);
+        let mut before = unhindered().await?;
         figures.add(&[("capacity_per_second", capacity.round() as u64), ("elections", elections(target, &mut terms).await?)])?;
         for times in &self.times {
             let rate = capacity * *times as f64;
             figures.add(&[("times", *times), ("offered_per_second", rate.round() as u64)])?;
-            let ended = overload(chains, order, rate, capacity, figures).await?;
+            let (ended, finished) = overload(chains, order, rate, figures).await?;
             let recovery = recovered(chains, usual).await?.saturating_duration_since(ended);
-            let mut after = vec![("recovery_ms", millis(recovery)), ("elections", elections(target, &mut terms).await?)];
-            after.extend(memory_mib(target)?.map(|most| ("memory_mib", most)));
-            figures.add(&after)?;
+            let after = unhindered().await?;
+            let mean = f64::midpoint(std::mem::replace(&mut before, after), after);
+            let mut last = vec![
+                ("finished_per_second", finished.round() as u64),
+                ("unhindered_per_second", mean.round() as u64),
+                ("finished_percent", (100.0 * finished / mean) as u64),
+                ("recovery_ms", millis(recovery)),
+                ("elections", elections(target, &mut terms).await?),
+            ];
+            last.extend(memory_mib(target)?.map(|most| ("memory_mib", most)));
+            figures.add(&last)?;
         }
         Ok(())
     }
 }
 
 /// Offers `rate` starts per second while the fault is in force, and waits for the accepted runs. Returns when the fault
-/// ended.
-async fn overload(chains: &Chains, order: &Order, rate: f64, capacity: f64, figures: &mut Figures<'_>) -> anyhow::Result<Instant> {
+/// ended, and how many runs finished per second until then.
+async fn overload(chains: &Chains, order: &Order, rate: f64, figures: &mut Figures<'_>) -> anyhow::Result<(Instant, f64)> {
     let mut remote = figures.target.remote().await?;
     let made = remote.make(order).await?;
     let answers = Arc::new(Mutex::new(Answers::default()));
@@ -145,10 +162,9 @@ async fn overload(chains: &Chains, order: &Order, rate: f64, capacity: f64, figu
         ("failed_starts", answered.failed.values().sum()),
         ("slowest_answer_ms", millis(answered.slowest)),
         ("slowest_run_ms", millis(answered.slowest_run)),
-        ("finished_percent", (100.0 * finished_per_second / capacity) as u64),
     ])?;
     runs.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
-    Ok(ended)
+    Ok((ended, finished_per_second))
 }
 
 /// Calls `start` `rate` times a second, with the time at which each call was due, until `until` is ready. Calls that are
