@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{Replica, World};
-use crate::{EventKind, Owed, Phase, PlannedKind, Run, RunStatus, StepId, StepState, StepStatus, Token, fold};
+use crate::{Command, EventKind, Owed, Phase, PlannedKind, Run, RunStatus, StepId, StepState, StepStatus, Token, fold};
 
 pub(super) fn check(world: &World) {
     let run = &world.run;
@@ -30,6 +30,10 @@ pub(super) fn check(world: &World) {
         entry(run, id, state);
     }
     wakers(run);
+    if run.has_backlog() {
+        let (advanced, _) = world.decide(&Command::Advance, &mut world.pool.clone()).unwrap();
+        assert!(!advanced.events.is_empty(), "a backlog can be started: {:?}", run.head().status);
+    }
 }
 
 fn entry(run: &Run, id: &StepId, state: &StepState) {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::laws;
 use crate::{
-    ApprovalsBehind, AttemptRef, Command, Context, Credits, Decision, Definition, Event, Millis, Payload, Plan, Rejection, Run, RunHead,
-    RunInfo, RunUid, SignalKey, SignalState, StateMut, StepEntries, StepId, StepState, StepStatus, TimerKind, Timestamp, WorkerId,
+    ApprovalsBehind, AttemptRef, Command, Context, Credits, Decision, Definition, Event, Millis, NextState, Payload, Plan, Rejection, Run,
+    RunHead, RunInfo, RunUid, SignalKey, SignalState, StateMut, StepEntries, StepId, StepState, StepStatus, TimerKind, Timestamp, WorkerId,
     decide_with_state, fold, plan,
 };
 
@@ -108,34 +108,32 @@ impl World {
         self.act(&Command::Start(Box::new(info))).unwrap()
     }
 
+    /// Decides a command without changing the run.
+    pub(super) fn decide(&self, command: &Command, credits: &mut dyn Credits) -> Result<(Decision, NextState), Rejection> {
+        let mut context = Context {
+            now: self.now,
+            seed: self.seed,
+            lease: Millis(30_000),
+            cancel_grace: Millis(10_000),
+            allow_unverified: self.allow_unverified,
+            parks: self.parks,
+            used_by_all: self.used_by_all,
+            behind: &self.behind,
+            era: 0,
+            format: self.format,
+            last_lines: &|_, _| None,
+            policies: &self.policies,
+            credits,
+        };
+        decide_with_state(&self.run, command, &mut context)
+    }
+
     /// Decides a command and applies the events. Checks the rules for every decision.
     pub(super) fn act(&mut self, command: &Command) -> Result<Decision, Rejection> {
-        let mut credits = self.pool.clone();
-        let (now, seed, allow_unverified, parks) = (self.now, self.seed, self.allow_unverified, self.parks);
-        let used_by_all = self.used_by_all;
-        let decide_with = |credits: &mut dyn Credits| {
-            decide_with_state(
-                &self.run,
-                command,
-                &mut Context {
-                    now,
-                    seed,
-                    lease: Millis(30_000),
-                    cancel_grace: Millis(10_000),
-                    allow_unverified,
-                    parks,
-                    used_by_all,
-                    behind: &self.behind,
-                    era: 0,
-                    format: self.format,
-                    last_lines: &|_, _| None,
-                    policies: &self.policies,
-                    credits,
-                },
-            )
-        };
-        let decided = decide_with(&mut self.pool);
-        let again = decide_with(&mut credits).map(|(decision, _)| decision);
+        let mut pool = self.pool.clone();
+        let decided = self.decide(command, &mut pool);
+        let again = self.decide(command, &mut self.pool.clone()).map(|(decision, _)| decision);
+        self.pool = pool;
         assert_eq!(decided.as_ref().map(|(decision, _)| decision), again.as_ref(), "the same inputs give the same decision");
         let (decision, next) = decided?;
         self.run.take_over(next, &decision.events);

@@ -228,6 +228,7 @@ impl RunState {
             Ask::Bury(start) => self.start(start, |start| Command::Bury(Box::new(start.info.clone())), turn, draw),
             Ask::Command(command) => {
                 let Some(uid) = current else { return Ok(Err(Rejection::UnknownRun.into())) };
+                turn.has_advanced |= matches!(command, Command::Advance);
                 Ok(self.command(command, turn, draw).map(|_| Answer { uid, existing: false }))
             }
             Ask::Change { request_id, digest, command } => {
@@ -385,7 +386,9 @@ impl RunState {
             self.ask_itself(run, Command::Complete { attempt, outcome: Outcome::Failed(failure) });
         }
         let migrated = turn.batches.iter().flat_map(|batch| &batch.events).any(|event| matches!(event.kind, EventKind::RunMigrated { .. }));
-        if run.has_backlog() || migrated {
+        // A command that was refused, or has changed nothing, would be repeated for ever.
+        let is_stuck = turn.has_advanced && turn.batches.is_empty();
+        if (run.has_backlog() && !is_stuck) || migrated {
             // A fan-out that is too large for one decision continues in the next turn.
             self.ask_itself(run, Command::Advance);
         }

@@ -19,6 +19,8 @@ pub(super) struct Turn {
     pub(super) definition: Option<log::StoredDefinition>,
     pub(super) redeliveries: Vec<(StepId, Token, SessionKey)>,
     pub(super) bytes: usize,
+    /// True if the turn has decided [`quorus_engine::Command::Advance`].
+    pub(super) has_advanced: bool,
     /// The verdicts of the policies about the start that is decided next.
     pub(super) of_start: Option<quorus_engine::Verdicts>,
 }
