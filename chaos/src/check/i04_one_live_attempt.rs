@@ -14,6 +14,8 @@
 //!   worker from a moment before the grant on: at least a whole lease lies between the grant and
 //!   that record, within the clock bound and a margin. The moment before the grant matters because
 //!   a task can be granted to a worker process that has just died; its successor then reports that.
+//!   If no process has begun `a`, the death may be half a minute ago: a leader can need that long to
+//!   notice a connection whose end did not get through.
 //!   The nodes' built-in workers are exempt, since they die with their node. If any clock was out
 //!   of its bound, (d) is not judged.
 //!
@@ -30,6 +32,9 @@ use super::{
 };
 
 pub(super) const INVARIANT: Invariant = Invariant { id: "I4", title: "leases are disjoint, tokens rise, lost workers stop", check };
+
+/// For how long a node may take a dead connection for alive.
+const DEAD_CONNECTION_US: i64 = 30_000_000;
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {
     for run in joined.runs.values() {
@@ -122,13 +127,24 @@ fn in_its_time(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attempt: &Att
     let (granted_at, lost_at) = (joined.clock.at_us(attempt.leased), joined.clock.at_us(ended));
     let early = lost_at - granted_at < joined.lease_us() - joined.clock.slack_us;
     let was_hit = joined.worker_was_hit(&attempt.leased.worker, granted_at - joined.clock.slack_us, lost_at);
-    findings.expect(!early || was_hit, || {
+    findings.expect(!early || was_hit || went_to_a_dead_process(joined, run, step, attempt), || {
         Counterexample::new(run.name(), "an attempt was given up before its lease could be over, though nothing had happened to its worker")
             .step(step)
             .with([joined.clock.event(attempt.leased), joined.clock.event(ended)])
             .with(joined.executions(run.uid(), step).iter().flat_map(|execution| execution.testimony()))
             .with(joined.faults_between(granted_at, lost_at))
     });
+}
+
+/// True if no process has begun the attempt, and one of its worker died so lately that the leader may not have known.
+fn went_to_a_dead_process(joined: &Joined<'_>, run: &RunView<'_>, step: &str, attempt: &Attempt<'_>) -> bool {
+    let granted_at = joined.clock.at_us(attempt.leased);
+    let has_died = joined.windows.iter().any(|window| {
+        matches!(window.fault.kind.as_str(), "worker-kill" | "region-lost")
+            && window.fault.targets.contains(&attempt.leased.worker)
+            && (granted_at - DEAD_CONNECTION_US..=granted_at).contains(&window.from_us)
+    });
+    has_died && !joined.executions(run.uid(), step).iter().any(|execution| execution.token == attempt.leased.token)
 }
 
 fn attempt_of<'v, 'e>(view: &'v StepView<'e>, execution: &Execution<'_>) -> Option<&'v Attempt<'e>> {
@@ -203,6 +219,25 @@ mod tests {
         };
         assert_only(&killed_before(100), &[]);
         assert_only(&killed_before(5_000), &["I4"]);
+    }
+
+    #[test]
+    fn a_grant_that_nobody_began_may_have_gone_to_a_process_that_died_half_a_minute_ago() {
+        let hit_before = |kind: &str, ms: u64| {
+            let mut scene = Scene::new();
+            let run = scene.start("r", "w");
+            scene.fault(kind, "worker-1", 1_000);
+            scene.pass(ms);
+            scene.abandon(&run, "a", 50);
+            scene.task(&run, "a");
+            scene.succeed(&run);
+            let mut evidence = scene.evidence();
+            evidence.ledger.retain(|line| line.attempt != 1);
+            evidence
+        };
+        assert_only(&hit_before("worker-kill", 20_000), &[]);
+        assert_only(&hit_before("worker-kill", 40_000), &["I4"]);
+        assert_only(&hit_before("worker-pause", 20_000), &["I4"]);
     }
 
     #[test]
