@@ -165,7 +165,7 @@ impl Admission {
         Self { starts, ..self }
     }
 
-    /// Refuses starts while the decisions of runs wait longer than this; 0 for any time.
+    /// Refuses starts while the decisions of many runs wait longer than this; 0 for any time.
     #[must_use]
     pub fn with_wait(self, limit: Duration) -> Self {
         Self { waits: (!limit.is_zero()).then(|| Arc::new(Mutex::new(Waits::new(limit, Instant::now())))), ..self }

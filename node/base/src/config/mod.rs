@@ -180,7 +180,7 @@ pub struct Limits {
     pub starts: u32,
     /// Maximum number of open runs of each namespace in a secure cluster. 0 for any number.
     pub open_runs: u64,
-    /// Starts are refused while the decisions of runs wait longer than this. 0 for any time.
+    /// Starts are refused while the decisions of many runs wait longer than this. 0 for any time.
     pub wait: Duration,
 }
 

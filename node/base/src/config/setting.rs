@@ -409,7 +409,7 @@ pub static SETTINGS: &[Setting] = &[
         "limits-wait",
         Kind::Duration(0, MINUTE),
         None,
-        "Starts are refused while the decisions of runs wait longer than this; 0s: never. Default: raft.election_min",
+        "Starts are refused while the decisions of many runs wait longer than this; 0s: never. Default: raft.election_min",
     ),
     setting(
         "log.format",

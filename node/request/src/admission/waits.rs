@@ -19,13 +19,18 @@ use super::pace::Pace;
 const WINDOW: Duration = Duration::from_millis(100);
 /// If fewer runs than this wait at a time, they wait for a slow disk or network, and refusals would not help them.
 const RUNS_MIN: u32 = 16;
+/// From this number of runs on, they wait for each other. Fewer share a few records, and mostly wait for those to be
+/// replicated. That takes long while the machine has other work, such as the copy of a group, even if the node keeps up.
+const BACKLOG_RUNS: u32 = 512;
+/// Without a backlog, waits may be this many times as long as the limit. Beyond that, the decisions themselves are slow.
+const TIMES_WITHOUT_BACKLOG: u32 = 4;
 /// For how long waits must be too long before the first start is refused. A burst that is over by then causes no refusals.
 /// Each moment of it lets in several times the work that the node can do meanwhile.
 const GRACE: Duration = Duration::from_millis(300);
 /// An overload is over when no start was held back for this long.
 const OVER_AFTER: Duration = Duration::from_secs(3);
-/// During an overload, waits may exceed the usual ones only by this part of the limit. A step has several waits, and a run
-/// many steps. So the accepted runs stay quick, and are done soon after the overload.
+/// During an overload, the waits of a backlog may exceed the usual ones only by this part of the limit. A step has several
+/// waits, and a run many steps. So the accepted runs stay quick, and are done soon after the overload.
 const PART_OF_LIMIT: u32 = 8;
 /// By how much the usual wait can rise in one window.
 const USUAL_RISE_MAX: Duration = Duration::from_millis(10);
@@ -42,7 +47,7 @@ const SAME_DELAY: u64 = 16;
 
 /// The waits on one node, and what follows from them.
 pub(super) struct Waits {
-    /// The longest average wait that is no overload.
+    /// The longest average wait of a backlog that is no overload.
     limit: Duration,
     /// The average wait when few runs last waited at a time. It comes from the disk and the network.
     usual: Duration,
@@ -94,7 +99,8 @@ struct Busy {
     /// The end of the last window, and its average.
     seen: Instant,
     average: Duration,
-    /// Since when all averages were above the limit.
+    is_backlog: bool,
+    /// Since when all averages were too long.
     beyond_limit: Option<Instant>,
 }
 
@@ -129,7 +135,9 @@ impl Waits {
             return;
         }
         let since = self.busy.filter(|busy| busy.lasts(now)).and_then(|busy| busy.beyond_limit).unwrap_or(now);
-        self.busy = Some(Busy { seen: now, average, beyond_limit: (average > self.limit).then_some(since) });
+        let is_backlog = sum >= length * BACKLOG_RUNS;
+        let longest = if is_backlog { self.limit } else { self.limit * TIMES_WITHOUT_BACKLOG };
+        self.busy = Some(Busy { seen: now, average, is_backlog, beyond_limit: (average > longest).then_some(since) });
     }
 
     /// Records that a leader has refused a start, because its decisions wait for `waited`.
@@ -174,8 +182,8 @@ impl Waits {
             self.overload = Some(Overload::new(waited, now));
             return Some(waited);
         };
-        let longest = self.limit.min(self.usual + self.limit / PART_OF_LIMIT);
-        if let Some(busy) = busy.filter(|busy| busy.average > longest) {
+        let short = self.usual + self.limit / PART_OF_LIMIT;
+        if let Some(busy) = busy.filter(|busy| busy.beyond_limit.is_some() || (busy.is_backlog && busy.average > short)) {
             overload.waited = busy.average;
         } else if overload.pace.take(now) {
             return None;
@@ -190,6 +198,8 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+    /// The decisions of a second at full load.
+    const FULL: u32 = 10_000;
 
     struct Node {
         waits: Waits,
@@ -202,10 +212,10 @@ mod tests {
             Self { waits: Waits::new(300 * MS, now), now }
         }
 
-        /// For `lasting` milliseconds, a decision ends every `every`, and has waited for `waited`.
-        fn decides(&mut self, lasting: u32, every: u32, waited: u32) -> &mut Self {
-            for _ in 0..lasting / every {
-                self.now += every * MS;
+        /// For `lasting` milliseconds, `per_second` decisions end in a second, and have waited for `waited` milliseconds.
+        fn decides(&mut self, lasting: u32, per_second: u32, waited: u32) -> &mut Self {
+            for _ in 0..lasting * per_second / 1_000 {
+                self.now += SECOND / per_second;
                 self.waits.record(self.now - waited * MS, self.now);
             }
             self
@@ -220,23 +230,23 @@ mod tests {
     #[test]
     fn starts_are_refused_while_many_runs_wait_too_long() {
         let mut node = Node::new();
-        assert_eq!(node.decides(5_000, 1, 250).admitted("flood"), 20, "busy, but within the limit");
-        assert_eq!(node.decides(300, 1, 500).admitted("flood"), 20, "it may be a burst");
-        assert_eq!(node.decides(200, 1, 500).admitted("flood"), 1);
+        assert_eq!(node.decides(5_000, FULL, 250).admitted("flood"), 20, "busy, but within the limit");
+        assert_eq!(node.decides(300, FULL, 500).admitted("flood"), 20, "it may be a burst");
+        assert_eq!(node.decides(200, FULL, 500).admitted("flood"), 1);
         assert_eq!(node.waits.admit("default", "flood", None, node.now).unwrap_err().waited, 500 * MS);
-        assert_eq!(node.decides(100, 1, 30).admitted("flood"), 20);
-        assert_eq!(node.decides(100, 1, 120).admitted("flood"), 0, "the same overload goes on");
+        assert_eq!(node.decides(100, FULL, 30).admitted("flood"), 20);
+        assert_eq!(node.decides(100, FULL, 120).admitted("flood"), 0, "the same overload goes on");
         node.now += SECOND;
         assert_eq!(node.admitted("flood"), 20, "nothing is left to decide");
-        assert_eq!(node.decides(3_000, 1, 250).admitted("flood"), 20, "the overload is over");
+        assert_eq!(node.decides(3_000, FULL, 250).admitted("flood"), 20, "the overload is over");
     }
 
     #[test]
     fn a_moment_with_short_waits_does_not_let_a_flood_in_but_lasting_room_is_used() {
         let mut node = Node::new();
-        assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
+        assert_eq!(node.decides(1_500, FULL, 500).admitted("flood"), 1);
         let mut of_a_thousand = || {
-            node.decides(250, 1, 20);
+            node.decides(250, FULL, 20);
             (0..50).map(|_| node.admitted("flood")).sum::<usize>()
         };
         assert_eq!(of_a_thousand(), 24);
@@ -247,7 +257,7 @@ mod tests {
     fn clients_that_are_refused_together_come_back_in_small_groups() {
         for clients in [480, 16_000] {
             let mut node = Node::new();
-            assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
+            assert_eq!(node.decides(1_500, FULL, 500).admitted("flood"), 1);
             let mut by_tenth = [0_u32; 10];
             for _ in 0..clients {
                 let delay = node.waits.admit("default", "flood", None, node.now).unwrap_err().retry_after;
@@ -287,26 +297,49 @@ mod tests {
     #[test]
     fn an_overload_ends_although_the_network_is_slow() {
         let mut node = Node::new();
-        assert_eq!(node.decides(1_500, 1, 500).admitted("flood"), 1);
-        assert_eq!(node.decides(200, 1, 150).admitted("flood"), 0);
+        assert_eq!(node.decides(1_500, FULL, 500).admitted("flood"), 1);
+        assert_eq!(node.decides(200, FULL, 150).admitted("flood"), 0);
         // The refusals have left only a few runs, and those wait just as long.
-        node.decides(2_000, 20, 150);
-        assert_eq!(node.decides(200, 1, 160).admitted("flood"), 20);
+        node.decides(2_000, 50, 150);
+        assert_eq!(node.decides(200, FULL, 160).admitted("flood"), 20);
     }
 
     #[test]
     fn a_slow_disk_and_a_pause_are_no_overload() {
-        assert_eq!(Node::new().decides(10_000, 100, 900).admitted("few"), 20);
+        assert_eq!(Node::new().decides(10_000, 10, 1_500).admitted("few"), 20);
         let mut paused = Node::new();
-        paused.decides(1_000, 1, 5).now += 3 * SECOND;
-        assert_eq!(paused.decides(300, 1, 3_000).admitted("many"), 20);
+        paused.decides(1_000, FULL, 5).now += 3 * SECOND;
+        assert_eq!(paused.decides(300, FULL, 3_000).admitted("many"), 20);
+    }
+
+    #[test]
+    fn slow_records_are_no_overload_while_the_node_keeps_up() {
+        let mut node = Node::new();
+        assert_eq!(node.decides(10_000, 1_000, 450).admitted("steady"), 20);
+        assert_eq!(node.decides(1_000, 1_000, 2_000).admitted("steady"), 1, "the disk stood still");
+        let mut of_250 = |waited| {
+            node.decides(250, 1_000, waited);
+            (0..250).filter(|_| node.waits.admit("default", "steady", None, node.now).is_ok()).count()
+        };
+        // The waits vary, and are never as short as they were without load.
+        let admitted: Vec<usize> = [150, 450, 300].into_iter().cycle().take(24).map(&mut of_250).collect();
+        assert_eq!(admitted[18..], [250; 6]);
+    }
+
+    #[test]
+    fn slow_decisions_are_an_overload_without_a_backlog() {
+        let mut node = Node::new();
+        assert_eq!(node.decides(5_000, 100, 1_100).admitted("large"), 20);
+        assert_eq!(node.decides(500, 100, 1_300).admitted("large"), 1);
+        assert_eq!(node.decides(200, 100, 1_300).admitted("large"), 0);
+        assert_eq!(node.decides(200, 100, 1_000).admitted("large"), 20);
     }
 
     #[test]
     fn a_flood_of_one_workflow_does_not_stop_the_others() {
         let mut node = Node::new();
         for _ in 0..3 {
-            node.decides(1_200, 1, 500);
+            node.decides(1_200, FULL, 500);
             assert_eq!([node.admitted("flood"), node.admitted("release")], [1, 1]);
             let of_others: usize = (0..100).map(|number| node.admitted(&format!("flood-{number}"))).sum();
             assert_eq!(of_others, WORKFLOWS_MAX - 2);
