@@ -10,9 +10,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
-    net::{IpAddr, SocketAddr, SocketAddrV4},
-    path::PathBuf,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
@@ -29,7 +27,10 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::play::{LinkName, LinkSource};
+use super::{
+    play::{LinkName, LinkSource},
+    sockets::opened_by,
+};
 use crate::fault::proxy::Link;
 
 /// Pause after accepting a connection failed.
@@ -118,52 +119,5 @@ async fn accept(listener: TcpListener, port: u16, routes: Arc<Mutex<Routes>>, pi
                 tokio::spawn(async move { link.send(stream).await });
             }
         }
-    }
-}
-
-/// The nodes whose processes have opened the connections from these addresses. Those of other processes are left out.
-fn opened_by(pids: &BTreeMap<u64, u32>, sources: &[SocketAddr], to: SocketAddr) -> BTreeMap<SocketAddr, u64> {
-    let (mut networks, mut nodes) = (BTreeMap::new(), BTreeMap::new());
-    for (node, pid) in pids {
-        // Reading the table is slow, and processes in the same network have the same one.
-        let Ok(network) = fs::read_link(format!("/proc/{pid}/ns/net")) else { continue };
-        let sockets = networks.entry(network).or_insert_with(|| sockets_of(*pid, sources, to));
-        let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        nodes.extend(files.filter_map(|file| Some((*sockets.get(&fs::read_link(file.path()).ok()?)?, *node))));
-    }
-    nodes
-}
-
-/// The connections from these addresses in the network of a process, by the names that their sockets have as open files.
-fn sockets_of(pid: u32, sources: &[SocketAddr], to: SocketAddr) -> BTreeMap<PathBuf, SocketAddr> {
-    let table = fs::read_to_string(format!("/proc/{pid}/net/tcp")).unwrap_or_default();
-    let socket = |from: &SocketAddr| {
-        let (SocketAddr::V4(source), SocketAddr::V4(to)) = (from, to) else { return None };
-        let line = &table[table.find(&format!(" {} {} ", in_table(*source), in_table(to)))?..];
-        Some((format!("socket:[{}]", line.split_whitespace().nth(8)?).into(), *from))
-    };
-    sources.iter().filter_map(socket).collect()
-}
-
-/// An address as the kernel writes it into its table.
-fn in_table(address: SocketAddrV4) -> String {
-    format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
-}
-
-#[cfg(all(test, target_os = "linux"))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_connection_is_known_by_the_process_that_has_opened_it() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let to = listener.local_addr().unwrap();
-        let stream = std::net::TcpStream::connect(to).unwrap();
-        let from = stream.local_addr().unwrap();
-        let own = BTreeMap::from([(4, std::process::id())]);
-        assert_eq!(opened_by(&own, &[to, from], to), [(from, 4)].into());
-        assert!(opened_by(&BTreeMap::new(), &[from], to).is_empty());
-        drop(stream);
-        assert!(opened_by(&own, &[from], to).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 //! - [`plan`] and [`play`]: a stage, which is a cluster with a proxy for each direction of each
 //!   link between nodes, clients and workers.
 //! - [`members`]: nodes that join a running stage, and nodes that leave it. [`advertised`]: the
-//!   addresses that the cluster records.
+//!   addresses that the cluster records. `sockets`: which process has connected to one of them.
 //! - [`network`]: a separate network for a stage, with virtual cables that can be pulled.
 //! - [`dev`]: a cluster that `quorusd dev` started. Only its processes can be acted on.
 //! - [`versions`]: the programs between which nodes can change.
@@ -35,6 +35,7 @@ pub mod plan;
 pub mod play;
 pub mod regions;
 pub mod server;
+mod sockets;
 pub mod target;
 pub mod target_cluster;
 pub mod versions;
