@@ -31,6 +31,9 @@ const MEMTABLES_MAX: i32 = 6;
 /// block of each level even if the run has no such row, and a block can have a large value.
 pub(super) const STATE_PREFIX: usize = 21;
 
+/// The size of the filter for the keys and prefixes in a memtable of the state, as a part of the memtable's size.
+const MEMTABLE_FILTER_PART: f64 = 0.02;
+
 /// Sizes of caches and buffers. The defaults suit a node with 1 GiB of memory or more.
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
@@ -114,6 +117,9 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
             blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             blocks.set_partition_filters(true);
             family.set_prefix_extractor(SliceTransform::create_fixed_prefix(STATE_PREFIX));
+            // Most searches for the id of a new run, and most scans of a run that is purged, find nothing.
+            family.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_PART);
+            family.set_memtable_whole_key_filtering(true);
             family.set_write_buffer_size(options.state_buffer_bytes);
             family.set_compression_type(DBCompressionType::Lz4);
             family.set_bottommost_compression_type(DBCompressionType::Zstd);
