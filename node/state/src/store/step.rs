@@ -29,6 +29,11 @@ pub(crate) fn range(group: GroupId, uid: RunUid) -> (Bytes, Bytes) {
     KeyWriter::new(group, Family::Step, 16).uid(uid).range()
 }
 
+/// True for the key of each item of a `for_each` or `repeat`.
+pub(crate) fn is_of_item(key: &[u8]) -> bool {
+    key.ends_with(b"]")
+}
+
 /// A page of the items of a `for_each` or `repeat`, in their order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ItemPage {

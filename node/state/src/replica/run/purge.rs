@@ -25,6 +25,10 @@ use crate::{
 /// retention").
 const PURGED_BY_KEY_MAX: usize = 1_000;
 
+/// A history of up to this many events is not scanned: each key that it can have is deleted. A scan takes longer than that.
+/// It can also read large payloads, even those of other runs.
+const UNREAD_EVENTS_MAX: u64 = 16;
+
 impl CachedRun {
     /// Records that an operator discarded a failed item in this generation.
     pub(in crate::replica) fn discard(&mut self, store: &ShardStore, step: &StepId, generation: u32, batch: &mut Batch) {
@@ -67,23 +71,53 @@ impl CachedRun {
         for kind in [PayloadKind::Input, PayloadKind::Output] {
             batch.delete(Table::State, payload::key(group, uid, kind));
         }
-        // An ended run has neither timers nor open steps, but it may have dead letters.
-        let dead_letters = place::range_of_run(group, PlaceIndex::DeadLetter, uid);
-        let discarded = discarded::range(group, uid);
-        for range in [step::range(group, uid), history::range(group, uid), signal::range(group, uid), dead_letters, discarded] {
-            let mut keys = Vec::new();
-            if !folded {
-                store.disk().visit(&range, |key, _| {
-                    keys.push(Bytes::copy_from_slice(key));
-                    Ok(if keys.len() <= PURGED_BY_KEY_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-                })?;
-            }
-            if folded || keys.len() > PURGED_BY_KEY_MAX {
-                batch.delete_range(Table::State, range.0, range.1);
-            } else {
-                keys.into_iter().for_each(|key| batch.delete(Table::State, key));
-            }
+        let deletion = |range| if folded { Ok(Deletion::Range(range)) } else { Deletion::of(store, range) };
+        let steps = deletion(step::range(group, uid))?;
+        // An ended run has neither timers nor open steps, but its items may be dead letters.
+        if steps.may_have(step::is_of_item) {
+            deletion(place::range_of_run(group, PlaceIndex::DeadLetter, uid))?.write(batch);
+        }
+        steps.write(batch);
+        if self.head.seq <= UNREAD_EVENTS_MAX {
+            (1..=self.head.seq).for_each(|seq| batch.delete(Table::State, history::key(group, uid, seq)));
+        } else {
+            deletion(history::range(group, uid))?.write(batch);
+        }
+        for range in [signal::range(group, uid), discarded::range(group, uid)] {
+            deletion(range)?.write(batch);
         }
         Ok(())
+    }
+}
+
+/// How the rows of a run in one family are deleted.
+enum Deletion {
+    Keys(Vec<Bytes>),
+    Range((Bytes, Bytes)),
+}
+
+impl Deletion {
+    /// Scans the disk for the keys in a range.
+    fn of(store: &ShardStore, range: (Bytes, Bytes)) -> Result<Self, StoreError> {
+        let mut keys = Vec::new();
+        store.disk().visit(&range, |key, _| {
+            keys.push(Bytes::copy_from_slice(key));
+            Ok(if keys.len() <= PURGED_BY_KEY_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        Ok(if keys.len() <= PURGED_BY_KEY_MAX { Self::Keys(keys) } else { Self::Range(range) })
+    }
+
+    fn may_have(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
+        match self {
+            Self::Keys(keys) => keys.iter().any(|key| is_wanted(key)),
+            Self::Range(_) => true,
+        }
+    }
+
+    fn write(self, batch: &mut Batch) {
+        match self {
+            Self::Keys(keys) => keys.into_iter().for_each(|key| batch.delete(Table::State, key)),
+            Self::Range((from, to)) => batch.delete_range(Table::State, from, to),
+        }
     }
 }

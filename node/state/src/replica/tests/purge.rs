@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::ControlFlow};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorus_engine::{Millis, RunUid, Timestamp};
+use quorus_engine::{Event, EventKind, Millis, RunUid, StepStatus, Timestamp};
 use quorus_proto::log;
 
 use super::{
@@ -13,6 +13,7 @@ use super::{
     world::{NAMESPACE, World, ops},
 };
 use crate::{
+    codec::encode_event,
     query::RunFilter,
     replica::{BatchAnswer, RecordAnswer},
     store::{RemovedRuns, key::prefix_end, reader::Reader},
@@ -67,6 +68,32 @@ proptest! {
         let ended: BTreeSet<RunUid> =
             world.runs.iter().filter(|(_, run)| run.head().status.is_final()).map(|(uid, _)| *uid).collect();
         prop_assert_eq!(expiring, ended);
+    }
+}
+
+#[test]
+fn dead_letters_and_histories_of_any_length_are_removed() {
+    for items in 0..20 {
+        let failed = (0..items).map(|item| EventKind::StepEnded {
+            step: format!("all[{item}]").as_str().into(),
+            status: StepStatus::Failed,
+            output: None,
+            failure: None,
+            skip: None,
+            handled: true,
+            undo: false,
+            keeps_items: false,
+        });
+        let mut whole = run(1, "run", "", 10, None);
+        whole.events.splice(1..1, failed.map(|kind| encode_event(&Event { time: Timestamp(10), kind })));
+        let mut shard = shard();
+        // With a decision for each event, the history has every key that it can have.
+        for (event, expected_seq) in whole.events.iter().zip(0..) {
+            apply(&mut shard, vec![log::RunBatch { events: vec![event.clone()], expected_seq, ..whole.clone() }]);
+        }
+        assert_eq!(shard.store.dead_letters_after(None, 100).unwrap().len(), items);
+        assert_eq!(purge(&mut shard, 1, items as u64 + 2), BatchAnswer::Applied);
+        assert_eq!(keys_of(&shard, RunUid(1)), Vec::<Bytes>::new(), "{items} items");
     }
 }
 
