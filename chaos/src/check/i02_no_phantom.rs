@@ -25,6 +25,7 @@ use quorus_proto::v1::{EventType, RunStatus};
 
 use super::{
     findings::{Findings, Invariant},
+    i01_no_lost_submission::missing_export,
     joined::{Execution, Joined, RunView, Start},
     testimony,
     verdict::Counterexample,
@@ -90,8 +91,14 @@ fn executions(joined: &Joined<'_>, findings: &mut Findings) {
     if joined.shards.is_empty() && !joined.executed.is_empty() {
         return findings.unknown("no replica was exported");
     }
+    // Workers don't know the shard of a run. So any run that is not found may be in a shard that is missing.
+    let missing = joined.starts().find_map(|start| missing_export(joined, start.operation.answer()?));
     for ((uid, step), executions) in &joined.executed {
         let run = joined.runs.get(uid);
+        if let (None, Some(reason)) = (run, &missing) {
+            findings.unknown(reason);
+            continue;
+        }
         let inputs = run.map(|run| inputs(run, step)).unwrap_or_default();
         for execution in executions {
             let granted = run.and_then(|run| run.steps.get(step)).and_then(|view| {
@@ -164,7 +171,7 @@ fn calls<'e>(joined: &'e Joined<'_>, run: &RunView<'_>) -> impl Iterator<Item = 
 
 #[cfg(test)]
 mod tests {
-    use crate::check::testing::{Scene, assert_only};
+    use crate::check::testing::{Scene, assert_only, result};
     use crate::record::{Call, Evidence};
 
     fn legal() -> Evidence {
@@ -211,6 +218,16 @@ mod tests {
         let mut evidence = legal();
         evidence.ledger[0].input_sha256 = "0".repeat(64);
         assert_only(&evidence, &["I2"]);
+    }
+
+    #[test]
+    fn a_run_of_a_shard_that_was_not_exported_is_no_phantom() {
+        let mut evidence = legal();
+        for replica in &mut evidence.replicas {
+            (replica.shard, replica.runs) = (2, Vec::new());
+        }
+        let found = result(&evidence, "I2");
+        assert_eq!((found.violated, found.reason.as_str()), (0, "no replica of shard 1 was exported"));
     }
 
     #[test]
