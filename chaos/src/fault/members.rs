@@ -202,7 +202,7 @@ fn is_heard(view: &View, lost: &[u64]) -> Vec<String> {
 
 /// Asks all nodes again and again until nothing is lacking.
 async fn until(controller: &FaultController, what: &str, patience: Duration, lacks: impl Fn(&View) -> Vec<String>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + patience;
+    let began = Instant::now();
     loop {
         let nodes = controller.lock().await.cluster.nodes()?;
         let view = View::take(nodes.into_iter().map(|node| (node.id, node.grpc)).collect::<Vec<_>>()).await;
@@ -210,9 +210,10 @@ async fn until(controller: &FaultController, what: &str, patience: Duration, lac
         if lacking.is_empty() {
             return Ok(());
         }
-        if Instant::now() > deadline {
+        if began.elapsed() > patience {
             bail!("still waiting after {} s until {what}: {}", patience.as_secs(), lacking.join(", "));
         }
-        sleep(LOOK_AGAIN).await;
+        // Each look connects to all nodes, which would slow a long copy down.
+        sleep(LOOK_AGAIN.max(began.elapsed() / 200)).await;
     }
 }
