@@ -69,6 +69,10 @@ const BATCH_ENTRIES_MAX: usize = 512;
 /// Approximate limit for the bytes of the records that are applied in one batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
+/// More records than this can take a second to apply, so the other tasks of the thread go on elsewhere meanwhile. Otherwise a
+/// few replicas that catch up would delay all heartbeats and appends of their node. Leaders apply fewer records at a time.
+const FOLDED_IN_TURN_MAX: usize = 8;
+
 /// The part of the state that outlives a restart of the Raft core: the state machine, and the
 /// watched index.
 pub(crate) struct StateShared {
@@ -364,6 +368,10 @@ impl StateStore {
     /// Passes the deferred records to the state machine, and writes the state that follows. `last` is the
     /// last entry that the state includes then.
     fn fold(&mut self, last: LogId) -> Result<Vec<Bytes>, StoreError> {
+        if self.deferred.records().len() > FOLDED_IN_TURN_MAX { blocking(|| self.fold_here(last)) } else { self.fold_here(last) }
+    }
+
+    fn fold_here(&mut self, last: LogId) -> Result<Vec<Bytes>, StoreError> {
         if std::mem::replace(&mut self.failed, true) {
             return Err(StoreError::Corrupt("an earlier entry could not be applied".to_owned()));
         }

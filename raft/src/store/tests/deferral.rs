@@ -193,3 +193,29 @@ async fn deferred_entries_that_a_crash_loses_are_applied_from_the_log() {
     assert_eq!(start(&disk).await.applied_state().await.unwrap().0, Some(log_id(1, 5)));
     assert_eq!(count(&disk), 6);
 }
+
+/// A state machine that applies its entries only after another task has run.
+struct WaitsForATask;
+
+impl StateMachine for WaitsForATask {
+    fn apply(&mut self, entries: &[Entry], batch: &mut Batch) -> Result<Vec<Bytes>, ApplyError> {
+        let (has_run, wait) = std::sync::mpsc::channel();
+        tokio::spawn(async move { has_run.send(()) });
+        wait.recv_timeout(Duration::from_secs(30)).map_err(|_| ApplyError::new("no other task has run"))?;
+        Records.apply(entries, batch)
+    }
+
+    fn applied(&mut self, _index: Index) {}
+
+    fn restored(&mut self) -> Result<(), ApplyError> {
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn other_tasks_run_while_a_replica_catches_up() {
+    let disk = Arc::new(MemoryDisk::new());
+    let (_shared, _log, mut state) = stores_of(Box::new(WaitsForATask), disk.clone(), &task_options()).await.unwrap();
+    tokio::spawn(async move { apply(&mut state, records(1..101)).await }).await.unwrap();
+    assert_eq!(count(&disk), 100);
+}
