@@ -9,7 +9,7 @@ use std::{
 use anyhow::Context as _;
 use quorus_client::{Client, Options, export_replica};
 use quorus_proto::v1::{ExportReplicaResponse, GetClusterStatusResponse};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Replica, folder::Folder};
 
@@ -63,7 +63,7 @@ pub async fn export_all(endpoints: &[String], folder: &Folder, patience: Duratio
                 asked = ask(endpoints).await?;
                 continue;
             }
-            let (replicas, problems) = export_shard(&asked, shard, folder, deadline.max(Instant::now() + patience)).await?;
+            let (replicas, problems) = export_shard(&asked, shard, folder, patience).await?;
             // If entries were applied during the export, the shard is exported again.
             let equal = problems.is_empty() && replicas.windows(2).all(|pair| pair[0].index == pair[1].index);
             if equal || late {
@@ -122,13 +122,13 @@ async fn ask_one(endpoint: &str) -> Option<GetClusterStatusResponse> {
     Client::new(options).ok()?.cluster_status().await.ok()
 }
 
-/// Exports the replicas of a shard. A replica that can't be exported is reported as a problem.
-async fn export_shard(asked: &Asked, shard: u32, folder: &Folder, deadline: Instant) -> anyhow::Result<(Vec<Replica>, Vec<String>)> {
+/// Exports the replicas of a shard. A replica that can't be exported within `patience` is reported as a problem.
+async fn export_shard(asked: &Asked, shard: u32, folder: &Folder, patience: Duration) -> anyhow::Result<(Vec<Replica>, Vec<String>)> {
     let (mut replicas, mut problems) = (Vec::new(), Vec::new());
     for node in asked.holders.get(&shard).into_iter().flatten() {
         // A node that did not answer is reported as a problem already.
         let Some((endpoint, _)) = asked.nodes.get(node) else { continue };
-        match timeout_at(deadline, fetch(endpoint, shard)).await {
+        match timeout(patience, fetch(endpoint, shard)).await {
             Ok(Ok(parts)) => {
                 folder.write_parts(*node, shard, &parts)?;
                 replicas
