@@ -20,6 +20,7 @@ const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
 const TCP_LISTEN: u8 = 10;
 const REQUEST_BYTES: u32 = 72;
+// Positions of fields in the answer, in bytes.
 const KIND_AT: usize = 4;
 const STATE_AT: usize = 17;
 const INODE_AT: usize = 84;

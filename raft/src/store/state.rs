@@ -69,8 +69,8 @@ const BATCH_ENTRIES_MAX: usize = 512;
 /// Approximate limit for the bytes of the records that are applied in one batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// More records than this can take a second to apply, so the other tasks of the thread go on elsewhere meanwhile. Otherwise a
-/// few replicas that catch up would delay all heartbeats and appends of their node. Leaders apply fewer records at a time.
+/// While more records than this are applied, the other tasks of the thread move to another one. Such a batch can take a
+/// second, and would delay the heartbeats and appends of all groups. A leader usually applies fewer records at a time.
 const FOLDED_IN_TURN_MAX: usize = 8;
 
 /// The part of the state that outlives a restart of the Raft core: the state machine, and the

@@ -25,8 +25,8 @@ use crate::{
 /// retention").
 const PURGED_BY_KEY_MAX: usize = 1_000;
 
-/// A history of up to this many events is not scanned: each key that it can have is deleted. A scan takes longer than that.
-/// It can also read large payloads, even those of other runs.
+/// A history of up to this many events is not scanned: each key that it can have is deleted. A scan would open every file
+/// that is not merged, and can read large payloads, even those of other runs.
 const UNREAD_EVENTS_MAX: u64 = 16;
 
 impl CachedRun {
