@@ -24,6 +24,7 @@
 
 mod load;
 mod options;
+mod padding;
 mod repair;
 
 use std::{
@@ -49,6 +50,7 @@ pub use self::options::RocksOptions;
 use self::{
     load::Loader,
     options::{LOG_FILES_MERGED, bounds, database_options, family_options},
+    padding::Padding,
     repair::Families,
 };
 use super::{Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder, pace::Unmerged};
@@ -74,6 +76,7 @@ pub struct RocksDisk {
     /// same time.
     logged: AtomicU64,
     synced_file: SyncedFile,
+    padding: Padding,
     damaged: Vec<DamagedFile>,
     unmerged: Unmerged,
     loader: Loader,
@@ -167,6 +170,7 @@ impl RocksDisk {
             names,
             logged: AtomicU64::new(found),
             synced_file,
+            padding: Padding::new(path),
             damaged,
             unmerged: Unmerged::default(),
             loader,
@@ -210,8 +214,10 @@ impl RocksDisk {
         options.disable_wal(!is_logged);
         // Each change of the batch gets a sequence number above this one.
         let before = self.db.latest_sequence_number();
+        let bytes = writes.size_in_bytes();
         self.db.write_opt(writes, &options).map_err(|error| self.write_failed("write", &error))?;
         if is_logged {
+            self.padding.count(bytes);
             self.logged.fetch_max(before + batch.ops().len() as u64, Ordering::AcqRel);
         }
         Ok(())
@@ -265,8 +271,12 @@ impl Disk for RocksDisk {
         }
         if durability >= Durability::Synced {
             let sequence = self.logged.load(Ordering::Acquire);
+            let end = self.padding.due();
             self.db.flush_wal(true).map_err(|error| self.write_failed("sync the write-ahead log", &error))?;
             self.synced_file.set(sequence)?;
+            if let Some(end) = end {
+                end.pad();
+            }
         }
         Ok(())
     }

@@ -217,21 +217,73 @@ fn an_unsynced_end_may_be_lost_but_what_was_synced_may_not() {
     let torn = copy(folder.path());
     let log = write_ahead_log(torn.path());
     let bytes = fs::read(&log).unwrap();
-    fs::write(&log, &bytes[..bytes.len() - 20]).unwrap();
-    let disk = open(torn.path()).unwrap();
-    assert!(disk.get(Table::Log, b"synced 9").unwrap().is_some());
-    assert!(disk.get(Table::Log, b"unsynced").unwrap().is_none());
+    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+    fs::write(&log, &bytes[..end - 20]).unwrap();
+    let padded = copy(torn.path());
+    File::options().write(true).open(write_ahead_log(padded.path())).unwrap().set_len(padding::BLOCK).unwrap();
+    for torn in [torn, padded] {
+        let disk = open(torn.path()).unwrap();
+        assert!(disk.get(Table::Log, b"synced 9").unwrap().is_some());
+        assert!(disk.get(Table::Log, b"unsynced").unwrap().is_none());
+    }
 
     // A damaged record in the middle is corruption, not the result of a crash. The database must
     // not open.
     let damaged = copy(folder.path());
     let log = write_ahead_log(damaged.path());
     let mut bytes = fs::read(&log).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 0x40;
+    bytes[end / 2] ^= 0x40;
     fs::write(&log, &bytes).unwrap();
-    let error = open(damaged.path()).err().expect("opened a damaged write-ahead log");
-    assert!(matches!(error, DiskError::LostWrites { .. }), "{error}");
+    // Synced records that have become zeros look like padding.
+    let zeroed = copy(folder.path());
+    bytes[end / 11 * 5..].fill(0);
+    fs::write(write_ahead_log(zeroed.path()), &bytes).unwrap();
+    for damaged in [damaged, zeroed] {
+        let error = open(damaged.path()).err().expect("opened a damaged write-ahead log");
+        assert!(matches!(error, DiskError::LostWrites { .. }), "{error}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn few_syncs_make_the_log_longer_also_in_a_new_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = open(folder.path()).unwrap();
+    for _ in 0..2 {
+        let mut lengths = Vec::new();
+        for index in 0..1000 {
+            put(&disk, &format!("{index}"), Durability::Synced);
+            lengths.push(fs::metadata(write_ahead_log(folder.path())).unwrap().len());
+        }
+        // A new file is noticed within two blocks, which hold about 500 of these records.
+        let mut later = lengths.split_off(600);
+        later.dedup();
+        assert!(later.len() <= 3 && later.iter().all(|length| length % padding::BLOCK == 0), "{later:?}");
+        disk.write(Batch::new(), Durability::Flushed).unwrap();
+    }
+}
+
+#[test]
+fn padding_destroys_no_record_of_another_thread_and_hides_no_later_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = open(folder.path()).unwrap();
+    std::thread::scope(|threads| {
+        threads.spawn(|| (0..5000).for_each(|index| put(&disk, &format!("buffered {index}"), Durability::Buffered)));
+        (0..200).for_each(|index| put(&disk, &format!("synced {index}"), Durability::Synced));
+    });
+    // A flush of another table begins a new file, and keeps the old one. That can be padded after RocksDB has closed it.
+    let old = write_ahead_log(folder.path());
+    put_unlogged(&disk, "flushed");
+    disk.db.flush_cf(&disk.family(Table::State).unwrap()).unwrap();
+    put(&disk, "in the new file", Durability::Synced);
+    assert_ne!(write_ahead_log(folder.path()), old);
+    let old = File::options().write(true).open(old).unwrap();
+    old.set_len(old.metadata().unwrap().len().next_multiple_of(padding::BLOCK)).unwrap();
+    abandon(disk);
+
+    let killed = copy(folder.path());
+    let disk = open(killed.path()).unwrap();
+    assert_eq!(rows(|visit| disk.scan(Table::Log, b"a", b"z", Order::Forward, visit)).len(), 5201);
 }
 
 fn put_unlogged(disk: &RocksDisk, value: &str) {
