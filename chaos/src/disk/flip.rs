@@ -111,7 +111,7 @@ pub fn damage(data_dir: &Path, others: &[PathBuf], kind: FileKind, damage: Damag
     let file = files[chance.index(files.len())].clone();
     let opened = fs::File::options().read(true).write(true).open(&file).with_context(|| format!("opening {}", file.display()))?;
     let size = opened.metadata()?.len();
-    let mut offset = chance.below(size);
+    let mut offset = chance.below(if kind == FileKind::Wal { length_without_padding(&file)? } else { size });
     match damage {
         Damage::Bit => {
             let mut byte = [0];
@@ -127,6 +127,12 @@ pub fn damage(data_dir: &Path, others: &[PathBuf], kind: FileKind, damage: Damag
     }
     opened.sync_all()?;
     note(data_dir, Damaged { file, kind, damage, offset, size, replica: None })
+}
+
+/// A write-ahead log ends with zeros, whose damage would test nothing.
+fn length_without_padding(log: &Path) -> anyhow::Result<u64> {
+    let bytes = fs::read(log).with_context(|| format!("reading {}", log.display()))?;
+    Ok(bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 + 1)
 }
 
 /// Flips a bit of a table that a stopped node needs to lead one of `shards`. `files` are the files of its database with
@@ -222,6 +228,15 @@ mod tests {
         };
         assert_eq!(flip(3), flip(3));
         assert_ne!(flip(3), flip(4));
+    }
+
+    #[test]
+    fn the_records_of_a_log_are_damaged_and_not_its_padding() {
+        for seed in 0..10 {
+            let node = folder_with("000007.log", &[vec![7; 100], vec![0; 30_000]].concat());
+            let others = [PathBuf::from("/nowhere-a"), PathBuf::from("/nowhere-b")];
+            assert!(damage(node.path(), &others, FileKind::Wal, Damage::Bit, seed).unwrap().offset < 100);
+        }
     }
 
     #[test]

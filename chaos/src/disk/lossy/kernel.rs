@@ -25,6 +25,8 @@ const TTL: Duration = Duration::ZERO;
 const BLOCK: u64 = 4096;
 /// The reported size of a disk without a limit, in bytes.
 const LENGTH: u64 = 1 << 40;
+/// `FALLOC_FL_KEEP_SIZE` of Linux.
+const FALLOCATE_KEEP_SIZE: i32 = 1;
 
 /// Answers the kernel's requests from a volume.
 pub(super) struct Kernel {
@@ -260,8 +262,16 @@ impl Filesystem for Kernel {
         reply.ok();
     }
 
-    /// Reserving space is not supported. Programs that ask for it work without.
-    fn fallocate(&self, _: &Request, _: INodeNo, _: FileHandle, _: u64, _: u64, _: i32, reply: ReplyEmpty) {
-        reply.error(Errno::EOPNOTSUPP);
+    /// Only the mode that makes a file longer does something. Space is never reserved.
+    fn fallocate(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, length: u64, mode: i32, reply: ReplyEmpty) {
+        // After EOPNOTSUPP, the kernel would pass on no more calls of any mode.
+        if mode != 0 {
+            return if mode == FALLOCATE_KEEP_SIZE { reply.ok() } else { reply.error(Errno::EINVAL) };
+        }
+        let (mut volume, end) = (self.volume.lock(), offset + length);
+        match volume.node(ino.0).map(|node| node.size).and_then(|size| if end > size { volume.resize(ino.0, end) } else { Ok(()) }) {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(error.into()),
+        }
     }
 }
