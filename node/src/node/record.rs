@@ -51,7 +51,7 @@ pub(super) fn follow_members(
     tokio::spawn(async move { stop.run_until_cancelled(follow).await });
 }
 
-/// Waits until the shards of a new cluster are placed, and this node's replica of group 0 lists this node.
+/// Waits until the shards of a new cluster are placed.
 pub(super) async fn shards_placed(system: &SystemStore, ready: &Check) -> Arc<ClusterInfo> {
     let mut record = system.watch_cluster();
     let mut told = None;
@@ -123,14 +123,36 @@ pub(super) async fn until_ready(
 mod tests {
     use std::{pin::pin, time::Duration};
 
-    use quorus_node_base::net::AddressBook;
-    use quorus_node_state::replica::{NoSink, ShardReplica};
+    use quorus_node_base::{clock::SystemClock, net::AddressBook};
+    use quorus_node_state::{
+        replica::{NoSink, ShardReplica},
+        system::{NodeInfo, SystemCommand, SystemPort, SystemReplica},
+    };
     use quorus_raft::{
         GroupConfig, Host, Options,
         disk::{Disk, MemoryDisk},
     };
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_node_records_its_address_also_if_its_replica_lists_it_only_later() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let peers = Arc::new(Peers::new(Arc::new(AddressBook::new(BTreeMap::new()))));
+        let host = Host::new(Options::default(), disk.clone(), peers.clone()).unwrap();
+        let system = SystemStore::open(disk).unwrap();
+        let config = GroupConfig { group: 0, replica: 1, members: BTreeMap::from([(1, 1)]), shard_count: 1, initialize: true };
+        host.open(config, Box::new(SystemReplica::new(system.clone()))).await.unwrap();
+        let (port, stop) = (SystemPort::new(1, host, peers, Arc::new(SystemClock), system.clone()), CancellationToken::new());
+        let mut described = port.describe_node("new:1", "one", &BTreeMap::new(), &stop);
+        tokio::task::yield_now().await;
+
+        let node = NodeInfo { address: "old:1".to_owned(), incarnation: "one".to_owned(), ..NodeInfo::default() };
+        let cluster = ClusterInfo { nodes: BTreeMap::from([(1, node)]), ..ClusterInfo::default() };
+        port.propose(&SystemCommand::RegisterCluster(cluster)).await.unwrap();
+        described.wait_for(|described| *described).await.expect("the node still describes itself");
+        assert_eq!(system.cluster().unwrap().nodes[&1].address, "new:1");
+    }
 
     #[tokio::test]
     async fn a_replica_that_was_moved_away_does_not_keep_its_node_from_being_ready() {

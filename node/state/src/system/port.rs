@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{MembersChange, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
+use super::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemStore, origin_of_task};
 use crate::formats::Format;
 
 /// Pause between two checks whether the cluster has the right address and labels of this node. Labels can be
@@ -80,6 +80,12 @@ impl SystemPort {
         let (address, incarnation, labels) = (address.to_owned(), incarnation.to_owned(), labels.clone());
         let (tried, receiver) = watch::channel(false);
         let record = async move {
+            // The replica of a node that has just joined may not have applied its arrival yet.
+            let (node, mut cluster) = (port.inner.node_id, port.inner.system.watch_cluster());
+            let has_arrived = |cluster: &ClusterInfo| cluster.nodes.contains_key(&node) || cluster.has_removed(node);
+            if cluster.wait_for(|cluster| cluster.as_deref().is_some_and(has_arrived)).await.is_err() {
+                return;
+            }
             while port.record_node(&address, &incarnation, &labels).await {
                 tried.send_replace(true);
                 tokio::time::sleep(DESCRIBED_EVERY).await;
