@@ -264,7 +264,7 @@ impl Filesystem for Kernel {
 
     /// Only the mode that makes a file longer does something. Space is never reserved.
     fn fallocate(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, length: u64, mode: i32, reply: ReplyEmpty) {
-        // After EOPNOTSUPP, the kernel would pass on no more calls of any mode.
+        // The error is not EOPNOTSUPP, because the kernel would then stop passing on calls of any mode.
         if mode != 0 {
             return if mode == FALLOCATE_KEEP_SIZE { reply.ok() } else { reply.error(Errno::EINVAL) };
         }

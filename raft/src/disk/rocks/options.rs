@@ -79,6 +79,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksd
     database.set_env(&threads);
     database.create_if_missing(true);
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    // This accepts a log that is longer than it was synced. The similar option `track_and_verify_wals` would refuse its padding.
     database.set_track_and_verify_wals_in_manifest(true);
     database.set_max_total_wal_size(options.wal_bytes_max);
     database.set_wal_bytes_per_sync(512 << 10);
