@@ -20,9 +20,9 @@ use tokio::task::yield_now;
 use super::{
     Arrival, Contents, LogStore, StateShared, StoreError,
     loading::Loading,
+    shared_state::rest,
     snapshot::{SnapshotView, read_chunk},
     staging::{Staged, clear, remove_state},
-    state::rest,
 };
 use crate::{
     GroupId, ShardId,

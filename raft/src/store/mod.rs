@@ -7,6 +7,7 @@ mod loading;
 mod log;
 mod opening;
 mod outgoing;
+mod shared_state;
 mod sizes;
 mod snapshot;
 mod staging;
@@ -17,10 +18,11 @@ pub(crate) use deferred::DeferralTimer;
 pub(crate) use installation::finish_installation;
 pub(crate) use log::LogStore;
 pub(crate) use outgoing::{Outgoing, Position, Progress, Transfer};
+pub(crate) use shared_state::StateShared;
 pub(crate) use sizes::Sizes;
 pub(crate) use snapshot::{SnapshotData, SnapshotView};
 pub(crate) use staging::{Arrival, Contents};
-pub(crate) use state::{StateShared, StateStore};
+pub(crate) use state::StateStore;
 
 use std::io;
 
