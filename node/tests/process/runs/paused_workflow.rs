@@ -179,10 +179,10 @@ async fn a_leader_that_knows_too_little_is_named_and_one_that_follows_it_asks_fi
     let leaders = || async { client.cluster_status().await.unwrap().shards.into_iter().map(|status| (status.shard, status.leader_node)) };
     let keeper = cluster.leader_of(0).await;
     let late = 1 + keeper % 3;
-    let dies = 1 + late % 3;
+    let stops = 1 + late % 3;
     let of_keeper = cluster.client_of(keeper);
     let led_by = |node| async move { leaders().await.filter(|led| led.0 > 0 && led.1 == node).map(|led| led.0).collect::<BTreeSet<_>>() };
-    eventually("all of them lead", || async { (!led_by(late).await.is_empty() && !led_by(dies).await.is_empty()).then_some(()) }).await;
+    eventually("all of them lead", || async { (!led_by(late).await.is_empty() && !led_by(stops).await.is_empty()).then_some(()) }).await;
 
     // The late node must know the workflow before it stops receiving changes of group 0,
     // because each start waits for that revision.
@@ -204,13 +204,13 @@ async fn a_leader_that_knows_too_little_is_named_and_one_that_follows_it_asks_fi
     let of_late: BTreeSet<_> = led_by(late).await.union(&before).copied().collect();
     assert!(unconfirmed.is_subset(&of_late), "{unconfirmed:?} of {of_late:?}");
 
-    // A third node dies, whose shards had confirmed the pause. The late node takes over some of
-    // them, and still does not know of the pause.
-    let inherited = led_by(dies).await;
-    cluster.kill(dies);
-    eventually("the late node leads shards of the dead one", || async {
+    // A third node stops, whose shards had confirmed the pause. The late node takes over some of them, and still does not
+    // know of the pause. A node that stops shares its leaderships evenly; after a kill, the keeper might win all elections.
+    let inherited = led_by(stops).await;
+    assert!(cluster.stop(stops));
+    eventually("the late node leads shards of the stopped one", || async {
         let led = led_by(late).await;
-        (led.iter().any(|shard| inherited.contains(shard)) && led_by(dies).await.is_empty()).then_some(())
+        (led.iter().any(|shard| inherited.contains(shard)) && led_by(stops).await.is_empty()).then_some(())
     })
     .await;
     let mut kept = 0;
