@@ -126,6 +126,12 @@ pub enum TransferError {
         /// The target node.
         node: NodeId,
     },
+    /// The target replica does not answer. The leadership stays, and nothing was interrupted.
+    #[error("the replica on node {node} does not answer")]
+    NoAnswer {
+        /// The target node.
+        node: NodeId,
+    },
     /// The target replica did not become leader in time.
     #[error("the other replica did not take over in time")]
     TimedOut,

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     GroupConfig, GroupId, GroupStatus, Index, Leadership, NodeId, Pending, ProposeError, Proposed, ReadError, ReplicaId, ReplicaStatus,
-    ShardId, Term, TransferError,
+    ShardId, Term,
     candidacy::Candidacy,
     host::HostInner,
     shared::Shared,
@@ -242,35 +242,6 @@ impl Group {
         // A single voter is its own quorum. It sends no heartbeats, so nothing is acknowledged.
         let is_alone = || metrics.membership_config.membership().voter_ids().count() == 1;
         acked.is_some_and(|acked| openraft::Instant::elapsed(&acked) <= age) || is_alone()
-    }
-
-    /// Hands the leadership over to the voter on another node. Returns when this replica sees that
-    /// the other one leads.
-    ///
-    /// # Errors
-    /// If this replica does not lead, the other node has no voter, or its voter did not take over
-    /// in time.
-    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
-        let raft = self.inner.raft().ok_or(TransferError::Stopped)?;
-        let mut leadership = self.leadership();
-        if !leadership.borrow_and_update().here {
-            return Err(TransferError::NotLeader);
-        }
-        let status = self.status();
-        let Some((replica, _)) = status.voters.iter().find(|(_, node)| *node == to) else {
-            return Err(TransferError::NotAVoter { node: to });
-        };
-        if *replica == self.replica() {
-            return Ok(());
-        }
-        raft.trigger().transfer_leader(*replica).await.map_err(|_| TransferError::Stopped)?;
-        let deadline = Instant::now() + 2 * self.inner.host().options().election_max;
-        let led = leadership.wait_for(|leadership| leadership.leader == Some(to));
-        match timeout_at(deadline, led).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(TransferError::Stopped),
-            Err(_) => Err(TransferError::TimedOut),
-        }
     }
 
     /// Returns true if the Raft core is stopped after a failure, or failed a short time ago. Such a

@@ -59,6 +59,7 @@ mod supervisor;
 #[cfg(test)]
 mod testing;
 mod threads;
+mod transfer;
 mod trim;
 mod types;
 mod writer;

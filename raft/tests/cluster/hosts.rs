@@ -231,6 +231,15 @@ async fn a_leadership_is_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leadership_is_not_handed_back_to_a_leader_that_is_gone() {
+    let mut cluster = Cluster::start(Options::default()).await;
+    let (gone, term) = cluster.stop_leader().await;
+    let (leading, _) = leader(cluster.nodes.values(), term).await;
+    assert_eq!(leading.group.transfer_leader(gone).await, Err(TransferError::NoAnswer { node: gone }));
+    propose(leading, "it still leads").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_minority_answers_nothing_and_invents_nothing() {
     let options = Options { read_timeout: Duration::from_millis(600), ..Options::default() };
     let mut cluster = Cluster::start(options).await;
