@@ -4,6 +4,8 @@
 //!
 //! Invariant: a node of another cluster counts as one that does not answer.
 
+mod address_check;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -19,6 +21,7 @@ use quorus_raft::{GroupId, Peers};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+use self::address_check::AddressCheck;
 use crate::other_nodes;
 
 /// Pause between two probes to the same node.
@@ -116,7 +119,8 @@ pub struct Probing {
 impl Probing {
     /// Sends probes to a node until the future is dropped.
     async fn run(&self, node: u64, liveness: &Liveness) {
-        let Self { cluster_id, address, peers, clock, folder, .. } = self;
+        let Self { me, cluster_id, address, peers, clock, folder } = self;
+        let mut address_check = AddressCheck::new(*me, node, cluster_id, peers.clone());
         let (mut foreign, begun) = (String::new(), Instant::now());
         loop {
             let asked = Instant::now();
@@ -132,6 +136,9 @@ impl Probing {
             match &answer {
                 Some(answer) => folder.answered(node, answer.heard.as_ref()),
                 None => peers.is_silent(node),
+            }
+            if let Some(check) = answer.as_ref().and_then(|answer| address_check.after_answer(&answer.address)) {
+                tokio::spawn(check);
             }
             let says_time = answer.as_ref().map(|answer| answer.now_ms).filter(|now| *now != 0);
             if let Some(said) = says_time {
