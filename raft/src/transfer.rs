@@ -1,7 +1,8 @@
 //! Hands the leadership of a group over to another replica.
 //!
-//! Invariant: a transfer begins only if the other replica has just answered this leader. From its beginning, the
-//! leader accepts no records and sends no heartbeats. If nobody takes over, the group stands still until an election.
+//! Invariant: a transfer begins only if the other replica has just answered this leader. The reason: during a
+//! transfer, the leader accepts no records and sends no heartbeats. So after a transfer to a dead replica, the group
+//! would commit nothing until an election timeout has passed.
 
 use openraft::{RaftMetrics, metrics::SerdeInstant, type_config::async_runtime::watch::WatchReceiver};
 use tokio::time::{Instant, timeout};
