@@ -9,8 +9,11 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorus/target
 
 CARGO := scripts/cargo
 WORKSPACE := --workspace --locked
+# The folder with the programs of a profile.
+programs = $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(1)),debug)
 # Simulations and game days use debug builds, unless PROFILE is `measure`, `release` or `dist`.
-PROGRAMS = $(CARGO_TARGET_DIR)/$(or $(filter-out dev,$(PROFILE)),debug)
+# No target may assign PROFILE: make would then keep the caller's value from the scripts of all other targets.
+PROGRAMS = $(call programs,$(PROFILE))
 
 .PHONY: help
 help: ## This list
@@ -69,10 +72,9 @@ test-libraries: setup ## The long checks of the libraries and the HTTP API: defa
 	@scripts/gameday.sh libraries
 
 .PHONY: test-deploy
-test-deploy: PROFILE ?= measure
 test-deploy: setup ## Packages, chart, containers and pods on real systemd, Docker and Kubernetes; needs root (ONLY=compose)
-	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-chaos --profile $(PROFILE)
-	QUORUS_PROGRAMS=$(PROGRAMS) deploy/tests/run.sh $(if $(ONLY),-k '$(ONLY)')
+	$(CARGO) build $(WORKSPACE) --bin quorusd --bin quorus --bin quorus-chaos --profile $(or $(PROFILE),measure)
+	QUORUS_PROGRAMS=$(call programs,$(or $(PROFILE),measure)) deploy/tests/run.sh $(if $(ONLY),-k '$(ONLY)')
 
 .PHONY: check
 check: setup ## Before each commit: format, house rules, lints, and the tests without clusters
