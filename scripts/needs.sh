@@ -59,6 +59,7 @@ install() {
         apt-get update -qq || echo "needs: the package lists could not be refreshed; trying with those that are there" >&2
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
     fi
+    scripts/nextest.sh >/dev/null
     scripts/oidc.sh
     scripts/axe.sh
     scripts/mcp.sh

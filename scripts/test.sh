@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of the workspace, with nextest if it is installed, else with cargo test. Then runs three
+# Runs the tests of the workspace, with nextest if it can be had, else with cargo test. Then runs three
 # more suites side by side, and installs what they need: python, typescript and conformance.
 #
 #   scripts/test.sh [--quick] [NAME...]
@@ -107,7 +107,8 @@ done
 [[ -z $refused ]] || exit 1
 
 status=0
-if cargo nextest --version >/dev/null 2>&1; then
+if nextest=$(scripts/nextest.sh); then
+    export PATH=$PATH:$nextest
     export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$((3 * $(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)))}
     # nextest can't run documentation tests, and `--doc` would ignore `doctest = false`. Only their names contain "(line".
     if [[ -z $quick && $# -eq 0 ]]; then
@@ -115,6 +116,7 @@ if cargo nextest --version >/dev/null 2>&1; then
     fi
     scripts/cargo nextest run --workspace --locked ${targets[@]+"${targets[@]}"} --run-ignored all -- ${filters[@]+"${filters[@]}"} || status=$?
 else
+    notes+=("test: these tests ran without nextest, which is much faster; to get it: cargo install cargo-nextest --locked")
     scripts/cargo test --workspace --locked ${targets[@]+"${targets[@]}"} --no-fail-fast -- --include-ignored ${filters[@]+"${filters[@]}"} || status=$?
 fi
 ((${#suites[@]} == 0)) || run_suites || status=$?
