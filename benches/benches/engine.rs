@@ -19,7 +19,7 @@ const STEPS: usize = 10;
 struct Room(WorkerId);
 
 impl Credits for Room {
-    fn take(&mut self, _queue: &str) -> Option<WorkerId> {
+    fn take(&mut self, _: &str, _: &quorus_engine::PlannedStep, _: &quorus_engine::PlannedTask, _: &quorus_engine::RunInfo) -> Option<WorkerId> {
         Some(self.0.clone())
     }
 }

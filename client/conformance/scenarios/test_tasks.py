@@ -16,8 +16,12 @@ def test_a_failure_keeps_its_type_and_decides_about_retries(suite, library, retr
     assert task.outcomes() == ["failed"] * attempts
 
 
-def test_a_task_of_an_unknown_type_fails(suite, library):
-    assert suite.task("unknown", library.name).ended()["failure"]["type"] == "UnknownTaskType"
+def test_a_task_of_an_unknown_type_waits_and_lets_others_pass(suite, library):
+    unknown = suite.task("unknown", library.name)
+    known = suite.task("fail", library.name, type="CardDeclined", message="no", retryable=False)
+    assert known.ended()["failure"]["type"] == "CardDeclined"
+    why = suite.cluster.read("runs", "why", unknown.run_id)
+    assert 'that knows the type "unknown": its workers know only' in why["waiting"][0]["reason"]
 
 
 def test_a_refusal_keeps_its_reason(suite, library):

@@ -98,12 +98,6 @@ def test_another_exception_is_retried_and_logged_with_its_traceback(worker, star
     assert "in flaky" in log_of(run, "Traceback")
 
 
-def test_an_unknown_type_names_the_known_ones(worker, start):
-    worker.task("known")(lambda: None)
-    worker.start()
-    assert failure_of(start("other")).message == "this worker executes known, not `other`"
-
-
 def test_a_later_attempt_continues_from_the_last_stored_checkpoint(worker, start):
     @worker.task
     async def count(ctx: quorus.AsyncContext):

@@ -461,23 +461,17 @@ pub struct Context<'a> {
 
 /// The workers that have room for one more task.
 pub trait Credits {
-    /// Reserves a worker with room for a task of this queue, if one is known. The reservation is
+    /// Reserves a worker with room for the task of this step in a queue, if one is known. The worker must know the type
+    /// and have the labels that the step selects, and the task must not have to wait for a limit. The reservation is
     /// used up when the decision commits.
-    fn take(&mut self, queue: &str) -> Option<WorkerId>;
-
-    /// Reserves a worker for the task of this step. It must have the labels that the step selects,
-    /// and the task must not have to wait for a limit.
-    fn take_for(&mut self, queue: &str, step: &crate::PlannedStep, task: &crate::PlannedTask, info: &RunInfo) -> Option<WorkerId> {
-        let _ = (step, task, info);
-        self.take(queue)
-    }
+    fn take(&mut self, queue: &str, step: &crate::PlannedStep, task: &crate::PlannedTask, info: &RunInfo) -> Option<WorkerId>;
 }
 
 /// No worker has room, so every ready step is queued.
 pub struct NoCredits;
 
 impl Credits for NoCredits {
-    fn take(&mut self, _queue: &str) -> Option<WorkerId> {
+    fn take(&mut self, _: &str, _: &crate::PlannedStep, _: &crate::PlannedTask, _: &RunInfo) -> Option<WorkerId> {
         None
     }
 }

@@ -1,6 +1,7 @@
 //! Explains why a run does not continue: what each waiting step waits for, and since when. For a
 //! run that failed or was stopped: why, and what its rollback has undone.
 
+use std::collections::BTreeSet;
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::FutureExt as _;
@@ -339,14 +340,14 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
 
 /// Says which worker a queued step needs, and whether such a worker is connected.
 fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, step: &PlannedStep, state: &StepState) -> String {
-    let (selectors, slots) = match &step.kind {
-        PlannedKind::Task(task) => (task.selectors.clone(), task.slots),
-        _ => (BTreeMap::new(), 1),
+    let (selectors, slots, task_type) = match &step.kind {
+        PlannedKind::Task(task) => (task.selectors.clone(), task.slots, task.task_type.clone()),
+        _ => (BTreeMap::new(), 1, String::new()),
     };
-    let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots };
-    let QueueWorkers { of_queue, fitting, too_few_slots } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
+    let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots, task_type };
+    let QueueWorkers { of_queue, other_types, of_type, fitting, too_few_slots } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
     let queue = &sub_queue.queue;
-    if of_queue == 0 {
+    if of_type == 0 {
         // There is a ready-made worker only for commands and containers.
         let remedy = match &step.kind {
             PlannedKind::Task(task) if task.task_type == "exec" => {
@@ -358,7 +359,11 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
             }
             _ => String::new(),
         };
-        return format!("a worker for queue {queue:?}: none is connected that serves it{remedy}");
+        if of_queue == 0 {
+            return format!("a worker for queue {queue:?}: none is connected that serves it{remedy}");
+        }
+        let task_type = &sub_queue.task_type;
+        return format!("a worker for queue {queue:?} that knows the type {task_type:?}: {}{remedy}", known_types(&other_types));
     }
     if let Some(most) = too_few_slots {
         return format!(
@@ -367,13 +372,13 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     }
     if fitting.is_empty() && sub_queue.selectors.is_empty() {
         return format!(
-            "a worker for queue {queue:?} whose key is for the namespace {namespace:?}: none of the {of_queue} that serve it has one"
+            "a worker for queue {queue:?} whose key is for the namespace {namespace:?}: none of the {of_type} that serve it has one"
         );
     }
     if fitting.is_empty() {
         let labels: Vec<_> = sub_queue.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
         return format!(
-            "a worker for queue {queue:?} with the labels {}: none of the {of_queue} that serve it has them",
+            "a worker for queue {queue:?} with the labels {}: none of the {of_type} that serve it has them",
             labels.join(", ")
         );
     }
@@ -384,6 +389,17 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
         return format!("{slots} free slots of one worker for queue {queue:?}, priority {}", state.priority);
     }
     format!("a free worker for queue {queue:?}, priority {}", state.priority)
+}
+
+/// Says which types of tasks the workers of a queue know.
+fn known_types(types: &BTreeSet<String>) -> String {
+    const NAMED_MAX: usize = 20;
+    if types.is_empty() {
+        return "its workers have keys for other namespaces".to_owned();
+    }
+    let named: Vec<_> = types.iter().take(NAMED_MAX).map(|known| format!("{known:?}")).collect();
+    let more = if types.len() > NAMED_MAX { format!(" and {} more, see `quorus workers list`", types.len() - NAMED_MAX) } else { String::new() };
+    format!("its workers know only {}{more}", named.join(", "))
 }
 
 /// The addition to the reason if the worker of an attempt has left or does not answer.

@@ -109,7 +109,7 @@ impl<'d> Decider<'_, 'd, '_> {
                 self.hold_for_budget(spent);
                 continue;
             }
-            if let Some(worker) = self.context.credits.take(&queue) {
+            if let Some(worker) = self.context.credits.take(&queue, instance.step, task, self.draft.run.info()) {
                 self.lease(&instance, task, worker, GenerationStart::default());
             }
         }

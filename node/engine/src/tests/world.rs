@@ -47,7 +47,7 @@ pub(super) struct Pool {
 }
 
 impl Credits for Pool {
-    fn take(&mut self, queue: &str) -> Option<WorkerId> {
+    fn take(&mut self, queue: &str, _: &crate::PlannedStep, _: &crate::PlannedTask, _: &crate::RunInfo) -> Option<WorkerId> {
         let workers = self.by_queue.get_mut(queue).filter(|workers| !workers.is_empty());
         workers.map(|workers| workers.remove(0)).or_else(|| self.unlimited.clone())
     }

@@ -90,6 +90,7 @@ pub(crate) fn waiting<'i>(
         queue: state.queue.clone(),
         selectors,
         slots: task.map_or(1, |task| task.slots),
+ task_type: task.map(|task| task.task_type.clone()).unwrap_or_default(),
         priority: state.priority,
         since: waits_since(task.map(|task| task.schedule_timeout), state),
         deadline: state.schedule_deadline,

@@ -37,24 +37,15 @@ impl<'a> CreditDraw<'a> {
 }
 
 impl Credits for CreditDraw<'_> {
-    fn take(&mut self, queue: &str) -> Option<WorkerId> {
-        self.take_of(&SubQueue::plain(queue))
-    }
-
     /// Takes no credit for a task that may count against limits: such a task is queued first, and
     /// waits for its permits.
-    fn take_for(&mut self, queue: &str, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> Option<WorkerId> {
+    fn take(&mut self, queue: &str, step: &PlannedStep, task: &PlannedTask, info: &RunInfo) -> Option<WorkerId> {
         if self.dispatcher.is_limited(step, task, info) {
             return None;
         }
         let selectors = if task.selectors.is_empty() { Selectors::default() } else { task.selectors.clone().into() };
-        self.take_of(&SubQueue { queue: queue.to_owned(), selectors, slots: task.slots })
-    }
-}
-
-impl CreditDraw<'_> {
-    fn take_of(&mut self, sub_queue: &SubQueue) -> Option<WorkerId> {
-        let credit = self.dispatcher.take(sub_queue, self.namespace)?;
+        let sub_queue = SubQueue { queue: queue.to_owned(), selectors, slots: task.slots, task_type: task.task_type.clone() };
+        let credit = self.dispatcher.take(&sub_queue, self.namespace)?;
         let worker = credit.worker.clone();
         self.taken.push(credit);
         Some(worker)

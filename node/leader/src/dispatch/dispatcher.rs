@@ -160,9 +160,7 @@ impl Dispatcher {
         }
         drop(tables);
         // Workers may have had credits on this node before it led the shard.
-        for sub_queue in sub_queues {
-            self.serve_sub_queue(&sub_queue);
-        }
+        self.serve_sub_queues(sub_queues);
     }
 
     /// Ends a leadership, and forgets the shard's tasks and leases. Does nothing if a newer

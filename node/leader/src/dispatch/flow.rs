@@ -63,9 +63,7 @@ impl Dispatcher {
     /// Leases waiting tasks of every sub-queue, as long as workers have credits for them.
     pub(super) fn serve_all(&self) {
         let sub_queues: Vec<_> = self.inner.tables.lock().waiting.lengths().map(|(sub_queue, _)| sub_queue.clone()).collect();
-        for sub_queue in sub_queues {
-            self.serve_sub_queue(&sub_queue);
-        }
+        self.serve_sub_queues(sub_queues);
     }
 
     /// True if the task may count against limits.
@@ -154,9 +152,7 @@ impl Dispatcher {
                 tables.waiting.push(task);
             }
         }
-        for sub_queue in sub_queues {
-            self.serve_sub_queue(&sub_queue);
-        }
+        self.serve_sub_queues(sub_queues);
     }
 
     /// Handles refused permits. Up to `count` waiting tasks fail if one of their limits demands it

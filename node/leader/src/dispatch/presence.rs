@@ -3,12 +3,14 @@
 //!
 //! Every gateway reports all its workers to every leader, so no other node has to be asked.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorus_engine::{RunUid, StepId};
 use quorus_node_state::limits::LimitRefs;
 use tokio::time::Instant;
 
+use super::may_serve;
 use super::{Dispatcher, SubQueue};
 
 /// The workers that serve the queue of a sub-queue.
@@ -16,6 +18,10 @@ use super::{Dispatcher, SubQueue};
 pub struct QueueWorkers {
     /// Number of workers that serve the queue.
     pub of_queue: usize,
+    /// The types that these workers know, if none of them knows that of the sub-queue's tasks.
+    pub other_types: BTreeSet<String>,
+    /// Number of the workers that serve the queue and know the type.
+    pub of_type: usize,
     /// Names of those workers that also have the labels and the slots which the sub-queue demands.
     pub fitting: Vec<String>,
     /// The slots of the largest worker with these labels, if none of them has enough for a task of the sub-queue.
@@ -37,9 +43,13 @@ impl Dispatcher {
         let tables = self.inner.tables.lock();
         let serve = || tables.sessions.all().filter(|session| session.queues.contains(&sub_queue.queue));
         let fitting: Vec<_> = serve().filter(|session| session.can_take(sub_queue)).map(|session| session.worker.name.clone()).collect();
-        let labelled = serve().filter(|session| fitting.is_empty() && sub_queue.fits(&session.labels));
+        let labelled = serve().filter(|session| fitting.is_empty() && session.knows(sub_queue) && sub_queue.fits(&session.labels));
         let too_few_slots = labelled.map(|session| session.slots).max();
-        QueueWorkers { of_queue: serve().count(), fitting, too_few_slots }
+        let of_type = serve().filter(|session| session.knows(sub_queue)).count();
+        // The types of workers for other namespaces are not for this caller.
+        let others = serve().filter(|session| of_type == 0 && may_serve(&session.labels, sub_queue.namespace()));
+        let other_types = others.flat_map(|session| session.task_types.iter().cloned()).collect();
+        QueueWorkers { of_queue: serve().count(), other_types, of_type, fitting, too_few_slots }
     }
 
     /// The limits for whose permits a step's task waits. `None` if it waits for none.
@@ -99,7 +109,7 @@ mod tests {
             queues: vec!["io".into()],
             labels,
             slots: 2,
-            credits: 0,
+            task_types: Vec::new(), credits: 0,
             owed: 0,
             link,
         };
@@ -110,16 +120,14 @@ mod tests {
     async fn workers_are_known_by_queue_and_labels() {
         let dispatcher = dispatcher();
         let sub_queue = |queue: &str, gpu: &str| SubQueue {
-            queue: queue.into(),
-            selectors: Arc::new([("gpu".to_owned(), gpu.to_owned())].into()),
-            slots: 1,
+            selectors: Arc::new([("gpu".to_owned(), gpu.to_owned())].into()), ..SubQueue::plain(queue)
         };
         assert_eq!(
             dispatcher.workers_for(&SubQueue::plain("io")),
-            QueueWorkers { of_queue: 1, fitting: vec!["w".into()], too_few_slots: None }
+            QueueWorkers { of_queue: 1, of_type: 1, fitting: vec!["w".into()], ..QueueWorkers::default() }
         );
         assert_eq!(dispatcher.workers_for(&sub_queue("io", "yes")).fitting, ["w"]);
-        assert_eq!(dispatcher.workers_for(&sub_queue("io", "no")), QueueWorkers { of_queue: 1, fitting: Vec::new(), too_few_slots: None });
+        assert_eq!(dispatcher.workers_for(&sub_queue("io", "no")), QueueWorkers { of_queue: 1, of_type: 1, ..QueueWorkers::default() });
         let large = |slots| dispatcher.workers_for(&SubQueue { slots, ..SubQueue::plain("io") });
         assert_eq!((large(2).fitting.len(), large(2).too_few_slots), (1, None));
         assert_eq!((large(3).fitting.len(), large(3).too_few_slots), (0, Some(2)));

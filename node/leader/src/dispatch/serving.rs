@@ -6,6 +6,7 @@
 //! of its sub-queue, and when a session gets a credit. No step looks at all tasks or at all
 //! sessions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorus_engine::{Command, Rejection};
@@ -58,16 +59,23 @@ impl RequeueDecision {
 impl Dispatcher {
     /// Leases the waiting tasks of a sub-queue, as long as workers have credits for them.
     pub(super) fn serve_sub_queue(&self, sub_queue: &SubQueue) {
+        self.serve(|tables| tables.match_first(sub_queue));
+    }
+
+    /// Like [`Self::serve_sub_queue`], for several. They may need the same workers, so the first task of all is served first.
+    pub(super) fn serve_sub_queues(&self, sub_queues: impl IntoIterator<Item = SubQueue>) {
+        let mut firsts: BTreeMap<_, _> = {
+            let tables = self.inner.tables.lock();
+            sub_queues.into_iter().filter_map(|sub_queue| Some((tables.waiting.first_position(&sub_queue)?, sub_queue))).collect()
+        };
         self.serve(|tables| {
-            if tables.is_paused(&sub_queue.queue) || tables.waiting.len(sub_queue) == 0 {
-                return None;
+            loop {
+                let (_, sub_queue) = firsts.pop_first()?;
+                if let Some(matched) = tables.match_first(&sub_queue) {
+                    firsts.extend(tables.waiting.first_position(&sub_queue).map(|position| (position, sub_queue)));
+                    return Some(matched);
+                }
             }
-            let credit = tables.take_credit(sub_queue)?;
-            let Some(task) = tables.waiting.pop(sub_queue) else {
-                tables.sessions.release(credit);
-                return None;
-            };
-            Some((task, credit))
         });
     }
 

@@ -15,6 +15,7 @@ use quorus_engine::WorkerId;
 use quorus_proto::peer::LinkResponse;
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::knows;
 use super::{SubQueue, bound, fits};
 use crate::mailboxes::{Credit, SessionKey};
 
@@ -33,6 +34,8 @@ pub struct Session {
     pub queues: Vec<String>,
     /// Labels of the worker. A task's selectors must match them.
     pub labels: BTreeMap<String, String>,
+    /// Types of the tasks that the worker executes. Empty: all.
+    pub task_types: Vec<String>,
     /// The worker's slots. 0 if its gateway does not say.
     pub slots: u32,
     /// Worker credits that no decision has spent, one for each slot.
@@ -47,7 +50,12 @@ pub struct Session {
 impl Session {
     /// True if the worker can take the tasks of a sub-queue, once enough of its slots are free.
     pub fn can_take(&self, sub_queue: &SubQueue) -> bool {
-        self.is_large_enough(sub_queue) && self.queues.contains(&sub_queue.queue) && sub_queue.fits(&self.labels)
+        self.is_large_enough(sub_queue) && self.queues.contains(&sub_queue.queue) && self.knows(sub_queue) && sub_queue.fits(&self.labels)
+    }
+
+    /// True if the worker knows the type of the tasks of a sub-queue.
+    pub fn knows(&self, sub_queue: &SubQueue) -> bool {
+        knows(&self.task_types, &sub_queue.task_type)
     }
 
     /// True if the worker has as many slots as a task of the sub-queue takes.
@@ -189,7 +197,7 @@ impl Sessions {
     /// Takes a credit for a task of this sub-queue. The sessions take turns.
     ///
     /// If the tasks take any worker, this is the first session in turn. Otherwise the search passes
-    /// all sessions before the first one with the right labels and enough credits. It also passes
+    /// all sessions before the first one with the right type and labels, and enough credits. It also passes
     /// sessions whose credits are `kept` for another task.
     pub fn take(&mut self, sub_queue: &SubQueue, kept: impl Fn(&Session) -> bool) -> Option<Credit> {
         let sessions = &self.sessions;
@@ -197,6 +205,7 @@ impl Sessions {
         let fits = |key: &SessionKey| {
             sessions.get(key).is_some_and(|known| {
                 known.credits >= sub_queue.slots
+ && known.knows(sub_queue)
                     && (sub_queue.selectors.is_empty() || fits(&sub_queue.selectors, &known.labels))
                     && !kept(known)
             })
@@ -281,7 +290,7 @@ mod tests {
             let queues = queues.iter().map(|queue| (*queue).to_owned()).collect();
             sessions.open(
                 key(number as u64),
-                Session { worker, worker_session: 1, queues, labels: BTreeMap::new(), slots: 2, credits: 0, owed: 0, link },
+                Session { worker, worker_session: 1, queues, labels: BTreeMap::new(), slots: 2, task_types: Vec::new(), credits: 0, owed: 0, link },
             );
         }
         sessions
@@ -359,7 +368,7 @@ mod tests {
             queues: vec!["x".into()],
             labels: BTreeMap::new(),
             slots: 2,
-            credits: 0,
+            task_types: Vec::new(), credits: 0,
             owed: 0,
             link: link.clone(),
         };
@@ -382,7 +391,7 @@ mod tests {
             let (queues, labels) = (vec!["x".into()], BTreeMap::new());
             sessions.open(
                 key(number),
-                Session { worker: worker(incarnation), worker_session, queues, labels, slots: 2, credits: 0, owed: 0, link },
+                Session { worker: worker(incarnation), worker_session, queues, labels, slots: 2, task_types: Vec::new(), credits: 0, owed: 0, link },
             );
         };
         open(&mut sessions, 1, "first", 1);

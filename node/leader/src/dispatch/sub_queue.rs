@@ -1,4 +1,5 @@
-//! Sub-queues: the waiting tasks of one queue, split by the worker labels that they demand and the slots that they take.
+//! Sub-queues: the waiting tasks of one queue, split by their type, the worker labels that they demand and the slots that
+//! they take.
 //!
 //! The key of a worker can be for some namespaces alone. The worker then has the label [`NAMESPACES`], which its gateway
 //! sets, and a leader that knows such a worker splits its tasks by namespace, too: each demands [`NAMESPACE`].
@@ -14,7 +15,7 @@ pub const NAMESPACES: &str = "quorus.namespaces";
 /// others can take the task.
 const NAMESPACE: &str = "quorus.namespace";
 
-/// Names the waiting tasks of one queue that demand the same worker labels and slots. A worker that can take
+/// Names the waiting tasks of one queue that have the same type, and demand the same worker labels and slots. A worker that can take
 /// one of these tasks can take all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubQueue {
@@ -24,21 +25,29 @@ pub struct SubQueue {
     pub selectors: Selectors,
     /// How many of the worker's slots each task takes. At least 1.
     pub slots: u32,
+    /// Type of the tasks. Empty if it is not known: then any worker can take them.
+    pub task_type: String,
 }
 
 impl SubQueue {
     /// The sub-queue for the queue's tasks that any worker can take.
     pub fn plain(queue: &str) -> Self {
-        Self { queue: queue.to_owned(), selectors: Selectors::default(), slots: 1 }
+        Self { queue: queue.to_owned(), selectors: Selectors::default(), slots: 1, task_type: String::new() }
     }
 
     /// The part of the sub-queue with the tasks of one namespace.
     #[must_use]
     pub fn of_namespace(&self, namespace: &str) -> Self {
-        Self { queue: self.queue.clone(), selectors: in_namespace(&self.selectors, namespace), slots: self.slots }
+        Self { selectors: in_namespace(&self.selectors, namespace), ..self.clone() }
     }
 
-    /// True if a worker with these labels can take the tasks of this sub-queue, provided that it has enough slots.
+    /// The namespace of the tasks. Empty if the sub-queue has those of all namespaces.
+    pub(super) fn namespace(&self) -> &str {
+        self.selectors.get(NAMESPACE).map_or("", String::as_str)
+    }
+
+    /// True if a worker with these labels can take the tasks of this sub-queue, provided that it knows their type and has
+    /// enough slots.
     pub fn fits(&self, labels: &BTreeMap<String, String>) -> bool {
         fits(&self.selectors, labels)
     }
@@ -56,6 +65,11 @@ pub(super) fn in_namespace(selectors: &Selectors, namespace: &str) -> Selectors 
 pub fn fits(selectors: &BTreeMap<String, String>, labels: &BTreeMap<String, String>) -> bool {
     let namespace = selectors.get(NAMESPACE).map_or("", String::as_str);
     may_serve(labels, namespace) && selectors.iter().all(|(name, value)| name == NAMESPACE || labels.get(name) == Some(value))
+}
+
+/// True if a worker that has named the types `known` can execute a task of a type. One that has named none gets all tasks.
+pub fn knows(known: &[String], task_type: &str) -> bool {
+    known.is_empty() || task_type.is_empty() || known.iter().any(|known| known == task_type)
 }
 
 /// True if a worker with these labels may execute steps of a namespace.

@@ -71,6 +71,19 @@ impl Tables {
         })
     }
 
+    /// Takes the first task out of a sub-queue, with the credits for it. `None` if no worker can take one now.
+    pub(super) fn match_first(&mut self, sub_queue: &SubQueue) -> Option<(WaitingTask, Credit)> {
+        if self.is_paused(&sub_queue.queue) || self.waiting.len(sub_queue) == 0 {
+            return None;
+        }
+        let credit = self.take_credit(sub_queue)?;
+        let Some(task) = self.waiting.pop(sub_queue) else {
+            self.sessions.release(credit);
+            return None;
+        };
+        Some((task, credit))
+    }
+
     /// True if workers keep their credits for this task until they have enough.
     pub(super) fn has_credits_kept(&self, uid: RunUid, step: &StepId) -> bool {
         let large = self.waiting.large_with_first(uid, step).filter(|large| !self.is_paused(&large.queue));
@@ -193,6 +206,7 @@ pub(super) fn demand(sub_queue: &SubQueue, waiting: usize) -> peer::Demand {
         waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
         selectors: BTreeMap::clone(&sub_queue.selectors),
         slots: slots_on_wire(sub_queue.slots),
+        task_type: sub_queue.task_type.clone(),
     }
 }
 
@@ -216,7 +230,7 @@ mod tests {
         let (link, _) = tokio::sync::mpsc::unbounded_channel();
         let worker = WorkerId { name: "w".into(), incarnation: "i".into() };
         let session =
-            Session { worker, worker_session: 1, queues: vec!["q".into()], labels: BTreeMap::new(), slots, credits: 0, owed: 0, link };
+            Session { worker, worker_session: 1, queues: vec!["q".into()], labels: BTreeMap::new(), slots, task_types: Vec::new(), credits: 0, owed: 0, link };
         let mut tables = Tables::default();
         tables.sessions.open(KEY, session);
         tables.sessions.grant(KEY, 3);

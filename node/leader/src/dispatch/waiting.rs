@@ -39,6 +39,8 @@ pub struct WaitingTask {
     pub selectors: Selectors,
     /// How many of the worker's slots the task takes. At least 1.
     pub slots: u32,
+    /// Type of the task, which the worker must know.
+    pub task_type: String,
     /// Limits that the task counts against.
     pub limits: LimitRefs,
     /// Priority from 1 (first) to 5 (last).
@@ -63,13 +65,13 @@ impl WaitingTask {
 
     /// The sub-queue in which the task waits for a worker, once it has its permits.
     pub fn sub_queue(&self) -> SubQueue {
-        SubQueue { queue: self.queue.clone(), selectors: self.selectors.clone(), slots: self.slots }
+        SubQueue { queue: self.queue.clone(), selectors: self.selectors.clone(), slots: self.slots, task_type: self.task_type.clone() }
     }
 }
 
 type TaskKey = (RunUid, StepId);
 /// Rank of the task, then its number in the order of arrival. The lowest position is served first.
-type QueuePosition = (i64, u64);
+pub(super) type QueuePosition = (i64, u64);
 
 /// The sub-queue and the limits that a task waits for, and its position among the tasks that wait for the same.
 #[derive(Clone)]
@@ -186,8 +188,12 @@ impl Waiting {
     /// The sub-queues of tasks with several slots whose first task comes before that of `sub_queue`. All of them if no
     /// task waits in `sub_queue`.
     pub fn large_before<'a>(&'a self, sub_queue: &'a SubQueue) -> impl Iterator<Item = &'a SubQueue> {
-        let first = move |sub_queue: &SubQueue| self.sub_queues.get(sub_queue).and_then(|tasks| tasks.keys().next().copied());
-        self.large.iter().filter(move |large| first(sub_queue).is_none_or(|own| first(large) < Some(own)))
+        self.large.iter().filter(move |large| self.first_position(sub_queue).is_none_or(|own| self.first_position(large) < Some(own)))
+    }
+
+    /// The position of the first task of a sub-queue. `None` if no task waits there.
+    pub(super) fn first_position(&self, sub_queue: &SubQueue) -> Option<QueuePosition> {
+        self.sub_queues.get(sub_queue)?.keys().next().copied()
     }
 
     /// The sub-queue of a task, if the task takes several slots and is the first one there.
@@ -197,7 +203,7 @@ impl Waiting {
     }
 
     fn sub_queues_of<'a>(&'a self, queue: &'a str) -> impl Iterator<Item = (&'a SubQueue, &'a BTreeMap<QueuePosition, WaitingTask>)> {
-        // The sub-queue without selectors and with one slot sorts before the others of its queue.
+        // The sub-queue without selectors, with one slot and without a type sorts before the others of its queue.
         self.sub_queues.range(SubQueue::plain(queue)..).take_while(move |(sub_queue, _)| sub_queue.queue == queue)
     }
 

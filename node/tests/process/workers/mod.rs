@@ -7,3 +7,4 @@ pub mod flow;
 pub mod foreign_worker;
 mod pools;
 mod slots;
+mod task_types;

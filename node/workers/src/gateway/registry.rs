@@ -50,9 +50,9 @@ pub type LeaderSender = UnboundedSender<LinkRequest>;
 /// Log lines that can be written, now that a leader has confirmed who holds their leases.
 pub(crate) type WaitingLines = Vec<(Bytes, Vec<v1::LogLine>)>;
 
-/// Number of tasks that wait at a leader: by queue, then by the labels that the worker must have and the slots that
-/// each task takes.
-type Demands = BTreeMap<String, BTreeMap<(Selectors, u32), u32>>;
+/// Number of tasks that wait at a leader: by queue, then by the labels that the worker must have, the slots that
+/// each task takes, and their type.
+type Demands = BTreeMap<String, BTreeMap<(Selectors, u32, String), u32>>;
 
 /// Why an outcome is refused if the worker's key is for other namespaces.
 const NOT_ITS_NAMESPACE: &str = "the key of the worker is not for the namespace of this step";
@@ -382,7 +382,7 @@ impl WorkerRegistry {
     pub fn demanded(&mut self, node: u64, demand: peer::Demand) {
         let demands = self.demand.entry(node).or_default();
         let slots = demand.slots.max(1);
-        let key = (Selectors::from(demand.selectors), slots);
+        let key = (Selectors::from(demand.selectors), slots, demand.task_type);
         if demand.waiting > 0 {
             demands.entry(demand.queue).or_default().insert(key, demand.waiting);
         } else if let Some(of_queue) = demands.get_mut(&demand.queue) {

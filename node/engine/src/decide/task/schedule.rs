@@ -24,7 +24,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let queue = self.queue(instance, task);
         let spent = self.spent(instance);
         let waits = self.draft.head().paused_by.is_some() || self.is_held_back(instance) || spent.is_some();
-        let worker = if waits { None } else { self.context.credits.take_for(queue, instance.step, task, self.draft.run.info()) };
+        let worker = if waits { None } else { self.context.credits.take(queue, instance.step, task, self.draft.run.info()) };
         match worker {
             Some(worker) => self.lease(instance, task, worker, first),
             None => self.push(EventKind::StepQueued {

@@ -15,6 +15,7 @@ fn task(step: &str, priority: u8, deadline: Option<i64>) -> WaitingTask {
         queue: "q".into(),
         selectors: Selectors::default(),
         slots: 1,
+        task_type: String::new(),
         limits: LimitRefs::default(),
         priority,
         since: Timestamp(0),

@@ -62,7 +62,7 @@ pub(super) struct World {
 struct SomeCredits(u8);
 
 impl Credits for SomeCredits {
-    fn take(&mut self, _queue: &str) -> Option<WorkerId> {
+    fn take(&mut self, _: &str, _: &quorus_engine::PlannedStep, _: &quorus_engine::PlannedTask, _: &quorus_engine::RunInfo) -> Option<WorkerId> {
         self.0 = self.0.rotate_left(1);
         (self.0 & 1 == 1).then(worker)
     }

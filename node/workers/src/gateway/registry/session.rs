@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorus_node_leader::dispatch::{LeaseName, NAMESPACES, fits, may_serve};
+use quorus_node_leader::dispatch::{LeaseName, NAMESPACES, fits, knows, may_serve};
 use quorus_proto::{
     peer::{self, LinkRequest, link_request::Message},
     v1,
@@ -58,7 +58,7 @@ pub struct SessionView {
     pub incarnation: String,
     /// Labels of the worker.
     pub labels: BTreeMap<String, String>,
-    /// Types of the tasks that the worker can execute. Only for display.
+    /// Types of the tasks that the worker can execute. Empty: all.
     pub task_types: Vec<String>,
     /// When the worker's stream began.
     pub since: Instant,
@@ -138,6 +138,7 @@ impl Session {
                 held: self.held.keys().filter(|lease| shard == 0 || LeaseName::decode_shard(lease) == Some(shard)).cloned().collect(),
                 shard,
                 slots: self.register.capacity,
+ task_types: self.register.task_types.clone(),
             })),
         }
     }
@@ -155,8 +156,8 @@ impl Session {
     /// The demands that this worker could meet: the slots of a task, and the number of tasks.
     fn fitting<'a>(&'a self, demands: Option<&'a Demands>) -> impl Iterator<Item = (u32, u32)> {
         let of_queue = self.register.queues.iter().filter_map(move |queue| demands?.get(queue)).flatten();
-        of_queue.filter_map(move |((selectors, slots), waiting)| {
-            let can_take = *slots <= self.register.capacity.max(1) && (selectors.is_empty() || fits(selectors, &self.register.labels));
+        of_queue.filter_map(move |((selectors, slots, task_type), waiting)| {
+            let can_take = *slots <= self.register.capacity.max(1) && knows(&self.register.task_types, task_type) && (selectors.is_empty() || fits(selectors, &self.register.labels));
             can_take.then_some((*slots, *waiting))
         })
     }

@@ -193,7 +193,7 @@ fn room_is_not_kept_for_tasks_that_the_worker_can_not_take() {
     let mut world = World::new(1);
     world.told(1);
     let selectors: BTreeMap<String, String> = [("gpu".to_owned(), "yes".to_owned())].into();
-    world.registry.demanded(2, peer::Demand { queue: "q".into(), waiting: 3, selectors, slots: 0 });
+    world.registry.demanded(2, peer::Demand { queue: "q".into(), waiting: 3, selectors, ..Default::default() });
     assert_eq!(world.told(1).1, 0, "the worker can take none of the tasks that wait there");
     world.demand(2, 1);
     assert_eq!(world.told(1).1, 1);

@@ -15,7 +15,7 @@ impl WorkerRegistry {
     /// Updates `has_large_demand`.
     pub(super) fn note_large_demand(&mut self) {
         let mut demands = self.demand.values().flat_map(|demands| demands.values()).flat_map(|of_queue| of_queue.keys());
-        self.has_large_demand = demands.any(|(_, slots)| *slots > 1);
+        self.has_large_demand = demands.any(|(_, slots, _)| *slots > 1);
     }
 
     /// True if a task waits that would take several slots of this worker.
