@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use openraft::{
     ReadPolicy,
-    raft::{StreamAppendError, StreamAppendResult},
+    raft::{AppendError, AppendResult},
     type_config::async_runtime::watch::WatchReceiver,
 };
 use parking_lot::{Mutex, RwLock};
@@ -291,7 +291,7 @@ impl Group {
             applied: metrics.last_applied.map(|id| id.index.min(applied)),
             last_log: metrics.last_log_index,
             voters: membership.voter_ids().map(with_node).collect(),
-            learners: membership.learner_ids().map(with_node).collect(),
+            learners: membership.non_write_voter_ids().map(with_node).collect(),
             changing: membership.get_joint_config().len() > 1 || metrics.committed_membership_config != metrics.membership_config,
             healthy: leadership.leader.is_some()
                 && if leadership.here { self.quorum_acked_within(lately) } else { self.inner.heard_within(lately) }
@@ -324,6 +324,8 @@ pub(crate) struct GroupInner {
     pub(crate) differs: AtomicU64,
     /// The log of the current Raft core.
     pub(crate) log: RwLock<Option<LogStore>>,
+    /// See [`Group::take_first_state`].
+    pub(crate) first_state: Mutex<Option<crate::StateCopy>>,
     /// When the Raft core last stopped because of a failure.
     failed: Mutex<Option<Instant>>,
     /// The task that supervises the Raft core. It ends when the group is stopped.
@@ -349,6 +351,7 @@ impl GroupInner {
             candidacy,
             differs: AtomicU64::new(differs),
             log: RwLock::new(None),
+            first_state: Mutex::default(),
             failed: Mutex::default(),
             supervisor: Mutex::default(),
         }
@@ -404,8 +407,8 @@ impl GroupInner {
 
     /// Takes the result of an append. Every result except `HigherVote` proves that the sender
     /// leads.
-    pub(crate) fn note_append_result(&self, result: &StreamAppendResult<Types>) {
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+    pub(crate) fn note_append_result(&self, result: &AppendResult<Types>) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             *self.heard.lock() = Some(Instant::now());
         }
     }

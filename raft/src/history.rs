@@ -4,10 +4,14 @@
 //! Reading delays nothing: the log may be purged while it is read, and a copy is a view of the disk.
 
 use std::ops::Range;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use openraft::EntryPayload;
+use tokio::sync::oneshot;
 
+use crate::group::GroupInner;
 use crate::{Entry, Error, Group, GroupId, Index, ShardId, Term, applied_state, disk::View, store::SnapshotView};
 
 /// What a replica's log holds from an index on.
@@ -19,6 +23,8 @@ pub enum History {
         records: Vec<Entry>,
         /// The index to go on with. The same as before if nothing more was applied yet.
         next: Index,
+        /// The shard at which the group was split before the first of these records, if it was.
+        split_at: Option<ShardId>,
     },
     /// The entry at this index was purged. What it did is in a copy of the state.
     Purged,
@@ -26,7 +32,7 @@ pub enum History {
 
 impl Group {
     /// Reads applied records from the log of this replica, beginning with the entry `from`. Stops
-    /// once they have more than `bytes_max` bytes.
+    /// once they have more than `bytes_max` bytes, and before a split: the group had the same shards at all of them.
     ///
     /// # Errors
     /// If the log can't be read, or the group stopped.
@@ -37,14 +43,19 @@ impl Group {
         let read = log.entries(from, end, bytes_max);
         let read = read.map_err(|error| Error::Corrupt { group, replica: self.replica(), reason: error.to_string() })?;
         let Some(entries) = read else { return Ok(History::Purged) };
-        let next = entries.last().map_or(from, |last| last.log_id.index + 1);
-        let records = entries.into_iter().filter_map(|entry| match entry.payload {
-            EntryPayload::Normal(record) if record.splits_at().is_none() => {
-                Some(Entry { index: entry.log_id.index, term: entry.log_id.leader_id.term, record: record.record() })
+        let (mut records, mut next, mut split_at) = (Vec::new(), from, None);
+        for entry in entries {
+            if let EntryPayload::Normal(record) = entry.payload {
+                match record.splits_at() {
+                    Some(_) if !records.is_empty() => break,
+                    // A repeated split changes nothing, even after a later one.
+                    Some(at) => split_at = Some(split_at.map_or(at, |before: ShardId| before.min(at))),
+                    None => records.push(Entry { index: entry.log_id.index, term: entry.log_id.leader_id.term, record: record.record() }),
+                }
             }
-            EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => None,
-        });
-        Ok(History::Records { records: records.collect(), next })
+            next = entry.log_id.index + 1;
+        }
+        Ok(History::Records { records, next, split_at })
     }
 
     /// How many bytes the log of this replica has from an index on, committed or not. In the first seconds after a start,
@@ -59,12 +70,46 @@ impl Group {
     /// # Errors
     /// If the disk can't be read, or a snapshot is being installed.
     pub fn copy_state(&self) -> Result<StateCopy, Error> {
-        let group = self.id();
-        let rows = SnapshotView::new(group, self.inner().host().disk().view()).map_err(|source| Error::Disk { group, source })?;
-        let applied = applied_state(rows.view(), group)?;
-        let (term, index) = applied.map_or((0, 0), |applied| (applied.term, applied.index));
-        Ok(StateCopy { group, term, index, rows })
+        StateCopy::of(self.inner())
     }
+
+    /// Waits for the entry with an index, and returns the disk as it is right after this replica has applied it. So
+    /// replicas can be compared while the group goes on. `None` if the replica is past that entry, or if a later call has
+    /// asked for another one.
+    pub async fn view_at(&self, index: Index) -> Option<Box<dyn View>> {
+        let (reader, view) = oneshot::channel();
+        *self.inner().state().wanted_view.lock() = Some((index, reader));
+        let mut view = std::pin::pin!(view);
+        tokio::select! {
+            biased;
+            view = &mut view => return view.ok(),
+            applied = self.wait_applied(index) => applied.ok()?,
+        }
+        let now = self.inner().host().disk().view();
+        if applied_state(&*now, self.id()).ok()??.index == index {
+            return Some(now);
+        }
+        // The view is sent before any later entry is applied.
+        view.now_or_never()?.ok()
+    }
+
+    /// Takes the copy of the state with which a split has made this group. `None` if this process has not opened the
+    /// replica in that state, or did so minutes ago.
+    pub fn take_first_state(&self) -> Option<StateCopy> {
+        self.inner().first_state.lock().take()
+    }
+}
+
+/// Keeps the state of a replica that a split has just made, for [`Group::take_first_state`].
+pub(crate) fn keep_first_state(group: &Arc<GroupInner>) {
+    /// Long enough for a first leader that fails, and an archive that answers slowly.
+    const KEPT_FOR: Duration = Duration::from_secs(120);
+    *group.first_state.lock() = StateCopy::of(group).ok();
+    let (stop, group) = (group.stop.clone(), Arc::downgrade(group));
+    tokio::spawn(async move {
+        stop.run_until_cancelled(tokio::time::sleep(KEPT_FOR)).await;
+        group.upgrade().inspect(|group| drop(group.first_state.lock().take()));
+    });
 }
 
 /// The state of a group after one entry, read chunk by chunk.
@@ -76,6 +121,14 @@ pub struct StateCopy {
 }
 
 impl StateCopy {
+    fn of(replica: &GroupInner) -> Result<Self, Error> {
+        let group = replica.id();
+        let rows = SnapshotView::new(group, replica.host().disk().view()).map_err(|source| Error::Disk { group, source })?;
+        let applied = applied_state(rows.view(), group)?;
+        let (term, index) = applied.map_or((0, 0), |applied| (applied.term, applied.index));
+        Ok(Self { group, term, index, rows })
+    }
+
     /// Term of the last entry that the state includes.
     pub fn term(&self) -> Term {
         self.term

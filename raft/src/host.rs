@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use quorus_proto::peer::raft_service_server::RaftServiceServer;
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
+use crate::{DiskDelay, Taker, contact::Neighbours, relief::Takers};
 use crate::{
     Error, Fatal, Group, GroupId, Index, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, agreement,
     disk::{Batch, Disk, Durability, Table},
@@ -73,6 +74,8 @@ impl Host {
             opening: Mutex::default(),
             checked_nodes: Mutex::default(),
             observed: Mutex::new(Instant::now()),
+            neighbours: Mutex::default(),
+            takers: OnceLock::new(),
             tasks: TaskTracker::new(),
         });
         let options = Arc::clone(inner.shared.options());
@@ -227,10 +230,24 @@ impl Host {
         self.inner.shared.writer().alarm().subscribe()
     }
 
-    /// A number for the sync that the disk is working on, or `None` if there is none. Each sync has
-    /// another number, so a disk hangs if the number stays the same.
-    pub fn syncing(&self) -> Option<u64> {
-        self.inner.shared.writer().syncing()
+    /// How long the disk has let its callers wait lately.
+    pub fn disk_delay(&self) -> DiskDelay {
+        self.inner.disk_delay()
+    }
+
+    /// Says which nodes may take over while the disk of this one is slow. Until this is called, all may. The function must
+    /// not wait for the disk.
+    pub fn judge_takers(&self, takers: impl Fn(GroupId, NodeId) -> Taker + Send + Sync + 'static) {
+        self.inner.takers.get_or_init(|| Arc::new(takers));
+    }
+
+    /// Writes a batch without a sync, and does not wait for the disk. A failure is reported by [`Self::fatal`].
+    pub fn write_later(&self, batch: Batch) {
+        self.inner.shared.writer().queue_unsynced(batch);
+    }
+
+    pub(crate) fn inner(&self) -> &HostInner {
+        &self.inner
     }
 
     /// Stops all groups, and waits until all queued writes are on disk. The caller should transfer
@@ -259,6 +276,8 @@ pub(crate) struct HostInner {
     checked_nodes: Mutex<BTreeSet<NodeId>>,
     /// When [`observe`] last ran, which is a task of the caller's runtime.
     observed: Mutex<Instant>,
+    pub(crate) neighbours: Mutex<Neighbours>,
+    pub(crate) takers: OnceLock<Takers>,
     tasks: TaskTracker,
 }
 
@@ -320,6 +339,11 @@ impl HostInner {
 
     pub(crate) fn groups(&self) -> Vec<Arc<GroupInner>> {
         self.groups.read().values().cloned().collect()
+    }
+
+    pub(crate) fn disk_delay(&self) -> DiskDelay {
+        let writer = self.shared.writer();
+        writer.meter().look([writer.syncing(), self.shared.disk().oldest_call()])
     }
 
     /// True if the runtime of the caller has run no task for a long time, while that of the groups still does.

@@ -3,6 +3,7 @@
 //! A host name is resolved only when a connection is opened, and may lead to another node at that moment. Such a
 //! connection works, so it would stay for ever. Therefore it is dropped when the other side says who it is.
 
+use std::collections::BTreeSet;
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
@@ -10,6 +11,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{
     Code, Status,
@@ -79,12 +81,13 @@ pub struct Peers {
     cluster: OnceLock<Uri>,
     /// When the log last said that something else answers at the address of a node.
     warned: Mutex<BTreeMap<NodeId, Instant>>,
+    cut_off: watch::Sender<BTreeSet<NodeId>>,
 }
 
 impl Peers {
     /// Opens no connections yet.
     pub fn new(net: Arc<dyn Net>) -> Self {
-        Self { net, channels: Mutex::default(), cluster: OnceLock::new(), warned: Mutex::default() }
+        Self { net, channels: Mutex::default(), cluster: OnceLock::new(), warned: Mutex::default(), cut_off: watch::Sender::default() }
     }
 
     /// From now on, every request names the given cluster in its `:authority`, see
@@ -126,6 +129,26 @@ impl Peers {
     /// Records that a node does not answer at its address, see [`Net::is_silent`].
     pub fn is_silent(&self, node: NodeId) {
         self.net.is_silent(node);
+    }
+
+    /// Sets the nodes that are alive, but that this one can't call. Their connections may look open for a long time, so
+    /// the next request opens a new one.
+    pub fn set_cut_off(&self, nodes: &BTreeSet<NodeId>) {
+        self.cut_off.send_if_modified(|known| {
+            known.symmetric_difference(nodes).for_each(|node| self.forget(*node, Lane::Requests));
+            std::mem::replace(known, nodes.clone()) != *nodes
+        });
+    }
+
+    /// True if a node is alive, but this one can't call it.
+    pub fn is_cut_off(&self, node: NodeId) -> bool {
+        self.cut_off.borrow().contains(&node)
+    }
+
+    /// Returns when [`Self::is_cut_off`] is true.
+    pub async fn until_cut_off(&self, node: NodeId) {
+        // This can't fail, because `self` holds the sender.
+        self.cut_off.subscribe().wait_for(|nodes| nodes.contains(&node)).await.ok();
     }
 
     /// Records the address that a silent node has named, see [`Net::announced`].

@@ -1,17 +1,13 @@
 //! Sends the heartbeats of all groups of a process with one timer.
 //!
-//! Without this module, each Raft core would check its election timeout fifty times a second, and
-//! each leader would send its heartbeats at a different moment. The cost of an idle cluster would
+//! Without this module, each leader would send its heartbeats at a different moment. The cost of an idle cluster would
 //! then grow with the number of its groups. Here, all leaders of a process send their heartbeats at
-//! the same moment, so that heartbeats to the same node travel in one frame. And a core checks its
-//! election timeout only if its replica has not recently heard from a leader.
+//! the same moment, so that heartbeats to the same node travel in one frame. The same timer drives [`crate::relief`] and
+//! [`crate::contact`].
 //!
 //! A leader without answers from a quorum stops its heartbeats for a while, so that the other replicas can elect one that
 //! reaches a quorum. It does so only after [`Options::quorum_patience`]: followers without CPU time answer late, and an
 //! election would give them even more to do.
-//!
-//! Invariant: a voter that hears no leader has its timer again long before the lease ends that it
-//! granted to the leader. From then on openraft decides when to stand for election.
 
 use std::{
     collections::BTreeMap,
@@ -26,34 +22,42 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 
-use crate::{GroupId, Options, Term, group::GroupInner, host::HostInner};
+use crate::{GroupId, Options, Term, contact, group::GroupInner, host::HostInner, relief::Relief};
 
 /// The terms in which replicas of this process lead, and since when.
 type Led = BTreeMap<GroupId, (Term, Instant)>;
 
-/// Sends heartbeats and switches election timers, until the host is dropped.
+/// Sends heartbeats until the host is dropped.
 pub(crate) async fn run(host: Weak<HostInner>, options: Arc<Options>) {
     let mut pulse = tokio::time::interval(options.heartbeat);
     pulse.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut led = Led::new();
+    let mut relief = Relief::default();
+    let mut has_hung = false;
     loop {
         pulse.tick().await;
         let Some(host) = host.upgrade() else { return };
-        if host.caller_hangs() {
-            // This node could do nothing as a leader. Without heartbeats and election timers, others take over.
-            host.groups().iter().filter_map(|group| group.raft()).for_each(|raft| raft.runtime_config().tick(false));
+        let hangs = host.caller_hangs();
+        if std::mem::replace(&mut has_hung, hangs) || hangs {
+            for (raft, group) in host.groups().iter().filter_map(|group| Some((group.raft()?, group))) {
+                raft.runtime_config().elect(!hangs && group.may_vote().is_ok() && group.differs_at().is_none());
+            }
+        }
+        if hangs {
+            // This node could do nothing as a leader. Without its heartbeats and candidacies, others take over.
             continue;
         }
         for group in host.groups() {
             beat(&group, &options, &mut led);
         }
+        relief.look(&host);
+        contact::ping(&host);
     }
 }
 
 fn beat(group: &GroupInner, options: &Options, led: &mut Led) {
     let Some(raft) = group.raft() else { return };
     let leads = raft.server_metrics().borrow_watched().state == ServerState::Leader;
-    raft.runtime_config().tick(!leads && !group.heard_within(2 * options.heartbeat));
     if !leads {
         led.remove(&group.id());
         return;

@@ -16,7 +16,6 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use openraft::raft::AppendEntriesResponse;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -142,8 +141,8 @@ pub(crate) async fn apply_if_logged(group: &Arc<GroupInner>, raft: &Raft, vote: 
     // The leader could have sent this heartbeat itself.
     let heartbeat = AppendRequest { vote, prev_log_id: Some(split), entries: Vec::new(), leader_commit: Some(split) };
     match raft.append_entries(heartbeat).await.map_err(|error| error.to_string())? {
-        AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => Ok(()),
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
+        Err(_) => Ok(()),
+        Ok(_) => {
             let (handle, patience) = (Group::new(Arc::clone(group)), group.host().options().snapshot_timeout);
             let applied = timeout(patience, handle.wait_applied(split.index)).await;
             applied.map_err(|_| "the split before the snapshot is not applied yet".to_owned())?.map_err(|error| error.to_string())

@@ -14,6 +14,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
+use crate::history;
 use crate::{
     Error, Leadership, Options, ReplicaId,
     disk::{Batch, Durability},
@@ -42,6 +43,7 @@ pub(crate) fn raft_config(options: &Options) -> Result<openraft::Config, ConfigE
         // The module `pulse` sends the heartbeats. openraft waits this long for their answers, so it should be as long as
         // the election timeout allows: a busy node answers late.
         heartbeat_interval: millis((options.election_min.saturating_sub(options.heartbeat / 2)) * 4 / 5),
+        enable_tick: false,
         // A follower that has just acknowledged an append needs no heartbeat.
         heartbeat_min_interval: Some(millis(options.heartbeat) / 2),
         election_timeout_min: millis(options.election_min),
@@ -83,6 +85,9 @@ pub(crate) async fn start(group: &Arc<GroupInner>) -> Result<Raft, Error> {
     let log = LogStore::open(id, Arc::clone(host.disk()), host.writer().clone(), host.options()).map_err(store_error)?;
     *group.log.write() = Some(log.clone());
     let mut state = StateStore::open(group.state(), log.clone()).await.map_err(store_error)?;
+    if log.vote().is_some_and(|vote| split::is_first_vote(&vote)) {
+        history::keep_first_state(group);
+    }
     let deferral = state.allow_deferral();
     let clients = ClientFactory {
         group: id,

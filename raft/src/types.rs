@@ -22,6 +22,8 @@ impl openraft::RaftTypeConfig for Types {
     type R = Bytes;
     type NodeId = ReplicaId;
     type Node = ReplicaLocation;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<ReplicaId, ReplicaLocation>;
     type Term = Term;
     type LeaderId = leader_id_std::LeaderId<Term, ReplicaId>;
     type Vote = Vote;
@@ -43,12 +45,12 @@ pub(crate) type Raft = openraft::Raft<Types, StateStore>;
 pub(crate) type CommittedLeader = <<Types as openraft::RaftTypeConfig>::LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeader>;
 pub(crate) type Vote = openraft::Vote<leader_id_std::LeaderId<Term, ReplicaId>>;
-pub(crate) type Payload = openraft::EntryPayload<Record, ReplicaId, ReplicaLocation>;
+pub(crate) type Payload = openraft::EntryPayload<Record, Membership>;
 pub(crate) type RaftEntry = openraft::Entry<CommittedLeader, Payload>;
 pub(crate) type Membership = openraft::Membership<ReplicaId, ReplicaLocation>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeader, ReplicaId, ReplicaLocation>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeader, ReplicaId, ReplicaLocation>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeader, ReplicaId, ReplicaLocation, SnapshotData>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeader, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeader, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeader, Membership, SnapshotData>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 
 pub(crate) fn log_id(term: Term, index: u64) -> LogId {

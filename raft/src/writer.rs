@@ -14,13 +14,17 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 
 use crate::{
     Fatal, WriterMode,
+    delay::DelayMeter,
     disk::{Batch, Disk, DiskError, Durability},
     metric_handles::{FSYNC_DURATION, FSYNC_JOBS, FSYNCS, LOG_BYTES},
     runtime,
@@ -61,6 +65,7 @@ pub(crate) struct Writer {
     jobs: mpsc::UnboundedSender<Job>,
     alarm: Alarm,
     syncs: Arc<AtomicU64>,
+    meter: Arc<DelayMeter>,
 }
 
 /// Reports that a write failed and the process must exit. Only the first reason is kept.
@@ -99,13 +104,13 @@ impl Writer {
     pub(crate) fn start(disk: Arc<dyn Disk>, mode: WriterMode, alarm: Alarm) -> io::Result<Self> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let syncs = Arc::new(AtomicU64::new(0));
-        let mut rounds = Rounds { disk, alarm: alarm.clone(), syncs: Arc::clone(&syncs) };
+        let meter = Arc::<DelayMeter>::default();
+        let mut rounds = Rounds { disk, alarm: alarm.clone(), syncs: Arc::clone(&syncs), meter: Arc::clone(&meter) };
         match mode {
             WriterMode::Thread => {
                 std::thread::Builder::new().name("raft-writer".to_owned()).spawn(move || {
                     while let Some(first) = receiver.blocking_recv() {
                         let round = rounds.write(first, &mut receiver);
-                        rounds.sync_begins();
                         rounds.sync(round);
                     }
                 })?;
@@ -114,16 +119,18 @@ impl Writer {
                 tokio::spawn(async move {
                     while let Some(first) = receiver.recv().await {
                         let round = rounds.write(first, &mut receiver);
-                        rounds.sync_begins();
-                        if !sync_max.is_zero() && round.durability >= Durability::Synced {
-                            tokio::time::sleep(random_part_of(sync_max)).await;
+                        if round.durability >= Durability::Synced {
+                            rounds.disk.simulated_sync().await;
+                            if !sync_max.is_zero() {
+                                tokio::time::sleep(random_part_of(sync_max)).await;
+                            }
                         }
                         rounds.sync(round);
                     }
                 });
             }
         }
-        Ok(Self { jobs: sender, alarm, syncs })
+        Ok(Self { jobs: sender, alarm, syncs, meter })
     }
 
     /// Queues a batch, and reports its outcome to `progress`.
@@ -156,7 +163,11 @@ impl Writer {
         &self.alarm
     }
 
-    /// The number of the sync that is in progress. `None` if there is none.
+    pub(crate) fn meter(&self) -> &DelayMeter {
+        &self.meter
+    }
+
+    /// The number of the round that is being written or synced. `None` if there is none.
     pub(crate) fn syncing(&self) -> Option<u64> {
         Some(self.syncs.load(Ordering::Relaxed)).filter(|syncs| syncs % 2 == 1)
     }
@@ -186,8 +197,9 @@ fn random_part_of(max: Duration) -> Duration {
 struct Rounds {
     disk: Arc<dyn Disk>,
     alarm: Alarm,
-    /// Rises by one when a sync begins, and when it ends. So it is odd during a sync.
+    /// Rises by one when a round begins, and when it ends. So it is odd during a round.
     syncs: Arc<AtomicU64>,
+    meter: Arc<DelayMeter>,
 }
 
 /// Jobs that are written together, and then synced with one fsync.
@@ -214,17 +226,13 @@ impl Rounds {
             jobs += 1;
         }
         let began = Instant::now();
+        self.syncs.fetch_add(1, Ordering::Relaxed);
         LOG_BYTES.increment(batch.len_bytes() as u64);
         let written = self.to_disk(batch, Durability::Buffered);
         if written.is_ok() {
             progress.iter_mut().for_each(|progress| progress.written());
         }
         Round { began, written, durability, progress, jobs }
-    }
-
-    /// Must be called before [`Rounds::sync`].
-    fn sync_begins(&self) {
-        self.syncs.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Syncs a round if one of its jobs asks for it, and reports the outcome to all jobs.
@@ -237,7 +245,9 @@ impl Rounds {
         };
         self.syncs.fetch_add(1, Ordering::Relaxed);
         if durability >= Durability::Synced {
-            FSYNC_DURATION.record(began.elapsed());
+            let took = began.elapsed();
+            self.meter.synced(took);
+            FSYNC_DURATION.record(took);
             FSYNCS.increment(1);
             #[expect(clippy::cast_precision_loss, reason = "at most 1024")]
             FSYNC_JOBS.record(jobs as f64);

@@ -8,6 +8,7 @@
 use std::{collections::BTreeMap, ops::Bound, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 
 use super::{Batch, Disk, DiskError, Durability, Op, Order, Table, View, Visit};
@@ -31,6 +32,8 @@ pub struct MemoryDisk {
 
 #[derive(Default)]
 struct Inner {
+    /// How long a sync of the writer takes in a simulation.
+    sync_time: Duration,
     /// The content that reads see.
     current: Tables,
     /// The content that survives every crash.
@@ -167,6 +170,11 @@ impl MemoryDisk {
         self.released.notify_all();
     }
 
+    /// Lets each sync of a simulated writer take this long, also the one that is in progress.
+    pub fn slow_down(&self, sync_time: Duration) {
+        self.inner.lock().sync_time = sync_time;
+    }
+
     /// Makes every write fail until the next crash.
     pub fn fail_writes(&self) {
         self.inner.lock().broken = true;
@@ -276,6 +284,16 @@ impl Disk for MemoryDisk {
         let kind = if inner.lying { Kind::Logged } else { Kind::Loaded };
         inner.later.push(Written { batch: rows, kind });
         Ok(())
+    }
+
+    fn simulated_sync(&self) -> BoxFuture<'_, ()> {
+        const LOOK_EVERY: Duration = Duration::from_millis(20);
+        Box::pin(async {
+            let began = tokio::time::Instant::now();
+            while began.elapsed() < self.inner.lock().sync_time {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        })
     }
 
     fn pause_after(&self, _bytes: usize) -> Duration {

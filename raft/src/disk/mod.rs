@@ -11,6 +11,7 @@
 //! what a real disk could lose.
 
 mod batch;
+mod calls;
 mod folder;
 mod memory;
 mod needed;
@@ -20,6 +21,7 @@ mod rocks;
 use std::{ops::ControlFlow, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 pub use batch::{Batch, Op};
 pub use folder::create_private_folder;
@@ -117,6 +119,17 @@ pub trait Disk: Send + Sync + 'static {
     /// merge its files in time. Votes and log entries never wait.
     fn pause_after(&self, _bytes: usize) -> Duration {
         Duration::ZERO
+    }
+
+    /// A number for the oldest read or unsynced write that is in progress. Each call has another number, so the disk hangs
+    /// if the number stays the same. This function never waits for the disk.
+    fn oldest_call(&self) -> Option<u64> {
+        None
+    }
+
+    /// Waits as long as a sync of a simulated disk takes. Only a writer that is a task calls this, because it must not block.
+    fn simulated_sync(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
     }
 
     /// A consistent view of the tables as they are now. Later writes do not change it.

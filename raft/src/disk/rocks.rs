@@ -22,6 +22,7 @@
 //! RocksDB refuses all writes as soon as it has tried to merge a damaged table file. [`repair`] removes such files
 //! when the database is opened again.
 
+mod holes;
 mod load;
 mod options;
 mod padding;
@@ -53,6 +54,7 @@ use self::{
     padding::Padding,
     repair::Families,
 };
+use super::calls::Calls;
 use super::{Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder, pace::Unmerged};
 
 /// Name of the file in the data folder that holds the number of the last synced write.
@@ -72,6 +74,7 @@ const MEMTABLE_FILES: u64 = 6;
 pub struct RocksDisk {
     db: Arc<DB>,
     names: Names,
+    calls: Arc<Calls>,
     /// The last logged write has this sequence number, or a higher one if other writes happened at the
     /// same time.
     logged: AtomicU64,
@@ -137,6 +140,7 @@ impl RocksDisk {
     pub fn open(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self, DiskError> {
         let path = path.as_ref();
         make_folder(path).map_err(|error| failed("make the data folder", &error))?;
+        holes::mark(path).map_err(|error| failed("mark a hole in the write-ahead log", &error))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let noted = repair::noted(path).map_err(|error| failed("read the list of damaged files", &error))?;
         let families = Families::of(path);
@@ -168,6 +172,7 @@ impl RocksDisk {
         Ok(Self {
             db,
             names,
+            calls: Arc::default(),
             logged: AtomicU64::new(found),
             synced_file,
             padding: Padding::new(path),
@@ -215,7 +220,7 @@ impl RocksDisk {
         // Each change of the batch gets a sequence number above this one.
         let before = self.db.latest_sequence_number();
         let bytes = writes.size_in_bytes();
-        self.db.write_opt(writes, &options).map_err(|error| self.write_failed("write", &error))?;
+        self.calls.during(|| self.db.write_opt(writes, &options)).map_err(|error| self.write_failed("write", &error))?;
         if is_logged {
             self.padding.count(bytes);
             self.logged.fetch_max(before + batch.ops().len() as u64, Ordering::AcqRel);
@@ -243,13 +248,14 @@ fn make_folder(path: &Path) -> std::io::Result<()> {
 
 impl Disk for RocksDisk {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        let value = self.db.get_cf(&self.family(table)?, key).map_err(|error| read_failed(&self.db, "get", &error))?;
+        let family = self.family(table)?;
+        let value = self.calls.during(|| self.db.get_cf(&family, key)).map_err(|error| read_failed(&self.db, "get", &error))?;
         Ok(value.map(Bytes::from))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
         let rows = self.db.raw_iterator_cf_opt(&self.family(table)?, bounds(from, to, order));
-        walk(&self.db, rows, order, visit)
+        walk(&self.db, &self.calls, rows, order, visit)
     }
 
     fn get_durable(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
@@ -290,8 +296,12 @@ impl Disk for RocksDisk {
         if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.count_unmerged()) } else { Duration::ZERO }
     }
 
+    fn oldest_call(&self) -> Option<u64> {
+        self.calls.oldest()
+    }
+
     fn view(&self) -> Box<dyn View> {
-        Box::new(RocksView::new(&self.db, &self.names))
+        Box::new(RocksView::new(&self.db, &self.names, &self.calls))
     }
 
     fn damaged(&self) -> &[DamagedFile] {
@@ -345,19 +355,20 @@ fn read_failed(db: &DB, operation: &'static str, error: &rocksdb::Error) -> Disk
     }
 }
 
-fn walk(db: &DB, mut rows: DBRawIteratorWithThreadMode<'_, DB>, order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
-    match order {
+fn walk(db: &DB, calls: &Calls, mut rows: DBRawIteratorWithThreadMode<'_, DB>, order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
+    // Each move is a call of its own: a long scan or a slow visitor is no fault of the disk.
+    calls.during(|| match order {
         Order::Forward => rows.seek_to_first(),
         Order::Reverse => rows.seek_to_last(),
-    }
+    });
     while let Some((key, value)) = rows.item() {
         if visit(key, value) == ControlFlow::Break(()) {
             return Ok(());
         }
-        match order {
+        calls.during(|| match order {
             Order::Forward => rows.next(),
             Order::Reverse => rows.prev(),
-        }
+        });
     }
     rows.status().map_err(|error| read_failed(db, "scan", &error))
 }
@@ -368,16 +379,17 @@ struct RocksView {
     snapshot: ManuallyDrop<Snapshot<'static>>,
     db: Arc<DB>,
     names: Names,
+    calls: Arc<Calls>,
 }
 
 #[expect(unsafe_code, reason = "a snapshot that owns its database; the crate only offers one that borrows it")]
 impl RocksView {
-    fn new(db: &Arc<DB>, names: &Names) -> Self {
+    fn new(db: &Arc<DB>, names: &Names, calls: &Arc<Calls>) -> Self {
         let snapshot = db.snapshot();
         // SAFETY: the snapshot refers to the DB inside the Arc, whose address is stable and which `db` keeps alive until after the snapshot is
         // dropped in `drop`; the lifetime is not visible outside this type.
         let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        Self { snapshot: ManuallyDrop::new(snapshot), db: Arc::clone(db), names: Arc::clone(names) }
+        Self { snapshot: ManuallyDrop::new(snapshot), db: Arc::clone(db), names: Arc::clone(names), calls: Arc::clone(calls) }
     }
 }
 
@@ -397,13 +409,14 @@ impl Drop for RocksView {
 
 impl View for RocksView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        let value = self.snapshot.get_cf(&self.family(table)?, key).map_err(|error| read_failed(&self.db, "get", &error))?;
+        let family = self.family(table)?;
+        let value = self.calls.during(|| self.snapshot.get_cf(&family, key)).map_err(|error| read_failed(&self.db, "get", &error))?;
         Ok(value.map(Bytes::from))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
         let rows = self.snapshot.raw_iterator_cf_opt(&self.family(table)?, bounds(from, to, order));
-        walk(&self.db, rows, order, visit)
+        walk(&self.db, &self.calls, rows, order, visit)
     }
 }
 

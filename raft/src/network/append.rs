@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt};
-use openraft::{errors::RPCError, raft::StreamAppendResult};
+use openraft::{errors::RPCError, raft::AppendResult};
 use quorus_proto::peer::{raft_call::Call, raft_reply::Reply};
 use tokio::{
     sync::mpsc,
@@ -126,7 +126,7 @@ impl<S> AppendSession<S> {
         self.unanswered.push_back(UnansweredAppend { id, bytes, has_entries: !request.entries.is_empty(), sent });
     }
 
-    fn take(&mut self, (id, result): Answer) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    fn take(&mut self, (id, result): Answer) -> Result<AppendResult<Types>, RPCError<Types>> {
         let answered = self.unanswered.pop_front();
         if let Some(answered) = &answered {
             self.bytes -= answered.bytes;
@@ -154,7 +154,7 @@ impl<S> AppendSession<S> {
 }
 
 impl<S: Stream<Item = AppendRequest> + Unpin> Stream for AppendSession<S> {
-    type Item = Result<StreamAppendResult<Types>, RPCError<Types>>;
+    type Item = Result<AppendResult<Types>, RPCError<Types>>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;

@@ -8,10 +8,7 @@ use openraft::{
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
-    raft::{
-        AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
-    },
+    raft::{AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse},
 };
 use quorus_proto::peer::{raft_call::Call, raft_reply::Reply};
 use tokio::time::Instant;
@@ -98,7 +95,7 @@ impl Client {
         self.link(Lane::Control).call(self.target, call, deadline).await.map_err(|error| rpc_error(&error))
     }
 
-    async fn append(&self, request: &AppendRequest, option: &RPCOption) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    async fn append(&self, request: &AppendRequest, option: &RPCOption) -> Result<AppendResult<Types>, RPCError<Types>> {
         match self.call(Call::Append(convert::append_to_proto(request, 0)), option).await? {
             Reply::Appended(appended) => convert::appended_from_proto(&appended).ok_or_else(mismatched_answer),
             _ => Err(mismatched_answer()),
@@ -116,15 +113,15 @@ impl Client {
 impl RaftNetworkV2<Types> for Client {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(self.append(&request, &option).await?.into())
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.append(&request, &option).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {

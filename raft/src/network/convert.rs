@@ -1,7 +1,7 @@
 //! Converts openraft's requests and responses to protobuf messages, and back.
 
 use bytes::Bytes;
-use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse};
 use quorus_proto::peer::{RaftAppend, RaftAppended, RaftAskVote, RaftMatched, RaftTransfer, RaftVoted, raft_appended::Result as Appended};
 
 use crate::{
@@ -32,20 +32,20 @@ pub(super) fn append_from_proto(append: RaftAppend) -> Result<AppendRequest, Mal
 }
 
 /// `awaits_commits` is [`crate::group::GroupInner::awaits_commits`].
-pub(super) fn appended_to_proto(result: &StreamAppendResult<Types>, awaits_commits: bool) -> RaftAppended {
+pub(super) fn appended_to_proto(result: &AppendResult<Types>, awaits_commits: bool) -> RaftAppended {
     let result = match result {
         Ok(matched) => Appended::Matched(RaftMatched { log_id: matched.as_ref().map(codec::log_id_to_proto) }),
-        Err(StreamAppendError::Conflict(id)) => Appended::Conflict(codec::log_id_to_proto(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(codec::vote_to_proto(vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Appended::Conflict(codec::log_id_to_proto(log_id)),
+        Err(AppendError::HigherVote(vote)) => Appended::HigherVote(codec::vote_to_proto(vote)),
     };
     RaftAppended { awaits_commits, result: Some(result) }
 }
 
-pub(super) fn appended_from_proto(appended: &RaftAppended) -> Option<StreamAppendResult<Types>> {
+pub(super) fn appended_from_proto(appended: &RaftAppended) -> Option<AppendResult<Types>> {
     match appended.result.as_ref()? {
         Appended::Matched(matched) => Some(Ok(matched.log_id.as_ref().map(codec::log_id_from_proto))),
-        Appended::Conflict(id) => Some(Err(StreamAppendError::Conflict(codec::log_id_from_proto(id)))),
-        Appended::HigherVote(vote) => Some(Err(StreamAppendError::HigherVote(codec::vote_from_proto(Some(vote)).ok()?))),
+        Appended::Conflict(id) => Some(Err(AppendError::Conflict { log_id: codec::log_id_from_proto(id), hint: None })),
+        Appended::HigherVote(vote) => Some(Err(AppendError::HigherVote(codec::vote_from_proto(Some(vote)).ok()?))),
     }
 }
 
@@ -53,13 +53,14 @@ pub(super) fn ask_vote_to_proto(request: &VoteRequest<Types>) -> RaftAskVote {
     RaftAskVote {
         vote: Some(codec::vote_to_proto(&request.vote)),
         last: request.last_log_id.as_ref().map(codec::log_id_to_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transfer_from: request.leadership_transfer_from.as_ref().map(codec::vote_to_proto),
     }
 }
 
 pub(super) fn ask_vote_from_proto(ask: &RaftAskVote) -> Result<VoteRequest<Types>, Malformed> {
     let mut request = VoteRequest::new(codec::vote_from_proto(ask.vote.as_ref())?, last(ask.last.as_ref()));
-    request.leadership_transfer = ask.leadership_transfer;
+    request.leadership_transfer_from = ask.transfer_from.as_ref().map(|from| codec::vote_from_proto(Some(from))).transpose()?;
     Ok(request)
 }
 

@@ -134,6 +134,8 @@ struct State {
     stream: u64,
     failures: u32,
     closed_until: Option<Instant>,
+    /// When the last frame was received on any stream, and the worst call to the disk of the other node then.
+    last_answer: Option<(Instant, Duration)>,
 }
 
 struct Open {
@@ -147,6 +149,20 @@ struct Open {
 impl Link {
     /// Sends a call and waits for its answer until the deadline.
     pub(super) async fn call(self: &Arc<Self>, target: Target, call: Call, deadline: Instant) -> Result<Reply, CallError> {
+        self.ask(target, Some(call), deadline).await
+    }
+
+    /// Sends an empty call. The other node refuses it, which updates [`Self::last_answer`].
+    pub(crate) async fn ping(self: &Arc<Self>, deadline: Instant) {
+        let _refused = self.ask(Target { group: 0, replica: 0 }, None, deadline).await;
+    }
+
+    /// When the other node last answered on this lane, and the worst call to its disk then.
+    pub(crate) fn last_answer(&self) -> Option<(Instant, Duration)> {
+        self.state.lock().last_answer
+    }
+
+    async fn ask(self: &Arc<Self>, target: Target, call: Option<Call>, deadline: Instant) -> Result<Reply, CallError> {
         let sent = Instant::now();
         let (sender, receiver) = oneshot::channel();
         self.send(target, call, Waiter::SingleCall(sender));
@@ -163,10 +179,10 @@ impl Link {
     /// Sends a call of an append session, and returns the id of the call. The answer goes to
     /// `answers`.
     pub(super) fn send_in_session(self: &Arc<Self>, target: Target, call: Call, answers: &mpsc::UnboundedSender<Answer>) -> u64 {
-        self.send(target, call, Waiter::Session(answers.clone()))
+        self.send(target, Some(call), Waiter::Session(answers.clone()))
     }
 
-    fn send(self: &Arc<Self>, target: Target, call: Call, waiter: Waiter) -> u64 {
+    fn send(self: &Arc<Self>, target: Target, call: Option<Call>, waiter: Waiter) -> u64 {
         let mut state = self.state.lock();
         state.last_id += 1;
         let id = state.last_id;
@@ -182,7 +198,7 @@ impl Link {
             open.waiting.insert(id, waiter);
             // If this fails, the stream has just ended. Its task then answers all waiting calls
             // with an error.
-            let _ended = open.calls.send(RaftCall { id, group: target.group, replica: target.replica, call: Some(call) });
+            let _ended = open.calls.send(RaftCall { id, group: target.group, replica: target.replica, call });
         }
         id
     }
@@ -231,9 +247,11 @@ impl Link {
             if state.stream != stream {
                 return "the lane was replaced".to_owned();
             }
+            let now = Instant::now();
             state.failures = 0;
+            state.last_answer = Some((now, Duration::from_millis(frame.disk_worst_ms.into())));
             let Some(open) = &mut state.open else { return "the lane was closed".to_owned() };
-            open.heard = Instant::now();
+            open.heard = now;
             for reply in frame.replies {
                 if let (Some(waiter), Some(result)) = (open.waiting.remove(&reply.id), reply.reply) {
                     let result = match result {

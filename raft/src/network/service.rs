@@ -9,6 +9,7 @@ use std::{
 
 use futures::{Stream, StreamExt};
 use openraft::RaftState;
+use openraft::type_config::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use quorus_proto::peer::{
     ExchangeRequest, ExchangeResponse, InstallSnapshotRequest, InstallSnapshotResponse, RaftAppend, RaftCall, RaftHello, RaftRefused,
@@ -20,6 +21,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{convert, link::poll_frame, snapshot};
+use crate::shared::Shared;
 use crate::{
     GroupId,
     group::GroupInner,
@@ -75,7 +77,10 @@ impl RaftService for Endpoint {
                     biased;
                     () = stop.cancelled() => return,
                     frame = frames.message() => match frame {
-                        Ok(Some(frame)) => frame.calls.into_iter().for_each(|call| lane.take(call)),
+                        Ok(Some(frame)) => {
+                            caller.into_iter().for_each(|node| host.neighbours.lock().called_by(node));
+                            frame.calls.into_iter().for_each(|call| lane.take(call));
+                        }
                         // The lane has ended. If the calling node still runs, it opens another one
                         // when it needs it.
                         Ok(None) | Err(_) => break,
@@ -88,7 +93,7 @@ impl RaftService for Endpoint {
             }
         });
         let end = self.host.shared().stopping().cancelled_owned();
-        Ok(Response::new(Box::pin(Replies { queue }.take_until(end))))
+        Ok(Response::new(Box::pin(Replies { queue, shared: Arc::clone(self.host.shared()) }.take_until(end))))
     }
 
     async fn install_snapshot(
@@ -124,13 +129,15 @@ impl RaftService for Endpoint {
 /// Sends the queued replies as frames.
 struct Replies {
     queue: mpsc::UnboundedReceiver<RaftReply>,
+    shared: Arc<Shared>,
 }
 
 impl Stream for Replies {
     type Item = Result<ExchangeResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        poll_frame(&mut self.queue, context).map(|replies| replies.map(|replies| Ok(ExchangeResponse { replies })))
+        let disk_worst_ms = self.shared.writer().meter().worst_ms();
+        poll_frame(&mut self.queue, context).map(|replies| replies.map(|replies| Ok(ExchangeResponse { replies, disk_worst_ms })))
     }
 }
 
@@ -151,6 +158,10 @@ struct Session {
 impl AnsweringLane {
     fn take(&mut self, call: RaftCall) {
         let id = call.id;
+        if call.call.is_none() {
+            // A ping, or a call of a later version.
+            return refuse(&self.replies, id, "the call is empty");
+        }
         let Some(group) = self.host.find(call.group) else { return refuse(&self.replies, id, "the group is not open on this node") };
         if group.replica() != call.replica {
             return refuse(&self.replies, id, "this node has another replica of the group");
@@ -167,7 +178,7 @@ impl AnsweringLane {
                     }
                 });
             }
-            None => refuse(&self.replies, id, "the call is of an unknown kind"),
+            None => {}
         }
     }
 
@@ -256,12 +267,11 @@ async fn answer(group: &GroupInner, call: Call) -> Result<Reply, String> {
             group.note_successor(&raft, &request);
             group.note_commit(&request);
             group.compare(&raft, &request);
-            let (previous, last) = (request.prev_log_id, request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id));
-            let (vote, is_heartbeat) = (request.vote, request.entries.is_empty());
+            let (previous, vote, is_heartbeat) = (request.prev_log_id, request.vote, request.entries.is_empty());
             let result = tokio::select! {
                 // The order matters, see `accepts_heartbeat`.
                 biased;
-                response = raft.append_entries(request) => response.map_err(|error| error.to_string())?.into_stream_result(previous, last),
+                response = raft.append_entries(request) => response.map_err(|error| error.to_string())?,
                 true = accepts_heartbeat(group, &raft, vote, previous), if is_heartbeat => Ok(previous),
             };
             group.note_append_result(&result);
@@ -269,7 +279,13 @@ async fn answer(group: &GroupInner, call: Call) -> Result<Reply, String> {
         }
         Call::Vote(ask) => {
             group.may_vote()?;
-            let response = raft.vote(convert::ask_vote_from_proto(&ask).map_err(malformed)?).await.map_err(|error| error.to_string())?;
+            let mut request = convert::ask_vote_from_proto(&ask).map_err(malformed)?;
+            if ask.leadership_transfer && request.leadership_transfer_from.is_none() {
+                // An older candidate does not name the leader that has asked it. That one led the term before.
+                let followed = raft.server_metrics().borrow_watched().vote;
+                request.leadership_transfer_from = (followed.leader_id.term + 1 == request.vote.leader_id.term).then_some(followed);
+            }
+            let response = raft.vote(request).await.map_err(|error| error.to_string())?;
             Ok(Reply::Voted(convert::voted_to_proto(&response)))
         }
         Call::PreVote(ask) => {

@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use quorus_proto::peer::RaftSnapshotEnd;
+use tokio::sync::oneshot;
 use tokio::{sync::watch, task::yield_now, time::sleep};
 
 use super::{
@@ -20,9 +21,12 @@ use super::{
     outgoing::Outbox,
     staging::{Staged, StagingLock},
 };
+use crate::disk::View;
 use crate::{
     GroupId, GroupShards, Index, ShardId, SplitOff, StateMachine, disk::Disk, freshness::Freshness, runtime::blocking, writer::Alarm,
 };
+
+type WantedView = (Index, oneshot::Sender<Box<dyn View>>);
 
 /// The part of the state that outlives a restart of the Raft core: the state machine, and the
 /// watched index.
@@ -42,6 +46,8 @@ pub(crate) struct StateShared {
     /// Number of times the state was opened. A Raft core that was abandoned may still try to apply a batch. Its store
     /// has a lower number, and is refused.
     pub(super) generation: AtomicU64,
+    /// A reader that wants the disk as it is right after the entry with this index.
+    pub(crate) wanted_view: Mutex<Option<WantedView>>,
 }
 
 impl StateShared {
@@ -55,7 +61,21 @@ impl StateShared {
         let (group, shards) = (shards.start, watch::Sender::new(GroupShards { stored: shards.clone(), led: shards }));
         let (machine, applied, generation) = (Mutex::new(machine), watch::Sender::new(0), AtomicU64::new(0));
         let (demand, freshness, staging_lock, outbox) = (Demand::default(), Freshness::default(), StagingLock::default(), Arc::default());
-        Arc::new(Self { group, disk, alarm, machine, applied, shards, split_off, demand, freshness, staging_lock, outbox, generation })
+        Arc::new(Self {
+            group,
+            disk,
+            alarm,
+            machine,
+            applied,
+            shards,
+            split_off,
+            demand,
+            freshness,
+            staging_lock,
+            outbox,
+            generation,
+            wanted_view: Mutex::default(),
+        })
     }
 
     pub(crate) fn shards(&self) -> &watch::Sender<GroupShards> {

@@ -338,7 +338,15 @@ impl RaftStateMachine<Types> for StateStore {
                 }
                 bytes += record.encoded().len();
             }
+            let index = item.0.log_id.index;
             batch.push(item);
+            let reader = self.shared.wanted_view.lock().take_if(|(wanted, _)| *wanted == index);
+            if let Some((_, reader)) = reader {
+                self.apply_batch(&mut batch).await?;
+                self.apply_deferred()?;
+                // It fails if the reader has given up.
+                reader.send(self.shared.disk.view()).ok();
+            }
             if batch.len() >= BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX {
                 self.apply_batch(&mut batch).await?;
                 bytes = 0;

@@ -24,7 +24,7 @@ async fn a_leader_keeps_its_lease_while_the_disks_of_its_followers_hang() {
     followers().for_each(|(_, disk)| disk.hang(true));
     let pending = leading.group.propose_pipelined(term, Bytes::from("two")).await.unwrap();
     // Wait until both followers have the entry, and can't write it.
-    while followers().any(|(node, _)| node.host.syncing().is_none()) {
+    while followers().any(|(node, _)| node.host.disk_delay().worst < Duration::from_millis(100)) {
         tokio::task::yield_now().await;
     }
 
@@ -71,4 +71,29 @@ async fn a_follower_answers_while_many_commits_wait_for_its_disk() {
         tokio::time::timeout(Duration::from_secs(30), propose(leading, "waits")).await.expect("the follower answers");
     }
     assert!(follower.records().len() < 100, "the follower has not waited");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_hangs_hands_over_unless_all_disks_do() {
+    let addresses = Arc::<Addresses>::default();
+    let disks: Vec<Arc<MemoryDisk>> = (0..3).map(|_| Arc::default()).collect();
+    let mut nodes = Vec::new();
+    for (node, disk) in (1..).zip(&disks) {
+        nodes.push(Running::start(node, 3, &addresses, disk.clone(), Options::default()).await);
+    }
+    let (leading, term) = leader(&nodes, 0).await;
+    propose(leading, "one").await;
+    disks.iter().for_each(|disk| disk.hang(true));
+    let _pending = leading.group.propose_pipelined(term, Bytes::from("two")).await.unwrap();
+    while leading.host.disk_delay().usual < Duration::from_secs(2) {
+        leading.group.read_barrier().await.unwrap();
+    }
+    assert_eq!(leading.group.leadership().borrow().term, term);
+
+    let followers = || nodes.iter().zip(&disks).filter(|(node, _)| !std::ptr::eq(*node, leading));
+    followers().for_each(|(_, disk)| disk.hang(false));
+    let (next, _) = leader(followers().map(|(node, _)| node), term).await;
+    propose(next, "three").await;
+    assert_eq!(next.records(), ["one", "two", "three"]);
+    disks.iter().for_each(|disk| disk.hang(false));
 }

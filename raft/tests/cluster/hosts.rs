@@ -165,10 +165,10 @@ async fn what_was_applied_can_be_read_until_it_is_purged() {
     let (leading, _) = leader(cluster.nodes.values(), 0).await;
     propose(leading, "a").await;
     let last = propose(leading, "b").await;
-    let History::Records { records, next } = leading.group.history(0, usize::MAX).unwrap() else { panic!("nothing is purged yet") };
+    let History::Records { records, next, .. } = leading.group.history(0, usize::MAX).unwrap() else { panic!("nothing is purged yet") };
     assert_eq!(records.iter().map(|entry| &entry.record[..]).collect::<Vec<_>>(), [b"a", b"b"]);
     assert_eq!((records[1].index, next), (last, last + 1));
-    assert_eq!(leading.group.history(next, usize::MAX).unwrap(), History::Records { records: Vec::new(), next });
+    assert_eq!(leading.group.history(next, usize::MAX).unwrap(), History::Records { records: Vec::new(), next, split_at: None });
 
     let mut copy = leading.group.copy_state().unwrap();
     assert_eq!(copy.index(), last);

@@ -207,6 +207,26 @@ async fn a_split_keeps_all_rows_and_both_groups_go_on_even_after_a_loss_of_power
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_archive_can_read_both_groups_as_they_were_at_the_split() {
+    let cluster = Cluster::start(1, Options::default()).await;
+    let before = cluster.write(OLD, NEW, "b").await;
+    cluster.split().await;
+    cluster.open_new().await;
+    cluster.write(OLD, OLD, "c").await;
+    let first_of_new = cluster.write(NEW, NEW, "d").await;
+
+    let read = |from| match cluster.group(1, OLD).history(from, usize::MAX).unwrap() {
+        History::Records { records, next, split_at } => (records.len(), next, split_at),
+        History::Purged => panic!("nothing is purged"),
+    };
+    assert_eq!(read(before), (1, before + 1, None));
+    assert_eq!(read(before + 1), (1, before + 3, Some(NEW)));
+    let first = cluster.group(1, NEW).take_first_state().unwrap();
+    assert!(first.index() < first_of_new && first.shards() == (NEW..END));
+    assert!(matches!(cluster.group(1, NEW).history(first.index() + 1, usize::MAX).unwrap(), History::Records { .. }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_misses_the_split_gets_a_snapshot_of_each_group() {
     let mut cluster = Cluster::start(3, short_logs()).await;
     let [late, _] = cluster.followers().await;

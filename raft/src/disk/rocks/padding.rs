@@ -3,8 +3,8 @@
 //! A sync of a file that has grown must also write the file's inode, or commit the file system's journal. RocksDB reserves
 //! space for its log, but keeps the size. It writes at its own position, so the next records replace the zeros.
 //!
-//! When RocksDB reads zeros instead of a record, it goes on with the next block. Padding of several blocks would therefore let it
-//! skip records that a loss of power took, and keep later ones. So only the block that was synced last is padded.
+//! When RocksDB reads zeros instead of a record, it goes on with the next block. So it could skip records that a loss of power
+//! took, and keep later ones. [`super::holes`] prevents that.
 //!
 //! Padding is only an optimisation. If it fails, the log grows with each write.
 
@@ -80,12 +80,16 @@ impl End {
     }
 }
 
-fn newest_log(folder: &Path) -> Option<PathBuf> {
-    let numbered = fs::read_dir(folder).ok()?.flatten().filter_map(|entry| {
+/// The write-ahead logs in a folder, with their numbers.
+pub(super) fn logs(folder: &Path) -> impl Iterator<Item = (u64, PathBuf)> {
+    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| {
         let number: u64 = entry.file_name().to_str()?.strip_suffix(".log")?.parse().ok()?;
         Some((number, entry.path()))
-    });
-    numbered.max().map(|(_, path)| path)
+    })
+}
+
+fn newest_log(folder: &Path) -> Option<PathBuf> {
+    logs(folder).max().map(|(_, path)| path)
 }
 
 /// Other threads may append meanwhile. Unlike `set_len` or a write of zeros, `fallocate` never destroys their records.

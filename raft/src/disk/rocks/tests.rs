@@ -246,6 +246,35 @@ fn an_unsynced_end_may_be_lost_but_what_was_synced_may_not() {
 
 #[cfg(target_os = "linux")]
 #[test]
+fn a_batch_is_not_kept_without_the_one_before_it() {
+    use std::os::unix::fs::FileExt;
+
+    // A batch with one value of this size has so many further bytes in the log.
+    const AROUND: u64 = 7 + 12 + 2 + 2 + 3;
+    for gap in [0, 6, 7, 50] {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = open(folder.path()).unwrap();
+        put(&disk, "synced", Durability::Synced);
+        let log = write_ahead_log(folder.path());
+        let begin = fs::read(&log).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
+        let mut batch = Batch::new();
+        batch.put(Table::Log, b"a".to_vec(), vec![1; usize::try_from(padding::BLOCK - gap - begin - AROUND).unwrap()]);
+        disk.write(batch, Durability::Buffered).unwrap();
+        put(&disk, "b", Durability::Buffered);
+        abandon(disk);
+        let end = fs::read(&log).unwrap()[..32 << 10].iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
+        assert!(gap > 6 || end == padding::BLOCK - gap, "the first batch ends at {end}");
+
+        let crashed = copy(folder.path());
+        let lost = vec![0; usize::try_from(padding::BLOCK - begin).unwrap()];
+        File::options().write(true).open(write_ahead_log(crashed.path())).unwrap().write_all_at(&lost, begin).unwrap();
+        let disk = open(crashed.path()).unwrap();
+        let kept = ["synced", "a", "b"].map(|key| disk.get(Table::Log, key.as_bytes()).unwrap().is_some());
+        assert_eq!(kept, [true, false, false], "{gap} bytes before the end of the block");
+    }
+}
+
+#[test]
 fn few_syncs_make_the_log_longer_also_in_a_new_file() {
     let folder = tempfile::tempdir().unwrap();
     let disk = open(folder.path()).unwrap();

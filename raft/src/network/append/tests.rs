@@ -93,7 +93,7 @@ impl RaftService for Follower {
                 let appended = RaftAppended { awaits_commits, result: Some(raft_appended::Result::Matched(matched)) };
                 replies.push(RaftReply { id: call.id, reply: Some(Reply::Appended(appended)) });
             }
-            Ok::<_, Status>(ExchangeResponse { replies })
+            Ok::<_, Status>(ExchangeResponse { replies, disk_worst_ms: 0 })
         });
         Ok(Response::new(Box::pin(answers)))
     }
