@@ -19,7 +19,13 @@ const STEPS: usize = 10;
 struct Room(WorkerId);
 
 impl Credits for Room {
-    fn take(&mut self, _: &str, _: &quorus_engine::PlannedStep, _: &quorus_engine::PlannedTask, _: &quorus_engine::RunInfo) -> Option<WorkerId> {
+    fn take(
+        &mut self,
+        _: &str,
+        _: &quorus_engine::PlannedStep,
+        _: &quorus_engine::PlannedTask,
+        _: &quorus_engine::RunInfo,
+    ) -> Option<WorkerId> {
         Some(self.0.clone())
     }
 }
@@ -42,6 +48,7 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         seed: 0,
         lease: Millis(30_000),
         cancel_grace: Millis(1),
+        run_bytes_max: usize::MAX,
         allow_unverified: false,
         parks: false,
         used_by_all: 0.0,

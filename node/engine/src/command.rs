@@ -334,6 +334,9 @@ pub enum Rejection {
     /// The run already stores the maximum number of signals that no step has taken.
     #[error("the run has {} signals that no step has taken", crate::SIGNALS_UNREAD_MAX)]
     TooManySignals,
+    /// The payload of a signal does not fit beside the values that the run holds.
+    #[error("the run holds as many bytes of inputs, outputs and signals as the node allows (`limits.run_mib`)")]
+    RunTooLarge,
     /// The step is not an approval, or does not wait for one now.
     #[error("step {0} does not wait for an approval")]
     NotAwaitingApproval(StepId),
@@ -437,6 +440,8 @@ pub struct Context<'a> {
     pub lease: crate::Millis,
     /// How long a cancelled attempt may take to stop.
     pub cancel_grace: crate::Millis,
+    /// The most bytes that the inputs, outputs and signals of a run may have together.
+    pub run_bytes_max: usize,
     /// Whether people with an unverified identity may approve.
     pub allow_unverified: bool,
     /// True if a run that is started now may not begin by itself, because its workflow is or may be

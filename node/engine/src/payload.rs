@@ -132,6 +132,8 @@ pub mod failure_type {
     pub const INVALID_OUTPUT: &str = "QuorusInvalidOutput";
     /// The evaluated `with` of a step is larger than a payload may be.
     pub const INPUT_TOO_LARGE: &str = "QuorusInputTooLarge";
+    /// The values of a run would be larger together than the node allows.
+    pub const RUN_TOO_LARGE: &str = "QuorusRunTooLarge";
     /// A worker stopped an attempt without being asked to.
     pub const CANCELLED: &str = "QuorusCancelled";
     /// A secret is not available on the worker that executes the attempt.

@@ -180,8 +180,17 @@ pub struct Limits {
     pub starts: u32,
     /// Maximum number of open runs of each namespace in a secure cluster. 0 for any number.
     pub open_runs: u64,
+    /// How many MiB the inputs, outputs and signals of one run may have together. 0 for any number.
+    pub run_mib: u64,
     /// Starts are refused while the decisions of many runs wait longer than this. 0 for any time.
     pub wait: Duration,
+}
+
+impl Limits {
+    /// How many bytes the values of one run may have together.
+    pub fn run_bytes(&self) -> usize {
+        usize::try_from(self.run_mib << 20).ok().filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
+    }
 }
 
 /// Whether there is a web console, and whether it can change anything.
@@ -305,6 +314,7 @@ impl Config {
                 workers: 4096,
                 starts: 0,
                 open_runs: 0,
+                run_mib: 256,
                 wait: Duration::from_millis(300),
             },
             log: Log { format: LogFormat::Auto, level: "info".to_owned(), steps: false },

@@ -405,6 +405,13 @@ pub static SETTINGS: &[Setting] = &[
         "In a secure cluster: quota of open runs for each namespace; 0: any number",
     ),
     setting(
+        "limits.run_mib",
+        "limits-run-mib",
+        Kind::Integer(0, 1 << 20),
+        Some("256"),
+        "MiB of inputs, outputs and signals that one run may hold; 0: any number",
+    ),
+    setting(
         "limits.wait",
         "limits-wait",
         Kind::Duration(0, MINUTE),

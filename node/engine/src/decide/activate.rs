@@ -128,7 +128,11 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// Renders a template to a value that becomes an output.
     pub(super) fn render(&self, instance: &Instance<'d>, template: &PlannedTemplate, what: &str) -> Result<Payload, Failure> {
-        output(template.0.render(&self.draft.view(instance)), what)
+        let output = output(template.0.render(&self.draft.view(instance)), what)?;
+        if instance.goes_forward() && !self.can_keep(Some(&output)) {
+            return Err(Failure { nothing_done: true, ..self.run_too_large("value") });
+        }
+        Ok(output)
     }
 
     fn input(&self, instance: &Instance<'d>, task: &PlannedTask) -> Result<Option<Payload>, Failure> {
@@ -140,7 +144,11 @@ impl<'d> Decider<'_, 'd, '_> {
         };
         let field = task.builtin.map_or("with", crate::BuiltIn::kind);
         let input = with.render(&self.draft.view(instance)).map_err(|error| error.into_failure(field))?;
-        bounded_input(Payload::json(&input), field).map(Some)
+        let input = Some(bounded_input(Payload::json(&input), field)?);
+        if instance.goes_forward() && !self.can_keep(input.as_ref()) {
+            return Err(Failure { nothing_done: true, ..self.run_too_large("input") });
+        }
+        Ok(input)
     }
 
     fn wake_time(&self, instance: &Instance<'d>, wait: &PlannedWait) -> Result<Timestamp, Failure> {

@@ -201,6 +201,7 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         if status == RunStatus::Succeeded {
             return match self.child_output(instance, value) {
+                Ok(output) if !self.can_keep(output.as_ref()) => self.fail_step(instance, self.run_too_large("output of the child run")),
                 Ok(output) => self.succeed(instance, output),
                 Err(failure) => self.fail_step(instance, failure),
             };

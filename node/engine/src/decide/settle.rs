@@ -1,11 +1,11 @@
 //! Starts ready steps and reviews changed scopes until nothing more follows. This is a loop, not a
 //! recursion, because a chain of up to 10,000 steps may end in one decision.
 
-use std::ops::Bound;
-
 use super::Decider;
+use super::reserved;
 use crate::run::{EntryKey, Instance, entry_at};
 use crate::{EventKind, RunStatus};
+use crate::{Failure, Payload, failure_type};
 
 /// Estimated size at which a decision stops starting steps, and leaves the rest of a fan-out to the
 /// next decision. It limits the size of a log record and the time that a run actor is busy,
@@ -13,6 +13,8 @@ use crate::{EventKind, RunStatus};
 /// largest. The decision stops only if an entry is open, because that entry is the recorded waker
 /// of the run.
 const DECISION_BYTES_MAX: usize = 1024 * 1024;
+/// A run keeps values up to this size, however much it holds already.
+const SMALL_BYTES_MAX: usize = 4 * 1024;
 
 impl<'d> Decider<'_, 'd, '_> {
     /// Starts ready steps and reviews each scope that changed.
@@ -41,18 +43,27 @@ impl<'d> Decider<'_, 'd, '_> {
     }
 
     /// The next step that may start. While the run needs attention, only compensations and the
-    /// steps of `on_attention` may.
+    /// steps of `on_attention` may. While its open steps are large or many, some others wait.
     fn next_ready(&self) -> Option<EntryKey> {
-        if self.draft.head().status != RunStatus::NeedsAttention {
+        if self.draft.head().status != RunStatus::NeedsAttention && !self.draft.index.sizes.is_full() {
             return self.draft.next_ready();
         }
-        let plan = self.draft.run.plan();
-        let mut ready = self.draft.index.ready.from(Bound::Unbounded).map(|(place, ())| place);
-        let may_begin = |place: &&EntryKey| {
-            let instance = entry_at(plan, &place.0, place.1).and_then(|id| Instance::of(plan, &id));
-            instance.is_none_or(|instance| !self.is_held_back(&instance))
-        };
-        ready.find(may_begin).cloned()
+        self.draft.index.first_with_room(&*self.draft, |instance| !self.is_held_back(instance))
+    }
+
+    /// True if the run can keep this value, too. Small values always fit, so that a full run can end.
+    pub(super) fn can_keep(&self, value: Option<&Payload>) -> bool {
+        let bytes = value.map_or(0, |value| value.data.len());
+        bytes <= SMALL_BYTES_MAX || self.draft.index.sizes.kept + bytes <= self.context.run_bytes_max
+    }
+
+    /// The failure of a step with a value that the run can't keep.
+    pub(super) fn run_too_large(&self, what: &str) -> Failure {
+        let message = format!(
+            "the {what} does not fit: a run may hold {} MiB of inputs and outputs (`limits.run_mib`). Pass large data as files, or give parts of the work to child runs",
+            self.context.run_bytes_max >> 20
+        );
+        Failure { non_retryable: true, ..reserved(failure_type::RUN_TOO_LARGE, message) }
     }
 
     pub(super) fn is_too_large(&self) -> bool {

@@ -21,6 +21,9 @@ pub(super) fn signal(
         return Ok(());
     }
     decider.alive()?;
+    if !decider.can_keep(payload) {
+        return Err(Rejection::RunTooLarge);
+    }
     let known = &decider.draft.run.plan().signals;
     if !known.is_empty() && !known.contains_key(name) {
         return Err(Rejection::UnknownSignal(name.to_owned()));

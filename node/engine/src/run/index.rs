@@ -15,6 +15,7 @@ use std::ops::Bound;
 
 use super::instance::{self, Instance, ScopeId};
 use super::layered::Layered;
+use super::sizes::Sizes;
 use super::states::States;
 use crate::{Event, EventKind, PlannedKind, SignalKey, SignalState, StepId, StepState, StepStatus};
 
@@ -63,6 +64,8 @@ pub(crate) struct Index<'a> {
     pub(crate) signal_ids: Layered<'a, String, ()>,
     /// Steps that are past a point of no return, whatever generation their entries are from.
     pub(crate) bound: Layered<'a, StepId, ()>,
+    /// What the entries hold, whatever generation they are from.
+    pub(crate) sizes: Sizes,
 }
 
 /// The part of an entry's state that the index depends on. An entry from an earlier generation has
@@ -79,11 +82,15 @@ pub(crate) struct EntrySummary {
     failing: bool,
     undo: u64,
     awaits: Option<String>,
+    /// Also set for an entry from an earlier generation.
+    sizes: Sizes,
 }
 
 impl EntrySummary {
     pub(crate) fn of(states: &impl States, instance: &Instance<'_>) -> Self {
-        let Some(state) = states.current(instance) else { return Self::default() };
+        let Some(state) = states.current(instance) else {
+            return Self { sizes: states.entry(&instance.id).map(Sizes::of).unwrap_or_default(), ..Self::default() };
+        };
         let is_final = state.status.is_final();
         // The step was reset and will start again, but may still have earlier work to undo.
         let pends = state.status == StepStatus::Pending;
@@ -91,6 +98,7 @@ impl EntrySummary {
         let unwinds = is_final && phase == Some(crate::Phase::Compensating);
         Self {
             exists: true,
+            sizes: Sizes::of(state),
             started: state.status != StepStatus::Pending,
             open: state.status.is_open() || unwinds,
             sleeping: state.status == StepStatus::Waiting,
@@ -132,6 +140,7 @@ impl Index<'static> {
         }
         for (key, signal) in signals {
             index.signal_ids.insert(signal.id.clone(), ());
+            index.sizes.add_signal(signal.payload.as_ref());
             if signal.consumed_by.is_none() {
                 index.unread.insert(key.clone(), ());
             }
@@ -152,6 +161,7 @@ impl Index<'static> {
             unread: self.unread.draft(),
             signal_ids: self.signal_ids.draft(),
             bound: self.bound.draft(),
+            sizes: self.sizes,
         }
     }
 
@@ -168,6 +178,7 @@ impl Index<'static> {
             unread: Layered::detached(draft.unread),
             signal_ids: Layered::detached(draft.signal_ids),
             bound: Layered::detached(draft.bound),
+            sizes: draft.sizes,
         }
     }
 
@@ -183,6 +194,7 @@ impl Index<'static> {
         self.unread.merge(draft.unread);
         self.signal_ids.merge(draft.signal_ids);
         self.bound.merge(draft.bound);
+        self.sizes = draft.sizes;
     }
 
     /// Number of entries, without those for received signals and points of no return.
@@ -205,6 +217,7 @@ impl Index<'static> {
             self.unread.entries(),
             self.signal_ids.entries(),
             self.bound.entries(),
+            self.sizes,
         )
     }
 }
@@ -235,7 +248,8 @@ impl Index<'_> {
             EventKind::ScopeRetried { step, .. } => self.forget_below(states, step),
             EventKind::NoReturnBound { step } => self.bound.insert(step.clone(), ()),
             EventKind::NoReturnLifted { step } => self.bound.remove(step),
-            EventKind::SignalReceived { name, id, .. } => {
+            EventKind::SignalReceived { name, id, payload, .. } => {
+                self.sizes.add_signal(payload.as_ref());
                 self.signal_ids.insert(id.clone(), ());
                 self.unread.insert(SignalKey { name: name.as_str().into(), seq }, ());
             }
@@ -305,6 +319,7 @@ impl Index<'_> {
 
     fn place(&mut self, instance: &Instance<'_>, place: &EntryKey, before: &EntrySummary, after: &EntrySummary) {
         toggle(&mut self.open, place, before.open, after.open);
+        self.sizes.replace(before.sizes, after.sizes);
         if before.undo != after.undo {
             self.undo.remove(&(place.0.clone(), before.undo));
             if after.undo > 0 {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::ops::Bound;
+
 use std::sync::Arc;
 
 use super::documents::Documents;
 use super::draft::NextState;
-use super::index::{EntryKey, EntrySummary, Index};
+use super::index::{EntrySummary, Index};
 use super::instance::{self, Instance, ScopeId};
 use super::states::States;
 use crate::{
@@ -239,16 +239,15 @@ impl Run {
     /// nothing else. Such a run always has an open step, too, so its recorded waker brings the run
     /// back after a change of leader.
     ///
-    /// Ready steps that wait for the run's slot, or for people, are no backlog: no decision would start them.
+    /// Ready steps that wait for the run's slot, for people, or for room, are no backlog: no decision would start them.
     pub fn has_backlog(&self) -> bool {
         let status = self.head().status;
         if self.head().seq == 0 || status.is_final() || status == RunStatus::Queued {
             return false;
         }
-        let goes_forward = |(scope, position): &EntryKey| {
-            instance::entry_at(&self.plan, scope, *position).is_none_or(|id| instance::goes_forward(&self.plan, &id))
-        };
-        self.index.ready.from(Bound::Unbounded).any(|(place, ())| status != RunStatus::NeedsAttention || !goes_forward(place))
+        self.index
+            .first_with_room(&self.stored_view(), |instance| status != RunStatus::NeedsAttention || !instance.goes_forward())
+            .is_some()
     }
 
     fn stored_view(&self) -> StoredView<'_> {

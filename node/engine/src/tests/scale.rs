@@ -44,6 +44,7 @@ impl Bare {
             seed: 0,
             lease: Millis(1),
             cancel_grace: Millis(1),
+            run_bytes_max: usize::MAX,
             allow_unverified: false,
             parks: false,
             used_by_all: 0.0,
@@ -345,6 +346,7 @@ fn commands_that_are_decided_together_lead_to_the_same_as_one_after_another() {
             seed: 0,
             lease: Millis(1),
             cancel_grace: Millis(1),
+            run_bytes_max: usize::MAX,
             allow_unverified: false,
             parks: false,
             used_by_all: 0.0,
@@ -364,4 +366,63 @@ fn commands_that_are_decided_together_lead_to_the_same_as_one_after_another() {
     assert_eq!((alone.run.head(), alone.run.steps()), (together.run.head(), together.run.steps()));
     assert!(alone.run.derived() == together.run.derived());
     assert_eq!(alone.run.step(&StepId::from("end")).unwrap().status, StepStatus::Queued);
+}
+
+/// A loop over all items at once, with one task that gets `bytes` of input.
+fn wide_loop(items: usize, bytes: usize) -> World {
+    let work = StepDefinition { with: Some(json!("${input.big}")), ..step("work".to_owned(), vec![], task()) };
+    let items =
+        ForEachDefinition { items: Some(json!(vec![0; items])), steps: vec![work], max_parallel: 1_000, ..ForEachDefinition::default() };
+    let mut world = World::of(&workflow(vec![step("all".to_owned(), vec![], Kind::ForEach(items))]), &json!({"big": "x".repeat(bytes)}));
+    world.start();
+    advance(&mut world);
+    world
+}
+
+fn advance(world: &mut World) {
+    while world.run.has_backlog() {
+        world.act(&Command::Advance).unwrap();
+    }
+}
+
+fn complete_first(world: &mut World, output: Option<crate::Payload>) {
+    let step = world.first(StepStatus::Queued).unwrap();
+    world.act(&Command::Lease { step: step.clone(), worker: worker("w") }).unwrap();
+    world.act(&Command::Complete { attempt: world.attempt(&step), outcome: Outcome::Succeeded(output) }).unwrap();
+    advance(world);
+}
+
+#[test]
+fn further_items_wait_while_the_open_steps_are_large() {
+    let mut world = wide_loop(24, 1_900_000);
+    let queued = |world: &World| world.run.open_steps().filter(|(_, state)| state.status == StepStatus::Queued).count();
+    for left in (1..=24).rev() {
+        assert_eq!(queued(&world), left.min(crate::OPEN_BYTES_MAX.div_ceil(1_900_000)));
+        complete_first(&mut world, None);
+    }
+    assert_eq!(world.run.head().status, crate::RunStatus::Succeeded);
+}
+
+#[test]
+fn nested_loops_open_a_bounded_number_of_entries() {
+    let each = |id: &str, inner| {
+        let items = ForEachDefinition { items: Some(json!(vec![0; 1_000])), steps: vec![inner], max_parallel: 1_000, ..Default::default() };
+        step(id.to_owned(), vec![], Kind::ForEach(items))
+    };
+    let mut world = World::of(&workflow(vec![each("outer", each("inner", step("work".to_owned(), vec![], task())))]), &json!({}));
+    world.start();
+    advance(&mut world);
+    let open = world.run.open_steps().count();
+    assert!((crate::OPEN_ENTRIES_MAX..crate::OPEN_ENTRIES_MAX + 10).contains(&open), "{open}");
+}
+
+#[test]
+fn a_run_fails_when_it_holds_more_than_the_node_allows() {
+    let mut world = wide_loop(10, 10);
+    world.run_bytes_max = 250_000;
+    for _ in 0..3 {
+        assert_eq!(world.run.head().status, crate::RunStatus::Running);
+        complete_first(&mut world, Some(crate::Payload::json(&json!("x".repeat(100_000)))));
+    }
+    assert_eq!(world.run.head().failure.as_ref().unwrap().kind, crate::failure_type::RUN_TOO_LARGE);
 }

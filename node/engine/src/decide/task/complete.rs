@@ -12,6 +12,16 @@ pub(in crate::decide) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &A
     let outcome = within_bounds(outcome);
     match decider.live(attempt).map(|(instance, _)| instance) {
         Ok(instance) => {
+            let outcome = match outcome {
+                Outcome::Succeeded(output) if instance.goes_forward() && !decider.can_keep(output.as_ref()) => {
+                    Outcome::Failed(decider.run_too_large("output"))
+                }
+                Outcome::Failed(failure) if !decider.can_keep(failure.details.as_ref()) => {
+                    let message = format!("{} [its details are left out: the run holds too much]", failure.message);
+                    Outcome::Failed(Failure { message, details: None, ..failure })
+                }
+                outcome => outcome,
+            };
             decider.end_attempt(&instance, outcome);
             decider.settle();
             Ok(())
