@@ -86,10 +86,18 @@ impl Access {
             // A node that forwards a request names the sender in the metadata. If it names none, the node calls on its
             // own behalf.
             let caller = forwarded(request.headers()).filter(|_| needs != Needs::Node);
+            // That node may not have heard of the revocation yet.
+            if caller.as_ref().is_some_and(|caller| self.rules().is_revoked(&caller.credential)) {
+                return Err(unauthenticated("this credential was revoked").into());
+            }
             Identity { caller: caller.unwrap_or_else(|| Caller::node(peer.address)).into(), ..Identity::default() }
         } else {
             remove_own(request.headers_mut());
-            match self.authenticate(&peer, request.headers()).await {
+            let identity = match methods::works_without_majority(&method, needs) {
+                true => self.authenticate(&peer, request.headers()).await,
+                false => self.authenticate_lately(&peer, request.headers()).await,
+            };
+            match identity {
                 // These methods are open to everybody. So a credential that is not accepted is no reason to refuse
                 // the request: people who log in again may still send an expired token.
                 Err(_) if needs == Needs::Nothing => Identity::default(),

@@ -103,6 +103,21 @@ impl Access {
         Ok(Identity { caller: caller.into(), ..identity })
     }
 
+    /// Like [`Self::authenticate`], by rules that are known to be recent. A node that hears nothing from the others would
+    /// accept a revoked credential for ever.
+    ///
+    /// # Errors
+    /// Also NO_LEADER, if no majority confirms the rules.
+    pub(super) async fn authenticate_lately(&self, peer: &ConnectedPeer, headers: &HeaderMap) -> Result<Identity, Status> {
+        let rules = self.rules();
+        let identity = self.authenticate(peer, headers).await?;
+        // The key of a local administrator is a file of this node.
+        let needs_rules = identity.caller.kind != CallerKind::Stranger && identity.caller.issuer != LOCAL_ISSUER;
+        let Some(catch_up) = self.catch_up.as_ref().filter(|_| needs_rules) else { return Ok(identity) };
+        catch_up.confirm().await?;
+        if Arc::ptr_eq(&rules, &self.rules()) { Ok(identity) } else { self.authenticate(peer, headers).await }
+    }
+
     /// True if the credential of an authenticated caller is still accepted.
     pub(super) fn accepts(&self, caller: &Caller) -> bool {
         let is_there = caller.issuer != LOCAL_ISSUER || local_admin::is_valid(&self.inner.data_dir, &caller.credential, self.now());

@@ -38,6 +38,15 @@ impl Access {
     /// UNAUTHENTICATED if there is a credential that is not accepted, and TLS_REQUIRED if the connection is not
     /// encrypted. A request without a credential is no error: its caller has no roles.
     pub async fn http_caller(&self, extensions: &Extensions, headers: &HeaderMap) -> Result<Option<Arc<Caller>>, Status> {
+        self.caller_by(extensions, headers, true).await
+    }
+
+    async fn caller_by(
+        &self,
+        extensions: &Extensions,
+        headers: &HeaderMap,
+        needs_recent_rules: bool,
+    ) -> Result<Option<Arc<Caller>>, Status> {
         if !self.is_secure() {
             return Ok(None);
         }
@@ -48,7 +57,9 @@ impl Access {
         if self.node(&peer, "").is_some() {
             return Ok(Some(Arc::new(Caller::node(peer.address))));
         }
-        Ok(Some(self.authenticate(&peer, headers).await?.caller))
+        let identity =
+            if needs_recent_rules { self.authenticate_lately(&peer, headers).await } else { self.authenticate(&peer, headers).await };
+        Ok(Some(identity?.caller))
     }
 }
 
@@ -89,7 +100,8 @@ impl HttpGuard {
         let starting =
             || errors::status(Code::Unavailable, reason::NO_LEADER, "the node is starting, and does not know the access rules yet");
         let (access, audit) = self.rules.get().ok_or_else(starting)?;
-        let (caller, decided) = match access.http_caller(&request.extensions, &request.headers).await {
+        // Metrics and the details of probes are needed most while there is no majority.
+        let (caller, decided) = match access.caller_by(&request.extensions, &request.headers, false).await {
             Ok(None) => return Ok(()),
             Ok(Some(caller)) => {
                 let decided = may_see(&caller, shown);

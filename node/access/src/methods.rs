@@ -95,8 +95,10 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
         "quorus.v1.ClusterService",
         &[
             ("ChangeNode", needs(ClusterOperate, All)),
+            ("CompareReplicas", needs(ClusterOperate, All)),
             ("FinalizeFormat", needs(ClusterAdmin, All)),
             ("GetClusterStatus", needs(ClusterRead, All)),
+            ("GetDiagnostics", needs(ClusterAdmin, All)),
             // Clients with a region call this to find near nodes.
             ("ListNodes", Needs::Identity),
             ("SetLeaderRegions", needs(ClusterOperate, All)),
@@ -301,6 +303,17 @@ pub fn needs_of(method: &str) -> Option<Needs> {
 /// All methods for clients, and what they need.
 pub fn methods() -> impl Iterator<Item = (String, Needs)> {
     SERVICES.iter().flat_map(|(service, methods)| methods.iter().map(move |(name, needs)| (format!("{service}/{name}"), *needs)))
+}
+
+/// True if a method takes a credential that no majority has confirmed lately. These methods tell operators what is wrong
+/// with a cluster, and callers who they are. None shows a run or a definition, or changes anything.
+pub(crate) fn works_without_majority(method: &str, needs: Needs) -> bool {
+    const STATUS: [&str; 3] = [
+        "quorus.v1.ClusterService/GetClusterStatus",
+        "quorus.v1.BackupService/GetBackupStatus",
+        "quorus.v1.RestoreService/GetRestoreReport",
+    ];
+    matches!(needs, Needs::Nothing | Needs::Identity) || STATUS.contains(&method)
 }
 
 #[cfg(test)]

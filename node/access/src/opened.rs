@@ -18,6 +18,7 @@ use tonic::{
     codegen::http::{HeaderMap, HeaderValue, Request, header::AUTHORIZATION},
 };
 
+use crate::catch_up::STREAMS_EVERY;
 use crate::{
     Access, Needs,
     admit::{decide_in, read_target},
@@ -106,6 +107,18 @@ impl Access {
                 _ = book.changed() => {}
                 _ = cluster.changed() => {}
                 () = tokio::time::sleep(pause) => {}
+                () = self.until_rules_are_old(), if matches!(opened.origin, Origin::Caller) => {}
+            }
+        }
+    }
+
+    /// Returns when no majority has confirmed the rules for too long.
+    async fn until_rules_are_old(&self) {
+        let Some(catch_up) = &self.catch_up else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(STREAMS_EVERY).await;
+            if catch_up.confirm().await.is_err() {
+                return;
             }
         }
     }
@@ -126,7 +139,7 @@ impl Access {
             Origin::Unbound if is_node() => return Ok(None),
             Origin::Caller | Origin::Unbound => {}
         }
-        let identity = self.authenticate(&opened.peer, &opened.headers).await?;
+        let identity = self.authenticate_lately(&opened.peer, &opened.headers).await?;
         match opened.needs {
             Needs::Permission(permission, place) => decide_in(&identity.caller, permission, place, &opened.target)?,
             Needs::Node => return Err(no_node()),
