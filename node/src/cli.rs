@@ -21,6 +21,7 @@ use std::{
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use quorus_node_base::observe::diagnostics;
 use quorus_node_base::{
     config::{Invalid, print},
     folder,
@@ -168,7 +169,11 @@ pub fn run() -> ExitCode {
 
 fn answer(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Serve(settings) => serve::run(load(&settings)?.config),
+        Command::Serve(settings) => {
+            let resolved = load(&settings)?;
+            diagnostics::set_settings(&print::table(&resolved));
+            serve::run(resolved.config)
+        }
         Command::Dev(args) => dev::run(dev::Options {
             nodes: args.nodes,
             data: args.data,

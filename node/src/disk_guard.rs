@@ -1,29 +1,28 @@
-//! Keeps a node from leading while its disk is almost full or hangs, and stops it before a write
-//! fails for lack of room (see [`quorus_node_base::disk_space`]).
-//!
-//! A leader whose disk hangs can't apply anything, but it still answers the followers, so they elect
-//! no other one. Handing a leadership over needs no write on this node.
+//! Keeps a node from leading while its disk is almost full, and stops it before a write fails for lack of room (see
+//! [`quorus_node_base::disk_space`]). Tells other nodes and people if the disk is slow. The leaderships of such a node
+//! are moved by [`quorus_raft`], because the tasks here may hang with the disk.
 //!
 //! Shards that no other node can lead stay on this node, and their tasks are handed out as usual. So if all nodes
 //! share a disk, or all disks are full, runs can still end and be removed.
 
 use std::{sync::Arc, time::Duration};
 
+use quorus_node_base::observe::names;
 use quorus_node_base::{
     disk_space,
     disk_space::{DiskSpace, Level},
     observe::{Check, Readiness},
 };
 use quorus_node_cluster::balance::Balancer;
+use quorus_node_cluster::fitness::DiskCondition;
 use quorus_node_service::ServiceContext;
+use quorus_raft::{Contact, Taker};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two checks of the sync that is in progress.
-const LOOK_AT_SYNCS_EVERY: Duration = Duration::from_millis(100);
-/// A disk counts as hanging if a sync takes longer than this.
-const SYNCS_WITHIN: Duration = Duration::from_secs(1);
-/// The node leads again after no sync has taken too long for this time.
+/// Pause between two checks of the disk's delay.
+const LOOK_AT_DELAY_EVERY: Duration = Duration::from_millis(250);
+/// The node gets leaderships again after its disk has not been the slower one for this time.
 const QUICK_FOR: Duration = Duration::from_secs(10);
 /// Elections may make this node a leader again. It gives such leaderships away after this pause.
 const GIVE_AWAY_EVERY: Duration = Duration::from_millis(500);
@@ -41,14 +40,17 @@ pub(crate) fn start(
     let (room, syncs) = (readiness.check(disk_space::CHECK), readiness.check("syncs"));
     room.pass();
     syncs.pass();
+    let liveness = context.liveness.clone();
+    // Probes may fail because this node hangs. The other one has answered the threads of Raft.
+    context.host.judge_takers(move |group, node| liveness.seen(node).map_or(Taker::LastResort, |seen| seen.taker(group)));
     let watch = async move {
-        tokio::join!(watch_space(&space, &room, &shutdown), watch_syncs(&context, &space, &syncs), step_aside(&context, &balancer));
+        tokio::join!(watch_space(&space, &room, &shutdown), watch_delay(&context, &space, &syncs), step_aside(&context, &space, &balancer));
     };
     tokio::spawn(async move { stop.run_until_cancelled(watch).await });
 }
 
 async fn watch_space(space: &DiskSpace, check: &Check, shutdown: &CancellationToken) {
-    if space.is_unlimited() {
+    if !space.is_measured() {
         return;
     }
     let mut before = Level::Ample;
@@ -79,79 +81,52 @@ async fn watch_space(space: &DiskSpace, check: &Check, shutdown: &CancellationTo
     }
 }
 
-/// Notices when the disk hangs, and records whether this node should lead.
-async fn watch_syncs(context: &ServiceContext, space: &DiskSpace, check: &Check) {
-    let (mut syncs, mut before) = (Syncs::default(), false);
+/// Records how well the disk works, for other nodes and for people.
+async fn watch_delay(context: &ServiceContext, space: &DiskSpace, check: &Check) {
+    let (mut slower_at, mut was_slow) = (None::<Instant>, false);
     loop {
-        let hangs = syncs.look(context.host.syncing(), Instant::now());
-        if hangs != before {
-            if hangs {
-                let why = "the disk hangs: a sync took longer than a second. This node leads only what no other node can lead";
-                tracing::error!("{why}");
-                check.warn(why);
-            } else {
-                tracing::info!("the disk syncs quickly again");
-                check.pass();
-            }
-            before = hangs;
+        let delay = context.host.disk_delay();
+        let is_slower = |contact: &Contact| contact.silent_for < context.host.silence_max() && delay.is_slower_than(contact.disk_worst);
+        if delay.is_slower_than(Duration::ZERO) && context.host.contacts().values().any(is_slower) {
+            slower_at = Some(Instant::now());
         }
-        context.fitness.set_disk_unfit(hangs || space.level() >= Level::VeryLow);
-        sleep(LOOK_AT_SYNCS_EVERY).await;
+        let level = space.level();
+        let disk = DiskCondition {
+            free_bytes: space.free_bytes(),
+            is_low: level >= Level::Low,
+            delay: delay.usual,
+            hangs: delay.hangs,
+            is_unfit: level >= Level::VeryLow || slower_at.is_some_and(|at| at.elapsed() < QUICK_FOR),
+        };
+        context.fitness.set_disk(disk);
+        context.admission.set_slow_disk(disk.slowness());
+        metrics::gauge!(names::DISK_DELAY).set(delay.usual.as_secs_f64());
+        match disk.slowness() {
+            Some(slowness) => check.warn(slowness),
+            None => check.pass(),
+        }
+        match disk.slowness() {
+            Some(slowness) if !was_slow => tracing::warn!("{slowness}. This node leads only what no quicker node can lead"),
+            None if was_slow => tracing::info!("the disk is quick again"),
+            _ => {}
+        }
+        was_slow = disk.slowness().is_some();
+        sleep(LOOK_AT_DELAY_EVERY).await;
     }
 }
 
-/// Gives the node's leaderships away for as long as it should not lead.
-async fn step_aside(context: &ServiceContext, balancer: &Balancer) {
+/// Gives the node's leaderships to nodes with more room.
+async fn step_aside(context: &ServiceContext, space: &DiskSpace, balancer: &Balancer) {
     loop {
-        if context.fitness.is_disk_unfit() {
-            context.dispatcher.hold(true);
-            balancer.give_all_away().await;
-            context.dispatcher.hold(false);
+        let level = space.level();
+        if level >= Level::Low {
+            let moves = balancer.better_leaders(|_, seen| level >= Level::VeryLow || !seen.disk.is_low);
+            if !moves.is_empty() {
+                context.dispatcher.hold(true);
+                balancer.hand_over(moves, "the disk is almost full").await;
+                context.dispatcher.hold(false);
+            }
         }
         sleep(GIVE_AWAY_EVERY).await;
-    }
-}
-
-/// The duration of the current sync to disk, measured by repeated checks.
-#[derive(Default)]
-struct Syncs {
-    /// The sync that is in progress, and when it was first seen.
-    current: Option<(u64, Instant)>,
-    /// When a sync was last seen that took too long.
-    slow: Option<Instant>,
-}
-
-impl Syncs {
-    /// Takes the number of the sync that is in progress. Returns true if a sync takes too long, or
-    /// did so a short time ago.
-    fn look(&mut self, syncing: Option<u64>, now: Instant) -> bool {
-        self.current = syncing.map(|sync| match self.current {
-            Some((known, since)) if known == sync => (sync, since),
-            _ => (sync, now),
-        });
-        if self.current.is_some_and(|(_, since)| now.duration_since(since) >= SYNCS_WITHIN) {
-            self.slow = Some(now);
-        }
-        self.slow.is_some_and(|slow| now.duration_since(slow) < QUICK_FOR)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_disk_hangs_from_a_slow_sync_until_syncs_were_quick_for_a_while() {
-        let (mut syncs, start) = (Syncs::default(), Instant::now());
-        let mut look = |syncing, ms| syncs.look(syncing, start + Duration::from_millis(ms));
-        assert!(!look(Some(1), 0));
-        assert!(!look(Some(1), 900));
-        assert!(!look(Some(3), 1100), "another sync");
-        assert!(!look(Some(3), 2000));
-        assert!(look(Some(3), 2100));
-        assert!(look(Some(3), 30_000), "the same one");
-        assert!(look(None, 30_100));
-        assert!(look(Some(5), 39_900));
-        assert!(!look(None, 40_000));
     }
 }

@@ -1,5 +1,5 @@
-//! Moves leaderships: back to the preferred node of each shard, and away from a node that is about
-//! to stop.
+//! Moves leaderships: to the preferred node of each shard if that evens the load out or reaches a region, and away from
+//! a node that is about to stop, has little room, or has broken links. [`quorus_raft`] does that for a slow disk.
 
 mod preferred;
 
@@ -7,18 +7,20 @@ use std::time::Duration;
 
 use futures::future::join_all;
 pub use preferred::preferred_leaders;
+use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_node_state::system::SystemStore;
+use quorus_raft::DiskDelay;
 use quorus_raft::{Group, Host, NodeId};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::preferred::is_candidate;
 use self::preferred::successors;
 use crate::liveness::Liveness;
+use crate::{fitness::Fitness, liveness::Seen};
 
 /// Pause between two checks of all leaderships.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How long a node must have answered before a leadership is moved back to it.
-const STEADY_FOR: Duration = Duration::from_secs(5);
 /// A replica that lacks more records than this is not ready to lead.
 const LAG_MAX: u64 = 64;
 /// Pause between the beginnings of two moves. A new leader first reads the shard's open steps and takes over its workers.
@@ -46,6 +48,8 @@ pub struct Balancer {
     pub system: SystemStore,
     /// Which other nodes answer.
     pub liveness: Liveness,
+    /// How well the disk of this node works.
+    pub fitness: Fitness,
 }
 
 impl Balancer {
@@ -67,11 +71,22 @@ impl Balancer {
         let Some(cluster) = self.system.cluster() else { return };
         let answers = |node: NodeId| node == self.me || self.liveness.seen(node).is_some();
         let preferred = preferred_leaders(&cluster, answers);
+        let (reach, contacts) = (self.liveness.reach(self.me, &self.host), self.host.contacts());
+        let own = self.host.disk_delay();
         let is_ready = |group: &Group, node: NodeId| {
-            let steady = self.liveness.seen(node).is_some_and(|seen| seen.since.elapsed() >= STEADY_FOR && seen.may_lead(group.id()));
-            steady && group.status().replicas.iter().any(|replica| replica.node == node && replica.lag <= LAG_MAX)
+            let is_quick = contacts.get(&node).is_none_or(|contact| !is_slow(contact.disk_worst, own.worst));
+            let is_fit = self.liveness.seen(node).is_some_and(|seen| seen.may_lead(group.id()) && (self.is_low() || !seen.disk.is_low));
+            let is_as_good = is_fit && is_quick && reach.faults(node) <= reach.faults(self.me);
+            let has_log = group.status().replicas.iter().any(|replica| replica.node == node && replica.lag <= LAG_MAX);
+            is_as_good && has_log && self.liveness.is_steady(node)
         };
-        let moves = self.led().into_iter().filter_map(|group| {
+        let mut led = self.led();
+        // A node with one group of shards has no more than its share. Each move interrupts the group, and the preferred
+        // node may be the one that has just failed.
+        if led.iter().filter(|group| group.id() != SYSTEM_GROUP).count() == 1 {
+            led.retain(|group| group.id() == SYSTEM_GROUP || !is_candidate(&cluster, group.id(), self.me, answers));
+        }
+        let moves = led.into_iter().filter_map(|group| {
             let node = preferred.get(&group.id()).copied().filter(|node| *node != self.me && is_ready(&group, *node))?;
             Some(async move {
                 tracing::debug!(group = group.id(), node, "leadership goes to its preferred node");
@@ -81,6 +96,31 @@ impl Balancer {
             })
         });
         one_by_one(moves.collect()).await;
+    }
+
+    fn is_low(&self) -> bool {
+        self.fitness.disk().is_low
+    }
+
+    /// The groups that this node leads, each with a node that may lead it and is `better`.
+    pub fn better_leaders(&self, better: impl Fn(NodeId, &Seen) -> bool) -> Vec<(Group, NodeId)> {
+        let is_better = |node: &NodeId| self.liveness.seen(*node).is_some_and(|seen| better(*node, &seen));
+        let with_better = |group: Group| {
+            let node = takers(self.me, &group, &self.liveness, None).into_iter().find(is_better)?;
+            Some((group, node))
+        };
+        self.led().into_iter().filter_map(with_better).collect()
+    }
+
+    /// Transfers leaderships. `why` is for the log.
+    pub async fn hand_over(&self, moves: Vec<(Group, NodeId)>, why: &str) {
+        let transfer = |(group, node): (Group, NodeId)| async move {
+            match group.transfer_leader(node).await {
+                Ok(()) => tracing::warn!(group = group.id(), node, "{why}; the leadership goes to another node"),
+                Err(error) => tracing::debug!(group = group.id(), %error, "leadership stays"),
+            }
+        };
+        one_by_one(moves.into_iter().map(transfer).collect()).await;
     }
 
     /// The groups that this node leads.
@@ -113,6 +153,11 @@ impl Balancer {
             sleep(LOOK_AGAIN).await;
         }
     }
+}
+
+/// True if a disk with this worst call is so much slower than the own one that its node would hand over again.
+fn is_slow(worst: Duration, own_worst: Duration) -> bool {
+    DiskDelay { usual: worst, worst, hangs: false }.is_slower_than(own_worst)
 }
 
 /// Runs moves of leaderships. Each one begins a moment after the one before.
@@ -151,12 +196,13 @@ pub async fn give_away(me: NodeId, group: &Group, liveness: &Liveness, successor
 }
 
 /// The nodes that can take a leadership over. `successor` comes first if it has almost all records, then those with the most
-/// complete log.
+/// complete log. Nodes with little room come last.
 fn takers(me: NodeId, group: &Group, liveness: &Liveness, successor: Option<NodeId>) -> Vec<NodeId> {
     let takes = |node| node != me && liveness.seen(node).is_some_and(|seen| seen.may_lead(group.id()));
+    let is_low = |node| liveness.seen(node).is_some_and(|seen| seen.disk.is_low);
     let mut replicas = group.status().replicas;
     replicas.retain(|replica| takes(replica.node));
-    replicas.sort_by_key(|replica| (Some(replica.node) != successor || replica.lag > LAG_MAX, replica.lag));
+    replicas.sort_by_key(|replica| (is_low(replica.node), Some(replica.node) != successor || replica.lag > LAG_MAX, replica.lag));
     replicas.into_iter().map(|replica| replica.node).collect()
 }
 
@@ -192,7 +238,7 @@ mod tests {
         let liveness = Liveness::default();
         liveness.note(2, Some(ProbeResponse { clock_outside: true, ..ProbeResponse::default() }));
 
-        let balancer = Balancer { me: 1, host, system: SystemStore::open(disk).unwrap(), liveness };
+        let balancer = Balancer { me: 1, host, system: SystemStore::open(disk).unwrap(), liveness, fitness: Fitness::default() };
 
         let mut waiting = pin!(balancer.wait_for_takers());
         assert!(futures::poll!(&mut waiting).is_pending(), "the clock of node 2 may be confirmed soon");

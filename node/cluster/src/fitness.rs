@@ -5,7 +5,7 @@
 //! don't give the leadership back ([`crate::balance`]) until this node has read all of the replica
 //! again. The same applies to a replica whose group stops again and again, until it has run for a
 //! while without stopping. A replica that stays in this state is damaged, and is replaced
-//! ([`crate::members`]). While the node's disk is almost full or hangs, the node should lead
+//! ([`crate::members`]). While the node's disk is almost full or slow, the node should lead
 //! no shard at all.
 //!
 //! Nothing of this is stored: after a restart, a replica counts as readable until a read fails.
@@ -59,7 +59,36 @@ struct Inner {
     unreadable: BTreeMap<GroupId, Unreadable>,
     /// Since when groups have stopped again and again.
     failing: BTreeMap<GroupId, Instant>,
-    disk_unfit: bool,
+    disk: DiskCondition,
+}
+
+/// How well the disk of a node works.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskCondition {
+    /// Its free bytes, if they are known.
+    pub free_bytes: Option<u64>,
+    /// True if the node starts no runs for lack of room.
+    pub is_low: bool,
+    /// How long the disk has let the node wait lately.
+    pub delay: Duration,
+    /// True if a call has not returned for a second or longer.
+    pub hangs: bool,
+    /// True if the node should lead nothing: the disk is almost full, or was much slower than another one lately.
+    pub is_unfit: bool,
+}
+
+impl DiskCondition {
+    /// People are told of a delay from this one on.
+    const TOLD_FROM: Duration = Duration::from_millis(50);
+
+    /// Says that the disk is slow or hangs, if it is or does.
+    pub fn slowness(&self) -> Option<String> {
+        match self.delay {
+            delay if self.hangs => Some(format!("the disk hangs: a call has not returned for {} s", delay.as_secs())),
+            delay if delay >= Self::TOLD_FROM => Some(format!("the disk is slow: its calls take {} ms", delay.as_millis())),
+            _ => None,
+        }
+    }
 }
 
 /// A replica that could not be read.
@@ -101,14 +130,14 @@ impl Fitness {
         self.inner.lock().unreadable.contains_key(&shard)
     }
 
-    /// Records whether the disk is almost full or hangs.
-    pub fn set_disk_unfit(&self, unfit: bool) {
-        self.inner.lock().disk_unfit = unfit;
+    /// Records how well the disk works.
+    pub fn set_disk(&self, disk: DiskCondition) {
+        self.inner.lock().disk = disk;
     }
 
-    /// True if this node should lead nothing, because its disk is almost full or hangs.
-    pub fn is_disk_unfit(&self) -> bool {
-        self.inner.lock().disk_unfit
+    /// How well the disk works.
+    pub fn disk(&self) -> DiskCondition {
+        self.inner.lock().disk
     }
 
     /// The groups that this node can't lead, with the reasons.

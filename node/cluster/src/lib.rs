@@ -3,6 +3,7 @@
 //! - [`bootstrap`]: makes a new cluster. [`members`]: nodes that join and leave, and the replicas that move.
 //! - [`founding`]: chooses the node that makes it. [`provided_keys`]: gives it the keys that were made before.
 //! - [`liveness`], [`other_nodes`]: which nodes answer. [`balance`]: moves leaderships to them.
+//! - [`reach`]: which nodes can't call each other.
 //! - [`finder`]: finds nodes that have new addresses.
 //! - [`fitness`], [`damaged_files`]: replicas and files that this node can't read.
 //! - [`finalizer`]: activates the next format of stored data.
@@ -23,5 +24,6 @@ pub mod liveness;
 pub mod members;
 pub mod other_nodes;
 pub mod provided_keys;
+pub mod reach;
 pub mod recover;
 pub mod restore;

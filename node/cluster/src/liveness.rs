@@ -5,6 +5,7 @@
 //! Invariant: a node of another cluster counts as one that does not answer.
 
 mod address_check;
+mod steadiness;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,11 +19,18 @@ use quorus_node_base::{clock::bound::ClockBound, folder::Folder, net::probe};
 use quorus_node_state::{formats::Support, system::SystemStore};
 use quorus_proto::peer::ProbeResponse;
 use quorus_raft::{GroupId, Peers};
+use quorus_raft::{Host, Taker};
+use tokio::sync::Notify;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use self::address_check::AddressCheck;
+use self::steadiness::Steadiness;
 use crate::other_nodes;
+use crate::{
+    fitness::DiskCondition,
+    reach::{Reach, Report},
+};
 
 /// Pause between two probes to the same node.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -45,6 +53,8 @@ pub struct Liveness {
     silences: watch::Sender<()>,
     /// Silent nodes that have shown to be up since their last probe began.
     back: watch::Sender<BTreeSet<u64>>,
+    /// Ends the pauses between probes.
+    hurry: Arc<Notify>,
 }
 
 /// The other nodes. Each is in one of the two maps once it was probed.
@@ -53,6 +63,9 @@ struct Nodes {
     answer: BTreeMap<u64, Seen>,
     /// Since when each node has not answered.
     silent: BTreeMap<u64, Instant>,
+    steadiness: BTreeMap<u64, Steadiness>,
+    /// Until then, nodes are probed with the shorter pause.
+    hurried_until: Option<Instant>,
 }
 
 /// The state of a node that answers probes.
@@ -84,18 +97,24 @@ pub struct Seen {
     pub workers: u32,
     /// True if an operator has drained the node, or is removing it.
     pub drained: bool,
-    /// True if the node's disk is almost full or hangs. Such a node should not lead.
-    pub disk_unfit: bool,
+    /// How well the node's disk works.
+    pub disk: DiskCondition,
+    /// What the node has heard of the others. `None` if an old version does not report it.
+    pub report: Option<Report>,
 }
 
 impl Seen {
     /// True if the node can lead a group, according to its own reports.
     pub fn may_lead(&self, group: GroupId) -> bool {
-        !self.clock_outside
-            && !self.drained
-            && !self.disk_unfit
-            && !self.differing_groups.contains(&group)
-            && !self.unfit_shards.contains(&group)
+        !self.drained && !self.disk.is_unfit && self.taker(group) != Taker::Never
+    }
+
+    /// Whether the node should take a group over from a leader with a slow disk.
+    pub fn taker(&self, group: GroupId) -> Taker {
+        if self.clock_outside || self.differing_groups.contains(&group) || self.unfit_shards.contains(&group) {
+            return Taker::Never;
+        }
+        if self.drained || self.disk.is_unfit || self.disk.is_low { Taker::LastResort } else { Taker::Ready }
     }
 }
 
@@ -148,16 +167,17 @@ impl Probing {
             let pause = match answer {
                 None if begun.elapsed() < NEW_FOR => PROBE_NEW_EVERY,
                 _ if in_doubt => PROBE_IN_DOUBT_EVERY,
+                Some(_) if liveness.is_hurried() => PROBE_IN_DOUBT_EVERY,
                 _ => PROBE_EVERY,
             };
             let is_silent = answer.is_none();
-            liveness.note(node, answer);
+            liveness.note_asked(node, asked, answer);
             if is_silent {
                 // Some pause is needed, because nodes with wrong addresses would wake each other without an end.
                 tokio::time::sleep(PROBE_NEW_EVERY).await;
                 tokio::time::timeout(pause.saturating_sub(PROBE_NEW_EVERY), liveness.until_back(node)).await.ok();
             } else {
-                tokio::time::sleep(pause).await;
+                tokio::time::timeout(pause, liveness.hurry.notified()).await.ok();
             }
         }
     }
@@ -176,6 +196,7 @@ impl Liveness {
                 let mut nodes = liveness.nodes.lock();
                 nodes.answer.remove(&node);
                 nodes.silent.remove(&node);
+                nodes.steadiness.remove(&node);
             });
         });
         liveness
@@ -189,6 +210,30 @@ impl Liveness {
     /// Since when a node has not answered; `None` if it answers, or was not probed yet.
     pub fn silent_since(&self, node: u64) -> Option<Instant> {
         self.nodes.lock().silent.get(&node).copied()
+    }
+
+    /// True if a node has answered and could lead for so long that leaderships may go back to it.
+    pub fn is_steady(&self, node: u64) -> bool {
+        self.nodes.lock().steadiness.get(&node).is_some_and(|steadiness| steadiness.is_steady(Instant::now()))
+    }
+
+    /// Which nodes can't call each other. `me` is the node of `host`.
+    pub fn reach(&self, me: u64, host: &Host) -> Reach {
+        let reports = self.nodes.lock().answer.iter().filter_map(|(node, seen)| Some((*node, seen.report.clone()?))).collect();
+        Reach::of(me, &host.contacts(), reports, host.silence_max())
+    }
+
+    /// Probes the nodes more often for a moment, because their reports are needed soon.
+    pub fn hurry(&self) {
+        let was_hurried = self.is_hurried();
+        self.nodes.lock().hurried_until = Some(Instant::now() + PROBE_EVERY);
+        if !was_hurried {
+            self.hurry.notify_waiters();
+        }
+    }
+
+    fn is_hurried(&self) -> bool {
+        self.nodes.lock().hurried_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// True if some node did not answer its last probe.
@@ -230,14 +275,21 @@ impl Liveness {
 
     /// Records the result of a probe.
     pub fn note(&self, node: u64, answer: Option<ProbeResponse>) {
+        self.note_asked(node, Instant::now(), answer);
+    }
+
+    fn note_asked(&self, node: u64, asked: Instant, answer: Option<ProbeResponse>) {
         let now = Instant::now();
         let mut nodes = self.nodes.lock();
-        let Nodes { answer: answering, silent } = &mut *nodes;
+        let Nodes { answer: answering, silent, steadiness, .. } = &mut *nodes;
+        let steadiness = steadiness.entry(node).or_default();
         match answer {
             Some(answer) => {
                 silent.remove(&node);
                 let since = answering.get(&node).map_or(now, |seen| seen.since);
                 let support = Support::of(&answer);
+                let condition = answer.condition.unwrap_or_default();
+                let silent_for: BTreeMap<_, _> = condition.silent_ms.iter().map(|(node, ms)| (*node, Duration::from_millis(*ms))).collect();
                 let seen = Seen {
                     since,
                     last: now,
@@ -251,11 +303,24 @@ impl Liveness {
                     time_zone_data: answer.time_zone_data,
                     workers: answer.workers,
                     drained: answer.drained,
-                    disk_unfit: answer.disk_unfit,
+                    disk: DiskCondition {
+                        free_bytes: condition.free_bytes,
+                        is_low: condition.disk_low,
+                        delay: Duration::from_millis(condition.disk_delay_ms),
+                        hangs: condition.disk_hangs,
+                        is_unfit: answer.disk_unfit,
+                    },
+                    report: (!silent_for.is_empty()).then_some(Report { at: asked, silent_for }),
                 };
+                if seen.disk.is_unfit {
+                    steadiness.fails(now)
+                } else {
+                    steadiness.works(seen.boot_id, now)
+                }
                 answering.insert(node, seen);
             }
             None => {
+                steadiness.fails(now);
                 let seen = answering.remove(&node);
                 silent.entry(node).or_insert(seen.as_ref().map_or(now, |seen| seen.last));
                 if seen.is_some() {

@@ -55,6 +55,8 @@ pub struct Admission {
     workers: Pool,
     exports: Pool,
     disk: DiskSpace,
+    /// Says that the disk is slow, while it is.
+    slow_disk: Arc<Mutex<Option<String>>>,
     /// How many runs each namespace may start in a second. 0 for any number.
     starts: u32,
     started: Arc<Mutex<Started>>,
@@ -147,6 +149,7 @@ impl Admission {
             workers: Pool::new(workers),
             exports: Pool::new(EXPORTS),
             disk: DiskSpace::unlimited(),
+            slow_disk: Arc::default(),
             starts: 0,
             started: Arc::default(),
             waits: None,
@@ -171,6 +174,11 @@ impl Admission {
         Self { waits: (!limit.is_zero()).then(|| Arc::new(Mutex::new(Waits::new(limit, Instant::now())))), ..self }
     }
 
+    /// Records that the disk is slow, or that it is not. Refusals then name this cause.
+    pub fn set_slow_disk(&self, slowness: Option<String>) {
+        *self.slow_disk.lock() = slowness;
+    }
+
     /// Records that a decision of a run has taken effect, which was asked for at this time.
     pub fn decided(&self, asked: Instant) {
         if let Some(waits) = &self.waits {
@@ -185,7 +193,7 @@ impl Admission {
     pub fn has_time_for(&self, namespace: &str, workflow: &str, leader: Option<NodeId>) -> Result<(), Status> {
         let Some(waits) = &self.waits else { return Ok(()) };
         let admitted = waits.lock().admit(namespace, workflow, leader, Instant::now());
-        admitted.map_err(|refusal| errors::too_busy(refusal.waited, refusal.retry_after))
+        admitted.map_err(|refusal| errors::too_busy(refusal.waited, self.slow_disk.lock().as_deref(), refusal.retry_after))
     }
 
     /// Records the error with which a leader has answered a start that this node forwarded.

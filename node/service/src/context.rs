@@ -106,7 +106,7 @@ pub struct ServiceContext {
 
 impl ServiceContext {
     /// What the leaders of shards need of this node.
-    pub fn for_leaders(self: &Arc<Self>, cancel_grace: Duration, traces: Traces) -> LeaderContext {
+    pub fn for_leaders(self: &Arc<Self>, cancel_grace: Duration, run_bytes_max: usize, traces: Traces) -> LeaderContext {
         LeaderContext {
             node_id: self.node_id,
             boot_id: format!("{:032x}", self.boot_id),
@@ -116,6 +116,7 @@ impl ServiceContext {
             plans: self.plans.clone(),
             system: self.system.clone(),
             cancel_grace,
+            run_bytes_max,
             retention: self.retention.clone(),
             port: self.port.clone(),
             messages: Arc::new(DeliveredMessages::new(self.clone())),
@@ -131,7 +132,13 @@ impl ServiceContext {
 
     /// Moves the leaderships of this node.
     pub fn balancer(&self) -> Balancer {
-        Balancer { me: self.node_id, host: self.host.clone(), system: self.system.clone(), liveness: self.liveness.clone() }
+        Balancer {
+            me: self.node_id,
+            host: self.host.clone(),
+            system: self.system.clone(),
+            liveness: self.liveness.clone(),
+            fitness: self.fitness.clone(),
+        }
     }
 
     /// The number of shards, which is fixed when the cluster is created. NO_LEADER until this node

@@ -56,6 +56,7 @@ pub async fn run(config: Config, for_raft: Option<Handle>, shutdown: Cancellatio
     let stop = CancellationToken::new();
     let _guard = stop.clone().drop_guard();
     let readiness = Readiness::default();
+    quorus_node_base::observe::diagnostics::set_readiness(&readiness);
     // Other checks may pass earlier. Until this check passes, too, the node is not ready.
     readiness.check("cluster");
     let http = Http::bind(config.http_listen).map_err(|source| listen_error(config.http_listen, source))?;

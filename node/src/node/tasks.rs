@@ -47,7 +47,7 @@ impl Node {
     pub(super) async fn start_leaders(&self, shards: &[Group]) -> Result<Leaders, Error> {
         let Self { config, context, readiness, shutdown, draining, stop, .. } = self;
         let ServiceContext { host, disk, fitness, clock_bound, .. } = &**context;
-        let started = supervisor::start(context.for_leaders(config.cancel_grace, self.traces.clone())).await;
+        let started = supervisor::start(context.for_leaders(config.cancel_grace, config.limits.run_bytes(), self.traces.clone())).await;
         let (root, ended) = started.map_err(|error| Error::Supervisor(error.to_string()))?;
         host.groups().into_iter().for_each(|group| fitness.opened(group));
         fitness.start(disk.clone(), readiness.check("shards"), stop.clone());
@@ -116,11 +116,12 @@ impl Node {
     /// Says that the node is ready. Returns the task that takes this back while no shard has a leader.
     pub(super) async fn report_ready(&self, server: &Running, shards: usize) -> JoinHandle<()> {
         self.readiness.set_replicas(OwnReplicas::of(&self.context));
+        let [leaders, network] = ["leaders", "network"].map(|name| self.readiness.check(name));
+        leaders.pass();
+        network.pass();
         self.ready.pass();
         server.health().set(true).await;
-        let led = self.readiness.check("leaders");
-        led.pass();
-        let following = tokio::spawn(health::follow(self.context.host.clone(), led, server.health().clone()));
+        let following = tokio::spawn(health::follow(self.context.clone(), leaders, network, server.health().clone()));
         tracing::info!(node = self.config.node.id, cluster = %self.member.cluster_id, shards, "ready");
         following
     }

@@ -133,15 +133,17 @@ impl BackupService for Api {
         let ranges = shown(&groups);
         let mut copies = Vec::new();
         for (group, copy) in groups.iter().flat_map(|(group, files)| files.copies.iter().map(move |copy| (*group, copy))) {
-            copies.extend(copy.shards(group).take_while(|shard| *shard <= cluster.shards).map(|shard| (copy.mark, shard, copy.index)));
+            copies
+                .extend(copy.shards(group).take_while(|shard| *shard <= cluster.shards).map(|shard| (copy.mark, group, copy.index, shard)));
         }
+        // The shards of a copy stay together. Around a split, two groups have copies of a shard with the same mark.
         copies.sort_unstable();
         Ok(Response::new(v1::ListBackupsResponse {
             url: archive.url().to_owned(),
             cluster_id: cluster.cluster_id,
             began: Some(to_proto::time(Timestamp(cluster.began))),
             restorable: ranges.iter().map(|range| v1::TimeRange { first: time(range.first), last: time(range.last) }).collect(),
-            copies: copies.into_iter().map(|(mark, shard, index)| v1::BackupCopy { shard, time: time(mark), index }).collect(),
+            copies: copies.into_iter().map(|(mark, _, index, shard)| v1::BackupCopy { shard, time: time(mark), index }).collect(),
         }))
     }
 }

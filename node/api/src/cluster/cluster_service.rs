@@ -5,16 +5,21 @@ use std::time::Duration;
 
 use quorus_engine::Timestamp;
 use quorus_node_base::clock::zones;
+use quorus_node_base::observe::diagnostics::Diagnostics;
 use quorus_node_cluster::finalizer::Progress;
+use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_proto, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
     formats::Format,
     system::{ClusterInfo, SystemAnswer, SystemCommand},
 };
+use quorus_proto::v1::cluster_service_client::ClusterServiceClient;
 use quorus_proto::v1::{self, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
+use super::node_problems;
+use super::replica_comparison;
 use super::{node_change, shard_status};
 use crate::{Api, flow::queue_service::switched};
 
@@ -33,9 +38,11 @@ impl ClusterService for Api {
         let cluster = context.system.cluster();
         let shards = shard_status::all(context, &RequestContext::of(&request), cluster.as_deref()).await;
         let now = context.clock.now();
+        let reach = context.liveness.reach(context.node_id, &context.host);
         let reachable = |node: u64| node == context.node_id || context.liveness.seen(node).is_some();
         let nodes = cluster.iter().flat_map(|cluster| &cluster.nodes).map(|(node_id, node)| {
             let seen = context.liveness.seen(*node_id);
+            let disk = (*node_id == context.node_id).then(|| context.fitness.disk()).or(seen.as_ref().map(|seen| seen.disk));
             let own = (*node_id == context.node_id).then(|| (env!("CARGO_PKG_VERSION").to_owned(), zones::version().to_owned()));
             let (version, time_zone_data) = own.or(seen.map(|seen| (seen.version, seen.time_zone_data))).unwrap_or_default();
             let silent = context.liveness.silent_since(*node_id).map(|since| i64::try_from(since.elapsed().as_millis()).unwrap_or(0));
@@ -59,6 +66,10 @@ impl ClusterService for Api {
                 groups_led: u32::try_from(groups_led).ok(),
                 silent_since: silent.map(|silent| to_proto::time(Timestamp(now.0.saturating_sub(silent)))),
                 time_zone_data,
+                disk_free_bytes: disk.and_then(|disk| disk.free_bytes),
+                disk_delay: disk.and_then(|disk| disk.delay.try_into().ok()),
+                unreachable_nodes: reach.missed_by(*node_id).into_iter().collect(),
+                problems: node_problems::of(*node_id, disk, &reach),
             }
         });
         let nodes = nodes.collect();
@@ -88,6 +99,36 @@ impl ClusterService for Api {
             nodes_awaited: cluster.as_ref().map_or(0, |cluster| cluster.nodes_awaited),
             splits_pending: cluster.as_ref().map_or(0, |cluster| u32::try_from(context.planner.splits_pending(cluster)).unwrap_or(0)),
         }))
+    }
+
+    async fn compare_replicas(
+        &self,
+        request: Request<v1::CompareReplicasRequest>,
+    ) -> Result<Response<v1::CompareReplicasResponse>, Status> {
+        let request_context = RequestContext::of(&request);
+        replica_comparison::answer(&self.context, &request_context, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn get_diagnostics(&self, request: Request<v1::GetDiagnosticsRequest>) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
+        let (context, request_context) = (&self.context, RequestContext::of(&request));
+        let _permit = context.admission.read()?;
+        let node = request.get_ref().node_id;
+        if node != 0 && node != context.node_id {
+            let silent = || {
+                errors::status(
+                    Code::FailedPrecondition,
+                    errors::reason::NODE_NOT_FOUND,
+                    format!("node {node} does not answer node {}", context.node_id),
+                )
+            };
+            let channel = context.peers.channel(node).ok().filter(|_| context.liveness.seen(node).is_some()).ok_or_else(silent)?;
+            let mut client = ClusterServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let asked = client.get_diagnostics(request_context.forward(v1::GetDiagnosticsRequest { node_id: 0 }));
+            return context.liveness.while_answering(node, asked).await.ok_or_else(silent)?;
+        }
+        let status = self.get_cluster_status(request_context.forward(v1::GetClusterStatusRequest {})).await?.into_inner();
+        let Diagnostics { settings, readiness, metrics, log } = Diagnostics::of_this_process();
+        Ok(Response::new(v1::GetDiagnosticsResponse { status: Some(status), settings, readiness, metrics, log }))
     }
 
     async fn set_leader_regions(

@@ -5,6 +5,7 @@ use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorus_node_base::{
@@ -13,10 +14,12 @@ use quorus_node_base::{
     folder::{Folder, identity::Identity},
     net::probe,
 };
+use quorus_node_cluster::fitness::DiskCondition;
 use quorus_node_cluster::{finder::Finder, fitness::Fitness, members::Registrar};
 use quorus_node_request::{caller, caller::CallerKind, wire::errors};
 use quorus_node_state::{formats::OwnSupport, system::SystemStore};
 use quorus_node_workers::gateway::Gateway;
+use quorus_proto::peer::NodeCondition;
 use quorus_proto::peer::{
     JoinRequest, JoinResponse, ProbeRequest, ProbeResponse, ShareTrustRequest, ShareTrustResponse, node_service_server::NodeService,
 };
@@ -101,6 +104,17 @@ fn differing_groups(host: &Host) -> Vec<u32> {
     host.groups().iter().filter(|group| group.differs_at().is_some()).map(Group::id).collect()
 }
 
+fn condition(disk: DiskCondition, host: &Host) -> NodeCondition {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    NodeCondition {
+        free_bytes: disk.free_bytes,
+        disk_low: disk.is_low,
+        disk_delay_ms: millis(disk.delay),
+        disk_hangs: disk.hangs,
+        silent_ms: host.contacts().into_iter().map(|(node, contact)| (node, millis(contact.silent_for))).collect(),
+    }
+}
+
 /// Who is at the other end of the connection.
 fn peer_of<T>(request: &Request<T>) -> ConnectedPeer {
     request.extensions().get().cloned().unwrap_or_default()
@@ -126,14 +140,15 @@ impl NodeService for Prober {
                 self.probed.store(true, Ordering::Relaxed);
                 running.finder.probed_by(request.node_id, address.as_deref());
             }
-            let heard = self.folder.hear(request.node_id, request.folder.as_ref().filter(|_| is_of_node));
+            let host = self.running.get().map(|running| &running.host);
+            let heard = self.folder.hear(request.node_id, request.folder.as_ref().filter(|_| is_of_node), host);
             heard.map_err(|error| Status::internal(error.to_string()))?
         } else {
             None
         };
         let cluster = self.system.cluster();
         let is_ours = identity.cluster_id.as_ref() == Some(&request.cluster_id);
-        let running = self.running.get();
+        let (running, disk) = (self.running.get(), self.fitness.disk());
         Ok(Response::new(ProbeResponse {
             node_id: identity.node_id,
             incarnation: identity.incarnation,
@@ -153,7 +168,8 @@ impl NodeService for Prober {
             removed: is_ours && cluster.as_ref().is_some_and(|cluster| cluster.has_removed(request.node_id)),
             workers: running.map_or(0, |running| u32::try_from(running.gateway.view().len()).unwrap_or(u32::MAX)),
             drained: cluster.is_some_and(|cluster| cluster.is_drained(identity.node_id, self.folder.boot_id())),
-            disk_unfit: self.fitness.is_disk_unfit(),
+            disk_unfit: disk.is_unfit,
+            condition: running.filter(|_| is_ours).map(|running| condition(disk, &running.host)),
         }))
     }
 

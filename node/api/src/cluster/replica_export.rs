@@ -105,7 +105,11 @@ enum Stage {
 impl ReplicaExport {
     /// Begins an export of a shard's replica, as it is on disk now.
     pub fn open(disk: Arc<dyn Disk>, plans: PlanCache, node: NodeId, shard: GroupId) -> Result<Self, ExportError> {
-        let view = disk.view();
+        Self::of_view(disk.view(), disk, plans, node, shard)
+    }
+
+    /// Like [`Self::open`], with an earlier view of the disk.
+    pub fn of_view(view: Box<dyn View>, disk: Arc<dyn Disk>, plans: PlanCache, node: NodeId, shard: GroupId) -> Result<Self, ExportError> {
         let group = stored_group(&*view, shard).map_err(StoreError::from)?.ok_or(ExportError::NoReplica { shard })?;
         let applied = applied_state(&*view, group)?.ok_or(ExportError::NoReplica { shard })?;
         let stage = Stage::Hashing { hash: Sha256::new(), next: Bytes::copy_from_slice(&shard.to_be_bytes()), runs: 0 };

@@ -76,11 +76,21 @@ fn of_group(context: &ServiceContext, cluster: Option<&ClusterInfo>, shard: Grou
     }
 }
 
-/// Asks other nodes about the shards without a replica on this node.
+/// Asks other nodes about the shards whose replica on this node is missing or does not run.
 async fn complete(context: &ServiceContext, request_context: &RequestContext, shards: &mut [v1::ShardStatus]) {
-    let elsewhere: Vec<_> = shards.iter_mut().filter(|status| context.host.group(status.group()).is_none()).collect();
-    let holders: BTreeSet<NodeId> = elsewhere.iter().filter_map(|status| context.holder_of(status.shard)).collect();
-    let asked = holders.into_iter().filter(|node| *node != context.node_id).filter_map(|node| {
+    let is_unknown = |status: &&mut v1::ShardStatus| {
+        context
+            .host
+            .group(status.group())
+            .is_none_or(|group| !status.healthy && (group.is_failing() || status.unfit_nodes.contains(&context.node_id)))
+    };
+    let elsewhere: Vec<_> = shards.iter_mut().filter(is_unknown).collect();
+    let holder = |status: &v1::ShardStatus| {
+        let other = || status.replica_nodes.iter().copied().find(|node| context.liveness.seen(*node).is_some());
+        context.holder_of(status.shard).filter(|node| *node != context.node_id).or_else(other)
+    };
+    let holders: BTreeSet<NodeId> = elsewhere.iter().filter_map(|status| holder(status)).collect();
+    let asked = holders.into_iter().filter_map(|node| {
         let channel = context.peers.channel(node).ok()?;
         let request = request_context.forward(v1::GetClusterStatusRequest {});
         let ask = async move { ClusterServiceClient::new(channel).get_cluster_status(request).await };

@@ -11,6 +11,7 @@ use quorus_node_request::{
     caller::WorkerBounds,
     wire::{errors, errors::reason, limits},
 };
+use quorus_node_workers::gateway::ALIVE_EVERY;
 use quorus_node_workers::gateway::{Gateway, WorkerSession};
 use quorus_proto::v1::{
     RegisterWorker, WorkRequest, WorkResponse, WorkerRegistered, work_request, work_response, worker_service_server::WorkerService,
@@ -59,7 +60,8 @@ impl WorkerService for Workers {
         let (worker, responses) = mpsc::unbounded_channel();
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (lease_ms, heartbeat_interval_ms) = (millis(self.times.lease), millis(self.times.heartbeat));
-        let registered = WorkerRegistered { node: self.node.clone(), lease_ms, heartbeat_interval_ms, batches: true };
+        let alive_interval_ms = if register.watches_node { millis(ALIVE_EVERY) } else { 0 };
+        let registered = WorkerRegistered { node: self.node.clone(), lease_ms, heartbeat_interval_ms, batches: true, alive_interval_ms };
         // The receiver still exists, so sending can't fail.
         worker.send(Ok(WorkResponse { message: Some(work_response::Message::Registered(registered)) })).ok();
         let refusals = worker.clone();

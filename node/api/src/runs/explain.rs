@@ -266,11 +266,16 @@ fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
     }
     // Steps of the run itself that have not begun wait for the steps that they need.
     if run.head.status == RunStatus::Running {
+        let is_full = lacks_room(run);
         let not_begun = |step: &&PlannedStep| step.parent.is_none() && step.role == Role::Body && !run.steps.contains_key(&step.id);
         for step in plan.steps.iter().filter(not_begun) {
             let missing: Vec<_> = step.needs.iter().map(|need| &plan.steps[need.index]).filter(|need| !has_ended(run, &need.id)).collect();
             let names = missing.iter().map(|need| need.id.as_str()).collect::<Vec<_>>().join(", ");
-            let reason = if missing.is_empty() { "about to begin".to_owned() } else { format!("the end of {names}") };
+            let reason = match missing.is_empty() {
+                true if is_full => format!("the end of other steps; {NO_ROOM}"),
+                true => "about to begin".to_owned(),
+                false => format!("the end of {names}"),
+            };
             waiting.push(v1::WaitingReason {
                 step: step.id.to_string(),
                 kind: step.kind.name().to_owned(),
@@ -282,6 +287,12 @@ fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
     }
     let more = waiting.drain(waiting.len().min(REASONS_MAX)..).count();
     (waiting, beyond + more)
+}
+
+const NO_ROOM: &str = "further ones wait, because the open steps of the run have 32 MiB of inputs";
+
+fn lacks_room(run: &LoadedRun) -> bool {
+    run.steps.values().map(|state| quorus_engine::open_bytes(state)).sum::<usize>() >= quorus_engine::OPEN_BYTES_MAX
 }
 
 fn has_ended(run: &LoadedRun, id: &StepId) -> bool {
@@ -345,7 +356,8 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
         _ => (BTreeMap::new(), 1, String::new()),
     };
     let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots, task_type };
-    let QueueWorkers { of_queue, other_types, of_type, fitting, too_few_slots } = dispatcher.workers_for(&sub_queue.of_namespace(namespace));
+    let QueueWorkers { of_queue, other_types, of_type, fitting, too_few_slots } =
+        dispatcher.workers_for(&sub_queue.of_namespace(namespace));
     let queue = &sub_queue.queue;
     if of_type == 0 {
         // There is a ready-made worker only for commands and containers.
@@ -377,10 +389,7 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     }
     if fitting.is_empty() {
         let labels: Vec<_> = sub_queue.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        return format!(
-            "a worker for queue {queue:?} with the labels {}: none of the {of_type} that serve it has them",
-            labels.join(", ")
-        );
+        return format!("a worker for queue {queue:?} with the labels {}: none of the {of_type} that serve it has them", labels.join(", "));
     }
     if fitting.iter().all(|worker| flow.drained_workers.contains_key(worker)) {
         return format!("a worker for queue {queue:?}: all that serve it are drained, see `quorus workers list`");
@@ -398,7 +407,8 @@ fn known_types(types: &BTreeSet<String>) -> String {
         return "its workers have keys for other namespaces".to_owned();
     }
     let named: Vec<_> = types.iter().take(NAMED_MAX).map(|known| format!("{known:?}")).collect();
-    let more = if types.len() > NAMED_MAX { format!(" and {} more, see `quorus workers list`", types.len() - NAMED_MAX) } else { String::new() };
+    let more =
+        if types.len() > NAMED_MAX { format!(" and {} more, see `quorus workers list`", types.len() - NAMED_MAX) } else { String::new() };
     format!("its workers know only {}{more}", named.join(", "))
 }
 
@@ -445,7 +455,8 @@ fn inside(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Strin
     let items =
         run.steps.iter().filter(|(other, state)| state.status.is_open() && other.as_item().is_some_and(|(of, _)| of == *id)).count();
     if items > 0 {
-        return format!("the end of {}", plural(items, "item"));
+        let room = if lacks_room(run) { format!("; {NO_ROOM}") } else { String::new() };
+        return format!("the end of {}{room}", plural(items, "item"));
     }
     let open = run.steps.iter().filter(|(other, state)| state.status.is_open() && is_below(other)).count();
     format!("the end of {} in it", plural(open, "step"))

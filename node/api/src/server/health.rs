@@ -1,45 +1,138 @@
-//! Checks whether a running node can answer requests. A node that is cut off from the others, or
-//! has lost the majority, is not ready. It says so at `/readyz` and in its gRPC health, so that
-//! requests go to other nodes.
+//! Checks whether a running node can answer requests. If it can't, it says so at `/readyz` and in its gRPC health, so
+//! that requests go to other nodes.
 //!
-//! A single shard without a leader does not count, because the node can answer for the other
-//! shards.
+//! A single shard without a leader does not count, because the node can answer for the other shards. Nor does an
+//! election. But if other nodes are better off than this one, it is not ready at once, and sends its workers away.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use quorus_node_base::observe::Check;
-use quorus_raft::Host;
+use quorus_node_base::observe::{Check, names};
+use quorus_node_service::ServiceContext;
+use quorus_node_state::system::SYSTEM_GROUP;
+use quorus_raft::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::server::Health;
+use super::Health;
 
-/// Pause between two checks of the shards.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Pause between two checks.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The node is not ready after all shards were without a leader for this long. Elections take less
 /// time.
 const GONE_FOR: Duration = Duration::from_secs(3);
+/// Workers are sent away at each check for this long, because they may try several nodes. After that, only those come
+/// that have started since, or that find no better node.
+const SENT_AWAY_FOR: Duration = Duration::from_secs(2);
+const SENT_AWAY_EVERY: Duration = Duration::from_secs(10);
+/// A leader hands over after it has had broken links for this long. By then, it has the reports of all other nodes.
+const BROKEN_FOR: Duration = Duration::from_millis(1_500);
 
-/// Updates the readiness check and the gRPC health. Called when the node is ready.
-pub async fn follow(host: Host, check: Check, health: Health) {
-    let (mut led, mut ready) = (Instant::now(), true);
+const NO_MAJORITY: &str = "no shard has a leader that a majority follows: a majority of the nodes is down, or this one is cut off";
+
+/// Updates the gRPC health, and the readiness checks of the `leaders` and the `network`. Called when the node is ready.
+pub async fn follow(context: Arc<ServiceContext>, leaders: Check, network: Check, health: Health) {
+    let (mut led, mut told) = (Instant::now(), None);
+    let mut links = Links::default();
+    let mut sent_away: Option<(Instant, Instant)> = None;
     loop {
         sleep(LOOK_EVERY).await;
-        if host.groups().iter().any(|group| group.status().healthy) {
+        let missed = links.look(&context, &network);
+        if has_leader(&context) {
             led = Instant::now();
         }
-        let now = led.elapsed() < GONE_FOR;
-        if now == ready {
+        let worse_off = worse_off(&context, &missed);
+        let now = Instant::now();
+        let is_due = |(first, last): (Instant, Instant)| now - first < SENT_AWAY_FOR || now - last >= SENT_AWAY_EVERY;
+        if worse_off.is_none() {
+            sent_away = None;
+        } else if sent_away.is_none_or(is_due) {
+            sent_away = Some((sent_away.map_or(now, |(first, _)| first), now));
+            context.gateway.drain();
+        }
+        let obstacle = worse_off.or_else(|| (led.elapsed() >= GONE_FOR).then(|| NO_MAJORITY.to_owned()));
+        if obstacle == told {
             continue;
         }
-        ready = now;
-        if ready {
-            tracing::info!("shards have leaders again");
-            check.pass();
-        } else {
-            let why = "no shard has a leader that a majority follows: a majority of the nodes is down, or this one is cut off";
-            tracing::warn!("{why}");
-            check.wait_for(why);
+        match &obstacle {
+            None => {
+                tracing::info!("shards have leaders again");
+                leaders.pass();
+            }
+            Some(why) => {
+                tracing::warn!("{why}");
+                leaders.wait_for(why);
+            }
         }
-        health.set(ready).await;
+        health.set(obstacle.is_none()).await;
+        told = obstacle;
+    }
+}
+
+/// True if a group of shards on this node has a leader. Group 0 counts only on a node without another replica.
+fn has_leader(context: &ServiceContext) -> bool {
+    let groups = context.host.groups();
+    groups.iter().filter(|group| group.id() != SYSTEM_GROUP || groups.len() == 1).any(|group| group.status().healthy)
+}
+
+/// Why other nodes can serve requests and workers that this one can't. `missed` are the living nodes that it can't call.
+fn worse_off(context: &ServiceContext, missed: &BTreeSet<NodeId>) -> Option<String> {
+    let (host, groups) = (&context.host, context.host.groups());
+    let leaders = groups.iter().filter(|group| group.id() != SYSTEM_GROUP).filter_map(|group| group.leadership().borrow().leader);
+    if let Some(leader) = leaders.filter(|leader| missed.contains(leader)).min() {
+        return Some(format!("this node can't reach node {leader}, which leads shards: check the network between the two"));
+    }
+    let contacts = host.contacts();
+    if !contacts.is_empty() && contacts.values().all(|contact| contact.silent_for >= host.silence_max()) {
+        // A node that is the only voter needs no other one.
+        return (!groups.iter().any(|group| group.id() != SYSTEM_GROUP && group.status().voters.len() == 1))
+            .then(|| NO_MAJORITY.to_owned());
+    }
+    let disk = context.fitness.disk();
+    (disk.hangs && disk.is_unfit).then(|| "the disk of this node hangs, and that of another node does not".to_owned())
+}
+
+/// Acts on links that are broken.
+#[derive(Default)]
+struct Links {
+    missed: BTreeSet<NodeId>,
+    /// The nodes whose workers get no tasks from this one.
+    unlinked: BTreeSet<NodeId>,
+    /// Since when this node has had broken links, or when it last handed over because of them.
+    broken_since: Option<Instant>,
+}
+
+impl Links {
+    /// Returns the nodes that are alive, but that this one can't call.
+    fn look(&mut self, context: &Arc<ServiceContext>, check: &Check) -> BTreeSet<NodeId> {
+        let ServiceContext { node_id: me, host, liveness, .. } = &**context;
+        let (contacts, silence_max) = (host.contacts(), host.silence_max());
+        // Whether a node that has just become silent is alive must be known when its time is over.
+        if contacts.values().any(|contact| (silence_max * 2 / 3..silence_max * 2).contains(&contact.silent_for)) {
+            liveness.hurry();
+        }
+        let silent = contacts.iter().filter(|(_, contact)| contact.silent_for >= silence_max).map(|(node, _)| *node);
+        let before = std::mem::replace(&mut self.unlinked, silent.collect());
+        self.unlinked.difference(&before).for_each(|node| context.dispatcher.unlink(*node));
+
+        let reach = liveness.reach(*me, host);
+        let missed = reach.missed_by(*me);
+        metrics::gauge!(names::UNREACHABLE_NODES).set(missed.len() as f64);
+        if missed != self.missed {
+            context.peers.set_cut_off(&missed);
+            missed.difference(&self.missed).for_each(|node| context.gateway.relink(*node));
+            match missed.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ") {
+                nodes if nodes.is_empty() => check.pass(),
+                nodes => check.warn(format!("this node can't reach {nodes}")),
+            }
+            self.missed.clone_from(&missed);
+        }
+
+        let faults = reach.faults(*me);
+        self.broken_since = self.broken_since.or(Some(Instant::now())).filter(|_| faults > 0);
+        if self.broken_since.take_if(|since| since.elapsed() >= BROKEN_FOR).is_some() {
+            let balancer = context.balancer();
+            let moves = balancer.better_leaders(|node, seen| seen.report.is_some() && !seen.disk.is_low && reach.faults(node) < faults);
+            tokio::spawn(async move { balancer.hand_over(moves, "some nodes and this one can't reach each other").await });
+        }
+        missed
     }
 }

@@ -188,6 +188,12 @@ fn permission(origin: Option<&HeaderValue>) -> Response {
 }
 
 async fn take(State(hooks): State<Hooks>, Path((namespace, name)): Path<(String, String)>, request: Request) -> Response {
+    // A request is dropped when its sender leaves. Its run may have been started by then, and has to be counted.
+    let taken = tokio::spawn(take_and_count(hooks, namespace, name, request));
+    taken.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+}
+
+async fn take_and_count(hooks: Hooks, namespace: String, name: String, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let answer = match take_event(&hooks, &namespace, &name, &head, body).await {
         Ok(answer) => answer,

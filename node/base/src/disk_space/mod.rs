@@ -57,6 +57,8 @@ pub struct DiskSpace {
 }
 
 struct Inner {
+    /// False for a simulated disk.
+    is_measured: bool,
     node: AtomicU64,
     folder: PathBuf,
     reserve: Reserve,
@@ -82,7 +84,13 @@ impl DiskSpace {
     /// that ends would only be started again. Returns `None` if `stop` is cancelled in the
     /// meantime.
     pub async fn open(node: u64, folder: &Path, readiness: &Readiness, stop: &CancellationToken) -> Option<Self> {
-        let inner = Inner { node: AtomicU64::new(node), folder: folder.to_owned(), reserve: Reserve::new(folder), last: Mutex::default() };
+        let inner = Inner {
+            is_measured: true,
+            node: AtomicU64::new(node),
+            folder: folder.to_owned(),
+            reserve: Reserve::new(folder),
+            last: Mutex::default(),
+        };
         let mut waits = false;
         while !inner.can_open() {
             let why = format!("the database can't be opened on a full disk: {}. Delete other files, or enlarge the disk", inner.text());
@@ -104,15 +112,29 @@ impl DiskSpace {
 
     /// For tests: a disk with 3 GiB of 100 GiB free, as node 7 has seen it.
     pub fn almost_full() -> Self {
-        let space = Space { free: 3 << 30, total: 100 << 30 };
-        let last = Mutex::new(Last { space: Some(space), outlook: Outlook::at_start(space) });
-        Self {
-            inner: Some(Arc::new(Inner {
-                node: AtomicU64::new(7),
-                folder: "/data".into(),
-                reserve: Reserve::new(Path::new("/data")),
-                last,
-            })),
+        let space = Self::simulated(7);
+        space.simulate(3);
+        space
+    }
+
+    /// A disk of 100 GiB that is never measured. [`Self::simulate`] sets its room.
+    pub fn simulated(node: u64) -> Self {
+        let folder = Path::new("/data");
+        let inner = Inner {
+            is_measured: false,
+            node: AtomicU64::new(node),
+            folder: folder.into(),
+            reserve: Reserve::new(folder),
+            last: Mutex::default(),
+        };
+        Self { inner: Some(Arc::new(inner)) }
+    }
+
+    /// Sets the free part of a simulated disk.
+    pub fn simulate(&self, free_percent: u64) {
+        if let Some(inner) = &self.inner {
+            let space = Space { free: free_percent << 30, total: 100 << 30 };
+            *inner.last.lock() = Last { space: Some(space), outlook: Outlook::at_start(space) };
         }
     }
 
@@ -123,9 +145,9 @@ impl DiskSpace {
         }
     }
 
-    /// True if the disk never gets full.
-    pub fn is_unlimited(&self) -> bool {
-        self.inner.is_none()
+    /// True if [`Self::look`] asks a file system.
+    pub fn is_measured(&self) -> bool {
+        self.inner.as_ref().is_some_and(|inner| inner.is_measured)
     }
 
     /// Looks at the disk, and makes the reserve if there is room for it. Blocks as long as the file
@@ -262,6 +284,7 @@ mod tests {
             folder: folder.path().join("new/data"),
             reserve: Reserve::new(folder.path()),
             last: Mutex::default(),
+            is_measured: true,
         };
         assert_eq!(inner.measure().unwrap().total, space.total);
     }

@@ -35,6 +35,7 @@ pub use confirm::confirm;
 use parking_lot::Mutex;
 pub use progress::{Progress, Starts};
 use quorus_proto::peer::{FolderProgress, ProbeRequest};
+use quorus_raft::Host;
 use quorus_raft::disk::{Batch, Disk, DiskError, Durability, Table};
 use tokio::sync::watch;
 
@@ -234,9 +235,11 @@ impl Folder {
     /// folder is. Returns the latest report about that folder if it is from another start than the
     /// one in the probe, so that the other node can compare.
     ///
+    /// With a `host`, only a new start of the other node makes this wait for the disk, which may hang.
+    ///
     /// # Errors
     /// If the disk fails; then the node has to stop.
-    pub fn hear(&self, node: u64, told: Option<&FolderProgress>) -> Result<Option<FolderProgress>, FolderError> {
+    pub fn hear(&self, node: u64, told: Option<&FolderProgress>, host: Option<&Host>) -> Result<Option<FolderProgress>, FolderError> {
         let mut heard = self.inner.heard.lock();
         let Some(known) = heard.get_mut(&node) else { return Ok(None) };
         let Some(told) = told.and_then(Progress::from_proto) else { return Ok(known.map(Progress::to_proto)) };
@@ -247,7 +250,9 @@ impl Folder {
             let durability = if known.is_some_and(|known| known.boot == now.boot) { Durability::Buffered } else { Durability::Synced };
             let mut batch = Batch::new();
             batch.put(Table::Meta, heard_key(node), now.encode());
-            if let Err(error) = self.inner.disk.write(batch, durability).map_err(FolderError::Disk) {
+            if let Some(host) = host.filter(|_| durability == Durability::Buffered) {
+                host.write_later(batch);
+            } else if let Err(error) = self.inner.disk.write(batch, durability).map_err(FolderError::Disk) {
                 self.inner.error.send_replace(Some(error.clone()));
                 return Err(error);
             }
@@ -333,7 +338,7 @@ mod tests {
 
     /// Sends a probe to `witness`, and compares the answer, as a node does before it votes.
     fn ask(folder: &Folder, witness: &Folder) -> Result<(), FolderError> {
-        let heard = witness.hear(folder.inner.me, folder.probe("c").folder.as_ref()).unwrap();
+        let heard = witness.hear(folder.inner.me, folder.probe("c").folder.as_ref(), None).unwrap();
         heard.map_or(Ok(()), |heard| folder.compare(witness.inner.me, &heard))
     }
 
@@ -412,7 +417,7 @@ mod tests {
     fn a_node_that_is_none_of_the_cluster_is_not_remembered() {
         let disk = Arc::new(MemoryDisk::new());
         let told = Progress { starts: 1, boot: 1, synced: 1 }.to_proto();
-        assert_eq!(open(&disk, 2, 1).hear(77, Some(&told)).unwrap(), None);
+        assert_eq!(open(&disk, 2, 1).hear(77, Some(&told), None).unwrap(), None);
         assert_eq!(disk.synced(), 0);
     }
 }

@@ -23,7 +23,7 @@ pub fn init(log: &Log) {
         LogFormat::Human => true,
         LogFormat::Json => false,
     };
-    let registry = tracing_subscriber::registry().with(filter(&log.level));
+    let registry = tracing_subscriber::registry().with(filter(&log.level)).with(super::diagnostics::RecentLines);
     let started = if human {
         let colored = wants_color(io::stderr().is_terminal(), |name| std::env::var(name).ok());
         registry.with(fmt::layer().with_writer(io::stderr).with_ansi(colored).with_target(false)).try_init()

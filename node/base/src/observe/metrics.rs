@@ -55,6 +55,11 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     Ok(HANDLE.get_or_init(|| handle).clone())
 }
 
+/// The recorder of this process, if there is one.
+pub(crate) fn installed() -> Option<&'static PrometheusHandle> {
+    HANDLE.get()
+}
+
 fn builder() -> Result<PrometheusBuilder, BuildError> {
     BOUNDS.iter().try_fold(PrometheusBuilder::new(), |builder, (name, bounds)| {
         let matcher = if name.starts_with('_') { Matcher::Suffix } else { Matcher::Full };

@@ -13,6 +13,7 @@
 //! Invariant: `/livez` says only that the process answers. It never needs a quorum; otherwise,
 //! after the loss of a majority, a supervisor would also kill the remaining nodes.
 
+pub mod diagnostics;
 pub mod handles;
 pub mod http;
 pub mod logging;

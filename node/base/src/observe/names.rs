@@ -116,6 +116,10 @@ pub const SPANS_LOST: &str = "quorus_trace_spans_lost_total";
 pub const RUN_ACTORS: &str = "quorus_run_actors";
 /// Free space on the disk with the data folder.
 pub const DISK_FREE: &str = "quorus_disk_free_bytes";
+/// How long the disk has let the node wait lately.
+pub const DISK_DELAY: &str = "quorus_disk_delay_seconds";
+/// Nodes that are alive, but that this one can't call.
+pub const UNREACHABLE_NODES: &str = "quorus_unreachable_nodes";
 /// CPU time of the process.
 pub const PROCESS_CPU: &str = "process_cpu_seconds_total";
 /// Memory of the process.
@@ -211,6 +215,8 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(SPANS_LOST, Kind::Counter, "Spans of runs that were dropped, because the receiver of traces refused them or was too slow"),
     row(RUN_ACTORS, Kind::Gauge, "Run actors in memory; idle ones are passivated"),
     row(DISK_FREE, Kind::Gauge, "Free bytes on the disk with the data folder"),
+    row(DISK_DELAY, Kind::Gauge, "Duration of the calls that make up the slowest second of the disk's recent work"),
+    row(UNREACHABLE_NODES, Kind::Gauge, "Other nodes that are alive, but do not answer the calls of this one"),
     row(PROCESS_CPU, Kind::Counter, "Seconds of CPU time, user and system"),
     row(PROCESS_RESIDENT, Kind::Gauge, "Bytes of resident memory"),
     row(PROCESS_OPEN_FDS, Kind::Gauge, "Open file descriptors"),

@@ -14,6 +14,7 @@ use quorus_node_state::{
     store::mark,
     system::{Backup, SYSTEM_GROUP},
 };
+use quorus_raft::StateCopy;
 use quorus_raft::{Entry, Group, History, Index, ShardId};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
@@ -54,6 +55,8 @@ pub(super) struct Archiver {
 struct Place {
     /// The first index that is not archived. `None` if the archive needs a new copy of the state first.
     next: Option<Index>,
+    /// The number of shards that the group had at least before `next`.
+    shard_count: u32,
     /// The highest backup mark that is archived.
     mark: Mark,
     /// The backup mark of a complete copy after which all records until `next` are archived. Later marks can be restored.
@@ -166,6 +169,7 @@ impl Archiver {
         let pages = u32::try_from(names / NAMES_PER_REQUEST + 1).unwrap_or(u32::MAX);
         Ok(Place {
             next: end.map(|end| end.next),
+            shard_count: end.map_or(0, |end| end.shard_count),
             mark: end.map_or(0, |end| end.mark),
             base: end.map(|end| end.base),
             copy: end.map(|end| end.copy),
@@ -235,15 +239,26 @@ impl Archiver {
             return Ok(());
         }
         let group = self.group.id();
-        let state = self.group.copy_state()?;
-        let copy = CopyName { index: state.index(), mark: mark::get(state.view(), group)?, shard_count: state.shards().end - group };
+        let named = |state: StateCopy| {
+            let copy = CopyName { index: state.index(), mark: mark::get(state.view(), group)?, shard_count: state.shards().end - group };
+            Ok::<_, BackupError>((state, copy))
+        };
+        // A group that a split has made begins where the old one ended. Otherwise the marks in between would be lost.
+        let continues = |(_, copy): &(StateCopy, CopyName)| {
+            let has_records = matches!(self.group.history(copy.index + 1, 1), Ok(History::Records { .. }));
+            place.next.is_none() && copy.mark > mark_at(self.backup.since) && has_records
+        };
+        let (state, copy) = match self.group.take_first_state().map(named).transpose()?.filter(continues) {
+            Some(first) => first,
+            None => named(self.group.copy_state()?)?,
+        };
         if copy.mark <= mark_at(self.backup.since) {
             // The cluster has no mark since the backup began. The first one is committed soon, and the backup copy can
             // begin then.
             return Ok(());
         }
         if place.next.is_none() {
-            (place.next, place.mark) = (Some(copy.index + 1), copy.mark);
+            (place.next, place.mark, place.shard_count) = (Some(copy.index + 1), copy.mark, copy.shard_count);
         }
         place.copy = Some(copy);
         self.parts.progress.change(group, |progress| progress.copying = true);
@@ -266,8 +281,8 @@ impl Archiver {
         if !is_full && !lacks_mark && place.written.is_some_and(|written| written.elapsed() < WRITE_EVERY) {
             return Ok(false);
         }
-        let (records, next) = match self.group.history(first, FILE_BYTES)? {
-            History::Records { records, next } => (records, next),
+        let (records, next, split_at) = match self.group.history(first, FILE_BYTES)? {
+            History::Records { records, next, split_at } => (records, next, split_at),
             History::Purged => {
                 tracing::warn!(group = self.group.id(), "records were purged before they were archived; a new copy follows");
                 (place.next, place.base, place.copy, place.job) = (None, None, None, None);
@@ -277,8 +292,10 @@ impl Archiver {
         };
         place.written = Some(Instant::now());
         let group = self.group.id();
-        // This is read after the records, so the group had all of these shards at the last one.
-        let shard_count = self.group.shards().end - group;
+        // The name has the shards at these records, which a later split may have given away. It never has fewer than the
+        // group has now: a split at a shard that the group does not have changes nothing.
+        let at_records = split_at.map_or(place.shard_count, |at| place.shard_count.min(at.saturating_sub(group)));
+        let shard_count = at_records.max(self.group.shards().end - group);
         if !records.is_empty() {
             let mark = self.highest_mark(&records)?.max(place.mark);
             if mark > place.mark {
@@ -288,7 +305,7 @@ impl Archiver {
             let file = encode_log(&records);
             metrics::counter!(names::BACKUP_BYTES).increment(file.len() as u64);
             copy::write(archive, &LogName { first, last: next - 1, mark, shard_count }.path(group), file).await?;
-            (place.next, place.mark) = (Some(next), mark);
+            (place.next, place.mark, place.shard_count) = (Some(next), mark, shard_count);
             self.succeeded();
         }
         let is_complete = next > *self.group.applied().borrow();

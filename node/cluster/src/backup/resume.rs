@@ -40,6 +40,8 @@ pub(super) struct End {
     pub(super) base: Mark,
     /// The latest complete copy.
     pub(super) copy: CopyName,
+    /// The number of shards that the group had at least before `next`.
+    pub(super) shard_count: u32,
     /// The file with the last records.
     file: Option<LogName>,
 }
@@ -87,11 +89,18 @@ fn end(files: &GroupFiles, since: Mark, is_in_log: impl Fn(Index) -> bool) -> Op
     let copy = copies.next().filter(|copy| copy.mark > since)?;
     let after = |base: CopyName| {
         let file = files.after(base).last()?;
-        Some(End { next: file.last + 1, mark: file.mark, base: base.mark, copy, file: Some(file) })
+        Some(End { next: file.last + 1, mark: file.mark, base: base.mark, copy, shard_count: file.shard_count, file: Some(file) })
     };
     // An earlier leader may have made the backup copy before it wrote the records that lead to it.
     let before_copy = || after(copies.next()?).filter(|end| is_in_log(end.next));
-    Some(after(copy).or_else(before_copy).unwrap_or(End { next: copy.index + 1, mark: copy.mark, base: copy.mark, copy, file: None }))
+    Some(after(copy).or_else(before_copy).unwrap_or(End {
+        next: copy.index + 1,
+        mark: copy.mark,
+        base: copy.mark,
+        copy,
+        shard_count: copy.shard_count,
+        file: None,
+    }))
 }
 
 /// The oldest and the newest time that can be restored. `has_all` is false if only the latest log files were listed.

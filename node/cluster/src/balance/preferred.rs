@@ -41,6 +41,11 @@ pub(super) fn successors(cluster: &ClusterInfo, leaving: NodeId, answers: impl F
     leaders
 }
 
+/// True if a node may lead a group: it is active, and in the region for leaders.
+pub(super) fn is_candidate(cluster: &ClusterInfo, group: GroupId, node: NodeId, answers: impl Fn(NodeId) -> bool) -> bool {
+    cluster.groups().any(|(id, placement)| id == group && candidates(cluster, placement, &answers).contains(&node))
+}
+
 /// The nodes that may lead a shard.
 fn candidates(cluster: &ClusterInfo, placement: &PlacementInfo, answers: &impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let voters = placement.replicas.values().filter(|replica| !replica.learner && !replica.leaving).map(|replica| replica.node);

@@ -1,5 +1,6 @@
 //! Makes the Raft groups that this node leads have the replicas that group 0 records, and splits them where it records a new group.
 
+use std::collections::BTreeMap;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
@@ -9,6 +10,7 @@ use quorus_node_state::{
     system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{Group, GroupId, Host, NodeId};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -22,6 +24,8 @@ use crate::liveness::Liveness;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Pause between two checks while nothing changes.
 const LOOK_IDLE_EVERY: Duration = Duration::from_secs(1);
+/// A change that fails for this long is logged as a warning, and again after each such time.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// Moves replicas of the groups that this node leads. Cheap to clone.
 #[derive(Clone)]
@@ -39,12 +43,16 @@ struct Inner {
     repair_after: Duration,
     /// Groups that are being changed. A change waits for others, so the groups don't wait for each other.
     busy: Mutex<BTreeSet<GroupId>>,
+    /// Since when the steps of each group have failed, or when the log last said so.
+    failing: Mutex<BTreeMap<GroupId, Instant>>,
 }
 
 impl Mover {
     /// Creates the mover of a node.
     pub fn new(me: NodeId, host: Host, system: SystemStore, port: SystemPort, liveness: Liveness, repair_after: Duration) -> Self {
-        Self { inner: Arc::new(Inner { me, host, system, port, liveness, repair_after, busy: Mutex::default() }) }
+        Self {
+            inner: Arc::new(Inner { me, host, system, port, liveness, repair_after, busy: Mutex::default(), failing: Mutex::default() }),
+        }
     }
 
     /// Moves replicas until `stop` is cancelled.
@@ -141,14 +149,26 @@ impl Mover {
                 tracing::debug!(group = id, reason, "the replicas of the group are not changed yet");
                 return;
             }
-            Step::Done => return,
+            Step::Done => {
+                self.inner.failing.lock().remove(&id);
+                return;
+            }
         };
         match taken {
             Ok(()) => {
+                self.inner.failing.lock().remove(&id);
                 tracing::info!(group = id, ?step, "changed the replicas of the group");
                 if let Some(point) = crash_point_after(&step).filter(|_| id != SYSTEM_GROUP) {
                     crash_point::reached(point);
                 }
+            }
+            Err(error) if keeps_failing(self.inner.failing.lock().entry(id).or_insert_with(Instant::now)) => {
+                tracing::warn!(
+                    group = id,
+                    ?step,
+                    error,
+                    "this change of the group keeps failing; `quorus cluster status` shows what waits for it"
+                );
             }
             Err(error) => tracing::debug!(group = id, ?step, error, "the replicas of the group can't be changed now"),
         }
@@ -157,6 +177,15 @@ impl Mover {
     async fn record(&self, change: MembersChange) -> Result<(), String> {
         self.inner.port.propose(&SystemCommand::ChangeMembers(change)).await.map(drop).map_err(|status| status.message().to_owned())
     }
+}
+
+/// Takes the time since which a change has failed without a warning. Returns true if the next one is due.
+fn keeps_failing(since: &mut Instant) -> bool {
+    let is_due = since.elapsed() >= WARN_AFTER;
+    if is_due {
+        *since = Instant::now();
+    }
+    is_due
 }
 
 /// The crash point after a step, for tests.
@@ -168,5 +197,20 @@ fn crash_point_after(step: &Step) -> Option<CrashPoint> {
         Step::Split(_) => Some(CrashPoint::SplitApplied),
         Step::RecordSplit => Some(CrashPoint::SplitRecorded),
         Step::HandOver(_) | Step::RemoveLearners(_) | Step::Wait(_) | Step::Done => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_that_keeps_failing_is_reported_every_ten_seconds() {
+        let (mut since, mut warned) = (Instant::now(), Vec::new());
+        for second in 0..25 {
+            warned.extend(keeps_failing(&mut since).then_some(second));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        assert_eq!(warned, [10, 20]);
     }
 }

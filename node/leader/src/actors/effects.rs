@@ -61,6 +61,7 @@ impl Effects<'_> {
         for event in events {
             match &event.kind {
                 EventKind::RunStarted(info) => {
+                    metrics::counter!(names::RUNS_STARTED).increment(u64::from(!info.dry_run));
                     self.arm(uid, None, TimerKind::RunTimeout, info.deadline);
                     self.arm(uid, None, TimerKind::Late, info.expected_by);
                 }
@@ -219,7 +220,8 @@ impl Effects<'_> {
         let Some(state) = self.run.step(step).filter(|state| state.status == StepStatus::Queued) else { return };
         let address = task::StepAddress { shard: self.shard, key: self.key.clone(), uid: self.run.info().uid, step: step.clone() };
         let info = || Some(std::borrow::Cow::Borrowed(self.run.info()));
-        self.dispatcher.queued(self.term, task::waiting(self.dispatcher, Some(self.run.plan()), address, state, info));
+        let progress = task::RunProgress { started_at: self.run.head().started_at, steps_ended: self.run.head().steps_ended };
+        self.dispatcher.queued(self.term, task::waiting(self.dispatcher, Some(self.run.plan()), address, progress, state, info));
     }
 
     /// Pushes the task of a new lease to the worker whose credit the decision has spent.

@@ -43,6 +43,7 @@ pub(super) fn check_distinct(
             seed: 0,
             lease: Millis(0),
             cancel_grace: Millis(0),
+            run_bytes_max: usize::MAX,
             allow_unverified: false,
             parks: false,
             used_by_all: 0.0,

@@ -292,6 +292,7 @@ impl RunState {
             seed: context.next_seed(),
             lease: millis(context.dispatcher.times().lease),
             cancel_grace: millis(context.cancel_grace),
+            run_bytes_max: context.run_bytes_max,
             allow_unverified: context.system.allows_unverified_approvals(),
             parks,
             used_by_all,

@@ -82,6 +82,8 @@ pub struct LeaderContext {
     pub system: SystemStore,
     /// How long a cancelled attempt may take to stop.
     pub cancel_grace: Duration,
+    /// The most bytes that the values of a run may have together.
+    pub run_bytes_max: usize,
     /// How long ended runs are kept.
     pub retention: Retention,
     /// Sends commands to the leader of group 0.
@@ -344,7 +346,7 @@ async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) ->
         let page = store.open_steps_after(after, READ_AT_ONCE)?;
         after = page.last().map(|step| step.uid);
         let is_last = page.len() < READ_AT_ONCE;
-        for OpenStep { uid, namespace, run_id, digest, paused, held, step, state } in page {
+        for OpenStep { uid, namespace, run_id, digest, paused, held, started_at, steps_ended, step, state } in page {
             let key = RunKey::new(&namespace, &run_id);
             // If a plan can't be used, only its run is affected, not the shard.
             let plan = match context.plans.get(store, &digest) {
@@ -363,7 +365,8 @@ async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) ->
                 (StepStatus::Queued, _) if paused || held => {}
                 (StepStatus::Queued, _) => {
                     let address = super::task::StepAddress { shard, key, uid, step };
-                    let mut task = super::task::waiting(dispatcher, plan.as_deref(), address, &state, info);
+                    let progress = super::task::RunProgress { started_at, steps_ended };
+                    let mut task = super::task::waiting(dispatcher, plan.as_deref(), address, progress, &state, info);
                     task.expires_at = task.deadline.map(|deadline| shifts.moved(deadline));
                     waiting.push(task);
                 }

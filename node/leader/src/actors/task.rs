@@ -67,12 +67,23 @@ pub(crate) struct StepAddress {
     pub(crate) step: StepId,
 }
 
+/// How far a run has come.
+#[derive(Clone, Copy)]
+pub(crate) struct RunProgress {
+    pub(crate) started_at: Timestamp,
+    pub(crate) steps_ended: u32,
+}
+
+/// The tasks of a run keep its place in their queues until this many steps have ended. Those in loops never do.
+const STEPS_IN_PLACE: u32 = 100;
+
 /// Describes a queued step for the dispatcher. Without a plan, the step accepts any worker and
 /// counts against no limit.
 pub(crate) fn waiting<'i>(
     dispatcher: &Dispatcher,
     plan: Option<&Plan>,
     address: StepAddress,
+    progress: RunProgress,
     state: &StepState,
     info: impl FnOnce() -> Option<Cow<'i, RunInfo>>,
 ) -> WaitingTask {
@@ -81,6 +92,7 @@ pub(crate) fn waiting<'i>(
         Some(task) if !task.selectors.is_empty() => task.selectors.clone().into(),
         _ => Selectors::default(),
     };
+    let keeps_place = address.step.is_plain() && progress.steps_ended < STEPS_IN_PLACE;
     WaitingTask {
         limits: limits(dispatcher, plan, &address.step, state, info),
         shard: address.shard,
@@ -90,9 +102,10 @@ pub(crate) fn waiting<'i>(
         queue: state.queue.clone(),
         selectors,
         slots: task.map_or(1, |task| task.slots),
- task_type: task.map(|task| task.task_type.clone()).unwrap_or_default(),
+        task_type: task.map(|task| task.task_type.clone()).unwrap_or_default(),
         priority: state.priority,
         since: waits_since(task.map(|task| task.schedule_timeout), state),
+        run_since: keeps_place.then_some(progress.started_at),
         deadline: state.schedule_deadline,
         expires_at: state.schedule_deadline,
     }

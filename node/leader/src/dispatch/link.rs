@@ -49,7 +49,7 @@ fn handle(dispatcher: &Dispatcher, number: u64, link: &LinkSender, message: link
                 worker_session: opened.worker_session,
                 queues: opened.queues,
                 labels: opened.labels,
- task_types: opened.task_types,
+                task_types: opened.task_types,
                 slots: opened.slots,
                 credits: 0,
                 owed: 0,

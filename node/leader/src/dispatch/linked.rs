@@ -63,6 +63,18 @@ impl Dispatcher {
         }
     }
 
+    /// Closes the link of a gateway that does not answer, so that its workers get no more tasks through it. A gateway that
+    /// works opens a new link.
+    pub fn unlink(&self, gateway: u64) {
+        let mut tables = self.inner.tables.lock();
+        let links = tables.links.iter().filter(|(_, link)| link.gateway == Some(gateway));
+        for number in links.map(|(number, _)| *number).collect::<Vec<_>>() {
+            if let Some(link) = tables.remove_link(number) {
+                link.replaced.cancel();
+            }
+        }
+    }
+
     /// Forgets a link whose gateway died or whose connection broke.
     pub(super) fn link_closed(&self, link: u64) {
         self.inner.tables.lock().remove_link(link);

@@ -109,7 +109,8 @@ mod tests {
             queues: vec!["io".into()],
             labels,
             slots: 2,
-            task_types: Vec::new(), credits: 0,
+            task_types: Vec::new(),
+            credits: 0,
             owed: 0,
             link,
         };
@@ -120,7 +121,8 @@ mod tests {
     async fn workers_are_known_by_queue_and_labels() {
         let dispatcher = dispatcher();
         let sub_queue = |queue: &str, gpu: &str| SubQueue {
-            selectors: Arc::new([("gpu".to_owned(), gpu.to_owned())].into()), ..SubQueue::plain(queue)
+            selectors: Arc::new([("gpu".to_owned(), gpu.to_owned())].into()),
+            ..SubQueue::plain(queue)
         };
         assert_eq!(
             dispatcher.workers_for(&SubQueue::plain("io")),

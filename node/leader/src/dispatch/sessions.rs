@@ -205,7 +205,7 @@ impl Sessions {
         let fits = |key: &SessionKey| {
             sessions.get(key).is_some_and(|known| {
                 known.credits >= sub_queue.slots
- && known.knows(sub_queue)
+                    && known.knows(sub_queue)
                     && (sub_queue.selectors.is_empty() || fits(&sub_queue.selectors, &known.labels))
                     && !kept(known)
             })
@@ -290,7 +290,17 @@ mod tests {
             let queues = queues.iter().map(|queue| (*queue).to_owned()).collect();
             sessions.open(
                 key(number as u64),
-                Session { worker, worker_session: 1, queues, labels: BTreeMap::new(), slots: 2, task_types: Vec::new(), credits: 0, owed: 0, link },
+                Session {
+                    worker,
+                    worker_session: 1,
+                    queues,
+                    labels: BTreeMap::new(),
+                    slots: 2,
+                    task_types: Vec::new(),
+                    credits: 0,
+                    owed: 0,
+                    link,
+                },
             );
         }
         sessions
@@ -317,8 +327,7 @@ mod tests {
         sessions.sessions.get_mut(&key(1)).unwrap().labels.insert("gpu".into(), "yes".into());
         sessions.grant(key(0), 1);
         sessions.grant(key(1), 1);
-        let sub_queue =
-            SubQueue { queue: "x".into(), selectors: std::sync::Arc::new([("gpu".to_owned(), "yes".to_owned())].into()), slots: 1 };
+        let sub_queue = SubQueue { selectors: std::sync::Arc::new([("gpu".to_owned(), "yes".to_owned())].into()), ..SubQueue::plain("x") };
         assert_eq!(sessions.take(&sub_queue, |_| false).map(|credit| credit.worker.name), Some("b".to_owned()));
         assert!(sessions.take(&sub_queue, |_| false).is_none());
         assert_eq!(sessions.take(&SubQueue::plain("x"), |_| false).map(|credit| credit.worker.name), Some("a".to_owned()));
@@ -368,7 +377,8 @@ mod tests {
             queues: vec!["x".into()],
             labels: BTreeMap::new(),
             slots: 2,
-            task_types: Vec::new(), credits: 0,
+            task_types: Vec::new(),
+            credits: 0,
             owed: 0,
             link: link.clone(),
         };
@@ -391,7 +401,17 @@ mod tests {
             let (queues, labels) = (vec!["x".into()], BTreeMap::new());
             sessions.open(
                 key(number),
-                Session { worker: worker(incarnation), worker_session, queues, labels, slots: 2, task_types: Vec::new(), credits: 0, owed: 0, link },
+                Session {
+                    worker: worker(incarnation),
+                    worker_session,
+                    queues,
+                    labels,
+                    slots: 2,
+                    task_types: Vec::new(),
+                    credits: 0,
+                    owed: 0,
+                    link,
+                },
             );
         };
         open(&mut sessions, 1, "first", 1);

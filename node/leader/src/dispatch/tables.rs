@@ -229,8 +229,17 @@ mod tests {
     fn tables(slots: u32) -> Tables {
         let (link, _) = tokio::sync::mpsc::unbounded_channel();
         let worker = WorkerId { name: "w".into(), incarnation: "i".into() };
-        let session =
-            Session { worker, worker_session: 1, queues: vec!["q".into()], labels: BTreeMap::new(), slots, task_types: Vec::new(), credits: 0, owed: 0, link };
+        let session = Session {
+            worker,
+            worker_session: 1,
+            queues: vec!["q".into()],
+            labels: BTreeMap::new(),
+            slots,
+            task_types: Vec::new(),
+            credits: 0,
+            owed: 0,
+            link,
+        };
         let mut tables = Tables::default();
         tables.sessions.open(KEY, session);
         tables.sessions.grant(KEY, 3);
@@ -240,6 +249,8 @@ mod tests {
     fn wait(tables: &mut Tables, step: &str, slots: u32, since: i64) {
         tables.wait(WaitingTask {
             shard: 1,
+            task_type: String::new(),
+            run_since: None,
             key: RunKey::new("default", "r"),
             uid: RunUid(1),
             step: step.into(),

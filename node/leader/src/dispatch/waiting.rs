@@ -7,6 +7,10 @@
 //! priority 1 that comes more than four minutes later, and every task is served at some time. A
 //! rank never changes, so each operation takes logarithmic time.
 //!
+//! **Accepted runs go first.** The first tasks of a run count as waiting since the run started. Otherwise each next step
+//! would queue behind the first steps of all newer runs, and during an overload hardly a run would end. Later tasks
+//! get no such head start, so a long loop can't keep new runs out.
+//!
 //! This state is only in memory. A new leader rebuilds it from the `open` index of its shard.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +23,9 @@ use super::{Selectors, SubQueue};
 
 /// The waiting time that outweighs one step of priority, in milliseconds.
 pub const AGE: i64 = 60_000;
+/// The most that a task gains by keeping the place of its run, in milliseconds. Less than a step of priority.
+const HEAD_START_MAX: i64 = AGE / 2;
+
 /// Number of priorities. Priority 1 is the first.
 pub const PRIORITIES: usize = 5;
 
@@ -47,6 +54,8 @@ pub struct WaitingTask {
     pub priority: u8,
     /// When the task began to wait.
     pub since: Timestamp,
+    /// When the run started, if the task keeps the place of its run.
+    pub run_since: Option<Timestamp>,
     /// When the task fails if no worker has leased it. `None`: never.
     pub deadline: Option<Timestamp>,
     /// When this node acts on the deadline. Later than `deadline` if the clock of another machine
@@ -60,7 +69,8 @@ impl WaitingTask {
     }
 
     fn rank(&self) -> i64 {
-        self.since.0.saturating_add(AGE * i64::from(self.priority.saturating_sub(1)))
+        let head_start = self.run_since.map_or(0, |started| self.since.0.saturating_sub(started.0).clamp(0, HEAD_START_MAX));
+        (self.since.0 - head_start).saturating_add(AGE * i64::from(self.priority.saturating_sub(1)))
     }
 
     /// The sub-queue in which the task waits for a worker, once it has its permits.

@@ -113,7 +113,7 @@ pub(super) fn ended_lately(group: &Group, opened: Index) -> Result<Vec<(ShardId,
     let mut from = opened.saturating_sub(back).max(1);
     let (mut ended, mut latest) = (Vec::new(), Timestamp(0));
     while from < opened {
-        let History::Records { records, next } = group.history(from, BYTES_AT_ONCE)? else { break };
+        let History::Records { records, next, .. } = group.history(from, BYTES_AT_ONCE)? else { break };
         if next == from {
             break;
         }

@@ -190,6 +190,7 @@ impl<'a> Tries<'a> {
     fn next_hop(&mut self) -> Result<Option<(NodeId, Channel)>, Status> {
         self.hold_permit()?;
         match NextHop::of(self.leader, self.route.me, self.request_context.forwarded) {
+            NextHop::Leader(node) if self.route.peers.is_cut_off(node) => Err(self.maybe_executed.record(errors::cut_off(node))),
             NextHop::Leader(node) => Ok(Some((node, self.route.peers.channel(node).map_err(|error| errors::internal(&error))?))),
             NextHop::Sender => Err(self.maybe_executed.record(errors::no_leader(self.route.group.id()))),
             NextHop::Wait => Ok(None),
@@ -197,7 +198,12 @@ impl<'a> Tries<'a> {
     }
 
     async fn ask_leader(&mut self, node: NodeId, ask: Try<'_>) {
-        tokio::time::timeout_at(self.request_context.deadline, while_leading(node, &mut self.leadership, ask)).await.ok();
+        let answer = tokio::time::timeout_at(self.request_context.deadline, while_leading(node, &mut self.leadership, ask));
+        tokio::select! {
+            biased;
+            _ = answer => {}
+            () = self.route.peers.until_cut_off(node) => {}
+        }
     }
 
     /// Waits until the request can be tried again. Fails with the error for the whole request if it can't.

@@ -232,6 +232,12 @@ pub fn no_leader(shard: u32) -> Status {
     retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
 }
 
+/// Builds the error for a request whose leader is alive, but can't be called from this node.
+pub fn cut_off(leader: u64) -> Status {
+    let message = format!("this node can't reach node {leader}, which leads; ask another node, and check the network between the two");
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
 /// Builds the error for a change that can't be stored yet. `what` says what can be done since format `needed`.
 pub fn format_not_active(what: &str, needed: impl std::fmt::Display, active: impl std::fmt::Display) -> Status {
     let message = format!("{what} from {needed} on, and the cluster uses {active}: activate it with `quorus cluster finalize`");
@@ -304,11 +310,13 @@ pub fn overloaded(what: &str) -> Status {
 }
 
 /// Builds the error for the start of a run on a node whose runs wait for `wait`. `after` is the time until it may be repeated.
-pub fn too_busy(wait: Duration, after: Duration) -> Status {
-    let message = format!(
-        "this node has more work than it can do: each decision of its runs waits for {} ms (`limits.wait`). Start fewer runs, or add nodes",
-        wait.as_millis()
-    );
+/// `slow_disk` says that its disk is slow.
+pub fn too_busy(wait: Duration, slow_disk: Option<&str>, after: Duration) -> Status {
+    let waits = format!("each decision of its runs waits for {} ms (`limits.wait`)", wait.as_millis());
+    let message = match slow_disk {
+        Some(slow_disk) => format!("on this node {slow_disk}, so {waits}. Check the disks that `quorus cluster status` names"),
+        None => format!("this node has more work than it can do: {waits}. Start fewer runs, or add nodes"),
+    };
     let mut status = retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after);
     status.metadata_mut().insert(WAITED, u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).into());
     status

@@ -34,6 +34,7 @@ impl<'c> Trial<'c> {
             seed: 0,
             lease: Millis(0),
             cancel_grace: Millis(0),
+            run_bytes_max: usize::MAX,
             allow_unverified: system.allows_unverified_approvals(),
             parks: false,
             used_by_all: 0.0,

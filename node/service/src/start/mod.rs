@@ -14,7 +14,7 @@ pub(crate) mod workflows;
 mod request;
 
 use quorus_engine::{Payload, RunInfo, RunUid};
-use quorus_node_base::observe::names;
+
 use quorus_node_leader::mailboxes::{Ask, LedShard, StartAsk, StartedSlot};
 use quorus_node_request::{
     admission::Admission,
@@ -71,7 +71,11 @@ pub async fn start_run(
     let (shard, group) = context.shard_of(&start.namespace, &start.run_id)?;
     let other_leader = group.as_ref().and_then(|group| group.leadership().borrow().leader).filter(|node| *node != context.node_id);
     // A node that would only forward the request checks this, too, because a refusal takes less of its time.
-    admit(&context.admission, start, other_leader)?;
+    if let Err(refusal) = admit(&context.admission, start, other_leader)
+        && !(group.is_some() && has_run(context, shard, start))
+    {
+        return Err(refusal);
+    }
     let here = || async {
         let led = context.led.get(shard)?;
         Some(start_here(context, &led, start).await.map(Answered::Here))
@@ -90,6 +94,14 @@ fn admit(admission: &Admission, start: &StartRun, leader: Option<NodeId>) -> Res
         return Ok(());
     }
     admission.has_time_for(&start.namespace, &start.workflow, leader)
+}
+
+/// True if this node knows the run that an earlier try of the request has started. The answer then costs no new run, and
+/// tells the caller what it could not know otherwise.
+fn has_run(context: &ServiceContext, shard: GroupId, start: &StartRun) -> bool {
+    let store = context.store(shard);
+    let run = store.current_uid(&start.namespace, &start.run_id).ok().flatten().and_then(|uid| store.run_info(uid).ok().flatten());
+    run.is_some_and(|run| run.request_id == start.request_id)
 }
 
 /// Sends the request to another node.
@@ -114,7 +126,10 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     let named = (start.namespace.as_str(), start.workflow.as_str());
     let (version, plan, input) = version_taking(context, named, start.workflow_version, start.input.as_ref()).await?;
     let allowed = crate::compare::allowed_duration(context, named, &plan).await;
-    let permit = context.admission.start()?;
+    let permit = context
+        .admission
+        .start()
+        .or_else(|refusal| if has_run(context, led.shard, start) { context.admission.change() } else { Err(refusal) })?;
     if context.access.is_secure() {
         context.admission.count_start(&start.namespace, context.clock.now())?;
     }
@@ -163,7 +178,6 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         }
         None
     } else {
-        metrics::counter!(names::RUNS_STARTED).increment(u64::from(!start.dry_run));
         slot.lock().take()
     };
     let warnings = if answer.existing { Vec::new() } else { crate::system::policies::start_warnings(context, led.shard, answer.uid) };
@@ -232,7 +246,7 @@ mod tests {
         };
         assert!(forwards_all_after(errors::too_many_starts("other", 10, second)));
         assert!(forwards_all_after(errors::overloaded("requests of another identity")));
-        assert!(!forwards_all_after(errors::too_busy(second, second)));
+        assert!(!forwards_all_after(errors::too_busy(second, None, second)));
     }
 
     #[test]

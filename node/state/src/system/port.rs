@@ -67,6 +67,15 @@ impl SystemPort {
         group.read_barrier().await.map(drop).map_err(|_| errors::no_leader(SYSTEM_GROUP))
     }
 
+    /// Waits until this node has all changes that are older than `max_age`. Usually it knows that without a message.
+    ///
+    /// # Errors
+    /// NO_LEADER.
+    pub async fn read_within(&self, max_age: std::time::Duration) -> Result<(), Status> {
+        let group = self.inner.host.group(SYSTEM_GROUP).ok_or_else(|| errors::no_leader(SYSTEM_GROUP))?;
+        Box::pin(group.read_within(max_age)).await.map(drop).map_err(|_| errors::no_leader(SYSTEM_GROUP))
+    }
+
     /// Starts a task that keeps the recorded address and labels of this node up to date. The receiver becomes true
     /// after the first try.
     pub fn describe_node(

@@ -79,8 +79,8 @@ async fn the_last_node_goes_on_with_all_its_runs() {
 }
 
 /// Lets a fourth node join, so that the only group is split, and stops all nodes once one has died at the crash point `place`.
-/// `left` chooses the node whose disk is not destroyed.
-async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> u64) {
+/// `left` chooses the nodes whose disks are not destroyed. Returns what the plan said.
+async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> Vec<u64>) -> String {
     let marker = tempfile::tempdir().unwrap();
     let wanted = format!("{place}@{}", marker.path().join("died").display());
     let mut cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted)]).await;
@@ -101,14 +101,14 @@ async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> u64) {
     (1..=4).filter(|node| *node != died).for_each(|node| cluster.kill(node));
 
     let left = left(died);
-    let lost: Vec<u64> = (1..=4).filter(|node| *node != left).collect();
-    let said = recover_with(&mut cluster, &[left], &lost);
-    assert!(said.contains("\n1-2 ") && said.contains("\n3-4 ") && !said.contains("all data are lost"), "{said}");
-    cluster.restart(left);
+    let lost: Vec<u64> = (1..=4).filter(|node| !left.contains(node)).collect();
+    let said = recover_with(&mut cluster, &left, &lost);
+    assert!(!said.contains("all data are lost"), "{said}");
+    left.iter().for_each(|node| cluster.restart(*node));
     cluster.ready().await;
-    is_whole(&cluster, left, 1).await;
+    is_whole(&cluster, left[0], left.len()).await;
     let _worker = work(&cluster, "w", 4, &Record::default(), |_| async { Ok(Output::from(serde_json::json!(1))) });
-    let client = cluster.client_of(left);
+    let client = cluster.client_of(left[0]);
     for run in &runs {
         assert_eq!(end(&client, run).await.status(), RunStatus::Succeeded, "{run}");
     }
@@ -116,16 +116,33 @@ async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> u64) {
         client.cluster_status().await.ok().filter(|status| status.shards.iter().all(|shard| !shard.splitting))
     })
     .await;
+    said
+}
+
+/// Like [`is_recovered_in_a_split`], with one node, which then has both groups.
+async fn is_recovered_alone_in_a_split(place: &str, left: impl Fn(u64) -> u64) {
+    let said = is_recovered_in_a_split(place, |died| vec![left(died)]).await;
+    assert!(said.contains("\n1-2 ") && said.contains("\n3-4 "), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_split_that_was_only_recorded_loses_no_run() {
-    is_recovered_in_a_split("split-begun", |died| died).await;
+    is_recovered_alone_in_a_split("split-begun", |died| died).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_split_that_a_lost_leader_has_applied_loses_no_run() {
-    is_recovered_in_a_split("split-applied", |died| died % 3 + 1).await;
+    is_recovered_alone_in_a_split("split-applied", |died| died % 3 + 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_whose_new_group_has_begun_loses_no_run() {
+    is_recovered_alone_in_a_split("new-group-elected", |died| died).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_split_that_keeps_its_majority_loses_no_run() {
+    is_recovered_in_a_split("split-applied", |died| vec![died, died % 3 + 1]).await;
 }
 
 /// Of the five shards, two keep a majority, two keep one replica, and one loses all its data.

@@ -156,9 +156,12 @@ impl BuiltinWorker {
             }
             // The built-in worker registers once, at its start, and keeps within the size limits by
             // itself. So these messages need no action.
-            Message::Registered(_) | Message::CheckpointRefused(_) | Message::TaskPart(_) | Message::Batch(_) | Message::BetterNode(_) => {
-                Vec::new()
-            }
+            Message::Registered(_)
+            | Message::Alive(_)
+            | Message::CheckpointRefused(_)
+            | Message::TaskPart(_)
+            | Message::Batch(_)
+            | Message::BetterNode(_) => Vec::new(),
         };
         self.carry_out(actions);
     }

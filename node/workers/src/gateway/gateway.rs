@@ -1,6 +1,7 @@
 //! The gateway of a node: the registry of workers behind a lock, and one link to each node that may
 //! lead shards.
 
+use std::collections::BTreeMap;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use quorus_proto::{
 };
 use quorus_raft::Peers;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +28,10 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How often the gateway looks for outcomes that no leader has acknowledged, and for waiting tasks
 /// whose leader has no credits. It also updates the metrics of slots then.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// A node that has lost its last shard has this long to return credits. After that, it counts as hanging.
+const RETURNS_WITHIN: Duration = Duration::from_millis(200);
+/// Pause between two signs of life to a worker that has asked for them.
+pub const ALIVE_EVERY: Duration = Duration::from_millis(400);
 
 /// The gateway. Cheap to clone.
 #[derive(Clone)]
@@ -35,6 +41,8 @@ pub struct Gateway {
     logs: StepLogs,
     marks: Marks,
     system: SystemStore,
+    /// Each token ends the open link to a node.
+    links: Arc<Mutex<BTreeMap<u64, CancellationToken>>>,
 }
 
 impl Gateway {
@@ -49,7 +57,8 @@ impl Gateway {
         logs: StepLogs,
         stop: &CancellationToken,
     ) -> Self {
-        let gateway = Self { node_id, registry: Arc::default(), logs, marks: system.marks().clone(), system: system.clone() };
+        let gateway =
+            Self { node_id, registry: Arc::default(), logs, marks: system.marks().clone(), system: system.clone(), links: Arc::default() };
         let (own, ended) = (gateway.clone(), stop.clone());
         tokio::spawn(async move { ended.run_until_cancelled(own.link_to_self(dispatcher)).await });
         let (linking, peers) = (gateway.clone(), peers.clone());
@@ -58,18 +67,24 @@ impl Gateway {
             tokio::spawn(async move {
                 stop.run_until_cancelled(gateway.link_to(node, peers)).await;
                 gateway.registry.lock().link_down(node);
+                gateway.links.lock().remove(&node);
             });
         });
         let (reporter, stop) = (gateway.clone(), stop.clone());
         tokio::spawn(async move {
             stop.run_until_cancelled(async {
                 let mut gauges = SlotGauges::default();
+                let mut alive_at = Instant::now();
                 loop {
                     tokio::time::sleep(LOOK_EVERY).await;
                     let mut registry = reporter.registry.lock();
                     registry.report_again();
                     registry.meet_demand();
                     gauges.update(registry.slots());
+                    if alive_at.elapsed() >= ALIVE_EVERY - LOOK_EVERY / 2 {
+                        alive_at = Instant::now();
+                        registry.show_alive();
+                    }
                 }
             })
             .await
@@ -115,7 +130,14 @@ impl Gateway {
         }
     }
 
-    /// Asks every worker to connect to another node, because this one is about to stop.
+    /// Gives up the link to a node that does not answer, and opens a new one. The credits of that node are free at once.
+    pub fn relink(&self, node: u64) {
+        if let Some(link) = self.links.lock().get(&node) {
+            link.cancel();
+        }
+    }
+
+    /// Asks every worker to connect to another node, because this one is about to stop, or can't serve them.
     pub fn drain(&self) {
         self.registry.lock().drain();
     }
@@ -162,7 +184,9 @@ impl Gateway {
     async fn link_to(&self, node: u64, peers: Arc<Peers>) {
         let mut pause = RETRY_MIN;
         loop {
-            if let Err(error) = self.link_once(node, &peers, &mut pause).await {
+            let given_up = CancellationToken::new();
+            self.links.lock().insert(node, given_up.clone());
+            if let Some(Err(error)) = given_up.run_until_cancelled(self.link_once(node, &peers, &mut pause)).await {
                 tracing::debug!(node, %error, "the gateway can't link to the node's dispatcher");
             }
             self.registry.lock().link_down(node);
@@ -189,6 +213,16 @@ impl Gateway {
         Ok(())
     }
 
+    /// A leader is often replaced because it hangs. Its link would look open for seconds, and its credits would be
+    /// missing at the next leader.
+    async fn relink_if_owing(self, node: u64) {
+        tokio::time::sleep(RETURNS_WITHIN).await;
+        if self.registry.lock().is_owed_by(node) {
+            tracing::debug!(node, "a former leader does not return its credits");
+            self.relink(node);
+        }
+    }
+
     fn handle(&self, node: u64, response: LinkResponse) {
         let Some(message) = response.message else { return };
         let mut registry = self.registry.lock();
@@ -206,7 +240,11 @@ impl Gateway {
             Message::Cancel(cancel) => registry.cancel(cancel),
             Message::Returned(returned) => registry.returned(node, returned),
             Message::Demand(demand) => registry.demanded(node, demand),
-            Message::Leading(leading) => registry.leading(node, leading),
+            Message::Leading(leading) => {
+                if let Some(deposed) = registry.leading(node, leading).filter(|deposed| *deposed != self.node_id) {
+                    tokio::spawn(self.clone().relink_if_owing(deposed));
+                }
+            }
             Message::Mark(mark) => self.marks.learn(mark),
         }
     }

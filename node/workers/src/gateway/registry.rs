@@ -268,17 +268,18 @@ impl WorkerRegistry {
     }
 
     /// Records that a node leads a shard. Reports all worker sessions there, and the shard's outcomes that no leader
-    /// has acknowledged.
-    pub fn leading(&mut self, node: u64, leading: peer::Leading) {
+    /// has acknowledged. Returns the node that led the shard before, if it leads none any more.
+    pub fn leading(&mut self, node: u64, leading: peer::Leading) -> Option<u64> {
         if self.leaders.get(&leading.shard).is_some_and(|(term, _)| *term > leading.term) {
-            return;
+            return None;
         }
         let before = self.leading_nodes();
-        self.leaders.insert(leading.shard, (leading.term, node));
-        if self.leading_nodes() != before {
+        let former = self.leaders.insert(leading.shard, (leading.term, node)).map(|(_, former)| former);
+        let after = self.leading_nodes();
+        if after != before {
             self.even_out_all();
         }
-        let Some(link) = self.links.get(&node).cloned() else { return };
+        let link = self.links.get(&node).cloned()?;
         for (id, session) in &mut self.sessions {
             link.send(session.opened(*id, leading.shard)).ok();
             for (lease, held) in &mut session.held {
@@ -291,6 +292,12 @@ impl WorkerRegistry {
                 }
             }
         }
+        former.filter(|former| !after.contains(former))
+    }
+
+    /// True if a node leads no shard, and still has unspent credits.
+    pub fn is_owed_by(&self, node: u64) -> bool {
+        !self.leading_nodes().contains(&node) && self.sessions.values().any(|session| session.idle.get(&node).is_some_and(|idle| *idle > 0))
     }
 
     /// Forwards a task from a leader to its worker.
@@ -415,6 +422,13 @@ impl WorkerRegistry {
     pub fn drain(&self) {
         for session in self.sessions.values() {
             send(&session.worker, work_response::Message::Drain(v1::Drain {}));
+        }
+    }
+
+    /// Sends a sign of life to the workers that have asked for it.
+    pub fn show_alive(&self) {
+        for session in self.sessions.values().filter(|session| session.register.watches_node) {
+            send(&session.worker, work_response::Message::Alive(v1::NodeAlive {}));
         }
     }
 

@@ -83,6 +83,9 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
     for node in status.nodes.iter().filter(|node| !node.reachable) {
         problems.push(html! { "Node " (node.node_id) " has not answered since " (time(node.silent_since.as_ref())) });
     }
+    for node in &status.nodes {
+        problems.extend(node.problems.iter().map(|problem| html! { "Node " (node.node_id) ": " (problem) }));
+    }
     if status.nodes_awaited > 0 {
         let there = status.nodes.iter().filter(|node| node.state() != NodeState::Removing).count();
         problems.push(html! { "The new cluster waits for other nodes to join: " (there) " of " (status.nodes_awaited) " are there" });

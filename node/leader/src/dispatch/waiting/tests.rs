@@ -19,6 +19,7 @@ fn task(step: &str, priority: u8, deadline: Option<i64>) -> WaitingTask {
         limits: LimitRefs::default(),
         priority,
         since: Timestamp(0),
+        run_since: None,
         deadline: deadline.map(Timestamp),
         expires_at: deadline.map(Timestamp),
     }
@@ -151,4 +152,20 @@ fn tasks_that_demand_something_else_still_wait_for_the_same() {
     let order: Vec<_> = std::iter::from_fn(|| waiting.pop(&other)).map(|task| task.step.to_string()).collect();
     assert_eq!(order, ["b", "a"]);
     assert_eq!(waiting.pop_limited(&LimitRefs::default()).map(|task| task.selectors), Some(gpu()));
+}
+
+#[test]
+fn the_next_step_of_a_run_comes_before_newer_runs_but_not_before_a_better_priority() {
+    let mut waiting = Waiting::default();
+    let queued = |step, priority, run_since, since| WaitingTask {
+        since: Timestamp(since),
+        run_since: Some(Timestamp(run_since)),
+        ..task(step, priority, None)
+    };
+    waiting.push(queued("of-new-run", 3, 99_000, 99_000));
+    waiting.push(queued("of-older-run", 3, 90_000, 100_000));
+    waiting.push(queued("of-oldest-run", 3, 0, 100_000));
+    waiting.push(queued("urgent", 2, 100_000, 100_000));
+    let order: Vec<_> = std::iter::from_fn(|| waiting.pop(&plain())).map(|task| task.step.to_string()).collect();
+    assert_eq!(order, ["urgent", "of-oldest-run", "of-older-run", "of-new-run"]);
 }

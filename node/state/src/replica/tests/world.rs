@@ -62,7 +62,13 @@ pub(super) struct World {
 struct SomeCredits(u8);
 
 impl Credits for SomeCredits {
-    fn take(&mut self, _: &str, _: &quorus_engine::PlannedStep, _: &quorus_engine::PlannedTask, _: &quorus_engine::RunInfo) -> Option<WorkerId> {
+    fn take(
+        &mut self,
+        _: &str,
+        _: &quorus_engine::PlannedStep,
+        _: &quorus_engine::PlannedTask,
+        _: &quorus_engine::RunInfo,
+    ) -> Option<WorkerId> {
         self.0 = self.0.rotate_left(1);
         (self.0 & 1 == 1).then(worker)
     }
@@ -224,6 +230,7 @@ impl World {
             seed: op.pick.into(),
             lease: Millis(30_000),
             cancel_grace: Millis(10_000),
+            run_bytes_max: usize::MAX,
             allow_unverified: true,
             parks: false,
             used_by_all: 0.0,

@@ -10,6 +10,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorus_engine::Timestamp;
 use quorus_engine::{RunStatus, RunUid, StepId, StepState, StepStatus};
 use quorus_raft::GroupId;
 
@@ -36,6 +37,10 @@ pub struct OpenStep {
     /// True if the run needs attention or has used up its budget: only compensations and
     /// `on_attention` steps may begin new attempts.
     pub held: bool,
+    /// When the run started.
+    pub started_at: Timestamp,
+    /// Number of its steps that have ended.
+    pub steps_ended: u32,
     /// Id of the queued or leased step.
     pub step: StepId,
     /// State of the queued or leased step.
@@ -91,7 +96,18 @@ pub(crate) fn visit(
         step::visit(reader, group, uid, |step, state| {
             if is_open(&state) {
                 let (namespace, run_id) = (info.namespace.clone(), info.run_id.clone());
-                flow = visit(OpenStep { uid, namespace, run_id, digest, paused, held, step, state });
+                flow = visit(OpenStep {
+                    uid,
+                    namespace,
+                    run_id,
+                    digest,
+                    paused,
+                    held,
+                    started_at: head.started_at,
+                    steps_ended: head.steps_ended,
+                    step,
+                    state,
+                });
             }
             flow
         })?;

@@ -138,7 +138,7 @@ impl Session {
                 held: self.held.keys().filter(|lease| shard == 0 || LeaseName::decode_shard(lease) == Some(shard)).cloned().collect(),
                 shard,
                 slots: self.register.capacity,
- task_types: self.register.task_types.clone(),
+                task_types: self.register.task_types.clone(),
             })),
         }
     }
@@ -157,7 +157,9 @@ impl Session {
     fn fitting<'a>(&'a self, demands: Option<&'a Demands>) -> impl Iterator<Item = (u32, u32)> {
         let of_queue = self.register.queues.iter().filter_map(move |queue| demands?.get(queue)).flatten();
         of_queue.filter_map(move |((selectors, slots, task_type), waiting)| {
-            let can_take = *slots <= self.register.capacity.max(1) && knows(&self.register.task_types, task_type) && (selectors.is_empty() || fits(selectors, &self.register.labels));
+            let can_take = *slots <= self.register.capacity.max(1)
+                && knows(&self.register.task_types, task_type)
+                && (selectors.is_empty() || fits(selectors, &self.register.labels));
             can_take.then_some((*slots, *waiting))
         })
     }
