@@ -54,6 +54,7 @@ impl Load {
             input: self.input.clone(),
             min_revision: workflow.revision,
             summary_only: self.wait,
+            request_id: run_id.to_owned(),
             ..Default::default()
         };
         let not_started = |error: Error| match refusal(&error) {
@@ -61,9 +62,9 @@ impl Load {
             None => anyhow::Error::new(error).context("starting the run"),
         };
         if !self.wait {
-            return client.start_run(request).await.map(drop).map_err(not_started);
+            return until_known(|| client.start_run(request.clone())).await.map(drop).map_err(not_started);
         }
-        let started = client.start_to_wait(request).await.map_err(not_started)?;
+        let started = until_known(|| client.start_to_wait(request.clone())).await.map_err(not_started)?;
         let last = loop {
             match started.end().await {
                 // The run was accepted, so it is waited for until the patience ends.
@@ -80,6 +81,23 @@ impl Load {
     }
 }
 
+/// Repeats a start as long as it may have started its run. Only then is a refusal sure.
+async fn until_known<T, F: Future<Output = Result<T, Error>>>(start: impl Fn() -> F) -> Result<T, Error> {
+    let mut is_in_doubt = false;
+    loop {
+        match start().await {
+            Err(error) if is_in_doubt && refusal(&error).is_some() => {}
+            Err(error) if refusal(&error).is_some_and(|refused| [NO_ANSWER, "OUTCOME_UNKNOWN"].contains(&refused.0.as_str())) => {
+                is_in_doubt = true
+            }
+            answer => return answer,
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+const NO_ANSWER: &str = "NO_ANSWER";
+
 /// The refusal, if a start failed because the cluster had no room or no time for it. `None` for a mistake in the request,
 /// and if no node can be reached.
 fn refusal(error: &Error) -> Option<Refused> {
@@ -87,7 +105,7 @@ fn refusal(error: &Error) -> Option<Refused> {
         Error::Unavailable { .. } | Error::TimedOut { .. } => !error.is_unsent(),
         _ => matches!(error.reason(), "QUOTA_EXCEEDED" | "DISK_FULL"),
     };
-    let reason = if error.reason().is_empty() { "NO_ANSWER" } else { error.reason() };
+    let reason = if error.reason().is_empty() { NO_ANSWER } else { error.reason() };
     is_refusal.then(|| Refused(reason.to_owned()))
 }
 

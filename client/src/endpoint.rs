@@ -19,6 +19,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use crate::health::Health;
 use crate::{Error, credential::Credential};
 
 /// The address of a node that runs with default settings on this machine.
@@ -61,6 +62,8 @@ pub(crate) struct Node {
     cluster: Arc<OnceLock<AsciiMetadataValue>>,
     /// When the node answered last. `None` if it has failed since then.
     answered_at: Mutex<Option<Instant>>,
+    /// The result of the last shared health check. It is locked during one.
+    pub(crate) last_health: tokio::sync::Mutex<Option<(Instant, Health)>>,
 }
 
 impl Node {
@@ -88,7 +91,16 @@ impl Node {
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         let (channel, cluster, answered_at) = (OnceLock::new(), Arc::default(), Mutex::default());
-        Ok(Self { address, endpoint, connector: None, credential: Credential::None, channel, cluster, answered_at })
+        Ok(Self {
+            address,
+            endpoint,
+            connector: None,
+            credential: Credential::None,
+            channel,
+            cluster,
+            answered_at,
+            last_health: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Another node of the same cluster, which is reached in the same way. Nodes tell addresses without a

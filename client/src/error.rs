@@ -42,6 +42,9 @@ const TWO_CLUSTERS: &str = "TWO_CLUSTERS";
 /// Reason of an [`ApiError`] if a request or a value in it is too large.
 const PAYLOAD_TOO_LARGE: &str = "PAYLOAD_TOO_LARGE";
 
+/// Reason of an [`ApiError`] if the call may have taken effect.
+const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+
 /// Key in [`ApiError::metadata`] that this library sets if no node received the request.
 pub(crate) const NOT_SENT: &str = "not_sent";
 
@@ -194,6 +197,24 @@ impl ApiError {
     /// True if no node received the request.
     pub fn is_unsent(&self) -> bool {
         self.metadata.contains_key(NOT_SENT)
+    }
+
+    /// Like [`Self::outcome_unknown`], but false if the request was not sent, or if a node says that it has done nothing.
+    pub(crate) fn may_have_acted(&self) -> bool {
+        let is_refusal = !self.reason.is_empty() && self.reason != OUTCOME_UNKNOWN;
+        self.outcome_unknown() && !self.is_unsent() && !is_refusal
+    }
+
+    /// True if a leader has looked at the run with the id of a start, and found that of another request.
+    pub(crate) fn names_the_run(&self) -> bool {
+        matches!(self.reason.as_str(), "RUN_EXISTS" | "REQUEST_ID_REUSED")
+    }
+
+    /// Turns the refusal of a start into what it means after a try whose outcome is unknown.
+    pub(crate) fn after_unknown_start(self) -> Self {
+        let message =
+            format!("an earlier try may have started the run; repeat the start with the same request id. The last try failed: {self}");
+        Self { code: Code::Unavailable, reason: OUTCOME_UNKNOWN.to_owned(), message, metadata: BTreeMap::new(), ..self }
     }
 
     /// True if the call may have taken effect although it failed.

@@ -1,8 +1,10 @@
 //! Asks a node whether it serves, and to which cluster it belongs.
 
+use std::time::Duration;
 use std::{error::Error as _, sync::Arc};
 
 use quorus_proto::CLUSTER_METADATA;
+use tokio::time::Instant;
 use tonic::{Code, Request, metadata::MetadataMap};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
@@ -48,5 +50,20 @@ pub(crate) async fn cluster_of(node: Arc<Node>) -> Option<String> {
     match HealthClient::new(node.channel()).check(HealthCheckRequest::default()).await {
         Ok(answer) => Some(named(answer.metadata())),
         Err(status) => status.source().is_none().then(|| named(status.metadata())),
+    }
+}
+
+/// Like [`health`], but callers share their checks. Each of thousands of waiting calls would send its own otherwise.
+pub(crate) async fn shared_health(node: Arc<Node>) -> Health {
+    /// A check that was answered this long ago still counts.
+    const SHARED_FOR: Duration = Duration::from_millis(200);
+    let mut last = node.last_health.lock().await;
+    match *last {
+        Some((at, health)) if health != Health::Gone && at.elapsed() < SHARED_FOR => health,
+        _ => {
+            let health = health(Arc::clone(&node)).await;
+            *last = Some((Instant::now(), health));
+            health
+        }
     }
 }

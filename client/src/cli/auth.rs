@@ -260,7 +260,7 @@ async fn revoke(ids: &[String], reason: &str, of_certificates: bool, globals: &G
         if client.revoke_credential(request).await?.unknown && !of_certificates && !is_in_audit_log(&client, id).await? {
             unknown.push(id);
         } else {
-            term::remark(globals, &format!("{id} is refused from now on"));
+            term::remark(globals, &format!("{id} is revoked; each node refuses it within 10 s"));
         }
     }
     if unknown.is_empty() {

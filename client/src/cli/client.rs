@@ -44,6 +44,12 @@ pub(crate) fn connect_to_wait(globals: &Globals, traceparent: Option<String>) ->
     connect_with(globals, globals.timeout.unwrap_or(CALL_TIMEOUT).max(CALL_TIMEOUT), Options { traceparent, ..Options::default() })
 }
 
+/// Like [`connect`], for calls that keep a node busy for up to a minute.
+pub(crate) fn connect_for_long_calls(globals: &Globals) -> Result<Client, Failure> {
+    let timeout = globals.timeout.unwrap_or(Duration::from_secs(60));
+    connect_with(globals, timeout, Options { try_timeout: timeout, ..Options::default() })
+}
+
 /// `base` has the options that do not come from the global ones.
 fn connect_with(globals: &Globals, timeout: Duration, base: Options) -> Result<Client, Failure> {
     let told = AtomicBool::new(false);

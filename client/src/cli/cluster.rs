@@ -1,6 +1,9 @@
 //! `quorus cluster`: shows the nodes and shards, and changes settings of the whole cluster.
 
-use std::{collections::BTreeSet, time::Duration};
+mod bundle;
+mod compare;
+
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::{Subcommand, ValueEnum};
 use quorus_client::v1::{
@@ -26,6 +29,18 @@ use super::{
 pub(crate) enum Command {
     /// Show nodes, shards and workers, as the node that answers sees them
     Status,
+    /// Write status, settings, metrics and logs of all nodes into an archive for a bug report, without secrets or values of runs
+    Bundle {
+        /// The archive; it must not exist yet
+        #[arg(long, value_name = "FILE", default_value = "quorus-bundle.tar.gz")]
+        out: PathBuf,
+    },
+    /// Check that the replicas of each shard have the same state, while runs go on
+    Compare {
+        /// Only these shards [default: all]
+        #[arg(value_name = "SHARD")]
+        shards: Vec<u32>,
+    },
     /// Activate the next format of stored data. This can't be undone: afterwards no node can run an older quorusd
     Finalize {
         /// Only say whether it could be done
@@ -77,6 +92,8 @@ pub(crate) enum Word {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     match command {
+        Command::Bundle { out } => bundle::run(&out, globals).await,
+        Command::Compare { shards } => compare::run(shards, globals).await,
         Command::Rebalance { dry_run } => moves::rebalance(globals, dry_run).await,
         Command::Status => {
             let status = client.cluster_status().await?;
@@ -140,7 +157,10 @@ fn tables(status: &GetClusterStatusResponse) -> String {
     let shards = table_with(["SHARD", "LEADER", "TERM", "APPLIED", "REPLICAS", "HEALTHY", "SPLIT"], &["SPLIT"], placed.map(group));
     let workers = table(["WORKER", "QUEUES", "TASKS", "CAPACITY"], status.workers.iter().map(worker));
     let unfit: String = groups.iter().flat_map(unfit_node_lines).collect();
-    let parts = [head, nodes, shards, unfit, moves::table(&status.moves), workers];
+    let problem_lines =
+        |node: &NodeStatus| node.problems.iter().map(|problem| format!("Node {}: {problem}.\n", node.node_id)).collect::<String>();
+    let problems: String = status.nodes.iter().map(problem_lines).collect();
+    let parts = [head, problems, nodes, shards, unfit, moves::table(&status.moves), workers];
     parts.iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join("\n")
 }
 
@@ -174,10 +194,18 @@ fn approvals(approvals: &UnverifiedApprovals) -> String {
     }
 }
 
-/// Number of nodes, and how many of them are silent.
+/// Number of nodes, and how many of them are silent or have problems.
 fn up(nodes: &[NodeStatus]) -> String {
     let up = nodes.iter().filter(|node| node.reachable).count();
-    if up == nodes.len() { format!("{up}, all up") } else { format!("{}: {up} up, {} silent", nodes.len(), nodes.len() - up) }
+    let sick = match nodes.iter().filter(|node| !node.problems.is_empty()).count() {
+        0 => String::new(),
+        sick => format!(", {sick} with problems"),
+    };
+    if up == nodes.len() && sick.is_empty() {
+        return format!("{up}, all up");
+    }
+    let silent = if up == nodes.len() { String::new() } else { format!(", {} silent", nodes.len() - up) };
+    format!("{}: {up} up{silent}{sick}", nodes.len())
 }
 
 /// Number of healthy shards, the problems of the others, and how many shards lack a replica.

@@ -2,7 +2,7 @@
 //!
 //! If a try gets no answer (connection refused or lost, `UNAVAILABLE`, timeout), the call is
 //! repeated on the next node. If a node is busy and names a delay, it is asked again after this
-//! delay. Any other answer is final. The deadline applies to the whole call.
+//! delay, as far as the [budget](super::budget) allows. Any other answer is final. The deadline applies to the whole call.
 
 use std::{error::Error as _, future::Future, time::Duration};
 
@@ -23,6 +23,8 @@ use crate::{
 
 const BACKOFF_INITIAL: Duration = Duration::from_millis(50);
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
+/// A refused call is not repeated with less time than this.
+const TRY_MIN: Duration = Duration::from_secs(2);
 
 /// The result of a call. `repeated` is true if an earlier try may have taken effect already.
 pub(super) struct Answer<T> {
@@ -37,6 +39,13 @@ pub(super) struct About {
     pub(super) run: Option<RunHash>,
     /// True if the node may hold its answer back.
     pub(super) waits: bool,
+    /// True if the call starts a run. Its caller must be able to rely on a refusal.
+    pub(super) starts: bool,
+}
+
+impl About {
+    /// A start that any node may answer.
+    pub(super) const START: Self = Self { run: None, waits: false, starts: true };
 }
 
 impl Client {
@@ -66,7 +75,7 @@ impl Client {
         M: AboutRun + Message + Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_about(About { run: message.led_run(), waits: false }, message, op).await.result
+        self.call_about(About { run: message.led_run(), ..About::default() }, message, op).await.result
     }
 
     /// Makes a call, and repeats it until there is an answer. It begins with the node that led the
@@ -118,6 +127,8 @@ impl Client {
         let mut tries = 0;
         let mut lasting = 0;
         let mut is_sent = false;
+        let mut may_have_started = false;
+        let mut has_token = false;
         let mut last = None;
         loop {
             let index = rotation.index();
@@ -131,12 +142,17 @@ impl Client {
                         self.note_answer_of(&view, index);
                     }
                     self.inner.leaders.learn(answer.metadata(), &view);
+                    self.inner.budget.succeeded(has_token);
                     return Answer { result: Ok(answer.into_inner()), repeated };
                 }
                 Ok(Err(error)) => (error, None),
                 Err(other) => (no_answer_error(node), Some(other)),
             };
-            let delay = match error.advice() {
+            let advice = error.advice();
+            let delay = match advice {
+                Advice::GiveUp if may_have_started && !error.names_the_run() => {
+                    return Answer { result: Err(self.timeout_error(tries, Some(error.after_unknown_start()))), repeated };
+                }
                 Advice::GiveUp => return Answer { result: Err(Box::new(error).into()), repeated },
                 Advice::SameNode(delay) => delay,
                 Advice::OtherNode => {
@@ -148,22 +164,40 @@ impl Client {
                 rotation.go_to(other);
             }
             is_sent |= !error.is_unsent();
+            may_have_started |= about.starts && error.may_have_acted();
             repeated |= error.outcome_unknown() && !error.is_lasting();
             lasting = if error.is_lasting() { lasting + 1 } else { 0 };
             self.report_retry(node, &error, begin);
             if last.as_ref().is_none_or(|last| says(&error) >= says(last)) {
                 last = Some(error);
             }
+            // The next try of a start that may have had an effect is the only way to find out, so it needs no token.
+            has_token = matches!(advice, Advice::SameNode(_)) && !may_have_started;
             // Stop if the time is over, or if every address returned an error that waiting does not repair.
-            if Instant::now() + delay >= deadline || lasting >= view.nodes.len() {
+            if lasting >= view.nodes.len() || !self.wait_to_repeat(delay, deadline, has_token).await {
                 // An earlier try may have reached a node, even if the last one did not.
                 if let Some(last) = last.as_mut().filter(|_| is_sent) {
                     last.metadata.remove(NOT_SENT);
                 }
+                let last = last.map(|last| if may_have_started && !last.may_have_acted() { last.after_unknown_start() } else { last });
                 return Answer { result: Err(self.timeout_error(tries, last)), repeated };
             }
-            tokio::time::sleep(delay).await;
         }
+    }
+
+    /// Waits for `delay`, and again until there is a token if one is needed. Returns false if no time is left for a try.
+    async fn wait_to_repeat(&self, delay: Duration, deadline: Instant, needs_token: bool) -> bool {
+        let mut delay = delay;
+        // The outcome of a try that is cut off is unknown. So a call that is known to be refused ends earlier.
+        let deadline = if needs_token { deadline - TRY_MIN.min(self.inner.options.timeout / 4) } else { deadline };
+        while Instant::now() + delay < deadline {
+            tokio::time::sleep(delay).await;
+            if !needs_token || self.inner.budget.take() {
+                return true;
+            }
+            delay = delay.max(BACKOFF_INITIAL);
+        }
+        false
     }
 
     /// Makes one try on one node. If the node does not answer in time, the result is the same error

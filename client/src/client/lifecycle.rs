@@ -5,6 +5,7 @@ use quorus_proto::v1::{self, lifecycle_service_client::LifecycleServiceClient};
 use tonic::transport::Channel;
 
 use super::Client;
+use super::call::About;
 use crate::{Error, MESSAGE_BYTES_MAX};
 
 fn lifecycle(channel: Channel) -> LifecycleServiceClient<Channel> {
@@ -68,7 +69,10 @@ impl Client {
         }
         self.encrypt(&mut start.input, &start.request_id)?;
         self.encrypt(&mut request.payload, &request.signal_id)?;
-        let answer = self.call(request, |channel, request| async move { lifecycle(channel).signal_with_start_run(request).await }).await?;
+        let answer = self
+            .call_about(About::START, request, |channel, request| async move { lifecycle(channel).signal_with_start_run(request).await })
+            .await
+            .result?;
         if answer.run.is_none() {
             return Err(Error::Incomplete("run"));
         }

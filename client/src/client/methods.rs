@@ -162,6 +162,18 @@ impl Client {
         self.call(request, |channel, request| async move { cluster(channel).get_cluster_status(request).await }).await
     }
 
+    /// Compares the replicas of a shard at one entry of its log. Each of them reads the whole shard for that.
+    pub async fn compare_replicas(&self, shard: u32) -> Result<v1::CompareReplicasResponse, Error> {
+        let request = v1::CompareReplicasRequest { shard, index: 0 };
+        self.call(request, |channel, request| async move { cluster(channel).compare_replicas(request).await }).await
+    }
+
+    /// Returns what a bug report needs of one node.
+    pub async fn diagnostics(&self, node_id: u64) -> Result<v1::GetDiagnosticsResponse, Error> {
+        let request = v1::GetDiagnosticsRequest { node_id };
+        self.call(request, |channel, request| async move { cluster(channel).get_diagnostics(request).await }).await
+    }
+
     /// Returns the nodes of the cluster with their addresses and labels, as the answering node knows
     /// them. Costs much less than [`Client::cluster_status`].
     pub async fn list_nodes(&self) -> Result<v1::ListNodesResponse, Error> {

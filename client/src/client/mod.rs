@@ -20,6 +20,7 @@ mod access;
 mod audit;
 mod audit_log;
 mod backup;
+mod budget;
 mod call;
 mod encrypted;
 mod flow;
@@ -81,6 +82,7 @@ struct Inner {
     /// True once a node has answered.
     answered: AtomicBool,
     leaders: Leaders,
+    budget: budget::RepeatBudget,
     /// Called when another node answers than the last time.
     on_move: OnceLock<OnMove>,
 }
@@ -108,7 +110,10 @@ impl Client {
         let nodes = Arc::new(Nodes::new(&options.endpoints, options.region.clone(), options.connector.clone(), &credential)?);
         let current = Mutex::new(Arc::clone(nodes.first()));
         let (answered, leaders, on_move) = (AtomicBool::new(false), Leaders::default(), OnceLock::new());
-        Ok(Self { inner: Arc::new(Inner { nodes, options, current, answered, leaders, on_move }), reason: None })
+        Ok(Self {
+            inner: Arc::new(Inner { nodes, options, current, answered, leaders, budget: budget::RepeatBudget::default(), on_move }),
+            reason: None,
+        })
     }
 
     /// Sends a reason with every call. The audit log records it, and so do new versions of workflows.

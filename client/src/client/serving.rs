@@ -17,7 +17,7 @@ use tokio::{
 use super::Client;
 use crate::{
     Error,
-    health::{Health, health},
+    health::{Health, shared_health},
     nodes::View,
 };
 
@@ -29,7 +29,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a request has no answer after this time, the health checks are repeated. The node of the request is asked
 /// first, and the other nodes this much later.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Chooses the first node of a client: one of its region, or else one that serves. Returns false if
@@ -78,7 +78,7 @@ impl Client {
 async fn first_serving_of(view: &View, first: usize, head_start: Duration) -> Option<usize> {
     let nodes = &view.nodes;
     let order = (0..nodes.len()).map(|step| (first + step) % nodes.len());
-    first_serving(order, head_start, |index: usize| health(nodes[index].clone())).await
+    first_serving(order, head_start, |index: usize| shared_health(nodes[index].clone())).await
 }
 
 /// Returns the first node that serves. If none does, returns one that answers health checks. The second node is asked

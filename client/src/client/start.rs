@@ -36,7 +36,7 @@ impl Client {
             "" => RunHash::of(&request.namespace, &derived_run_id(&request.namespace, &request.request_id)),
             run_id => RunHash::of(&request.namespace, run_id),
         };
-        let about = About { run: Some(run), waits: request.wait.is_some() };
+        let about = About { run: Some(run), waits: request.wait.is_some(), starts: true };
         let started =
             self.call_about(about, request, |channel, request| async move { runs(channel).start_run(request).await }).await.result?;
         if started.run.is_some() { Ok(started) } else { Err(Error::Incomplete("run")) }
@@ -64,7 +64,10 @@ impl Client {
     pub async fn start_dry_run(&self, mut start: StartRunRequest) -> Result<StartDryRunResponse, Error> {
         self.complete_start(&mut start)?;
         let request = StartDryRunRequest { start: Some(start) };
-        let started = self.call(request, |channel, request| async move { runs(channel).start_dry_run(request).await }).await?;
+        let started = self
+            .call_about(About::START, request, |channel, request| async move { runs(channel).start_dry_run(request).await })
+            .await
+            .result?;
         if started.run.is_some() { Ok(started) } else { Err(Error::Incomplete("run")) }
     }
 

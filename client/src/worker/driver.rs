@@ -261,6 +261,7 @@ impl Driver {
             max_message_bytes: 0,
             batches: false,
             follows_leaders: true,
+            watches_node: true,
         }
     }
 
@@ -319,13 +320,13 @@ impl Driver {
                 Vec::new()
             }
             Message::Drain(_) => {
-                info!(node = link.address(), "the node is about to stop, connecting to another one");
+                info!(node = link.address(), "the node is about to stop or is cut off, connecting to another one");
                 self.leases.disconnected();
                 link.leave();
                 Vec::new()
             }
-            // A second `registered` on the same stream has no meaning.
-            Message::Registered(_) => Vec::new(),
+            // A second `registered` on the same stream has no meaning. The link has noted the sign of life.
+            Message::Registered(_) | Message::Alive(_) => Vec::new(),
         };
         self.carry_out(link, actions);
         self.tell_lease_ends();

@@ -30,6 +30,7 @@ use tonic::{
     metadata::{AsciiMetadataValue, MetadataMap},
 };
 
+use super::silence::Silence;
 use crate::{
     ApiError, MESSAGE_BYTES_MAX,
     backoff::{Backoff, Rotation},
@@ -47,6 +48,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// If a stream breaks sooner than this, it counts as never opened. Otherwise a node that closes
 /// each stream at once would be asked again without a pause.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// If a stream has brought messages for less than this time before it falls silent, the next one gets more patience.
+const SILENT_SOON: Duration = Duration::from_secs(2);
 /// If a node to which the worker was sent does not accept it, the worker follows no such advice for this long.
 const STAY_AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
@@ -75,6 +78,8 @@ struct Opened {
     credential: Option<AsciiMetadataValue>,
     at: Instant,
     better: Option<BetterNode>,
+    silence: Silence,
+    heard_at: Instant,
 }
 
 /// A node to which the worker goes if it serves.
@@ -101,6 +106,8 @@ pub(super) struct Link {
     is_following: bool,
     /// Until then, the worker goes to no better node.
     stays_until: Instant,
+    /// How many streams in a row fell silent soon.
+    silent_streams: u32,
 }
 
 impl Link {
@@ -109,7 +116,16 @@ impl Link {
         let mut views = nodes.views();
         let view = views.borrow_and_update().clone();
         let rotation = rotation(&view, first);
-        Self { nodes, views, view, rotation, state: State::Waiting(Instant::now()), is_following: false, stays_until: Instant::now() }
+        Self {
+            nodes,
+            views,
+            view,
+            rotation,
+            state: State::Waiting(Instant::now()),
+            is_following: false,
+            stays_until: Instant::now(),
+            silent_streams: 0,
+        }
     }
 
     fn node(&self) -> &Arc<Node> {
@@ -170,9 +186,9 @@ impl Link {
 
     /// Begins to open a stream to the current node.
     pub(super) fn open(&mut self, register: RegisterWorker) {
-        let node = Arc::clone(self.node());
+        let (node, silent_streams) = (Arc::clone(self.node()), self.silent_streams);
         self.state = State::Opening(Box::pin(async move {
-            match timeout(OPEN_TIMEOUT, open(&node, register)).await {
+            match timeout(OPEN_TIMEOUT, open(&node, register, silent_streams)).await {
                 Ok(result) => result,
                 Err(_) => Err(Status::unavailable("the node does not answer `register`")),
             }
@@ -235,6 +251,10 @@ impl Link {
                             return LinkEvent::Followed;
                         }
                         received = open.responses.message() => received,
+                        () = open.silence.lasts() => {
+                            self.silent_streams += u32::from(open.heard_at - open.at < SILENT_SOON);
+                            return self.closed(Status::unavailable("the node has sent no sign of life"));
+                        }
                         // It never fails, because `nodes` has the sending side.
                         _ = self.views.changed() => {
                             let view = self.views.borrow().clone();
@@ -244,6 +264,11 @@ impl Link {
                             continue;
                         }
                     };
+                    open.silence.heard();
+                    open.heard_at = Instant::now();
+                    if open.heard_at - open.at >= SILENT_SOON && std::mem::take(&mut self.silent_streams) > 0 {
+                        open.silence = Silence::new(Duration::from_millis(open.registered.alive_interval_ms), 0);
+                    }
                     match received {
                         Ok(Some(WorkResponse { message: Some(message) })) => return LinkEvent::Message(Box::new(message)),
                         // The message is of a kind that this version does not know.
@@ -291,7 +316,7 @@ fn rotation(view: &View, first: usize) -> Rotation {
     Rotation::new(view.nodes.len(), first, Backoff::new(BACKOFF_INITIAL, BACKOFF_CAP))
 }
 
-async fn open(node: &Node, register: RegisterWorker) -> Result<Opened, Status> {
+async fn open(node: &Node, register: RegisterWorker, silent_streams: u32) -> Result<Opened, Status> {
     let channel = node.connect().await.map_err(|error| Status::from_error(Box::new(error)))?;
     let mut service =
         WorkerServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -309,7 +334,8 @@ async fn open(node: &Node, register: RegisterWorker) -> Result<Opened, Status> {
     let mut responses = response.into_inner();
     match responses.message().await? {
         Some(WorkResponse { message: Some(Message::Registered(registered)) }) => {
-            Ok(Opened { requests, responses, registered, credential, at: Instant::now(), better: None })
+            let (silence, at) = (Silence::new(Duration::from_millis(registered.alive_interval_ms), silent_streams), Instant::now());
+            Ok(Opened { requests, responses, registered, credential, at, better: None, silence, heard_at: at })
         }
         Some(_) => Err(Status::internal("the node answered `register` with something else")),
         None => Err(Status::unavailable("the node closed the stream")),

@@ -28,6 +28,7 @@ mod driver;
 mod link;
 mod price;
 mod registry;
+mod silence;
 mod state;
 
 pub use builder::{Worker, WorkerBuilder, WorkerError};

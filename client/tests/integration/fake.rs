@@ -166,6 +166,7 @@ impl Session {
 
     pub fn registered(&self, lease_ms: u64) {
         self.send(work_response::Message::Registered(v1::WorkerRegistered {
+            alive_interval_ms: 0,
             node: "fake".to_owned(),
             lease_ms,
             heartbeat_interval_ms: lease_ms / 3,
@@ -320,6 +321,12 @@ impl ClusterService for Script {
     }
     async fn list_nodes(&self, request: Request<v1::ListNodesRequest>) -> Result<Response<v1::ListNodesResponse>, Status> {
         answer(&self.list_nodes, request)
+    }
+    async fn compare_replicas(&self, _: Request<v1::CompareReplicasRequest>) -> Result<Response<v1::CompareReplicasResponse>, Status> {
+        Err(Status::unimplemented("not in the script"))
+    }
+    async fn get_diagnostics(&self, _: Request<v1::GetDiagnosticsRequest>) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
+        Err(Status::unimplemented("not in the script"))
     }
     async fn finalize_format(&self, _: Request<v1::FinalizeFormatRequest>) -> Result<Response<v1::FinalizeFormatResponse>, Status> {
         Err(Status::unimplemented("not in the script"))

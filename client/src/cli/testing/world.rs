@@ -187,6 +187,7 @@ impl<'t> World<'t> {
             seed: 1,
             lease: LEASE,
             cancel_grace: CANCEL_GRACE,
+            run_bytes_max: usize::MAX,
             allow_unverified: false,
             parks: false,
             used_by_all,

@@ -13,7 +13,11 @@ import { busyDelay, isLasting, TransportError } from "./status.js";
 /** The time limit of one try. */
 export const TRY_MS = 10_000;
 /** If a try has no answer for this long, the node is compared with the others. */
-const SILENCE_MS = 1000;
+const SILENCE_MS = 500;
+/** A refused call is not repeated with less time than this, because the outcome of a try that is cut off is unknown. */
+const TRY_MIN_MS = 2000;
+/** The caller of these methods must be able to rely on a refusal. */
+const STARTS = new Set(["StartRun", "StartDryRun", "SignalWithStartRun"]);
 
 export interface Limits {
   /** For the call with all its tries. */
@@ -36,7 +40,7 @@ export async function call<I extends DescMessage, O extends DescMessage>(
       "store the data elsewhere, and pass a reference to it";
     throw new ApiError("INVALID_ARGUMENT", message, { reason: "PAYLOAD_TOO_LARGE" });
   }
-  using tries = new Tries(nodes, limits);
+  using tries = new Tries(nodes, limits, STARTS.has(method.name));
   await tries.begin();
   for (;;) {
     try {
@@ -62,8 +66,12 @@ export class Tries implements Disposable {
   #count = 0;
   #lasting = 0;
   #best: ApiError | undefined;
+  readonly #starts: boolean;
+  #mayHaveStarted = false;
+  #hasToken = false;
 
-  constructor(nodes: Nodes, limits: Limits) {
+  constructor(nodes: Nodes, limits: Limits, starts = false) {
+    this.#starts = starts;
     limits.signal?.throwIfAborted();
     nodes.closed.throwIfAborted();
     this.#nodes = nodes;
@@ -108,6 +116,7 @@ export class Tries implements Disposable {
     try {
       const result = await ask(node, aborter.signal);
       this.#nodes.noteAnswer(node);
+      this.#nodes.budget.succeeded(this.#hasToken);
       return result;
     } catch (error) {
       throw aborter.signal.aborted ? aborter.signal.reason : error;
@@ -122,27 +131,42 @@ export class Tries implements Disposable {
   async failed(error: unknown): Promise<void> {
     this.signal.throwIfAborted();
     if (!(error instanceof ApiError)) throw error;
+    this.#count++;
+    this.#mayHaveStarted ||= this.#starts && mayHaveActed(error);
     let pause = busyDelay(error);
+    // The next try of a start that may have had an effect is the only way to find out, so it needs no token.
+    this.#hasToken = pause !== undefined && !this.#mayHaveStarted;
     const isSafe = this.#limits.idempotent !== false || (error instanceof TransportError && !error.maybeSent);
     const isFinal = pause === undefined && !isSafe;
     if (pause === undefined) {
-      if (error.code !== "UNAVAILABLE") throw error;
+      const namesTheRun = error.reason === "RUN_EXISTS" || error.reason === "REQUEST_ID_REUSED";
+      if (error.code !== "UNAVAILABLE") throw this.#mayHaveStarted && !namesTheRun ? this.#givenUp(error) : error;
       this.#nodes.noteFailure();
       [this.#node, pause] = this.#rotation.next(this.#nodes.all, this.#node);
       this.#node = this.#other ?? this.#node;
       this.#other = undefined;
     }
-    this.#count++;
     this.#lasting = isLasting(error) ? this.#lasting + 1 : 0;
     if (!this.#best || significance(error) >= significance(this.#best)) this.#best = error;
     this.#deadline ??= performance.now() + this.#limits.timeoutMs;
-    if (isFinal || performance.now() + pause >= this.#deadline || this.#lasting >= this.#nodes.all.length) {
-      const addresses = this.#nodes.all.map((node) => node.address).join(", ");
-      const tries = this.#count === 1 ? "1 try" : `${this.#count} tries`;
-      const cause = this.#best;
-      throw new UnavailableError(`no answer from ${addresses} after ${tries}: ${cause.message}`, { cause });
-    }
-    if (pause > 0) await sleep(pause, undefined, { signal: this.signal }).catch(() => this.signal.throwIfAborted());
+    if (isFinal || this.#lasting >= this.#nodes.all.length) throw this.#givenUp(this.#best);
+    const until = this.#deadline - (this.#hasToken ? Math.min(TRY_MIN_MS, this.#limits.timeoutMs / 4) : 0);
+    do {
+      if (performance.now() + pause >= until) throw this.#givenUp(this.#best);
+      if (pause > 0) await sleep(pause, undefined, { signal: this.signal }).catch(() => this.signal.throwIfAborted());
+      pause = Math.max(pause, 50);
+    } while (this.#hasToken && !this.#nodes.budget.take());
+  }
+
+  #givenUp(last: ApiError): UnavailableError {
+    const advice = "an earlier try may have started the run; repeat the start with the same request id";
+    const cause =
+      this.#mayHaveStarted && !mayHaveActed(last)
+        ? new ApiError("UNAVAILABLE", `${advice}. The last try failed: ${last.message}`, { reason: "OUTCOME_UNKNOWN" })
+        : last;
+    const addresses = this.#nodes.all.map((node) => node.address).join(", ");
+    const tries = this.#count === 1 ? "1 try" : `${this.#count} tries`;
+    return new UnavailableError(`no answer from ${addresses} after ${tries}: ${cause.message}`, { cause });
   }
 
   /** A watch got an answer. Only progress ends the pauses, or a node that closes each stream would get no rest. */
@@ -161,4 +185,10 @@ export class Tries implements Disposable {
 function significance(error: ApiError): number {
   if (!(error instanceof TransportError)) return 2;
   return error.maybeSent ? 0 : 1;
+}
+
+/** False if the request was not sent, or if a node says that it has done nothing. */
+function mayHaveActed(error: ApiError): boolean {
+  if (error instanceof TransportError) return error.maybeSent;
+  return error.code === "UNAVAILABLE" && (error.reason === "" || error.reason === "OUTCOME_UNKNOWN");
 }

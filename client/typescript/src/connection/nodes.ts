@@ -2,6 +2,7 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ApiError } from "../errors.js";
 import { ClusterService, type ListedNode, NodeState } from "../gen/quorus/v1/cluster_pb.js";
+import { Budget } from "./budget.js";
 import { Endpoint, type Shared } from "./endpoint.js";
 import { parseEndpoint, type Settings } from "./settings.js";
 
@@ -19,6 +20,8 @@ const LEARN_AFTER_FAILURE_MS = 3000;
  * configured endpoints, and the other nodes. Without a region, there are only the configured endpoints.
  */
 export class Nodes {
+  readonly budget = new Budget();
+  readonly #comparisons = new Map<Endpoint, Promise<Endpoint | undefined>>();
   readonly #shared: Shared;
   readonly #configured: readonly Endpoint[];
   readonly #closing = new AbortController();
@@ -87,14 +90,21 @@ export class Nodes {
   }
 
   /**
-   * Returns another node that serves, if `silent` does not answer a health check within `waitMs`. A frozen node accepts
-   * connections and requests, so only this comparison shows it.
+   * Returns another node that serves, if `silent` does not say within `waitMs` that it does. A frozen node accepts
+   * connections and requests, so only this comparison shows it. Calls that wait at the same time share one.
    */
-  async otherThan(silent: Endpoint, waitMs: number): Promise<Endpoint | undefined> {
+  otherThan(silent: Endpoint, waitMs: number): Promise<Endpoint | undefined> {
+    const comparison =
+      this.#comparisons.get(silent) ?? this.#compare(silent, waitMs).finally(() => this.#comparisons.delete(silent));
+    this.#comparisons.set(silent, comparison);
+    return comparison;
+  }
+
+  async #compare(silent: Endpoint, waitMs: number): Promise<Endpoint | undefined> {
     const order = [silent, ...this.#all.filter((node) => node !== silent)];
     const first = await this.#first(order, waitMs, async (node, signal) => {
       const health = await node.health(waitMs + ANSWER_MS, signal);
-      return health?.serves || (health && node === silent) ? node : undefined;
+      return health?.serves ? node : undefined;
     });
     return first === silent ? undefined : first;
   }

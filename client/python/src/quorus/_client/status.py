@@ -18,6 +18,9 @@ _BROKEN = re.compile("Stream removed|RST_STREAM|Socket closed|GOAWAY", re.IGNORE
 class NoAnswer(ApiError):
     """A try that no node has answered."""
 
+    is_unsent = False
+    """True if the request certainly reached no node."""
+
     @property
     def is_lasting(self) -> bool:
         """True if this address fails in the same way until a person changes something."""
@@ -48,7 +51,9 @@ def decode(error: Any, node: Node) -> ApiError:
         text = f"{node} is the HTTP port of a node, or no node at all: it does not speak gRPC"
         return NoAnswer("UNAVAILABLE", text, reason="NOT_GRPC")
     if code in ("UNAVAILABLE", "CANCELLED") or _BROKEN.search(message):
-        return NoAnswer("UNAVAILABLE", f"{node}: {cause}")
+        unanswered = NoAnswer("UNAVAILABLE", f"{node}: {cause}")
+        unanswered.is_unsent = message.startswith("failed to connect to all addresses")
+        return unanswered
     return ApiError(code, message)
 
 

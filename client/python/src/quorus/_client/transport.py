@@ -19,7 +19,7 @@ import grpc
 
 from quorus._client import status
 from quorus._client.nodes import Cluster, Node, cluster_in
-from quorus._client.retry import SETTLED_AFTER, Rotation, Tries
+from quorus._client.retry import SETTLED_AFTER, Budget, Rotation, Tries
 from quorus._client.status import NoAnswer
 from quorus._errors import ApiError, QuorusError
 from quorus._proto import MESSAGE_BYTES_MAX, Message, Method, method, standard, v1, word
@@ -29,13 +29,14 @@ T = TypeVar("T")
 logger = logging.getLogger("quorus.client")
 
 _TRY_TIMEOUT = 10.0
-_SILENCE_MAX = 1.0
+_SILENCE_MAX = 0.5
 """After this time without an answer, the health of the nodes is compared."""
 _HEALTH_TIMEOUT = 2.0
 _OTHERS_WITHIN = 0.2
 """How long the other nodes may take once one serves. This is what a frozen endpoint costs."""
 _LEARN_EVERY = 30.0
 _LEARN_AFTER_FAILURE = 3.0
+_STARTS = ("/StartRun", "/StartDryRun", "/SignalWithStartRun")
 
 
 class _Health(NamedTuple):
@@ -57,6 +58,8 @@ class Transport:
         self._channels: dict[Node, grpc.aio.Channel] = {}
         self._checking = asyncio.Lock()
         self._learning: asyncio.Task[None] | None = None
+        self._comparisons: dict[Node, asyncio.Task[bool]] = {}
+        self._budget = Budget()
 
     async def close(self) -> None:
         """Close all connections. A later call opens new ones."""
@@ -64,13 +67,15 @@ class Transport:
         if self._loop is asyncio.get_running_loop():
             if self._learning:
                 self._learning.cancel()
+            for comparison in self._comparisons.values():
+                comparison.cancel()
             for channel in channels.values():
                 await channel.close(None)
 
     async def prepare(self) -> None:
         """Check that the endpoints belong to one cluster, and find the nodes to prefer."""
         if self._loop is not (loop := asyncio.get_running_loop()):
-            self._loop, self._channels, self._checking = loop, {}, asyncio.Lock()
+            self._loop, self._channels, self._checking, self._comparisons = loop, {}, asyncio.Lock(), {}
         if not self._is_checked:
             async with self._checking:
                 if not self._is_checked:
@@ -135,7 +140,7 @@ class Transport:
 
     async def _repeat(self, called: Method, request: Message, timeout: float) -> Message:
         rotation = self._rotation()
-        tries = Tries(rotation, timeout)
+        tries = Tries(rotation, timeout, starts=called.path.endswith(_STARTS))
         while True:
             node, within = rotation.node, min(_TRY_TIMEOUT, tries.time_left)
             try:
@@ -144,6 +149,7 @@ class Transport:
                 await self._pause(tries, error)
             else:
                 self._current = node
+                self._budget.succeeded(had_token=tries.needs_token)
                 return answer
 
     async def _pause(self, tries: Tries, error: ApiError) -> None:
@@ -151,6 +157,8 @@ class Transport:
         self.note_failure()
         logger.debug("the call failed, trying again: %s", error)
         await asyncio.sleep(pause)
+        while tries.needs_token and not self._budget.take():
+            await asyncio.sleep(tries.postponed(max(pause, 0.05)))
 
     def _rotation(self) -> Rotation:
         nodes = self._cluster.nodes
@@ -192,10 +200,17 @@ class Transport:
     async def _until_outdone(self, node: Node, others: Sequence[Node]) -> None:
         while True:
             await asyncio.sleep(_SILENCE_MAX)
-            if others:
-                own = await self._health(node, _SILENCE_MAX)
-                if not (own and own.serves) and any(one.serves for one in (await self._survey(others)).values()):
-                    return
+            if not others:
+                continue
+            # Calls share a comparison. Each of thousands of waiting calls would make its own otherwise.
+            if node not in self._comparisons or self._comparisons[node].done():
+                self._comparisons[node] = asyncio.create_task(self._is_outdone(node, others))
+            if await asyncio.shield(self._comparisons[node]):
+                return
+
+    async def _is_outdone(self, node: Node, others: Sequence[Node]) -> bool:
+        own = await self._health(node, _SILENCE_MAX)
+        return not (own and own.serves) and any(one.serves for one in (await self._survey(others)).values())
 
     async def _health(self, node: Node, timeout: float = _HEALTH_TIMEOUT) -> _Health | None:
         """Check the health of a node. ``None`` if it can't be reached."""

@@ -206,7 +206,7 @@ class Driver:
                 self.carry_out(self.leases.tick(now))
                 self._slots.tick(now)
                 self._offer_slots()
-                if now >= self._link.register_by:
+                if self._link.is_silent(now):
                     self._link.leave()
                     self.closed(status.silence(self._link.node))
                 elif self._link.has_nearer_node():
@@ -219,7 +219,7 @@ class Driver:
                     return
                 # At least once a second. So the usual task, whose first heartbeat is later, need not wake this thread,
                 # and a longer time without it is a pause.
-                due = (self.leases.next_tick(), self._slots.next_tick(), self._link.register_by, self._phase_ends)
+                due = (self.leases.next_tick(), self._slots.next_tick(), self._link.look_at, self._phase_ends)
                 self._alarm_at = min(now + SECOND, *due)
                 self._alarm.wait((self._alarm_at - now) / SECOND)
 
@@ -254,6 +254,7 @@ class Driver:
             held=self.leases.inventory(),
             task_types=sorted(settings.handlers),
             batches=True,
+            watches_node=True,
         )
         return v1.WorkRequest(register=register)
 
@@ -288,7 +289,7 @@ class Driver:
             case "registered":
                 self._registered(now, response.registered)
             case "drain":
-                self._leave("drain", "the node is about to stop, connecting to another one", logging.INFO)
+                self._leave("drain", "the node stops or is cut off, connecting to another one", logging.INFO)
 
     def _registered(self, now: int, registered: Message) -> None:
         if self._told != "silent" or not self.leases:

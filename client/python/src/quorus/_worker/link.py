@@ -22,10 +22,13 @@ from quorus._client.retry import SETTLED_AFTER, Rotation
 from quorus._client.status import NoAnswer
 from quorus._errors import ApiError
 from quorus._proto import Message, v1
-from quorus._worker.leases import NEVER, SECOND
+from quorus._worker.leases import MILLISECOND, NEVER, SECOND
 
 _REGISTER_TIMEOUT = 5 * SECOND
 _BATCH_BYTES_MAX = 64 * 1024
+_LOOKS = 6
+"""A node is silent after this many looks without a message. There are two in each interval of its signs of life."""
+_DOUBLINGS_MAX = 5
 
 
 class Listener(Protocol):
@@ -91,6 +94,9 @@ class _Stream:
         work: Any = channel.stream_stream(method, v1.WorkRequest.SerializeToString, v1.WorkResponse.FromString)
         self.call = work(iter(self.outbox), metadata=tuple(headers.items()))
         self.registered_at: float | None = None
+        self.heard_at = 0.0
+        self.look_every = 0
+        self.empty_looks = 0
 
     def __iter__(self) -> Iterator[Message]:
         for response in self.call:
@@ -104,11 +110,12 @@ class Link:
     """The connection of a worker. All methods but :meth:`run` need the driver's lock.
 
     Attributes:
-        register_by: When the current node has to have answered ``register``.
+        look_at: When :meth:`is_silent` has to be called next.
     """
 
     def __init__(self, cluster: Cluster, listener: Listener) -> None:
-        self.register_by = NEVER
+        self.look_at = NEVER
+        self._silent_streams = 0
         self._cluster = cluster
         self._listener = listener
         self._rotation = Rotation(cluster.nodes, cluster.nodes[0])
@@ -143,15 +150,18 @@ class Link:
             if self._closing.is_set():
                 return None
             stream = self._stream = _Stream(channel, headers, listener.registration())
-            self.register_by = time.monotonic_ns() + _REGISTER_TIMEOUT
+            self.look_at = time.monotonic_ns() + _REGISTER_TIMEOUT
         error: ApiError = NoAnswer("UNAVAILABLE", f"{node} closed the stream")
         try:
             for response in stream:
                 with listener.lock:
                     if self._stream is not stream:
                         break
+                    stream.heard_at, stream.empty_looks = time.monotonic(), 0
                     if stream.registered_at is None:
-                        stream.registered_at, self.register_by = time.monotonic(), NEVER
+                        stream.registered_at = stream.heard_at
+                        stream.look_every = response.registered.alive_interval_ms * MILLISECOND // 2
+                        self.look_at = time.monotonic_ns() + stream.look_every if stream.look_every else NEVER
                         stream.outbox.may_batch = response.registered.batches
                         self._cluster.note_answer(stream.call.initial_metadata())
                     listener.received(response)
@@ -167,6 +177,25 @@ class Link:
                     listener.closed(error)
         return stream.registered_at
 
+    def is_silent(self, now: int) -> bool:
+        """True if the node has not answered ``register`` in time, or has stopped sending its signs of life.
+
+        Looks are counted, not time. So a worker that was blocked itself reads its stream before it blames the node.
+        """
+        stream = self._stream
+        if stream is None or now < self.look_at:
+            return False
+        if stream.registered_at is None:
+            return True
+        if stream.heard_at >= stream.registered_at + SETTLED_AFTER:
+            self._silent_streams = 0
+        self.look_at, stream.empty_looks = now + stream.look_every, stream.empty_looks + 1
+        if stream.empty_looks <= _LOOKS << min(self._silent_streams, _DOUBLINGS_MAX):
+            return False
+        # One large task on a slow link looks like this, too. So each young stream that ends here doubles the patience.
+        self._silent_streams += stream.heard_at < stream.registered_at + SETTLED_AFTER
+        return True
+
     def has_nearer_node(self) -> bool:
         """True if the stream has been with another region for a while, although a node of the worker's own serves."""
         since = self._stream.registered_at if self._stream else None
@@ -180,7 +209,7 @@ class Link:
 
     def leave(self) -> None:
         """Break off the stream. The next one goes to the next node."""
-        stream, self._stream, self.register_by = self._stream, None, NEVER
+        stream, self._stream, self.look_at = self._stream, None, NEVER
         if stream:
             stream.call.cancel()
             stream.outbox.close()

@@ -136,7 +136,7 @@ export class Driver {
     const capacity = this.#phase === "working" ? concurrency : 1;
     const held = this.#leases.inventory().map(bytesOf);
     const identity = { name: this.#name, incarnation: this.#incarnation, session: ++this.#session };
-    return { case: "register", value: { ...identity, queues, capacity, labels, taskTypes, held } };
+    return { case: "register", value: { ...identity, queues, capacity, labels, taskTypes, held, watchesNode: true } };
   }
 
   #onMessage({ case: kind, value }: WorkResponse["message"], node: Endpoint): void {
@@ -169,7 +169,7 @@ export class Driver {
         leases.checkpointRefused(leaseOf(value.lease), Number(value.heartbeatId), value.message);
         break;
       case "drain":
-        this.#log("info", `${node.address} is about to stop, connecting to another node`);
+        this.#log("info", `${node.address} stops or is cut off, connecting to another node`);
         this.#link.leave();
         break;
     }

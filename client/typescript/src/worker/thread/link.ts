@@ -15,6 +15,9 @@ const SETTLED_MS = 2000;
 const CLOSE_MS = 1000;
 /** How often a worker with a region checks whether there is a nearer node. */
 const APPROACH_EVERY_MS = 3000;
+/** A node is silent after this many looks without a message. There are two in each interval of its signs of life. */
+const LOOKS = 6;
+const DOUBLINGS_MAX = 5;
 
 export interface LinkEvents {
   /** Returns the first message of a new stream. */
@@ -35,6 +38,10 @@ export class Link {
   #registeredAt: number | undefined;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
+  #heardAt = 0;
+  #emptyLooks = 0;
+  /** How many streams in a row fell silent soon. */
+  #silentStreams = 0;
 
   constructor(nodes: Nodes, events: LinkEvents) {
     this.#nodes = nodes;
@@ -97,14 +104,28 @@ export class Link {
       if (this.#stream !== stream) return;
       const isFirst = this.#registeredAt === undefined;
       if (isFirst !== (message.case === "registered")) return;
-      if (isFirst) {
+      this.#heardAt = performance.now();
+      this.#emptyLooks = 0;
+      if (message.case === "registered") {
         clearTimeout(this.#timer);
-        this.#registeredAt = performance.now();
+        this.#registeredAt = this.#heardAt;
+        const lookMs = Number(message.value.aliveIntervalMs) / 2;
+        if (lookMs > 0) this.#timer = setInterval(() => this.#look(), lookMs);
       }
       this.#events.message(message, node);
     });
     const error = await stream.ended;
     if (this.#stream === stream) this.leave(error);
+  }
+
+  /** Looks are counted, not time. So a worker that was blocked itself reads its stream before it blames the node. */
+  #look(): void {
+    const isYoung = this.#heardAt - (this.#registeredAt ?? 0) < SETTLED_MS;
+    if (!isYoung) this.#silentStreams = 0;
+    if (++this.#emptyLooks <= LOOKS << Math.min(this.#silentStreams, DOUBLINGS_MAX)) return;
+    // One large task on a slow link looks like this, too. So each young stream that ends here doubles the patience.
+    if (isYoung) this.#silentStreams++;
+    this.leave(new TransportError(`${this.#node.address} has sent no sign of life`));
   }
 
   async #approach(): Promise<void> {
