@@ -121,6 +121,8 @@ mutants! {
     // Liveness and load.
     /// A new leader ignores tasks that wait in queues.
     ForgottenQueue: "forgotten-queue", ["I6"];
+    /// A leader with a slow or hanging disk keeps its leaderships.
+    SlowLeaderStays: "slow-leader-stays", ["I21"];
     /// A node accepts any number of requests.
     OverloadAbsorbed: "overload-absorbed", ["I17"];
 }

@@ -33,6 +33,7 @@ mod i17_overload;
 mod i18_coverage;
 pub(crate) mod i19_backups;
 pub(crate) mod i20_denied_steps;
+pub(crate) mod i21_progress;
 mod joined;
 mod path;
 pub mod recheck;

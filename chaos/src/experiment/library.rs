@@ -46,6 +46,7 @@ pub const SHIPPED: &[(&str, &str)] = shipped![
     "region-slow",
     "rolling-restart",
     "rolling-upgrade",
+    "sick-node",
     "slow-links",
     "stalled-link",
     "worker-cut-off",

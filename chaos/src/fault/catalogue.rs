@@ -104,6 +104,12 @@ const CLIENTS: Parameter = Parameter {
     default: "no",
     bounds: Bounds::Word(&["no", "yes"]),
 };
+const FREE_PERCENT: Parameter = Parameter {
+    name: "free-percent",
+    about: "If not 0: writes succeed, and this share is reported as free",
+    default: "0",
+    bounds: Bounds::Number(0, 99),
+};
 const HOW: Parameter = Parameter {
     name: "how",
     about: "hold: like a cable that is pulled; refuse: like a firewall that answers with a reset",
@@ -279,12 +285,10 @@ pub const KINDS: &[Kind] = &[
         for_ms: 15_000,
         may_stop: true,
         undone: "there is room again, and nodes that have stopped themselves start",
-        parameters: &[Parameter {
-            name: "room-bytes",
-            about: "Bytes that can still be written",
-            default: "0",
-            bounds: Bounds::Number(0, 1 << 40),
-        }],
+        parameters: &[
+            Parameter { name: "room-bytes", about: "Bytes that can still be written", default: "0", bounds: Bounds::Number(0, 1 << 40) },
+            FREE_PERCENT,
+        ],
         ..DISK
     },
     Kind {

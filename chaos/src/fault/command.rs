@@ -31,9 +31,26 @@ pub struct FaultArgs {
 /// The subcommands of `fault`: `list`, and one for each kind in the catalogue.
 #[derive(Clone, Debug)]
 enum FaultAction {
-    List { json: bool },
-    Make { order: Order, target: TargetArgs, wait: bool, measure: Option<Measure> },
-    Sustain { order: Order, target: TargetArgs, sustained: Sustained },
+    List {
+        json: bool,
+    },
+    Make {
+        order: Order,
+        target: TargetArgs,
+        wait: bool,
+        measure: Option<Measure>,
+    },
+    Sustain {
+        order: Order,
+        target: TargetArgs,
+        sustained: Sustained,
+    },
+    /// Makes a fault, `again` more times, and measures what users notice of it.
+    Pauses {
+        order: Order,
+        target: TargetArgs,
+        again: u64,
+    },
 }
 
 /// What is measured while a fault is in force.
@@ -111,6 +128,10 @@ pub async fn fault(args: FaultArgs) -> anyhow::Result<ExitCode> {
         FaultAction::List { json: true } => anstream::println!("{}", serde_json::to_string_pretty(KINDS)?),
         FaultAction::List { json: false } => anstream::print!("{}", table()),
         FaultAction::Sustain { order, target, sustained } => return sustained.run(&order, &target).await,
+        FaultAction::Pauses { order, target, again } => match super::pauses::measure(order, &target, again).await {
+            Ok(figures) => anstream::println!("{}", serde_json::to_string(&figures)?),
+            Err(error) => return Ok(failed(&error)),
+        },
         FaultAction::Make { order, target, wait, measure } => {
             let mut remote = target.remote().await?;
             let meter = match measure {
@@ -285,6 +306,10 @@ impl FromArgMatches for FaultAction {
             let sustained = Sustained { times: times.copied().collect(), judge: matches.get_flag("judge") };
             return Ok(Self::Sustain { order, target: TargetArgs::from_arg_matches(matches)?, sustained });
         }
+        if kind.lasting && matches.get_flag("pauses") {
+            let again = matches.get_one::<u64>("again").copied().unwrap_or(0);
+            return Ok(Self::Pauses { order, target: TargetArgs::from_arg_matches(matches)?, again });
+        }
         let starts_per_second = matches.get_one::<u64>("starts-per-second").copied().unwrap_or(0);
         let measure = matches.get_flag("measure").then_some(Measure { starts_per_second });
         Ok(Self::Make { order, target: TargetArgs::from_arg_matches(matches)?, wait, measure })
@@ -329,6 +354,11 @@ fn command_of(kind: &'static Kind) -> Command {
     if kind.lasting {
         let help = format!("How long, at most 10m [default: {} ms]", kind.for_ms);
         command = command.arg(Arg::new("for").long("for").value_parser(duration).value_name("TIME").help(help));
+        let pauses = flag("pauses", "Measure how long starts, steps and timers pause; --node is leader, follower or a number");
+        let again = Arg::new("again").long("again").value_parser(clap::value_parser!(u64)).value_name("N").requires("pauses");
+        command = command
+            .arg(pauses.requires("wait").conflicts_with("measure"))
+            .arg(again.help("Make the fault so many more times, on the same node"));
     }
     for parameter in kind.parameters {
         command = command.arg(argument_of(parameter));

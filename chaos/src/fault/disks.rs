@@ -63,6 +63,9 @@ impl State {
         for node in &resolved.chosen {
             let disks = self.cluster.disks()?;
             let faults = match resolved.kind.name {
+                FaultName::DiskFull if settled.number("free-percent") > 0 => {
+                    Faults { free_percent: Some(settled.number("free-percent")), ..Faults::default() }
+                }
                 FaultName::DiskFull => {
                     let used = disks.tell_one(*node, Order::Show).await?.used;
                     Faults { full_at: Some(used + settled.number("room-bytes")), ..Faults::default() }

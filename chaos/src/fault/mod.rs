@@ -35,6 +35,7 @@ pub mod name;
 pub mod nemesis;
 pub mod order;
 pub mod overload;
+mod pauses;
 pub mod probes;
 pub mod proxy;
 mod regions;

@@ -22,11 +22,13 @@ pub(super) enum Feature {
     Policies,
     /// Nodes join a cluster whose groups have several shards, and nodes die while these are split.
     Splits,
+    /// Disks are slow, hang or are almost full, and links carry one way. A healthy majority must make progress.
+    Sick,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 6] = [
+const ALL: [(Feature, &str, u64, u64); 7] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -39,6 +41,8 @@ const ALL: [(Feature, &str, u64, u64); 6] = [
     (Feature::Policies, "policies", 5, 1),
     // Most of the seeds whose members change, see `layout`.
     (Feature::Splits, "splits", 3, 1),
+    // Seeds 20, 37, 71 and so on.
+    (Feature::Sick, "sick", 17, 3),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

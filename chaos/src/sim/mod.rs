@@ -18,6 +18,7 @@
 //!   of nodes, each with its faults and checks.
 //! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
 //!   `restore` makes new clusters from it.
+//! - `sickness`: the feature in which nodes are sick but alive, and the check that a healthy majority makes progress.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //! - [`quiet`]: a cluster without faults, for tests that count what work costs. `traffic` counts
 //!   the messages between its nodes.
@@ -62,6 +63,7 @@ mod seed;
 mod seen;
 mod settled;
 mod shrink;
+mod sickness;
 mod site;
 mod splits;
 mod storage;

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_raft::disk::Disk as _;
 
+use super::sickness;
 use super::{
     addresses,
     changes::Changes,
@@ -99,6 +100,13 @@ impl Nemesis {
         }
         if kind == addresses::STALE_NAMES {
             addresses::correct_names();
+        }
+        if ["disk-slow", "disk-hangs", "disk-full"].contains(&kind) {
+            world
+                .scene
+                .machines()
+                .filter(|machine| fault.targets.contains(&net::host(*machine)))
+                .for_each(|machine| sickness::heal_disk(world, machine));
         }
         if kind == CLOCK_JUMP {
             for (number, machine) in world.machines.iter().filter(|(number, _)| fault.targets.contains(&net::host(**number))) {
@@ -238,6 +246,11 @@ fn carry_out(world: &mut World, changes: &mut Changes, planned: &Planned, leader
             world.links.set(planned.id, machines.clone().flat_map(across).collect());
             world.apply_links();
             Begun::Lasting(machines.filter(|node| side(*node) == 1).map(net::host).collect(), Vec::new())
+        }
+        FaultKind::Sick(node, sickness) => {
+            let node = resolve(node);
+            sickness.begin(world, planned.id, node);
+            Begun::Lasting(vec![net::host(node)], Vec::new())
         }
         FaultKind::Members(change) => changes.begin(world, planned, change, resolve),
         FaultKind::Region(outage) => outage.begin(world, planned.id),

@@ -58,6 +58,8 @@ pub(super) struct Machine {
     pub(super) number: u64,
     /// The simulated clock of the node.
     pub(super) clock: OffClock,
+    /// The room on its disk.
+    pub(super) space: DiskSpace,
     new_disk: fn() -> MemoryDisk,
     disks: Arc<Mutex<Disks>>,
 }
@@ -75,7 +77,7 @@ impl Machine {
     /// A machine with an empty disk.
     pub(super) fn new(number: u64, new_disk: fn() -> MemoryDisk) -> Self {
         let disks = Disks { current: Arc::new(new_disk()), latest: None, joins: false };
-        Self { number, clock: OffClock::default(), new_disk, disks: Arc::new(Mutex::new(disks)) }
+        Self { number, clock: OffClock::default(), space: DiskSpace::simulated(number), new_disk, disks: Arc::new(Mutex::new(disks)) }
     }
 
     /// The disk that the node has now.
@@ -146,7 +148,7 @@ pub(super) async fn run(machine: Machine, config: Config, replication: Options, 
         trust,
         logs: StepLogs::none(),
         audit: AuditLog::none(),
-        space: DiskSpace::unlimited(),
+        space: machine.space,
         storages: storage::of_nodes(),
         replication,
     };

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use super::sickness::{self, Sickness};
 use super::{
     addresses::{self, AddressChange},
     dice::Dice,
@@ -92,6 +93,8 @@ pub(super) enum FaultKind {
     Storage(Trouble),
     /// A node dies at some phase of the next split, whenever that is.
     InSplit(Crash),
+    /// A node is sick, but alive.
+    Sick(Target, Sickness),
 }
 
 impl FaultKind {
@@ -121,6 +124,7 @@ impl FaultKind {
             Self::Addresses(change) => change.kind(),
             Self::Storage(trouble) => trouble.kind(),
             Self::InSplit(_) => "crash-in-split",
+            Self::Sick(_, sickness) => sickness.kind(),
         }
     }
 }
@@ -206,6 +210,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<Planned> {
     faults.extend(addresses::draw(scene, faults.len() as u64 + 1));
     faults.extend(storage::draw(scene, faults.len() as u64 + 1));
     faults.extend(splits::draw(scene, faults.len() as u64 + 1));
+    faults.extend(sickness::draw(scene, faults.len() as u64 + 1));
     faults
 }
 

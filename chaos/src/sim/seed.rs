@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use quorus_raft::disk::Disk;
 use serde::{Deserialize, Serialize};
 
+use super::sickness;
 use super::{
     admin, chance, crowd,
     features::{Feature, Features},
@@ -200,6 +201,13 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
         let restores = Restores::run(&mut world, &evidence)?;
         judged.add(check::i19_backups::judge(&evidence, &restores.clusters, &restores.failures));
         outcome.seen.extend(restores.seen());
+    }
+    if scene.features.has(Feature::Sick) {
+        let rounds = sickness::watch_progress(&mut world)?;
+        outcome.seen.insert("sick.runs_judged".to_owned(), rounds.iter().map(|round| round.runs as u64).sum());
+        if !rounds.is_empty() {
+            judged.add(check::i21_progress::judge(&rounds));
+        }
     }
     for invariant in judged.invariants.iter().filter(|invariant| invariant.verdict == Verdict::Violated) {
         let first = invariant.violations.first().map(|violation| violation.summary.as_str()).unwrap_or_default();

@@ -17,6 +17,7 @@ use quorus_node_state::{
 };
 use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
 
+use super::sickness::{self, Patient};
 use super::{
     addresses, admin, backup, chance,
     crowd::{self, Crowd},
@@ -57,6 +58,8 @@ pub(super) struct World {
     pub(super) links: Links,
     /// Requests bursts of clients, for faults of overload.
     pub(super) crowd: Crowd,
+    /// The client whose runs must end while a node is sick.
+    pub(super) patient: Patient,
     /// Requests changes of nodes through the API.
     pub(super) orders: Orders,
     simulation: turmoil::Sim<'static>,
@@ -113,6 +116,11 @@ impl World {
         let crowd = Crowd::default();
         let (comes, asked, told) = (crowd.clone(), scene.clone(), story.clone());
         simulation.host(crowd::HOST, move || crowd::run(comes.clone(), asked.clone(), told.clone()));
+        let patient = Patient::default();
+        if scene.features.has(Feature::Sick) {
+            let (given, asked, told) = (patient.clone(), scene.clone(), story.clone());
+            simulation.host(sickness::HOST, move || sickness::run(given.clone(), asked.clone(), told.clone()));
+        }
         let orders = Orders::default();
         if scene.moves_replicas() {
             let (given, asked, told) = (orders.clone(), scene.clone(), story.clone());
@@ -127,7 +135,7 @@ impl World {
             simulation.host(admin::HOST, move || admin::run(credentials, asked.clone(), told.clone()));
         }
         let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
-        let mut world = Self { scene, machines, story, links, crowd, orders, simulation, stops, down, vacant };
+        let mut world = Self { scene, machines, story, links, crowd, patient, orders, simulation, stops, down, vacant };
         if let Some(regions) = &world.scene.regions {
             world.links.set(links::PERMANENT, regions.distances());
             world.apply_links();

@@ -110,6 +110,7 @@ impl<'w> World<'w> {
             seed,
             lease: Millis(30_000),
             cancel_grace: Millis(10_000),
+            run_bytes_max: usize::MAX,
             allow_unverified: true,
             parks: false,
             used_by_all: 0.0,

@@ -14,6 +14,8 @@ pub struct Faults {
     pub slow_write_ms: u64,
     /// Limit for the total size of all files, in bytes. Writes beyond it fail with "no space left".
     pub full_at: Option<u64>,
+    /// The share of the disk that is reported as free, whatever its files take.
+    pub free_percent: Option<u64>,
     /// True if every sync fails. Changes that a failed sync should have covered are lost at the
     /// next loss of power, even if a later sync succeeds.
     pub eio_on_fsync: bool,

@@ -253,8 +253,10 @@ impl Filesystem for Kernel {
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let volume = self.volume.lock();
-        let length = volume.faults.full_at.unwrap_or(LENGTH);
-        let free = length.saturating_sub(volume.used()) / BLOCK;
+        let (length, free) = match (volume.faults.full_at, volume.faults.free_percent) {
+            (None, Some(percent)) => (100 << 30, (percent << 30) / BLOCK),
+            (length, _) => (length.unwrap_or(LENGTH), length.unwrap_or(LENGTH).saturating_sub(volume.used()) / BLOCK),
+        };
         reply.statfs(length / BLOCK, free, free, 1 << 20, 1 << 20, u32::try_from(BLOCK).unwrap_or(4096), 255, 0);
     }
 
