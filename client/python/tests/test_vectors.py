@@ -7,7 +7,7 @@ import pytest
 from support import ROOT
 
 import quorus
-from quorus._client import transport
+from quorus._client import retry, transport
 from quorus._client.status import NoAnswer
 from quorus._encryption import cipher_of
 from quorus._proto import v1
@@ -161,8 +161,24 @@ def test_retries(case, monkeypatch):
         code = "OK"
     except quorus.ApiError as error:
         code = error.code
-    assert code == case["tries"][-1]["code"]
+    last = case["tries"][-1]
+    assert code == last.get("reported", last["code"])
     assert asked == [(f"127.0.0.{one['node'] + 1}", asked[0][1]) for one in case["tries"]]
     assert asked[0][1]
     for taken, one in zip(pauses, case["tries"][:-1], strict=True):
         assert one["wait_ms"][0] <= taken <= one["wait_ms"][1]
+
+
+def test_repeats_need_tokens_that_come_with_time_and_with_successes(monkeypatch):
+    now = [0.0]
+    monkeypatch.setattr(retry.time, "monotonic", lambda: now[0])
+    budget = retry.Budget()
+
+    def tokens():
+        return sum(budget.take() for _ in range(1000))
+
+    assert tokens() == 100
+    now[0] += 0.5
+    assert tokens() == 10
+    budget.succeeded(had_token=True)
+    assert tokens() == 2

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::{Client, OnRetry, Options, Retrying};
+use super::{Client, OnRetry, Options, Retrying, call::About};
 
 /// Timers count whole milliseconds, so a pause may be this much longer.
 const ROUNDING_MS: u128 = 2;
@@ -36,6 +36,7 @@ struct Vector {
 struct Try {
     node: usize,
     code: String,
+    reported: Option<String>,
     retry_after_ms: Option<u64>,
     wait_ms: Option<(u128, u128)>,
 }
@@ -69,7 +70,7 @@ async fn calls_are_repeated_as_in_the_vectors() {
         client.inner.answered.store(true, Ordering::Relaxed);
 
         let times = Mutex::new(Vec::<Instant>::new());
-        let call = client.call((), |_, _| {
+        let call = client.call_about(About::START, (), |_, _| {
             let number = times.lock().len();
             times.lock().push(Instant::now());
             let refusal = tries.get(number).unwrap_or_else(|| panic!("{name}: one try too many")).refusal();
@@ -78,7 +79,7 @@ async fn calls_are_repeated_as_in_the_vectors() {
                 None => Ok(Response::new(())),
             })
         });
-        let result = call.await;
+        let result = call.await.result;
 
         let times = times.lock().clone();
         let (last, earlier) = tries.split_last().unwrap();
@@ -91,7 +92,23 @@ async fn calls_are_repeated_as_in_the_vectors() {
         }
         match result {
             Ok(()) => assert_eq!((last.code.as_str(), client.inner.current.lock().address.clone()), ("OK", endpoints[last.node].clone())),
+            Err(error) if last.reported.is_some() => assert_eq!(error.reason(), "OUTCOME_UNKNOWN", "{name}"),
             Err(error) => assert_eq!(error.api().map(|error| error.code), last.refusal().map(|status| status.code()), "{name}"),
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_refused_calls_are_repeated_only_within_the_budget() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = Client::with_endpoints([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+    client.inner.answered.store(true, Ordering::Relaxed);
+    let (tries, delay) = (Mutex::new(0), ErrorDetails::with_retry_info(Some(Duration::from_secs(1))));
+    let refuse = |_, _| {
+        *tries.lock() += 1;
+        std::future::ready(Err::<Response<()>, _>(Status::with_error_details(Code::ResourceExhausted, "busy", delay.clone())))
+    };
+    let answers = futures::future::join_all((0..1_000).map(|_| client.call_about(About::START, (), refuse))).await;
+    assert!(answers.iter().all(|answer| answer.result.as_ref().unwrap_err().api().unwrap().code == Code::ResourceExhausted));
+    assert!((1_100..=1_700).contains(&*tries.lock()), "{} tries", tries.lock());
 }

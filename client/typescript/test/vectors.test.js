@@ -7,6 +7,7 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { Client, ConfigurationError, Encryption, parseJson } from "quorus-sdk";
 import { StartRunRequestSchema, StartRunResponseSchema } from "quorus-sdk/api/run";
+import { Budget } from "../dist/connection/budget.js";
 import { Mask } from "../dist/secrets/mask.js";
 import { insertSecrets } from "../dist/secrets/secrets.js";
 import { Leases } from "../dist/worker/thread/leases.js";
@@ -103,7 +104,7 @@ test("calls are repeated as in the vectors", async (t) => {
     pause.mock.restore();
     syncBuiltinESMExports();
 
-    assert.equal(code, tries.at(-1).code, name);
+    assert.equal(code, tries.at(-1).reported ?? tries.at(-1).code, name);
     assert.equal(seen.length, tries.length, name);
     for (const [index, { node, wait_ms: [least, most] = [0, 0] }] of tries.entries()) {
       const made = seen[index];
@@ -111,6 +112,18 @@ test("calls are repeated as in the vectors", async (t) => {
       assert.ok(made.requestId !== "" && made.pause >= least && made.pause <= most, `${name}: ${made.pause} ms`);
     }
   }
+});
+
+test("repeats need tokens that come with time and with successes", (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const budget = new Budget();
+  const tokens = () => Array.from({ length: 1000 }, () => budget.take()).filter(Boolean).length;
+  assert.equal(tokens(), 100);
+  now += 500;
+  assert.equal(tokens(), 10);
+  budget.succeeded(true);
+  assert.equal(tokens(), 2);
 });
 
 /** A server that answers `StartRun` as a try of a vector says. */

@@ -15,11 +15,18 @@ use crate::harness::*;
 
 /// Makes the heads of all runs of a shard unreadable on a node that is down.
 fn damage_runs(cluster: &Cluster, node: u64, shard: u8) {
+    change_runs(cluster, node, shard, |damage, key| {
+        damage.put(Table::State, key, "garbage");
+    });
+}
+
+/// Changes the head of each run of a shard on a node that is down.
+pub(super) fn change_runs(cluster: &Cluster, node: u64, shard: u8, change: impl Fn(&mut Batch, Vec<u8>)) {
     let disk = RocksDisk::open(cluster.data(node).join("db"), &RocksOptions::default()).unwrap();
     let (from, to) = ([0, 0, 0, shard, b'h'], [0, 0, 0, shard, b'h' + 1]);
     let mut damage = Batch::new();
     disk.scan(Table::State, &from, &to, Order::Forward, &mut |key, _| {
-        damage.put(Table::State, key.to_vec(), "garbage");
+        change(&mut damage, key.to_vec());
         ControlFlow::Continue(())
     })
     .unwrap();
@@ -28,7 +35,7 @@ fn damage_runs(cluster: &Cluster, node: u64, shard: u8) {
 }
 
 /// Lets the replicas of a node apply everything that was committed. Followers may defer that. Returns the number of runs.
-async fn catch_up(cluster: &Cluster, node: u64) -> usize {
+pub(super) async fn catch_up(cluster: &Cluster, node: u64) -> usize {
     let fresh = v1::ListRunsRequest { max_staleness: Some(prost_types::Duration::default()), ..Default::default() };
     cluster.client_of(node).list_runs(fresh).await.unwrap().runs.len()
 }

@@ -14,3 +14,5 @@ mod golden;
 pub mod members;
 mod outages;
 mod recover;
+mod reports;
+mod sick;

@@ -5,7 +5,10 @@ use std::sync::{
     atomic::{AtomicU16, Ordering},
 };
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Notify,
+};
 
 use super::{Begins, Cluster, Port};
 
@@ -13,25 +16,30 @@ use super::{Begins, Cluster, Port};
 pub struct Name {
     pub address: String,
     target: Arc<AtomicU16>,
+    cut: Arc<Notify>,
 }
 
 impl Name {
     /// Makes a name that leads nowhere.
     async fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let name = Self { address: listener.local_addr().unwrap().to_string(), target: Arc::default() };
-        let target = name.target.clone();
+        let name = Self { address: listener.local_addr().unwrap().to_string(), target: Arc::default(), cut: Arc::default() };
+        let (target, cut) = (name.target.clone(), name.cut.clone());
         tokio::spawn(async move {
             while let Ok((mut caller, _)) = listener.accept().await {
                 let port = target.load(Ordering::Relaxed);
                 if port == 0 {
                     continue;
                 }
+                let cut = cut.clone().notified_owned();
                 tokio::spawn(async move {
                     let mut node = TcpStream::connect(("127.0.0.1", port)).await?;
                     caller.set_nodelay(true)?;
                     node.set_nodelay(true)?;
-                    tokio::io::copy_bidirectional(&mut caller, &mut node).await
+                    tokio::select! {
+                        copied = tokio::io::copy_bidirectional(&mut caller, &mut node) => copied.map(drop),
+                        () = cut => Ok(()),
+                    }
                 });
             }
         });
@@ -44,6 +52,12 @@ impl Name {
 
     pub fn lead_nowhere(&self) {
         self.target.store(0, Ordering::Relaxed);
+    }
+
+    /// Leads nowhere, and closes the open connections. The node can still call the others.
+    pub fn cut(&self) {
+        self.lead_nowhere();
+        self.cut.notify_waiters();
     }
 }
 

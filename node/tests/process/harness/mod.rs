@@ -31,7 +31,7 @@ pub struct Cluster {
     nodes: Vec<Node>,
     settings: Vec<(String, String)>,
     /// Proves to a secure cluster that its clients may do everything but execute tasks.
-    key: Option<String>,
+    pub key: Option<String>,
     _dir: tempfile::TempDir,
 }
 

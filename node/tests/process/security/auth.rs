@@ -77,3 +77,21 @@ spec: {grants: [{who: ['key:deployer'], roles: [author], namespaces: [shop]}]}
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_majority_takes_keys_only_for_the_status() {
+    let (mut cluster, _) = Cluster::start_secure(3).await;
+    let (client, key) = (cluster.secure_client(), cluster.key.clone().unwrap());
+    start(&client, "chain", "r", apply(&client, &chain("chain", 1)).await).await;
+    cluster.kill(2);
+    cluster.kill(3);
+
+    // The other nodes may have revoked the key meanwhile.
+    eventually("node 1 shows no runs any more", || {
+        let (code, _, said) = quorus_as(&cluster, &key, &["runs", "list", "--timeout", "5s"]);
+        std::future::ready((code == exit_code::UNAVAILABLE && said.contains("whether your credential is still valid")).then_some(()))
+    })
+    .await;
+    let (_, status, said) = quorus_as(&cluster, &key, &["cluster", "status"]);
+    assert!(status.contains("without a majority"), "{status}{said}");
+}
