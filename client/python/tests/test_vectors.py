@@ -161,6 +161,9 @@ def test_retries(case, monkeypatch):
         code = "OK"
     except quorus.ApiError as error:
         code = error.code
+    except quorus.Unavailable as error:
+        assert error.__cause__.reason == "OUTCOME_UNKNOWN"
+        code = "UNAVAILABLE"
     last = case["tries"][-1]
     assert code == last.get("reported", last["code"])
     assert asked == [(f"127.0.0.{one['node'] + 1}", asked[0][1]) for one in case["tries"]]

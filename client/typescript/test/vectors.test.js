@@ -97,7 +97,7 @@ test("calls are repeated as in the vectors", async (t) => {
     const client = new Client({ endpoints: servers.map(({ endpoint }) => endpoint), env: {} });
     const code = await client.start("shop").then(
       () => "OK",
-      (error) => error.code,
+      (error) => (error.cause?.reason === "OUTCOME_UNKNOWN" ? error.cause : error).code,
     );
     client.close();
     for (const server of servers) server.stop();

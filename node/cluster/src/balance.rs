@@ -1,4 +1,4 @@
-//! Moves leaderships: to the preferred node of each shard if that evens the load out or reaches a region, and away from
+//! Moves leaderships: back to the preferred node of each shard, and away from
 //! a node that is about to stop, has little room, or has broken links. [`quorus_raft`] does that for a slow disk.
 
 mod preferred;
@@ -81,10 +81,10 @@ impl Balancer {
             is_as_good && has_log && self.liveness.is_steady(node)
         };
         let mut led = self.led();
-        // A node with one group of shards has no more than its share. Each move interrupts the group, and the preferred
-        // node may be the one that has just failed.
+        // A node with one group of shards has no more than its share. So it does not give that to a node that may fail again.
         if led.iter().filter(|group| group.id() != SYSTEM_GROUP).count() == 1 {
-            led.retain(|group| group.id() == SYSTEM_GROUP || !is_candidate(&cluster, group.id(), self.me, answers));
+            let is_safe = |group: &Group| preferred.get(&group.id()).is_some_and(|node| !self.liveness.has_failed(*node));
+            led.retain(|group| is_safe(group) || !is_candidate(&cluster, group.id(), self.me, answers));
         }
         let moves = led.into_iter().filter_map(|group| {
             let node = preferred.get(&group.id()).copied().filter(|node| *node != self.me && is_ready(&group, *node))?;

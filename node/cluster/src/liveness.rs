@@ -217,6 +217,11 @@ impl Liveness {
         self.nodes.lock().steadiness.get(&node).is_some_and(|steadiness| steadiness.is_steady(Instant::now()))
     }
 
+    /// True if the present process of a node was silent or unfit lately.
+    pub fn has_failed(&self, node: u64) -> bool {
+        self.nodes.lock().steadiness.get(&node).is_some_and(|steadiness| steadiness.has_failed(Instant::now()))
+    }
+
     /// Which nodes can't call each other. `me` is the node of `host`.
     pub fn reach(&self, me: u64, host: &Host) -> Reach {
         let reports = self.nodes.lock().answer.iter().filter_map(|(node, seen)| Some((*node, seen.report.clone()?))).collect();

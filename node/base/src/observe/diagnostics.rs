@@ -21,7 +21,7 @@ use tracing_subscriber::{Layer, layer::Context};
 use super::{Readiness, metrics};
 
 /// The log lines that are kept have about this many bytes. Older ones are dropped.
-const LOG_BYTES_MAX: usize = 1 << 20;
+const LOG_BYTES_MAX: usize = 1024 * 1024;
 /// The parts whose texts are kept: replication, members, disks and connections.
 const WITHOUT_VALUES: [&str; 6] =
     ["quorus_raft", "openraft", "quorus_node::", "quorus_node_base", "quorus_node_cluster", "quorus_node_api::server"];

@@ -13,6 +13,8 @@ const STEADY_FOR: Duration = Duration::from_secs(5);
 /// Each further failure multiplies it by this, up to the maximum.
 const GROWTH: u32 = 3;
 const STEADY_FOR_MAX: Duration = Duration::from_secs(600);
+/// Failures no longer count after the node has worked for this long.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(1_200);
 
 /// The failures of one node.
 #[derive(Default)]
@@ -34,8 +36,12 @@ impl Steadiness {
     /// Records that the node does not answer, or should not lead.
     pub(super) fn fails(&mut self, now: Instant) {
         if let Some(since) = self.works_since.take() {
-            self.failures = if now - since >= 2 * STEADY_FOR_MAX { 1 } else { self.failures.saturating_add(1) };
+            self.failures = if now - since >= FORGOTTEN_AFTER { 1 } else { self.failures.saturating_add(1) };
         }
+    }
+
+    pub(super) fn has_failed(&self, now: Instant) -> bool {
+        self.failures > 0 && self.works_since.is_none_or(|since| now - since < FORGOTTEN_AFTER)
     }
 
     pub(super) fn is_steady(&self, now: Instant) -> bool {

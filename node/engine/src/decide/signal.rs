@@ -65,7 +65,7 @@ impl<'d> Decider<'_, 'd, '_> {
             return;
         }
         let first = SignalKey { name: signal.name.as_str().into(), seq: 0 };
-        let unread = self.draft.index.unread.from(Bound::Included(&first)).map(|(key, ())| key);
+        let unread = self.draft.index.unread.from(Bound::Included(&first)).map(|(key, _)| key);
         let unread: Vec<_> = unread.take_while(|key| *key.name == *signal.name).cloned().collect();
         for key in unread {
             match self.matches(instance, signal, &key) {

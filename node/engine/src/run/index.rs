@@ -17,7 +17,7 @@ use super::instance::{self, Instance, ScopeId};
 use super::layered::Layered;
 use super::sizes::Sizes;
 use super::states::States;
-use crate::{Event, EventKind, PlannedKind, SignalKey, SignalState, StepId, StepState, StepStatus};
+use crate::{Event, EventKind, Payload, PlannedKind, SignalKey, SignalState, StepId, StepState, StepStatus};
 
 /// Key of an entry in the index: its scope, and its position in that scope.
 pub(crate) type EntryKey = (ScopeId, u32);
@@ -60,7 +60,7 @@ pub(crate) struct Index<'a> {
     /// Steps that wait for a signal, ordered by signal name and then by plan order.
     pub(crate) awaiting: Layered<'a, (String, u32, StepId), ()>,
     /// Signals that no step has taken yet.
-    pub(crate) unread: Layered<'a, SignalKey, ()>,
+    pub(crate) unread: Layered<'a, SignalKey, Sizes>,
     pub(crate) signal_ids: Layered<'a, String, ()>,
     /// Steps that are past a point of no return, whatever generation their entries are from.
     pub(crate) bound: Layered<'a, StepId, ()>,
@@ -140,9 +140,9 @@ impl Index<'static> {
         }
         for (key, signal) in signals {
             index.signal_ids.insert(signal.id.clone(), ());
-            index.sizes.add_signal(signal.payload.as_ref());
+
             if signal.consumed_by.is_none() {
-                index.unread.insert(key.clone(), ());
+                index.add_unread(key.clone(), signal.payload.as_ref());
             }
         }
         index
@@ -249,11 +249,13 @@ impl Index<'_> {
             EventKind::NoReturnBound { step } => self.bound.insert(step.clone(), ()),
             EventKind::NoReturnLifted { step } => self.bound.remove(step),
             EventKind::SignalReceived { name, id, payload, .. } => {
-                self.sizes.add_signal(payload.as_ref());
                 self.signal_ids.insert(id.clone(), ());
-                self.unread.insert(SignalKey { name: name.as_str().into(), seq }, ());
+                self.add_unread(SignalKey { name: name.as_str().into(), seq }, payload.as_ref());
             }
-            EventKind::SignalConsumed { signal, .. } => self.unread.remove(signal),
+            EventKind::SignalConsumed { signal, .. } => {
+                self.sizes.replace(self.unread.get(signal).copied().unwrap_or_default(), Sizes::default());
+                self.unread.remove(signal);
+            }
             EventKind::StepQueued { .. }
             | EventKind::StepLeased { .. }
             | EventKind::StepCheckpointed { .. }
@@ -315,6 +317,12 @@ impl Index<'_> {
         if instance.item.is_some() {
             self.find_next_item(states, scope);
         }
+    }
+
+    fn add_unread(&mut self, key: SignalKey, payload: Option<&Payload>) {
+        let sizes = Sizes::of_signal(payload);
+        self.sizes.replace(Sizes::default(), sizes);
+        self.unread.insert(key, sizes);
     }
 
     fn place(&mut self, instance: &Instance<'_>, place: &EntryKey, before: &EntrySummary, after: &EntrySummary) {

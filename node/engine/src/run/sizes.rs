@@ -25,7 +25,7 @@ pub(crate) struct Sizes {
     working: usize,
     /// Bytes of the lists of open loops.
     lists: usize,
-    /// Bytes of all values, those of ended entries and of signals included.
+    /// Bytes of all values, those of ended entries and of unread signals included.
     pub(crate) kept: usize,
 }
 
@@ -59,8 +59,8 @@ impl Sizes {
         replace(&mut self.kept, before.kept, after.kept);
     }
 
-    pub(crate) fn add_signal(&mut self, payload: Option<&Payload>) {
-        self.kept += bytes(payload);
+    pub(crate) fn of_signal(payload: Option<&Payload>) -> Self {
+        Self { kept: bytes(payload), ..Self::default() }
     }
 
     /// True if some steps may have to wait.

@@ -397,7 +397,7 @@ fn further_items_wait_while_the_open_steps_are_large() {
     let mut world = wide_loop(24, 1_900_000);
     let queued = |world: &World| world.run.open_steps().filter(|(_, state)| state.status == StepStatus::Queued).count();
     for left in (1..=24).rev() {
-        assert_eq!(queued(&world), left.min(crate::OPEN_BYTES_MAX.div_ceil(1_900_000)));
+        assert_eq!(queued(&world), left.min(crate::OPEN_BYTES_MAX.div_ceil(1_900_000)), "{:?}", world.run.head().failure);
         complete_first(&mut world, None);
     }
     assert_eq!(world.run.head().status, crate::RunStatus::Succeeded);
@@ -409,10 +409,11 @@ fn nested_loops_open_a_bounded_number_of_entries() {
         let items = ForEachDefinition { items: Some(json!(vec![0; 1_000])), steps: vec![inner], max_parallel: 1_000, ..Default::default() };
         step(id.to_owned(), vec![], Kind::ForEach(items))
     };
-    let mut world = World::of(&workflow(vec![each("outer", each("inner", step("work".to_owned(), vec![], task())))]), &json!({}));
-    world.start();
-    advance(&mut world);
-    let open = world.run.open_steps().count();
+    let mut bare = Bare::start(&workflow(vec![each("outer", each("inner", step("work".to_owned(), vec![], task())))]), &json!({}));
+    while bare.run.has_backlog() {
+        bare.act(&Command::Advance);
+    }
+    let open = bare.run.open_steps().count();
     assert!((crate::OPEN_ENTRIES_MAX..crate::OPEN_ENTRIES_MAX + 10).contains(&open), "{open}");
 }
 
