@@ -63,7 +63,7 @@ async fn watch_space(space: &DiskSpace, check: &Check, shutdown: &CancellationTo
         let (level, refusal) = (space.level(), space.refusal());
         if level != before {
             match &refusal {
-                Some(refusal) => tracing::warn!(?level, "{refusal}"),
+                Some(refusal) => tracing::warn!(?level, "where this node leads, {refusal}"),
                 None => tracing::info!("the disk has enough room again; new runs are started"),
             }
             before = level;
@@ -118,6 +118,8 @@ async fn watch_delay(context: &ServiceContext, space: &DiskSpace, check: &Check)
 /// Gives the node's leaderships to nodes with more room.
 async fn step_aside(context: &ServiceContext, space: &DiskSpace, balancer: &Balancer) {
     loop {
+        let with_room = balancer.better_leaders(|_, seen| !seen.disk.is_low).len();
+        context.admission.set_can_hand_over(with_room == balancer.led().len());
         let level = space.level();
         if level >= Level::Low {
             let moves = balancer.better_leaders(|_, seen| level >= Level::VeryLow || !seen.disk.is_low);

@@ -124,7 +124,7 @@ impl Balancer {
     }
 
     /// The groups that this node leads.
-    fn led(&self) -> Vec<Group> {
+    pub fn led(&self) -> Vec<Group> {
         self.host.groups().into_iter().filter(|group| group.leadership().borrow().here).collect()
     }
 

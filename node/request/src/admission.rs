@@ -14,6 +14,7 @@
 mod pace;
 mod waits;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -23,6 +24,7 @@ use std::{
 use parking_lot::Mutex;
 use quorus_engine::Timestamp;
 use quorus_node_base::disk_space::DiskSpace;
+use quorus_node_base::disk_space::Level;
 use quorus_raft::NodeId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -57,6 +59,8 @@ pub struct Admission {
     disk: DiskSpace,
     /// Says that the disk is slow, while it is.
     slow_disk: Arc<Mutex<Option<String>>>,
+    /// True if nodes with enough room can take all leaderships of this one.
+    can_hand_over: Arc<AtomicBool>,
     /// How many runs each namespace may start in a second. 0 for any number.
     starts: u32,
     started: Arc<Mutex<Started>>,
@@ -150,6 +154,7 @@ impl Admission {
             exports: Pool::new(EXPORTS),
             disk: DiskSpace::unlimited(),
             slow_disk: Arc::default(),
+            can_hand_over: Arc::default(),
             starts: 0,
             started: Arc::default(),
             waits: None,
@@ -177,6 +182,12 @@ impl Admission {
     /// Records that the disk is slow, or that it is not. Refusals then name this cause.
     pub fn set_slow_disk(&self, slowness: Option<String>) {
         *self.slow_disk.lock() = slowness;
+    }
+
+    /// Records whether nodes with enough room can take all leaderships of this one. If so, a low disk refuses no start in
+    /// the moment before they do.
+    pub fn set_can_hand_over(&self, can: bool) {
+        self.can_hand_over.store(can, Ordering::Relaxed);
     }
 
     /// Records that a decision of a run has taken effect, which was asked for at this time.
@@ -227,7 +238,8 @@ impl Admission {
 
     /// Takes a permit for the start of a run, from the pool for changes.
     pub fn start(&self) -> Result<Permit, Status> {
-        match self.disk.refusal() {
+        let is_excused = || self.disk.level() == Level::Low && self.can_hand_over.load(Ordering::Relaxed);
+        match self.disk.refusal().filter(|_| !is_excused()) {
             Some(refusal) => Err(errors::disk_full(refusal)),
             None => self.change(),
         }
