@@ -71,7 +71,7 @@ pub(super) async fn measure(mut order: Order, target: &TargetArgs, again: u64) -
     order.target = Some(if order.kind == FaultName::PartitionBridge.as_str() { healthy } else { sick }.to_string());
 
     let (runs, mut load) = (Runs::default(), JoinSet::new());
-    let (mut workers, prefix) = (JoinSet::new(), format!("pauses-{}", std::process::id()));
+    let (mut workers, prefix) = (JoinSet::new(), format!("unrecorded-pauses-{}", std::process::id()));
     for node in [sick, healthy] {
         let (endpoints, name) = (endpoints_from(&nodes, node), format!("{prefix}-{node}"));
         let client = Client::with_endpoints(endpoints.clone())?;

@@ -379,9 +379,16 @@ fn wide_loop(items: usize, bytes: usize) -> World {
     world
 }
 
+/// Makes all decisions that are due.
 fn advance(world: &mut World) {
-    while world.run.has_backlog() {
-        world.act(&Command::Advance).unwrap();
+    loop {
+        if world.run.has_backlog() {
+            world.act(&Command::Advance).unwrap();
+        } else if world.timers().iter().any(|(due, ..)| *due <= world.now) {
+            world.fire_next().unwrap().unwrap();
+        } else {
+            return;
+        }
     }
 }
 
