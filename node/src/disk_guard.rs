@@ -24,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 const LOOK_AT_DELAY_EVERY: Duration = Duration::from_millis(250);
 /// The node gets leaderships again after its disk has not been the slower one for this time.
 const QUICK_FOR: Duration = Duration::from_secs(10);
+/// A node hands over after its disk has been low for this long. By then it knows whether the other disks have filled, too.
+const LOW_FOR: Duration = Duration::from_secs(2);
 /// Elections may make this node a leader again. It gives such leaderships away after this pause.
 const GIVE_AWAY_EVERY: Duration = Duration::from_millis(500);
 
@@ -69,7 +71,7 @@ async fn watch_space(space: &DiskSpace, check: &Check, shutdown: &CancellationTo
             before = level;
         }
         match refusal {
-            Some(refusal) => check.warn(refusal),
+            Some(refusal) => check.warn(format!("where this node leads, {refusal}")),
             None => check.pass(),
         }
         if let Err(full) = space.check() {
@@ -117,11 +119,13 @@ async fn watch_delay(context: &ServiceContext, space: &DiskSpace, check: &Check)
 
 /// Gives the node's leaderships to nodes with more room.
 async fn step_aside(context: &ServiceContext, space: &DiskSpace, balancer: &Balancer) {
+    let mut low_since = None;
     loop {
         let with_room = balancer.better_leaders(|_, seen| !seen.disk.is_low).len();
         context.admission.set_can_hand_over(with_room == balancer.led().len());
         let level = space.level();
-        if level >= Level::Low {
+        low_since = low_since.or(Some(Instant::now())).filter(|_| level >= Level::Low);
+        if level >= Level::VeryLow || low_since.is_some_and(|since| since.elapsed() >= LOW_FOR) {
             let moves = balancer.better_leaders(|_, seen| level >= Level::VeryLow || !seen.disk.is_low);
             if !moves.is_empty() {
                 context.dispatcher.hold(true);

@@ -162,8 +162,7 @@ def test_retries(case, monkeypatch):
     except quorus.ApiError as error:
         code = error.code
     except quorus.Unavailable as error:
-        assert error.__cause__.reason == "OUTCOME_UNKNOWN"
-        code = "UNAVAILABLE"
+        code = "UNAVAILABLE" if error.__cause__.reason == "OUTCOME_UNKNOWN" else "no answer"
     last = case["tries"][-1]
     assert code == last.get("reported", last["code"])
     assert asked == [(f"127.0.0.{one['node'] + 1}", asked[0][1]) for one in case["tries"]]

@@ -39,10 +39,12 @@ impl ClusterService for Api {
         let shards = shard_status::all(context, &RequestContext::of(&request), cluster.as_deref()).await;
         let now = context.clock.now();
         let reach = context.liveness.reach(context.node_id, &context.host);
+        let contacts = context.host.contacts();
         let reachable = |node: u64| node == context.node_id || context.liveness.seen(node).is_some();
         let nodes = cluster.iter().flat_map(|cluster| &cluster.nodes).map(|(node_id, node)| {
             let seen = context.liveness.seen(*node_id);
             let disk = (*node_id == context.node_id).then(|| context.fitness.disk()).or(seen.as_ref().map(|seen| seen.disk));
+            let disk = disk.or_else(|| node_problems::disk_of_silent(contacts.get(node_id)?, context.host.silence_max()));
             let own = (*node_id == context.node_id).then(|| (env!("CARGO_PKG_VERSION").to_owned(), zones::version().to_owned()));
             let (version, time_zone_data) = own.or(seen.map(|seen| (seen.version, seen.time_zone_data))).unwrap_or_default();
             let silent = context.liveness.silent_since(*node_id).map(|since| i64::try_from(since.elapsed().as_millis()).unwrap_or(0));

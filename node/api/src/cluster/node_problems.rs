@@ -1,6 +1,9 @@
 //! Says what is wrong with a node that is up: its disk, and its links to the others.
 
+use std::time::Duration;
+
 use quorus_node_cluster::{fitness::DiskCondition, reach::Reach};
+use quorus_raft::Contact;
 use quorus_raft::NodeId;
 
 /// One sentence for each problem of a node.
@@ -11,4 +14,10 @@ pub(crate) fn of(node: NodeId, disk: Option<DiskCondition>, reach: &Reach) -> Ve
     });
     let missed = reach.missed_by(node).into_iter().map(|other| format!("it can't reach node {other}, which is alive"));
     low.into_iter().chain(disk.and_then(|disk| disk.slowness())).chain(missed).collect()
+}
+
+/// The disk of a node that answers no probes, if it hangs. Reads that hang can take all threads but those of Raft.
+pub(crate) fn disk_of_silent(contact: &Contact, silence_max: Duration) -> Option<DiskCondition> {
+    let hangs = contact.silent_for < silence_max && contact.disk_worst >= Duration::from_secs(1);
+    hangs.then(|| DiskCondition { delay: contact.disk_worst, hangs, ..DiskCondition::default() })
 }

@@ -377,6 +377,7 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
         let task_type = &sub_queue.task_type;
         return format!("a worker for queue {queue:?} that knows the type {task_type:?}: {}{remedy}", known_types(&other_types));
     }
+    let fit = if of_type < of_queue { format!("know the type {:?}", sub_queue.task_type) } else { "serve it".to_owned() };
     if let Some(most) = too_few_slots {
         return format!(
             "a worker for queue {queue:?} with {slots} slots: the largest has {most}; start one with a concurrency of {slots} or more"
@@ -384,15 +385,15 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
     }
     if fitting.is_empty() && sub_queue.selectors.is_empty() {
         return format!(
-            "a worker for queue {queue:?} whose key is for the namespace {namespace:?}: none of the {of_type} that serve it has one"
+            "a worker for queue {queue:?} whose key is for the namespace {namespace:?}: none of the {of_type} that {fit} has one"
         );
     }
     if fitting.is_empty() {
         let labels: Vec<_> = sub_queue.selectors.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        return format!("a worker for queue {queue:?} with the labels {}: none of the {of_type} that serve it has them", labels.join(", "));
+        return format!("a worker for queue {queue:?} with the labels {}: none of the {of_type} that {fit} has them", labels.join(", "));
     }
     if fitting.iter().all(|worker| flow.drained_workers.contains_key(worker)) {
-        return format!("a worker for queue {queue:?}: all that serve it are drained, see `quorus workers list`");
+        return format!("a worker for queue {queue:?}: all that {fit} are drained, see `quorus workers list`");
     }
     if slots > 1 {
         return format!("{slots} free slots of one worker for queue {queue:?}, priority {}", state.priority);
@@ -458,7 +459,8 @@ fn inside(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState) -> Strin
         let room = if lacks_room(run) { format!("; {NO_ROOM}") } else { String::new() };
         return format!("the end of {}{room}", plural(items, "item"));
     }
-    let open = run.steps.iter().filter(|(other, state)| state.status.is_open() && is_below(other)).count();
+    let item = if id.as_item().is_some() { Some(id.clone()) } else { id.within() };
+    let open = run.steps.iter().filter(|(other, state)| state.status.is_open() && other.within() == item && is_below(other)).count();
     format!("the end of {} in it", plural(open, "step"))
 }
 

@@ -65,14 +65,15 @@ pub fn set_readiness(readiness: &Readiness) {
     READINESS.get_or_init(|| readiness.clone());
 }
 
-/// Removes the user, the password and the query from each URL in a text.
+/// Leaves only the host of each URL in a text. Many webhooks have their secret in the path.
 fn without_credentials(text: &str) -> String {
     let clean = |word: &str| {
         let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
         let (rest, space) = rest.split_at(rest.trim_end().len());
-        let (address, query) = rest.split_once('?').map_or((rest, ""), |(address, _)| (address, "?(hidden)"));
-        let address = address.rsplit_once('@').map_or(address.to_owned(), |(_, host)| format!("(hidden)@{host}"));
-        format!("{scheme}://{address}{query}{space}")
+        let (address, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        // A password may have these signs, too.
+        let host = if path.contains('@') { "(hidden)" } else { address.rsplit('@').next().unwrap_or_default() };
+        format!("{scheme}://{host}{}{space}", if path.is_empty() { "" } else { "/(hidden)" })
     };
     text.split_inclusive(char::is_whitespace).map(clean).collect()
 }
@@ -131,10 +132,10 @@ mod tests {
     fn a_report_has_no_text_about_runs_and_no_password() {
         tracing::subscriber::with_default(tracing_subscriber::registry().with(RecentLines), || {
             tracing::warn!(target: "quorus_node_leader::actors", attempt = 3_u32, run = "order-of-ada", "card 4111 was declined");
-            tracing::warn!(target: "quorus_node_cluster::backup", "can't write to https://ada:hunter2@s3.example.org/a?key=k9 now");
+            tracing::warn!(target: "quorus_node_cluster::backup", "can't write to https://ada:hunter2@s3.example.org/t0k3n?key=k9 now");
         });
         let log = Diagnostics::of_this_process().log;
-        assert!(log.contains(r#""attempt":3"#) && log.contains("https://(hidden)@s3.example.org/a?(hidden) now"), "{log}");
-        assert!(["ada", "4111 ", "hunter2", "k9"].iter().all(|value| !log.contains(value)), "{log}");
+        assert!(log.contains(r#""attempt":3"#) && log.contains("https://s3.example.org/(hidden) now"), "{log}");
+        assert!(["ada", "4111 ", "hunter2", "t0k3n", "k9"].iter().all(|value| !log.contains(value)), "{log}");
     }
 }

@@ -74,3 +74,18 @@ async fn priorities_hold_across_types_when_a_queue_is_resumed() {
     client.resume_queue(v1::ResumeQueueRequest { queue: "default".into(), ..Default::default() }).await.unwrap();
     assert_eq!(worker.task().await.r#type, "page");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_reasons_of_a_loop_count_only_the_steps_of_each_item() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let steps = "[{id: each, for_each: {in: [1, 2, 3], steps: [{id: s, task: {type: ship}}]}}]";
+    let revision =
+        apply(&client, &format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: many}}\nspec: {{steps: {steps}}}\n")).await;
+    start(&client, "many", "r", revision).await;
+    eventually("each item waits for its own step", || async {
+        let why = client.explain_run(v1::ExplainRunRequest { run_id: "r".into(), ..Default::default() }).await.ok()?;
+        (why.waiting.iter().filter(|waiting| waiting.reason == "the end of 1 step in it").count() == 3).then_some(())
+    })
+    .await;
+}
