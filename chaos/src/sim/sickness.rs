@@ -1,7 +1,7 @@
 //! The feature in which nodes are sick but alive, and the invariant I21: a healthy majority makes progress.
 //!
 //! Sick disks are among the faults of such a seed, so all other invariants judge them. Progress is judged after that, with
-//! one sick node at a time: among other faults, nobody could say whether the majority is healthy.
+//! one sick node at a time: with several faults at once, the other nodes might not be a healthy majority.
 
 use std::{sync::Arc, time::Duration};
 
@@ -169,7 +169,7 @@ pub(super) async fn run(patient: Patient, scene: Arc<Scene>, story: Story) -> tu
 /// Makes one node after another sick, mostly a leader. Returns what became of the runs meanwhile.
 pub(super) fn watch_progress(world: &mut World) -> anyhow::Result<Vec<SickRound>> {
     let scene = world.scene.clone();
-    // In these seeds, the first nodes may no longer be the cluster.
+    // These seeds replace, restore or move nodes, so the numbers of the first machines may name no member.
     let has_other_nodes = scene.members.is_some() || scene.features.has(Feature::Backup) || scene.features.has(Feature::Addresses);
     let mut rounds = Vec::new();
     if scene.nodes < 3 || has_other_nodes {

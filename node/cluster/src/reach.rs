@@ -1,6 +1,6 @@
 //! Decides which nodes can't call each other, from what each says that it has heard of the others.
 //!
-//! A node that answers nobody is down, and elections deal with that. A link is *broken* if one node gets no answers
+//! A node that answers no other node counts as down, and an election replaces it. A link is *broken* if one node gets no answers
 //! from another one that is known to be alive. A leader with broken links keeps its majority, but some nodes can't
 //! bring their requests and workers to it.
 
