@@ -273,8 +273,12 @@ async fn watch_leadership(group: &GroupInner, raft: &Raft) {
             let leader = if elected { Some(group.host().options().node_id) } else { server.current_leader.and_then(node_of) };
             (Leadership { term: vote.leader_id.term, leader, here }, elected)
         };
-        let before = group.leadership.send_replace(leadership);
-        if before != leadership {
+        let mut before = leadership;
+        // Each forwarded request waits for a change.
+        if group.leadership.send_if_modified(|known| {
+            before = std::mem::replace(known, leadership);
+            before != leadership
+        }) {
             #[expect(clippy::cast_precision_loss, reason = "a gauge")]
             term_gauge.set(leadership.term as f64);
             leader_gauge.set(if leadership.here { 1.0 } else { 0.0 });

@@ -154,7 +154,10 @@ impl Client {
                     return Answer { result: Err(self.timeout_error(tries, Some(error.after_unknown_start()))), repeated };
                 }
                 Advice::GiveUp => return Answer { result: Err(Box::new(error).into()), repeated },
-                Advice::SameNode(delay) => delay,
+                Advice::SameNode(delay) => {
+                    node.note_answer();
+                    delay
+                }
                 Advice::OtherNode => {
                     self.inner.nodes.note_failure(node);
                     rotation.failed(rand::random())

@@ -5,7 +5,7 @@
 //! the client first sends health checks, which change nothing, to one node shortly after the other.
 //! The request then goes to the first node that reports that it serves. If a node does not answer a
 //! request for long, the client repeats the health checks. It leaves the node if another one serves
-//! and this one does not answer.
+//! and this one answers nothing.
 
 use std::{future::Future, sync::atomic::Ordering, time::Duration};
 
@@ -68,7 +68,10 @@ impl Client {
             while let Some(at) = silent_at() {
                 sleep_until(at).await;
             }
-            first_serving_of(view, node, SILENCE_MAX).await
+            let began = Instant::now();
+            let first = first_serving_of(view, node, SILENCE_MAX).await;
+            // A node that answers other requests meanwhile is only busy. Another one would forward the request to it.
+            first.filter(|_| view.nodes[node].answered_at().is_none_or(|at| at <= began))
         };
         unless_other(node, answer, first_serving).await
     }

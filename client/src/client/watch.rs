@@ -210,7 +210,10 @@ impl RunWatch {
         self.client.report_retry(node, &error, since);
         let delay = match error.advice() {
             Advice::GiveUp => return Err(Box::new(error).into()),
-            Advice::SameNode(delay) => delay,
+            Advice::SameNode(delay) => {
+                node.note_answer();
+                delay
+            }
             Advice::OtherNode => {
                 self.client.inner.nodes.note_failure(node);
                 self.rotation.failed(rand::random())

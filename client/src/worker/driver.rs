@@ -32,7 +32,7 @@ use super::{
     CancelReason, Cancellation, TaskContext, WorkerError, WorkerState,
     attempt::{self, Shared},
     context::{Checkpoints, Report, Reported, Signal},
-    link::{Link, LinkEvent},
+    link::{Link, LinkEvent, without_yield},
 };
 use crate::{ApiError, Error, error::NOT_TRUSTED};
 
@@ -180,7 +180,7 @@ impl Driver {
                     self.leave_if_paused(&mut link);
                 }
                 () = until(phase_end) => self.next_phase(),
-                Some(report) = reports.recv() => self.on_report(&mut link, report),
+                Some(report) = std::future::poll_fn(|cx| without_yield(&mut reports, cx)) => self.on_report(&mut link, report),
                 event = link.next() => self.on_link(&mut link, event)?,
                 () = &mut shutdown, if self.phase == Phase::Working => self.begin_shutdown(&link),
             }

@@ -10,7 +10,12 @@
 //! A node that only passes tasks on names the node that they come from. The worker goes there if that is one of its own
 //! nodes, is as near as any, and serves. It keeps its stream until it knows that.
 
-use std::{future::Future, pin::Pin, time::Duration};
+use std::{
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use quorus_proto::v1::{
     RegisterWorker, WorkRequest, WorkResponse, WorkerRegistered, work_request, work_response::Message,
@@ -19,12 +24,11 @@ use quorus_proto::v1::{
 use std::sync::Arc;
 use tokio::{
     sync::{
-        mpsc::{UnboundedSender, unbounded_channel},
+        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
         watch,
     },
     time::{Instant, timeout},
 };
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{
     Code, Request, Status, Streaming,
     metadata::{AsciiMetadataValue, MetadataMap},
@@ -304,6 +308,12 @@ impl Link {
     }
 }
 
+/// Takes the next message of a channel that all attempts share. `recv` would give way to all other tasks of the program
+/// after 128 messages, so a busy program would delay its outcomes by seconds.
+pub(super) fn without_yield<T>(receiver: &mut UnboundedReceiver<T>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+    receiver.try_recv().map_or_else(|_| receiver.poll_recv(cx), |message| Poll::Ready(Some(message)))
+}
+
 /// Waits for the health check of the better node, and takes the node. Never returns if there is none.
 async fn checked(better: &mut Option<BetterNode>) -> (Arc<Node>, Health) {
     let Some(BetterNode { node, health }) = better else { return std::future::pending().await };
@@ -322,11 +332,11 @@ async fn open(node: &Node, register: RegisterWorker, silent_streams: u32) -> Res
         WorkerServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
     // The channel has no limit but stays short: at most one outcome for each lease, and one
     // heartbeat for each interval.
-    let (requests, receiver) = unbounded_channel();
+    let (requests, mut receiver) = unbounded_channel();
     let first = WorkRequest { message: Some(work_request::Message::Register(register)) };
     // This can't fail, because the receiver still exists.
     let _ = requests.send(first);
-    let mut request = Request::new(UnboundedReceiverStream::new(receiver));
+    let mut request = Request::new(futures::stream::poll_fn(move |cx| without_yield(&mut receiver, cx)));
     node.identify(request.metadata_mut())?;
     let credential = request.metadata().get(CREDENTIAL_METADATA).cloned();
     let response = service.work(request).await?;

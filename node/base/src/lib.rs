@@ -7,10 +7,12 @@
 //! - [`folder`], [`disk_space`]: the data folder, and the room on its disk.
 //! - [`observe`]: logs, metrics and probes.
 //! - [`crash_point`]: lets tests end a node between two steps.
+//! - [`backlog`]: reads the channels that all runs share.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod api_key;
+pub mod backlog;
 pub mod causes;
 pub mod child_process;
 pub mod clock;

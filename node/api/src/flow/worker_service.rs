@@ -4,6 +4,7 @@
 use std::{pin::Pin, sync::Arc};
 
 use futures::Stream;
+use quorus_node_base::backlog::without_yield;
 use quorus_node_leader::dispatch::{NAMESPACES, Times, bound_incarnation};
 use quorus_node_request::{
     admission::Admission,
@@ -18,7 +19,6 @@ use quorus_proto::v1::{
 };
 use quorus_spec::text::shell_word;
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::worker_batches;
@@ -66,7 +66,7 @@ impl WorkerService for Workers {
         worker.send(Ok(WorkResponse { message: Some(work_response::Message::Registered(registered)) })).ok();
         let refusals = worker.clone();
         let responses: Self::WorkStream =
-            if register.batches { Box::pin(worker_batches::packed(responses)) } else { Box::pin(UnboundedReceiverStream::new(responses)) };
+            if register.batches { Box::pin(worker_batches::packed(responses)) } else { Box::pin(without_yield(responses)) };
         let session = WorkerSession::open(self.gateway.clone(), register, worker);
         tokio::spawn(async move {
             let _permit = permit;

@@ -1,9 +1,9 @@
 //! The gRPC service that accepts links from the gateways of other nodes.
 
 use futures::{Stream, StreamExt};
+use quorus_node_base::backlog::without_yield;
 use quorus_node_state::system::Marks;
 use quorus_proto::peer::{LinkRequest, LinkResponse, dispatch_service_server::DispatchService, link_request, link_response};
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Dispatcher, link};
@@ -38,7 +38,7 @@ impl DispatchService for LinkService {
         });
         tokio::spawn(link::serve(self.dispatcher.clone(), requests, sender));
         let tell_mark = |mark| LinkResponse { message: Some(link_response::Message::Mark(mark)) };
-        let responses = self.marks.clone().announce(UnboundedReceiverStream::new(receiver), tell_mark);
+        let responses = self.marks.clone().announce(without_yield(receiver), tell_mark);
         Ok(Response::new(Box::pin(responses.map(Ok))))
     }
 }

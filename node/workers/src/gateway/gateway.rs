@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::StreamExt as _;
 use parking_lot::Mutex;
+use quorus_node_base::backlog::without_yield;
 use quorus_node_base::observe::names;
 use quorus_node_cluster::other_nodes;
 use quorus_node_leader::dispatch::{Dispatcher, LeaseName, serve_link};
@@ -17,7 +19,6 @@ use quorus_proto::{
 use quorus_raft::Peers;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use super::{SessionView, StepLogs, WorkerRegistry, WorkerSender, registry::WaitingLines, slot_gauges::SlotGauges};
@@ -172,10 +173,11 @@ impl Gateway {
 
     async fn link_to_self(&self, dispatcher: Dispatcher) {
         let (requests, from_gateway) = mpsc::unbounded_channel();
-        let (to_gateway, mut responses) = mpsc::unbounded_channel();
-        let served = tokio::spawn(serve_link(dispatcher, UnboundedReceiverStream::new(from_gateway), to_gateway));
+        let (to_gateway, responses) = mpsc::unbounded_channel();
+        let mut responses = without_yield(responses);
+        let served = tokio::spawn(serve_link(dispatcher, without_yield(from_gateway), to_gateway));
         self.registry.lock().link_up(self.node_id, requests);
-        while let Some(response) = responses.recv().await {
+        while let Some(response) = responses.next().await {
             self.handle(self.node_id, response);
         }
         served.abort();
@@ -203,7 +205,7 @@ impl Gateway {
         let hello = link_request::Message::Hello(LinkHello { node_id: self.node_id });
         requests.send(LinkRequest { message: Some(hello) })?;
         let tell_mark = |mark| LinkRequest { message: Some(link_request::Message::Mark(mark)) };
-        let requests_with_marks = self.marks.clone().announce(UnboundedReceiverStream::new(receiver), tell_mark);
+        let requests_with_marks = self.marks.clone().announce(without_yield(receiver), tell_mark);
         let mut responses = client.link(requests_with_marks).await?.into_inner();
         *pause = RETRY_MIN;
         self.registry.lock().link_up(node, requests);
