@@ -179,8 +179,8 @@ def test_repeats_need_tokens_that_come_with_time_and_with_successes(monkeypatch)
     def tokens():
         return sum(budget.take() for _ in range(1000))
 
-    assert tokens() == 100
-    now[0] += 0.5
+    assert tokens() == 50
+    now[0] += 1
     assert tokens() == 10
     budget.succeeded(had_token=True)
     assert tokens() == 2

@@ -188,19 +188,15 @@ impl Client {
         }
     }
 
-    /// Waits for `delay`, and again until there is a token if one is needed. Returns false if no time is left for a try.
+    /// Waits for `delay`, and then for a token if one is needed. Returns false if no time is left for a try.
     async fn wait_to_repeat(&self, delay: Duration, deadline: Instant, needs_token: bool) -> bool {
-        let mut delay = delay;
         // The outcome of a try that is cut off is unknown. So a call that is known to be refused ends earlier.
         let deadline = if needs_token { deadline - TRY_MIN.min(self.inner.options.timeout / 4) } else { deadline };
-        while Instant::now() + delay < deadline {
-            tokio::time::sleep(delay).await;
-            if !needs_token || self.inner.budget.take() {
-                return true;
-            }
-            delay = delay.max(BACKOFF_INITIAL);
+        if Instant::now() + delay >= deadline {
+            return false;
         }
-        false
+        tokio::time::sleep(delay).await;
+        !needs_token || timeout_at(deadline, self.inner.budget.token()).await.is_ok()
     }
 
     /// Makes one try on one node. If the node does not answer in time, the result is the same error

@@ -14,6 +14,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
+use crate::endpoint::Node;
 use super::Client;
 use crate::{
     Error,
@@ -68,13 +69,17 @@ impl Client {
             while let Some(at) = silent_at() {
                 sleep_until(at).await;
             }
-            let began = Instant::now();
-            let first = first_serving_of(view, node, SILENCE_MAX).await;
-            // A node that answers other requests meanwhile is only busy. Another one would forward the request to it.
-            first.filter(|_| view.nodes[node].answered_at().is_none_or(|at| at <= began))
-        };
+            unless_busy(&view.nodes[node], first_serving_of(view, node, SILENCE_MAX)).await
+};
         unless_other(node, answer, first_serving).await
     }
+}
+
+/// The result of a comparison, unless `node` has answered another request meanwhile. Then it is only busy, and any other
+/// node would forward the request to it.
+async fn unless_busy(node: &Node, comparison: impl Future<Output = Option<usize>>) -> Option<usize> {
+    let began = Instant::now();
+    comparison.await.filter(|_| node.answered_at().is_none_or(|at| at <= began))
 }
 
 /// Checks the health of the nodes, beginning with `first`. See [`first_serving`].
@@ -199,5 +204,22 @@ mod tests {
         let slow = sleep(60 * SILENCE_MAX);
         assert_eq!(unless_other(0, slow, || async { Some(0) }).await, Ok(()));
         assert_eq!(unless_other(0, sleep(60 * SILENCE_MAX), || async { None }).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_answers_other_requests_is_not_left() {
+        let node = Node::parse("127.0.0.1:7401").unwrap();
+        let comparison = |is_answering: bool| {
+            let node = &node;
+            async move {
+                sleep(SILENCE_MAX).await;
+                if is_answering {
+                    node.note_answer();
+                }
+                Some(1)
+            }
+        };
+        assert_eq!(unless_busy(&node, comparison(true)).await, None);
+        assert_eq!(unless_busy(&node, comparison(false)).await, Some(1));
     }
 }

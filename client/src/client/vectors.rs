@@ -110,5 +110,5 @@ async fn many_refused_calls_are_repeated_only_within_the_budget() {
     };
     let answers = futures::future::join_all((0..1_000).map(|_| client.call_about(About::START, (), refuse))).await;
     assert!(answers.iter().all(|answer| answer.result.as_ref().unwrap_err().api().unwrap().code == Code::ResourceExhausted));
-    assert!((1_100..=1_700).contains(&*tries.lock()), "{} tries", tries.lock());
+    assert!((1_050..=1_350).contains(&*tries.lock()), "{} tries", tries.lock());
 }

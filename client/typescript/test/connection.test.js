@@ -2,9 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
-import { Client } from "quorus-sdk";
+import { Client, Worker } from "quorus-sdk";
 import { ClusterService } from "quorus-sdk/api/cluster";
 import { QueueService } from "quorus-sdk/api/queue";
+import { WorkerService } from "quorus-sdk/api/worker";
 
 const { listQueues, pauseQueue } = QueueService.method;
 const SERVING = Buffer.of(8, 1);
@@ -31,13 +32,17 @@ async function mockNode(t, cluster, answers = {}) {
       return toBinary(output, create(output, await answers[localName]?.(fromBinary(input, bytes))));
     });
   }
-  const port = await new Promise((resolve, reject) => {
+  const port = await bind(t, server);
+  return { address: `127.0.0.1:${port}`, port, calls };
+}
+
+function bind(t, server) {
+  t.after(() => server.forceShutdown());
+  return new Promise((resolve, reject) => {
     server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, bound) =>
       error ? reject(error) : resolve(bound),
     );
   });
-  t.after(() => server.forceShutdown());
-  return { address: `127.0.0.1:${port}`, port, calls };
 }
 
 function clientOf(t, nodes, options) {
@@ -76,6 +81,51 @@ test("a node that falls silent is left for one that serves", async (t) => {
   // The limit is below that of one try, so only the comparison of the nodes can end the wait.
   await clientOf(t, [frozen, other], { timeoutMs: 9000 }).call(listQueues, {});
   assert.deepEqual([frozen.calls, other.calls], [["listQueues"], ["listQueues"]]);
+});
+
+test("a node that answers other calls is not left, although its health checks take long", async (t) => {
+  const never = new Promise(() => {});
+  let checks = 0;
+  let end;
+  const compared = new Promise((resolve) => (end = resolve));
+  const busy = await mockNode(t, "one", {
+    listQueues: () => compared,
+    health: () => (busy.calls.length > 0 ? never : SERVING),
+  });
+  const other = await mockNode(t, "one", { health: () => (++checks > 2 && end(), SERVING) });
+  const client = clientOf(t, [busy, other]);
+  let isOver = false;
+  const slow = client.call(listQueues, {}).finally(() => (isOver = true));
+  while (!isOver) await client.call(pauseQueue, {});
+  await slow;
+  assert.deepEqual(other.calls, []);
+});
+
+test("a worker leaves a node that sends no more signs of life", async (t) => {
+  const server = new Server();
+  const sessions = [];
+  let resolve;
+  const again = new Promise((done) => (resolve = done));
+  const { input, output } = WorkerService.method.work;
+  const registered = { leaseMs: 40_000n, heartbeatIntervalMs: 5000n, aliveIntervalMs: 20n };
+  const work = (call) => {
+    call.on("error", () => {});
+    call.once("data", (bytes) => {
+      sessions.push(fromBinary(input, bytes).message.value.session);
+      call.write(toBinary(output, create(output, { message: { case: "registered", value: registered } })));
+      if (sessions.length > 1) resolve();
+    });
+  };
+  server.register("/quorus.v1.WorkerService/Work", work, Buffer.from, Buffer.from, "bidi");
+  const port = await bind(t, server);
+  const worker = new Worker({ endpoints: [`127.0.0.1:${port}`], env: {} });
+  worker.task("idle", () => {});
+  const stop = new AbortController();
+  const running = worker.run({ signal: stop.signal });
+  await again;
+  stop.abort();
+  await running;
+  assert.deepEqual(sessions.slice(0, 2), [1n, 2n]);
 });
 
 test("a call that may have taken effect is repeated only if it is idempotent", async (t) => {

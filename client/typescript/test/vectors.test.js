@@ -119,8 +119,8 @@ test("repeats need tokens that come with time and with successes", (t) => {
   t.mock.method(performance, "now", () => now);
   const budget = new Budget();
   const tokens = () => Array.from({ length: 1000 }, () => budget.take()).filter(Boolean).length;
-  assert.equal(tokens(), 100);
-  now += 500;
+  assert.equal(tokens(), 50);
+  now += 1000;
   assert.equal(tokens(), 10);
   budget.succeeded(true);
   assert.equal(tokens(), 2);

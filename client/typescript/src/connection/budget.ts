@@ -1,6 +1,6 @@
 /** A new client has this many tokens, and none has more. */
-const TOKENS_MAX = 100;
-const PER_SECOND = 20;
+const TOKENS_MAX = 50;
+const PER_SECOND = 10;
 const PER_SUCCESS = 0.1;
 const PER_SUCCESSFUL_REPEAT = 2;
 

@@ -134,6 +134,7 @@ export class Tries implements Disposable {
     this.#count++;
     this.#mayHaveStarted ||= this.#starts && mayHaveActed(error);
     let pause = busyDelay(error);
+    if (pause !== undefined) this.#nodes.noteAnswer(this.#node);
     // The next try of a start that may have had an effect is the only way to find out, so it needs no token.
     this.#hasToken = pause !== undefined && !this.#mayHaveStarted;
     const isSafe = this.#limits.idempotent !== false || (error instanceof TransportError && !error.maybeSent);

@@ -22,6 +22,7 @@ const LEARN_AFTER_FAILURE_MS = 3000;
 export class Nodes {
   readonly budget = new Budget();
   readonly #comparisons = new Map<Endpoint, Promise<Endpoint | undefined>>();
+  readonly #answeredAt = new WeakMap<Endpoint, number>();
   readonly #shared: Shared;
   readonly #configured: readonly Endpoint[];
   readonly #closing = new AbortController();
@@ -59,6 +60,7 @@ export class Nodes {
 
   noteAnswer(node: Endpoint): void {
     this.#preferred = node;
+    this.#answeredAt.set(node, performance.now());
   }
 
   noteFailure(): void {
@@ -101,12 +103,14 @@ export class Nodes {
   }
 
   async #compare(silent: Endpoint, waitMs: number): Promise<Endpoint | undefined> {
+    const began = performance.now();
     const order = [silent, ...this.#all.filter((node) => node !== silent)];
     const first = await this.#first(order, waitMs, async (node, signal) => {
       const health = await node.health(waitMs + ANSWER_MS, signal);
       return health?.serves ? node : undefined;
     });
-    return first === silent ? undefined : first;
+    // A node that answers other calls is only busy, and any other one would forward the call to it.
+    return first === silent || (this.#answeredAt.get(silent) ?? began) > began ? undefined : first;
   }
 
   close(reason?: Error): void {

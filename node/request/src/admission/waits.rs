@@ -22,6 +22,9 @@ const RUNS_MIN: u32 = 16;
 /// From this number of runs on, they wait for each other. Fewer share a few records, and mostly wait for those to be
 /// replicated. That takes long while the machine has other work, such as the copy of a group, even if the node keeps up.
 const BACKLOG_RUNS: u32 = 512;
+/// From this number of runs on, waits may only be half as long as the limit. Each run that is accepted beyond it delays the end
+/// of all others.
+const LARGE_BACKLOG_RUNS: u32 = 1_024;
 /// Without a backlog, waits may be this many times as long as the limit. Beyond that, the decisions themselves are slow.
 const TIMES_WITHOUT_BACKLOG: u32 = 4;
 /// For how long waits must be too long before the first start is refused. A burst that is over by then causes no refusals.
@@ -136,7 +139,11 @@ impl Waits {
         }
         let since = self.busy.filter(|busy| busy.lasts(now)).and_then(|busy| busy.beyond_limit).unwrap_or(now);
         let is_backlog = sum >= length * BACKLOG_RUNS;
-        let longest = if is_backlog { self.limit } else { self.limit * TIMES_WITHOUT_BACKLOG };
+        let longest = match is_backlog {
+            false => self.limit * TIMES_WITHOUT_BACKLOG,
+            true if sum < length * LARGE_BACKLOG_RUNS => self.limit,
+            true => self.limit / 2,
+        };
         self.busy = Some(Busy { seen: now, average, is_backlog, beyond_limit: (average > longest).then_some(since) });
     }
 
@@ -230,7 +237,9 @@ mod tests {
     #[test]
     fn starts_are_refused_while_many_runs_wait_too_long() {
         let mut node = Node::new();
-        assert_eq!(node.decides(5_000, FULL, 250).admitted("flood"), 20, "busy, but within the limit");
+        assert_eq!(node.decides(5_000, FULL, 140).admitted("flood"), 20, "busy, but within the limit");
+assert_eq!(node.decides(5_000, FULL / 3, 250).admitted("flood"), 20, "fewer runs may wait longer");
+assert_eq!(Node::new().decides(1_000, FULL, 200).admitted("flood"), 1);
         assert_eq!(node.decides(300, FULL, 500).admitted("flood"), 20, "it may be a burst");
         assert_eq!(node.decides(200, FULL, 500).admitted("flood"), 1);
         assert_eq!(node.waits.admit("default", "flood", None, node.now).unwrap_err().waited, 500 * MS);
@@ -238,7 +247,7 @@ mod tests {
         assert_eq!(node.decides(100, FULL, 120).admitted("flood"), 0, "the same overload goes on");
         node.now += SECOND;
         assert_eq!(node.admitted("flood"), 20, "nothing is left to decide");
-        assert_eq!(node.decides(3_000, FULL, 250).admitted("flood"), 20, "the overload is over");
+        assert_eq!(node.decides(3_000, FULL, 140).admitted("flood"), 20, "the overload is over");
     }
 
     #[test]

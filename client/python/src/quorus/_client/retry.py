@@ -20,8 +20,8 @@ _PAUSE_MAX = 1.0
 _TRY_MIN = 2.0
 """A refused call is not repeated with less time than this, because the outcome of a try that is cut off is unknown."""
 
-_TOKENS_MAX = 100.0
-_TOKENS_PER_SECOND = 20.0
+_TOKENS_MAX = 50.0
+_TOKENS_PER_SECOND = 10.0
 _TOKENS_PER_SUCCESS = 0.1
 _TOKENS_PER_SUCCESSFUL_REPEAT = 2.0
 

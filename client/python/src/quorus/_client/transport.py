@@ -59,6 +59,7 @@ class Transport:
         self._checking = asyncio.Lock()
         self._learning: asyncio.Task[None] | None = None
         self._comparisons: dict[Node, asyncio.Task[bool]] = {}
+        self._answered_at: dict[Node, float] = {}
         self._budget = Budget()
 
     async def close(self) -> None:
@@ -146,9 +147,11 @@ class Transport:
             try:
                 answer = await self._unless_silent(rotation, self._try(node, called, request, within), within)
             except ApiError as error:
+                if error.code == "RESOURCE_EXHAUSTED":
+                    self._answered_at[node] = time.monotonic()
                 await self._pause(tries, error)
             else:
-                self._current = node
+                self._current, self._answered_at[node] = node, time.monotonic()
                 self._budget.succeeded(had_token=tries.needs_token)
                 return answer
 
@@ -209,8 +212,12 @@ class Transport:
                 return
 
     async def _is_outdone(self, node: Node, others: Sequence[Node]) -> bool:
+        began = time.monotonic()
         own = await self._health(node, _SILENCE_MAX)
-        return not (own and own.serves) and any(one.serves for one in (await self._survey(others)).values())
+        # A node that answers other calls is only busy, and any other one would forward the call to it.
+        if own.serves if own else self._answered_at.get(node, began) > began:
+            return False
+        return any(one.serves for one in (await self._survey(others)).values())
 
     async def _health(self, node: Node, timeout: float = _HEALTH_TIMEOUT) -> _Health | None:
         """Check the health of a node. ``None`` if it can't be reached."""
