@@ -71,6 +71,8 @@ impl<'d> Decider<'_, 'd, '_> {
                 let total = self.draft.current(instance).and_then(|state| state.scope.as_ref()).map_or(0, |scope| scope.total);
                 if tally.succeeded + tally.failed == total && tally.open == 0 {
                     self.complete(instance);
+                } else if tally.next < total && self.is_full_for(instance) {
+                    self.fail_scope(&scope, self.run_too_large("next item"));
                 }
             }
             PlannedKind::Repeat(repeat) if instance.item.is_none() => {
@@ -118,6 +120,9 @@ impl<'d> Decider<'_, 'd, '_> {
         if begun >= repeat.max_iterations {
             let message = format!("the condition did not hold after {begun} iterations");
             return self.fail_scope(&Some(instance.id.clone()), reserved(failure_type::ITERATION_LIMIT, message));
+        }
+        if self.is_full_for(instance) {
+            return self.fail_scope(&Some(instance.id.clone()), self.run_too_large("next iteration"));
         }
         if let Some(next) = item(begun).filter(|next| !self.is_held_back(next)) {
             self.start_or_postpone(&next);

@@ -57,10 +57,15 @@ impl<'d> Decider<'_, 'd, '_> {
         bytes <= SMALL_BYTES_MAX || self.draft.index.sizes.kept + bytes <= self.context.run_bytes_max
     }
 
+    /// True if small values have filled the run, so that a loop may begin no further items.
+    pub(super) fn is_full_for(&self, container: &Instance<'d>) -> bool {
+        self.draft.index.sizes.kept > self.context.run_bytes_max && container.goes_forward()
+    }
+
     /// The failure of a step with a value that the run can't keep.
     pub(super) fn run_too_large(&self, what: &str) -> Failure {
         let message = format!(
-            "the {what} does not fit: a run may hold {} MiB of inputs and outputs (`limits.run_mib`). Pass large data as files, or give parts of the work to child runs",
+            "the {what} does not fit: a run may hold {} MiB of steps, inputs and outputs (`limits.run_mib`). Pass large data as files, or give parts of the work to child runs",
             self.context.run_bytes_max >> 20
         );
         Failure { non_retryable: true, ..reserved(failure_type::RUN_TOO_LARGE, message) }

@@ -16,6 +16,9 @@ pub const OPEN_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// While a run has this many open entries, each loop executes one item at a time.
 pub const OPEN_ENTRIES_MAX: usize = 32_000;
 
+/// What an entry counts for without its values, so that many small ones are bounded, too.
+const ENTRY_BYTES: usize = 256;
+
 /// What some entries hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sizes {
@@ -25,7 +28,7 @@ pub(crate) struct Sizes {
     working: usize,
     /// Bytes of the lists of open loops.
     lists: usize,
-    /// Bytes of all values, those of ended entries and of unread signals included.
+    /// Bytes of all entries and their values, those of ended entries and of unread signals included.
     pub(crate) kept: usize,
 }
 
@@ -42,11 +45,12 @@ impl Sizes {
     pub(crate) fn of(state: &StepState) -> Self {
         let is_open = state.status.is_open();
         let details = state.failure.as_ref().and_then(|failure| failure.details.as_ref());
+        let values = [state.input.as_ref(), state.checkpoint.as_ref(), state.output.as_ref(), details];
         Self {
             open: usize::from(is_open),
             working: open_bytes(state),
             lists: if is_open && state.scope.is_some() { bytes(state.input.as_ref()) } else { 0 },
-            kept: [state.input.as_ref(), state.checkpoint.as_ref(), state.output.as_ref(), details].into_iter().map(bytes).sum(),
+            kept: ENTRY_BYTES + values.into_iter().map(bytes).sum::<usize>(),
         }
     }
 

@@ -434,3 +434,11 @@ fn a_run_fails_when_it_holds_more_than_the_node_allows() {
     }
     assert_eq!(world.run.head().failure.as_ref().unwrap().kind, crate::failure_type::RUN_TOO_LARGE);
 }
+
+#[test]
+fn a_loop_of_small_items_fails_when_they_fill_the_run() {
+    let mut world = wide_loop(1_010, 1);
+    world.run_bytes_max = 250_000;
+    complete_first(&mut world, None);
+    assert_eq!(world.run.head().failure.as_ref().unwrap().kind, crate::failure_type::RUN_TOO_LARGE);
+}

@@ -12,6 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use quorus_engine::Rejection;
 use quorus_engine::{Command, Outcome, Payload, Usage};
 use quorus_node_request::wire::{errors::reason, from_proto};
 use quorus_proto::{
@@ -110,12 +111,11 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         let place = renewed.iter().position(|other| *other == name);
         if let Some(place) = place {
             renewed.swap_remove(place);
-            let answer = renewed_leases(renew.session, renew.heartbeat_id, vec![progress.lease], Vec::new());
-            let link = link.clone();
-            let reply = Reply::new(move |result| {
-                if result.is_ok() {
-                    link.send(answer).ok();
-                }
+            let (link, session, heartbeat_id) = (link.clone(), renew.session, renew.heartbeat_id);
+            let reply = Reply::new(move |result| match result {
+                Ok(_) => drop(link.send(renewed_leases(session, heartbeat_id, vec![progress.lease], Vec::new()))),
+                Err(Refusal::Rejected(Rejection::RunTooLarge)) => drop(link.send(no_room(session, heartbeat_id, progress.lease))),
+                Err(_) => {}
             });
             let command = Command::Checkpoint { attempt: name.attempt.clone(), checkpoint: from_proto::payload(checkpoint) };
             let request = Request { uid: Some(name.uid), ask: Ask::Command(command), credit: None, reply, permit: None };
@@ -221,6 +221,12 @@ fn complete(dispatcher: &Dispatcher, key: SessionKey, report: peer::ReportOutcom
 fn renewed_leases(session: u64, heartbeat_id: u64, renewed: Vec<Bytes>, lost: Vec<Bytes>) -> LinkResponse {
     let renewed = peer::RenewedLeases { session, heartbeat_id, renewed, lost };
     LinkResponse { message: Some(link_response::Message::Renewed(renewed)) }
+}
+
+fn no_room(session: u64, heartbeat_id: u64, lease: Bytes) -> LinkResponse {
+    let message = "the checkpoint does not fit: its run holds as much as `limits.run_mib` allows".to_owned();
+    let refusal = Some(v1::CheckpointRefused { lease, heartbeat_id, reason: reason::PAYLOAD_TOO_LARGE.to_owned(), message });
+    LinkResponse { message: Some(link_response::Message::Refused(peer::RefusedCheckpoint { session, refusal })) }
 }
 
 /// The answer to an outcome. A refusal carries a reason for programs and a message for people.

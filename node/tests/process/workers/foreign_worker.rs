@@ -144,6 +144,20 @@ async fn what_a_worker_returns_ends_its_attempt_whatever_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_checkpoint_that_its_run_has_no_room_for_is_refused_and_the_attempt_goes_on() {
+    let cluster = Cluster::start_with(1, &[("QUORUS_LIMITS_RUN_MIB", "1")]).await;
+    let client = cluster.client();
+    let _worker = work(&cluster, "w", 1, &Record::default(), |context| async move {
+        let refusal = context.try_checkpoint(serde_json::json!("x".repeat(MIB + 1))).await.unwrap_err();
+        context.try_checkpoint(serde_json::json!("small")).await.unwrap();
+        Ok(quorus_client::Output::from(serde_json::json!(refusal.to_string())))
+    });
+    start(&client, "chain", "r", apply(&client, &chain("chain", 1)).await).await;
+    let step = end(&client, "r").await.steps.remove(0);
+    assert!(String::from_utf8_lossy(&step.output.unwrap().data).contains("limits.run_mib") && step.attempt == 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_that_can_not_be_kept_is_refused_and_the_one_before_it_stays() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

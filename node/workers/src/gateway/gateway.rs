@@ -240,6 +240,7 @@ impl Gateway {
             Message::Renewed(renewed) => self.write_all(registry.renewed(renewed)),
             Message::Outcome(reported) => self.write_all(registry.reported(reported)),
             Message::Cancel(cancel) => registry.cancel(cancel),
+            Message::Refused(refused) => registry.refused(refused),
             Message::Returned(returned) => registry.returned(node, returned),
             Message::Demand(demand) => registry.demanded(node, demand),
             Message::Leading(leading) => {

@@ -368,6 +368,13 @@ impl WorkerRegistry {
         }
     }
 
+    /// Forwards a leader's refusal of a checkpoint.
+    pub fn refused(&self, refused: peer::RefusedCheckpoint) {
+        if let Some((session, refusal)) = self.sessions.get(&refused.session).zip(refused.refusal) {
+            send(&session.worker, work_response::Message::CheckpointRefused(refusal));
+        }
+    }
+
     /// Takes back worker credits that a leader returns.
     pub fn returned(&mut self, node: u64, returned: peer::ReturnCredits) {
         let Some(session) = self.sessions.get_mut(&returned.session) else { return };

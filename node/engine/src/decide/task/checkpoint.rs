@@ -11,6 +11,10 @@ pub(in crate::decide) fn checkpoint(
     // Every heartbeat repeats the last checkpoint, so record only one that changed or is from a new
     // attempt.
     if state.checkpoint_attempt != attempt.attempt || state.checkpoint.as_ref() != Some(checkpoint) {
+        let grows = state.checkpoint.as_ref().is_none_or(|before| before.data.len() < checkpoint.data.len());
+        if grows && instance.goes_forward() && !decider.can_keep(Some(checkpoint)) {
+            return Err(Rejection::RunTooLarge);
+        }
         decider.push(EventKind::StepCheckpointed { step: instance.id.clone(), attempt: attempt.attempt, checkpoint: checkpoint.clone() });
     }
     Ok(())
