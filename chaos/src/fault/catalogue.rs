@@ -309,6 +309,12 @@ pub const KINDS: &[Kind] = &[
                 default: "0",
                 bounds: Bounds::Number(0, 10_000),
             },
+            Parameter {
+                name: "read-ms",
+                about: "Additional duration of each read, in milliseconds",
+                default: "0",
+                bounds: Bounds::Number(0, 10_000),
+            },
         ],
         ..DISK
     },

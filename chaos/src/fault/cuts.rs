@@ -25,7 +25,7 @@ pub(super) fn rules(resolved: &ResolvedFault, nodes: &[u64]) -> anyhow::Result<C
             if outside.is_empty() {
                 bail!("no node is left on the other side");
             }
-            both_ways(&mut cuts, &inside, &outside, how);
+            both_ways(&mut cuts, &inside, &resolved.link.map_or(outside, |(_, to)| vec![to]), how);
             if resolved.settled.is_yes("clients") {
                 cuts.extend(inside.iter().map(|to| (LinkName { from: LinkSource::Client, to: *to }, how)));
             }

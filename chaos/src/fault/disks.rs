@@ -73,7 +73,7 @@ impl State {
                 FaultName::DiskFails => Faults { eio_on_fsync: true, ..Faults::default() },
                 FaultName::DiskSlow => {
                     let (slow_fsync_ms, slow_write_ms) = (settled.number("fsync-ms"), settled.number("write-ms"));
-                    Faults { slow_fsync_ms, slow_write_ms, ..Faults::default() }
+                    Faults { slow_fsync_ms, slow_write_ms, slow_read_ms: settled.number("read-ms"), ..Faults::default() }
                 }
                 other => bail!("`{other}` does not act on disks"),
             };

@@ -80,6 +80,9 @@ pub(super) async fn measure(mut order: Order, target: &TargetArgs, again: u64) -
         load.spawn(start_runs(client, name, revision, runs.clone()));
     }
     let witness = Client::with_endpoints(endpoints_from(&nodes, healthy).into_iter().take(1))?;
+    let reads = order.parameters.get("read-ms").is_some_and(|ms| ms != "0");
+    let reader = Client::with_endpoints(endpoints_from(&nodes, sick).into_iter().take(1))?;
+    let oldest = if reads { oldest_runs(&witness).await? } else { Vec::new() };
     sleep(AROUND).await;
 
     let (mut remote, began) = (target.remote().await?, Instant::now());
@@ -90,6 +93,11 @@ pub(super) async fn measure(mut order: Order, target: &TargetArgs, again: u64) -
             sleep(AGAIN_AFTER).await;
         }
         let made = remote.make(&order).await?;
+        for run in &oldest {
+            let request = v1::GetRunHistoryRequest { namespace: run.namespace.clone(), run_id: run.run_id.clone(), ..Default::default() };
+            let reader = reader.clone();
+            load.spawn(async move { drop(reader.run_history(request).await) });
+        }
         let watch = async {
             loop {
                 is_named |= witness.cluster_status().await.is_ok_and(|status| names(&status, sick, &order.kind));
@@ -127,6 +135,12 @@ fn endpoints_from(nodes: &[(u64, String)], first: u64) -> Vec<String> {
     let mut nodes = nodes.to_vec();
     nodes.sort_by_key(|(node, _)| *node != first);
     nodes.into_iter().map(|(_, endpoint)| endpoint.replace("127.0.0.1", "localhost")).collect()
+}
+
+/// Runs whose histories a node has to read from its disk, if it was restarted lately. New runs need no such read.
+async fn oldest_runs(client: &Client) -> anyhow::Result<Vec<v1::Run>> {
+    let listed = client.list_runs(v1::ListRunsRequest { page_size: 1_000, ..Default::default() }).await.context("listing old runs")?;
+    Ok(listed.runs.into_iter().rev().take(50).collect())
 }
 
 /// Applies a workflow whose queue has its name. Returns the revision.

@@ -45,9 +45,9 @@ enum Verb {
     Up(Box<UpArgs>),
     /// Stop a cluster that `up` started
     Down {
-        /// Folder of the cluster
-        #[arg(long, default_value = ".quorus-stage")]
-        dir: PathBuf,
+        /// Folder of the cluster [default: that of the stage in QUORUS_CHAOS_TARGET, else .quorus-stage]
+        #[arg(long)]
+        dir: Option<PathBuf>,
     },
     /// Show which processes run, and which faults are in force
     Status {
@@ -122,7 +122,10 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Verb::Up(args) if args.network == Network::Namespaces && !network::is_inside() => match network::enter()? {},
         Verb::Up(args) if args.detach => detach(&args).await,
         Verb::Up(args) => up(*args).await,
-        Verb::Down { dir } => down(&dir).await,
+        Verb::Down { dir } => {
+            let of_target = || Some(PathBuf::from(std::env::var("QUORUS_CHAOS_TARGET").ok()?.strip_prefix("stage:")?));
+            down(&dir.or_else(of_target).unwrap_or_else(|| ".quorus-stage".into())).await
+        }
         Verb::Status { target } => {
             let report = target.remote().await?.report().await?;
             anstream::println!("{}", serde_json::to_string_pretty(&report)?);

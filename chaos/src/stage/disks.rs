@@ -135,6 +135,7 @@ fn together(one: Faults, other: Faults) -> Faults {
     Faults {
         slow_fsync_ms: one.slow_fsync_ms.max(other.slow_fsync_ms),
         slow_write_ms: one.slow_write_ms.max(other.slow_write_ms),
+        slow_read_ms: one.slow_read_ms.max(other.slow_read_ms),
         full_at: one.full_at.into_iter().chain(other.full_at).min(),
         free_percent: one.free_percent.into_iter().chain(other.free_percent).min(),
         eio_on_fsync: one.eio_on_fsync || other.eio_on_fsync,
@@ -148,8 +149,10 @@ mod tests {
     #[test]
     fn faults_of_a_disk_that_are_in_force_at_once_are_as_bad_as_the_worst_of_each() {
         let slow = Faults { slow_fsync_ms: 200, full_at: Some(9), ..Faults::default() };
-        let full = Faults { slow_fsync_ms: 20, slow_write_ms: 3, full_at: Some(7), free_percent: Some(8), eio_on_fsync: true };
-        let both = Faults { slow_fsync_ms: 200, slow_write_ms: 3, full_at: Some(7), free_percent: Some(8), eio_on_fsync: true };
+        let full =
+            Faults { slow_fsync_ms: 20, slow_write_ms: 3, slow_read_ms: 4, full_at: Some(7), free_percent: Some(8), eio_on_fsync: true };
+        let both =
+            Faults { slow_fsync_ms: 200, slow_write_ms: 3, slow_read_ms: 4, full_at: Some(7), free_percent: Some(8), eio_on_fsync: true };
         assert_eq!((together(slow, full), together(full, slow)), (both, both));
         assert_eq!(together(slow, Faults::default()), slow);
     }

@@ -12,6 +12,8 @@ pub struct Faults {
     pub slow_fsync_ms: u64,
     /// Additional duration of each write, in milliseconds.
     pub slow_write_ms: u64,
+    /// Additional duration of each read, in milliseconds.
+    pub slow_read_ms: u64,
     /// Limit for the total size of all files, in bytes. Writes beyond it fail with "no space left".
     pub full_at: Option<u64>,
     /// The share of the disk that is reported as free, whatever its files take.
@@ -24,6 +26,10 @@ pub struct Faults {
 impl Faults {
     pub(super) fn fsync_delay(&self) -> Duration {
         Duration::from_millis(self.slow_fsync_ms)
+    }
+
+    pub(super) fn read_delay(&self) -> Duration {
+        Duration::from_millis(self.slow_read_ms)
     }
 
     pub(super) fn write_delay(&self) -> Duration {

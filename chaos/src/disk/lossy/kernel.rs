@@ -13,8 +13,9 @@ use std::{
 };
 
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenAccMode, OpenFlags, RenameFlags,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
+    WriteFlags,
 };
 use parking_lot::Mutex;
 
@@ -178,19 +179,24 @@ impl Filesystem for Kernel {
         answer(self.volume.lock().rename((parent.0, name.to_owned()), (newparent.0, newname.to_owned()), no_replace), reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        // Reads from the kernel's cache could not be slowed down.
+        let caching = if flags.acc_mode() == OpenAccMode::O_RDONLY { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::empty() };
         match self.volume.lock().opened(ino.0) {
-            Ok(()) => reply.opened(FileHandle(0), FopenFlags::empty()),
+            Ok(()) => reply.opened(FileHandle(0), caching),
             Err(error) => reply.error(error.into()),
         }
     }
 
     fn read(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, size: u32, _: OpenFlags, _: Option<LockOwner>, reply: ReplyData) {
-        let file = self.volume.lock().reading(ino.0);
-        match file.and_then(|file| Volume::read_from(&file, offset, size as usize)) {
+        let mut volume = self.volume.lock();
+        let (file, delay) = (volume.reading(ino.0), volume.faults.read_delay());
+        drop(volume);
+        let read = file.and_then(|file| Volume::read_from(&file, offset, size as usize));
+        after(delay, move || match read {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error.into()),
-        }
+        });
     }
 
     fn write(
