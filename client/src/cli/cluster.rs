@@ -229,7 +229,11 @@ fn summary(status: &GetClusterStatusResponse) -> String {
         single if single > 0 && status.nodes.len() == 2 => format!("{lack}; {single} with a single replica, until there are three nodes"),
         _ => lack,
     };
-    if ill.is_empty() {
+    let is_sick = |leader| status.nodes.iter().any(|node| node.node_id == leader && !node.problems.is_empty());
+    let at_risk = shards.iter().filter(|shard| shard.healthy && is_sick(shard.leader_node)).count();
+    if ill.is_empty() && at_risk > 0 {
+        format!("{healthy}, of which a node with problems leads {at_risk}{lack}")
+    } else if ill.is_empty() {
         format!("{healthy}, all healthy{lack}")
     } else {
         format!("{healthy} of {} healthy, {}{lack}", shards.len(), ill.join(", "))
@@ -377,6 +381,9 @@ mod tests {
         assert!(text.contains("1, all healthy; 1 lacks a replica\n") && !text.contains("To do"), "{text}");
         status.shards[0].replica_nodes = vec![1];
         assert!(tables(&status).contains("1, all healthy\n"));
+        status.nodes[0].problems = vec!["the disk hangs".to_owned()];
+        assert!(tables(&status).contains("1, of which a node with problems leads 1\n"));
+        status.nodes[0].problems.clear();
         status.shards[0].shard = 1;
         assert!(tables(&status).contains("1, all healthy; 1 with a single replica, until there are three nodes\n"));
         status.shards[0].shard = 0;

@@ -96,6 +96,8 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     } else {
         client::connect_with_trace(globals, args.traceparent.clone())?
     };
+    // Without an id, only an earlier try of this command can have started the run.
+    let is_named = args.id.is_some() || args.request_id.is_some();
     let mut request = v1::StartRunRequest {
         workflow: args.name.unwrap_or_default(),
         workflow_version: args.version.unwrap_or_default(),
@@ -130,7 +132,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     watch::warn_of_policies(globals, "the start", &answer.warnings);
     let run = answer.run.unwrap_or_default();
     names::check_input(&client, globals, &run, input.as_ref()).await;
-    let what = if answer.existing { "was there already" } else { "started" };
+    let what = if answer.existing && is_named { "was there already" } else { "started" };
     let Some(show) = show else {
         let line = || if globals.quiet { format!("{}\n", run.run_id) } else { format!("run {} of {} {what}\n", run.run_id, run.workflow) };
         return term::print_as(globals, || render::value(&run), line);

@@ -14,8 +14,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::endpoint::Node;
 use super::Client;
+use crate::endpoint::Node;
 use crate::{
     Error,
     health::{Health, shared_health},
@@ -70,7 +70,7 @@ impl Client {
                 sleep_until(at).await;
             }
             unless_busy(&view.nodes[node], first_serving_of(view, node, SILENCE_MAX)).await
-};
+        };
         unless_other(node, answer, first_serving).await
     }
 }

@@ -17,7 +17,11 @@ use crate::cli::{args::Globals, client, failure::Failure, render, term, text::pl
 /// A node that can't be asked gets a file that says why. The command fails only if none can.
 pub(super) async fn run(out: &Path, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
-    let status = client.cluster_status().await?;
+    let status = match client.cluster_status().await {
+        // The role that this refusal names would not be enough.
+        Err(error) if error.reason() == "PERMISSION_DENIED" => return Err(client.diagnostics(1).await.err().unwrap_or(error).into()),
+        status => status?,
+    };
     let mut files = vec![("status.txt".to_owned(), super::tables(&status))];
     let mut missing: Vec<(u64, Error)> = Vec::new();
     for node in status.nodes.iter().map(|node| node.node_id) {

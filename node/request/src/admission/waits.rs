@@ -238,8 +238,8 @@ mod tests {
     fn starts_are_refused_while_many_runs_wait_too_long() {
         let mut node = Node::new();
         assert_eq!(node.decides(5_000, FULL, 140).admitted("flood"), 20, "busy, but within the limit");
-assert_eq!(node.decides(5_000, FULL / 3, 250).admitted("flood"), 20, "fewer runs may wait longer");
-assert_eq!(Node::new().decides(1_000, FULL, 200).admitted("flood"), 1);
+        assert_eq!(node.decides(5_000, FULL / 3, 250).admitted("flood"), 20, "fewer runs may wait longer");
+        assert_eq!(Node::new().decides(1_000, FULL, 200).admitted("flood"), 1);
         assert_eq!(node.decides(300, FULL, 500).admitted("flood"), 20, "it may be a burst");
         assert_eq!(node.decides(200, FULL, 500).admitted("flood"), 1);
         assert_eq!(node.waits.admit("default", "flood", None, node.now).unwrap_err().waited, 500 * MS);

@@ -168,3 +168,22 @@ async fn an_alert_that_can_not_be_mapped_does_not_stop_a_large_group() {
     let metrics = cluster.metrics(1).await;
     assert!(metrics.contains("quorus_trigger_failures_total{reason=\"INVALID_EVENT\"} 1"), "{metrics}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_counts_although_its_sender_has_left() {
+    let cluster = Cluster::start(1).await;
+    apply(&cluster.client(), ECHO).await;
+    apply_trigger(&cluster.client(), "events", "{auth: {unsigned: true}, start: {workflow: echo}}").await;
+    let mut stream = TcpStream::connect(cluster.http_address(1)).await.unwrap();
+    let head = "POST /hooks/default/events HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\nexpect: 100-continue\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.unwrap();
+    // The node says `100 Continue` once it handles the request.
+    stream.read_exact(&mut [0; 25]).await.unwrap();
+    stream.write_all(b"{}").await.unwrap();
+    drop(stream);
+    eventually("the event is counted", || async {
+        let metrics = cluster.metrics(1).await;
+        metrics.lines().any(|line| line.starts_with("quorus_trigger_events_total{") && line.ends_with(" 1")).then_some(())
+    })
+    .await;
+}

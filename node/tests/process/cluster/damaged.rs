@@ -123,7 +123,16 @@ async fn a_node_starts_although_it_cannot_apply_the_log_of_a_shard_again() {
     drop(worker);
     cluster.kill(1);
     damage_runs(&cluster, 1, 1);
+    eventually("another node leads", || async {
+        client.cluster_status().await.ok().filter(|status| status.shards[1].healthy && status.shards[1].leader_node != 1)
+    })
+    .await;
     cluster.restart(1);
+    let damaged = cluster.client_of(1);
+    eventually("the damaged node knows that the shard works without it", || async {
+        damaged.cluster_status().await.ok().filter(|status| status.shards[1].unfit_nodes == [1] && status.shards[1].healthy)
+    })
+    .await;
     is_rebuilt(&mut cluster, [2, 3, 1]).await;
 }
 

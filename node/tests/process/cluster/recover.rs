@@ -79,11 +79,12 @@ async fn the_last_node_goes_on_with_all_its_runs() {
 }
 
 /// Lets a fourth node join, so that the only group is split, and stops all nodes once one has died at the crash point `place`.
-/// `left` chooses the nodes whose disks are not destroyed. Returns what the plan said.
+/// `left` chooses the nodes whose disks are not destroyed. If node 4 is among them, the others go on until it has a replica.
+/// Returns what the plan said.
 async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> Vec<u64>) -> String {
     let marker = tempfile::tempdir().unwrap();
     let wanted = format!("{place}@{}", marker.path().join("died").display());
-    let mut cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted)]).await;
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_CRASH_AT", &wanted), ("QUORUS_REPAIR_AFTER", "2s")]).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
     let runs: Vec<String> = (0..12).map(|run| format!("r{run}")).collect();
     for run in &runs {
@@ -98,9 +99,19 @@ async fn is_recovered_in_a_split(place: &str, left: impl Fn(u64) -> Vec<u64>) ->
     }
     cluster.begin_to_join(4);
     let died = cluster.crashed().await;
-    (1..=4).filter(|node| *node != died).for_each(|node| cluster.kill(node));
-
     let left = left(died);
+    if left.contains(&4) {
+        let client = cluster.client_of(died % 3 + 1);
+        eventually("the new group has moved to node 4", || async {
+            let status = client.cluster_status().await.ok()?;
+            let is_moved = status.shards[1..]
+                .iter()
+                .all(|shard| shard.healthy && shard.replica_nodes.contains(&4) && !shard.replica_nodes.contains(&died));
+            (is_moved && status.moves.iter().all(|one| one.to_node != 4)).then_some(())
+        })
+        .await;
+    }
+    (1..=4).filter(|node| *node != died).for_each(|node| cluster.kill(node));
     let lost: Vec<u64> = (1..=4).filter(|node| !left.contains(node)).collect();
     let said = recover_with(&mut cluster, &left, &lost);
     assert!(!said.contains("all data are lost"), "{said}");
@@ -143,6 +154,11 @@ async fn a_split_whose_new_group_has_begun_loses_no_run() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_split_that_keeps_its_majority_loses_no_run() {
     is_recovered_in_a_split("split-applied", |died| vec![died, died % 3 + 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_missed_a_split_gives_way_to_the_new_group() {
+    is_recovered_in_a_split("split-begun", |died| vec![died, 4]).await;
 }
 
 /// Of the five shards, two keep a majority, two keep one replica, and one loses all its data.
