@@ -85,6 +85,10 @@ check: setup ## Before each commit: format, house rules, lints, and the tests wi
 verify: setup ## Read-only gates: format, lints, docs, licences, API lint, house rules
 	@scripts/verify.sh
 
+.PHONY: docs
+docs: ## The manual as a site with search; checks its links
+	@scripts/docs.sh
+
 .PHONY: fix
 fix: setup ## Apply what verify can repair by itself
 	$(CARGO) clippy $(WORKSPACE) --all-targets --fix --allow-dirty --allow-staged

@@ -41,7 +41,7 @@ lint() {
     local mypy=("$folder/bin/mypy" --strict --no-error-summary --cache-dir "$folder/mypy") programs
     (cd "$library" && "${mypy[@]}") || status=1
     shopt -s nullglob
-    for programs in client/conformance deploy; do
+    for programs in client/conformance deploy docs/site; do
         set -- "$programs"/*.py
         (($# == 0)) || "${mypy[@]}" "$@" || status=1
     done

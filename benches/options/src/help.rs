@@ -26,13 +26,17 @@ What the figures mean:
   step_latency_ms   at the worker, from the moment it has executed the last step that a step needs to the moment it begins that step:
                     outcome sent, committed, next step decided, leased, committed, received. Only for `chain`, `mixed` and `waiting`,
                     and only with the worker in this process
-  refused           starts that the cluster did not accept, by reason. The load goes on without these runs
+  refused           starts that the cluster did not accept, by reason. A start that is refused with a delay is repeated for 30 s first.
+                    The load goes on without these runs
+  retries           calls that the client library repeated, by reason
   gap_ms            `failover`: for each client and event, the longest time from one answered run to the next
   closed loop       each client waits for the end of its run before it starts the next one. Under overload such clients wait in
                     place of sending more, so the latencies hold for this concurrency and for no rate
   open loop         runs start when they are due. Latencies have no coordinated omission: a stall counts for every run that was due in it
   nodes             memory at the end; CPU time and written bytes from the end of the warm-up to the end. For nodes of --cluster from
-                    /proc; for others memory and CPU time from their /metrics, if --http names them
+                    /proc; for others memory and CPU time from their /metrics, if --http names them. `counts` has log records, fsyncs
+                    and messages between replicas; `absent` says why a figure is missing
+  configuration     all options; `quorus bench repeat` reads them
 
 In a secure cluster, the worker in this process needs a key of its own: set QUORUS_WORKER_KEY to what
 `quorus auth keys create bench --queue bench` prints.";
@@ -58,6 +62,9 @@ The chain is measured without the waiting runs (`empty` in the result), and then
 In between, the tool waits until the nodes of --cluster are idle. At the end, it reads lists
 and starts these nodes again. On other clusters, it terminates the waiting runs.
 
+In the result, `compared` has the ratios, `lists_ms` the times of the lists, and `restart_seconds` the time
+until all nodes are ready again. Use a --warm-up of some seconds, because a new cluster is slower at first.
+
 Examples:
   quorus bench waiting --cluster 3 --parked 100000 --runs 3000 --concurrency 256
   quorus bench waiting --cluster 3 --parked 10000 --for timer --runs 1000 --rate 50";
@@ -70,6 +77,9 @@ Examples:
 pub(crate) const FAILOVER: &str = "\
 Only with --cluster: no other node is killed. Each client starts runs by a schedule of its own and has one open at a time; what comes due
 meanwhile starts right after, and its latency counts from when it was due. Calls are repeated on other nodes as the client library does it.
+
+`gap_ms` includes the pause between two runs. If `gap_before_ms` is far above that pause, the clients were too slow: lower --rate.
+If `unanswered` is above the number of clients, `run_latency_ms` is too low: raise --after.
 
 Examples:
   quorus bench failover --cluster 3

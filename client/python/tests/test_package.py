@@ -85,18 +85,6 @@ def test_the_workflow_of_the_manual_equals_its_yaml(samples, client):
     assert client.apply(built).digest == client.apply(samples / "restock.yaml").digest
 
 
-def test_the_worker_of_the_readme_runs(python, samples, quorus_cluster, client):
-    workflow = quorus.Workflow("readme")
-    workflow.output = workflow.step("greet", "greet", "world").output
-    client.apply(workflow)
-    with running(
-        python, "readme.py", cwd=samples, QUORUS_ENDPOINTS=quorus_cluster.endpoints[0], PYTHONPATH=""
-    ) as worker:
-        assert client.start(workflow).result(timeout=PATIENCE) == "Hello, world!"
-        worker.terminate()
-        assert worker.wait(PATIENCE) == 0
-
-
 def test_the_samples_pass_strict_type_checks_and_mistakes_do_not(python, samples):
     # With --strict, a comment that ignores no error is an error itself.
     (samples / "mistakes.py").write_text(

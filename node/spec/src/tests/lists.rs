@@ -41,7 +41,7 @@ fn is_failure_type(word: &str) -> bool {
 
 #[test]
 fn the_reserved_failure_types_are_those_that_are_raised() {
-    let manual = listed(&section("workflow-language.md", "## Reserved failure types"));
+    let manual = listed(&page("language/failure-types.md"));
     assert_same(&manual, &PRODUCT.literals(is_failure_type));
     assert_produced(&manual);
     let rules = page("../examples/observability/quorus.rules");
@@ -60,8 +60,7 @@ fn the_reasons_of_errors_are_those_that_are_returned() {
 
 #[test]
 fn the_codes_of_mistakes_are_those_that_are_reported() {
-    let mut manual = listed(&section("workflow-language.md", "## Errors and warnings"));
-    manual.extend(listed(&section("workflow-language.md", "## Further errors and warnings")));
+    let manual = listed(&page("language/mistakes.md"));
     let calls = [("Finding::error(", 0), ("Problem::error(", 1), ("self.error(", 1)].into_iter();
     let texts = calls.flat_map(|(call, index)| PRODUCT.after(call).filter_map(move |rest| unquoted(argument(rest, index))));
     // Other methods with the name `error` have a message in this place.
@@ -72,7 +71,7 @@ fn the_codes_of_mistakes_are_those_that_are_reported() {
 
 #[test]
 fn the_reasons_of_skipped_firings_are_those_that_are_recorded() {
-    let table = section("schedules.md", "### Firings");
+    let table = section("schedules.md", "## Firings");
     let skipped: Vec<_> = table.lines().filter(|line| line.starts_with("| `skipped`")).collect();
     let mut manual = listed(&skipped.join("\n"));
     manual.remove("skipped");
@@ -120,7 +119,7 @@ fn the_settings_are_those_of_the_node() {
 
 #[test]
 fn the_roots_of_expressions_are_those_of_the_engine() {
-    let paths = listed(&section("workflow-language.md", "## Expressions"));
+    let paths = listed(&page("language/expressions.md"));
     let manual = paths.iter().map(|path| words(path).next().unwrap().to_owned()).collect();
     let table = PRODUCT.after("const ROOTS: &[(&str, &str)] = &[").next().unwrap().split("\n];").next().unwrap();
     assert_same(&manual, &table.lines().filter_map(|line| line.split('"').nth(1)).map(str::to_owned).collect());

@@ -1,4 +1,4 @@
-//! Tests that the reference `docs/workflow-language.md` is up to date. Its tables are generated
+//! Tests that the reference in `docs/language` is up to date. Its tables are generated
 //! from the descriptors and constants (`UPDATE=1` writes them), its examples compile, and it lists
 //! all error codes and reserved failure types.
 
@@ -15,8 +15,14 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
+fn pages() -> Vec<PathBuf> {
+    let pages = fs::read_dir(root().join("docs/language")).unwrap().map(|entry| entry.unwrap().path());
+    pages.chain([root().join("docs/workflow-language.md")]).collect()
+}
+
+/// The text of all pages.
 fn document() -> String {
-    fs::read_to_string(root().join("docs/workflow-language.md")).unwrap()
+    pages().iter().map(|page| format!("\n{}", fs::read_to_string(page).unwrap())).collect()
 }
 
 /// Generates the table of a message's fields.
@@ -121,12 +127,16 @@ fn remade(text: &str) -> (String, Vec<String>) {
 
 #[test]
 fn the_tables_say_what_the_code_says() {
-    let text = document();
-    let (remade, markers) = remade(&text);
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(root().join("docs/workflow-language.md"), &remade).unwrap();
-    } else {
-        assert!(remade == text, "docs/workflow-language.md is out of date: run this test with UPDATE=1");
+    let mut markers = Vec::new();
+    for page in pages() {
+        let text = fs::read_to_string(&page).unwrap();
+        let (remade, of_page) = remade(&text);
+        markers.extend(of_page);
+        if std::env::var_os("UPDATE").is_some() {
+            fs::write(&page, &remade).unwrap();
+        } else {
+            assert!(remade == text, "{} is out of date: run this test with UPDATE=1", page.display());
+        }
     }
     let tables: BTreeSet<&str> = markers.iter().filter_map(|marker| marker.strip_prefix("fields: ")).collect();
     let messages = messages();
@@ -204,7 +214,7 @@ fn quoted(folder: &str, fits: &dyn Fn(&str) -> bool) -> BTreeSet<String> {
 fn listed(heading: &str) -> BTreeSet<String> {
     let text = document();
     let section = text.split(&format!("\n{heading}\n")).nth(1).unwrap_or_else(|| panic!("no section `{heading}`"));
-    let section = section.split("\n## ").next().unwrap();
+    let section = section.split("\n#").next().unwrap();
     section.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).map(str::to_owned).collect()
 }
 
@@ -213,7 +223,7 @@ fn every_reserved_failure_type_is_listed() {
     let is_type = |word: &str| word.starts_with("Quorus") && word.len() > 8 && word.chars().all(|c| c.is_ascii_alphanumeric());
     let mut used = quoted("node/engine/src", &is_type);
     used.extend(quoted("node/workers/src/executors", &is_type));
-    let listed = listed("## Reserved failure types");
+    let listed = listed("# Reserved failure types");
     let missing: Vec<_> = used.difference(&listed).collect();
     assert!(missing.is_empty(), "failure types that the reference does not list: {missing:?}");
 }
