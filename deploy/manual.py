@@ -46,10 +46,11 @@ def parse(text: str) -> Help:
         indent = len(line) - len(line.lstrip())
         if line and indent == 0:
             following = "".join(lines[number + 1 : number + 2])
-            if not line.endswith(":") or not (line == "Commands:" or re.match(r" +[-<\[]", following)):
+            is_commands = line.startswith("Commands")
+            if not line.endswith(":") or not (is_commands or re.match(r" +[-<\[]", following)):
                 parsed.notes = lines[number:]
                 break
-            entries = parsed.sections.setdefault(line[:-1], [])
+            entries = parsed.sections.setdefault("Commands" if is_commands else line[:-1], [])
         elif line.strip() and indent <= NAME_INDENT_MAX:
             name, *description = re.split(r" {2,}", line.strip(), maxsplit=1)
             entries.append(Entry(name, description))
@@ -101,6 +102,9 @@ def output(*command: str) -> str:
 
 def write(program: Path, words: list[str], folder: Path, version: str) -> None:
     parsed = parse(output(str(program), *words[1:], "--help"))
+    if words == ["quorus"]:
+        # Only the help of a command has the details of these options.
+        parsed.sections["Global options"] = parse(output(str(program), "version", "--help")).sections["Global options"]
     summary = re.split(r"\n\n|[.;]\s", "\n".join(parsed.about))[0].replace("\n", " ").removesuffix(".")
     (folder / f"{'-'.join(words)}.1").write_text(render(words, summary, parsed, version), encoding="ascii")
     for command in parsed.commands():

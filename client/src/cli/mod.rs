@@ -37,6 +37,7 @@ mod export;
 mod failure;
 mod files;
 mod graph;
+mod help;
 mod import;
 mod init;
 mod items;
@@ -99,7 +100,7 @@ mod workflows;
 
 use std::{process::ExitCode, time::Duration};
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use args::Globals;
 use failure::Failure;
@@ -286,7 +287,8 @@ impl Command {
 
 /// Parses the arguments, runs the command, and returns the exit code.
 pub(crate) fn main() -> ExitCode {
-    let Cli { command, globals } = match Cli::try_parse() {
+    let parsed = help::with_groups(Cli::command()).try_get_matches().and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
+    let Cli { command, globals } = match parsed {
         Ok(cli) => cli,
         Err(error) => return unreadable(&error),
     };

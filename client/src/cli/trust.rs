@@ -1,4 +1,4 @@
-//! `quorus trust`: shows which nodes have a certificate, and replaces their issuer and its root.
+//! `quorus trust`: shows which nodes have a certificate, and replaces their intermediate CA and its root.
 
 use clap::Subcommand;
 use quorus_client::{
@@ -21,7 +21,7 @@ use super::{
 
 const ROTATE_EXAMPLES: &str = "\
 Examples:
-  quorus trust rotate                     # another issuer, below the same root
+  quorus trust rotate                     # another intermediate CA, below the same root
   quorus trust rotate --root              # another root, too: give clients and workers the output of `quorus trust roots`
   quorus trust rotate --finish --yes      # when all of them have it";
 
@@ -33,10 +33,10 @@ pub(crate) enum Command {
     /// Print the certificates of the roots, for --ca-file of clients and workers
     #[command(after_help = "Example:\n  quorus trust roots > new.pem && mv new.pem ca.pem")]
     Roots,
-    /// Replace the issuer of the nodes' certificates. Needs the key of the root on the node that answers
+    /// Replace the intermediate CA, which signs the nodes' certificates. Needs the key of the root on the node that answers
     #[command(after_help = ROTATE_EXAMPLES)]
     Rotate(RotateArgs),
-    /// Remove a node whose keys were stolen, then replace the issuer of the certificates
+    /// Remove a node whose keys were stolen, then replace the intermediate CA
     #[command(after_help = "Example:\n  quorus trust revoke 3 --reason 'its disk was sold'")]
     Revoke {
         /// Number of the node
@@ -111,7 +111,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
                     "both roots count: give clients and workers the output of `quorus trust roots`, then `quorus trust rotate --finish`";
                 term::remark(globals, next);
             }
-            let text = || format!("issuer {} signs once every node trusts it; see `quorus trust status`\n", answer.issuer);
+            let text = || format!("intermediate CA {} signs once every node trusts it; see `quorus trust status`\n", answer.issuer);
             term::print_as(globals, || render::value(&answer), text)
         }
     }
@@ -121,10 +121,13 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
 async fn revoke(client: &Client, node: u64, reason: String, globals: &Globals) -> Result<(), Failure> {
     nodes::take_out(node, reason, globals).await?;
     let next = match client.rotate_issuer(RotateIssuerRequest::default()).await {
-        Ok(answer) => format!("issuer {} replaces the one whose key node {node} has; see `quorus trust status`", answer.issuer),
-        Err(error) if error.reason() == "NO_ISSUER" => "the cluster has no issuer of its own, so there is none to replace".to_owned(),
+        Ok(answer) => format!("intermediate CA {} replaces the one whose key node {node} has; see `quorus trust status`", answer.issuer),
+        Err(error) if error.reason() == "NO_ISSUER" => {
+            "the cluster has no intermediate CA of its own, so there is none to replace".to_owned()
+        }
         Err(error) => {
-            let hint = format!("node {node} is refused, but it has the key of the issuer: run `quorus trust rotate` as soon as possible");
+            let hint =
+                format!("node {node} is refused, but it has the key of the intermediate CA: run `quorus trust rotate` as soon as possible");
             return Err(Failure::from(error).hint(hint));
         }
     };
@@ -234,7 +237,7 @@ fn awaited(status: &GetTrustResponse) -> Option<String> {
     if let Some(newest) = newest {
         let late = status.nodes.iter().filter(|node| node.certified && node.issuer != *newest);
         let late: Vec<_> = late.map(|node| node.node_id.to_string()).collect();
-        return Some(format!("certificates of issuer {newest} on these nodes: {}", late.join(", ")));
+        return Some(format!("certificates of intermediate CA {newest} on these nodes: {}", late.join(", ")));
     }
     (status.roots.len() > 1).then(|| "`quorus trust rotate --finish`, once clients and workers have the new root".to_owned())
 }
@@ -262,7 +265,7 @@ mod tests {
         let root = |number, name: &str| TrustedRoot { number, certificate: name.to_owned(), ..Default::default() };
         status.roots = vec![root(2, "new "), root(1, "old ")];
         assert_eq!(needed_roots(&status), "new old ");
-        assert_eq!(awaited(&status).unwrap(), "certificates of issuer 2 on these nodes: 7");
+        assert_eq!(awaited(&status).unwrap(), "certificates of intermediate CA 2 on these nodes: 7");
         (status.issuers, status.nodes) = (vec![2], vec![node(7, 2), node(8, 2)]);
         assert!(awaited(&status).unwrap().contains("--finish"));
         assert_eq!(needed_roots(&status), "new ");

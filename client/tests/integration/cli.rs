@@ -91,8 +91,7 @@ fn json_of(text: &str) -> Value {
 
 /// Names of the subcommands that a help text lists.
 fn commands_in(help: &str) -> Vec<String> {
-    let Some((_, list)) = help.split_once("\nCommands:\n") else { return Vec::new() };
-    let list = list.split("\n\n").next().unwrap();
+    let list: String = help.split("\n\n").filter(|part| part.starts_with("Commands")).map(|part| format!("{part}\n")).collect();
     // Lines that continue a description have a deeper indentation.
     let names = list.lines().filter_map(|line| line.strip_prefix("  ").filter(|rest| !rest.starts_with(' '))?.split(' ').next());
     names.filter(|name| *name != "help").map(str::to_owned).collect()
@@ -109,8 +108,9 @@ fn help_of_every_command() {
         assert_eq!((code, stderr.as_str()), (0, ""), "{command}");
         waiting.extend(commands_in(&help).iter().rev().map(|name| format!("{command} {name}").trim_start().to_owned()));
         // Show groups of options that many commands have only once.
-        let is_group =
-            |part: &str| part.lines().next().is_some_and(|first| first.ends_with(':') && first != "Options:" && first != "Commands:");
+        let is_group = |part: &str| {
+            part.lines().next().is_some_and(|first| first.ends_with(':') && first != "Options:" && !first.starts_with("Commands"))
+        };
         let parts = help.trim_end().split("\n\n").filter(|part| !is_group(part) || shown.insert((*part).to_owned()));
         text.push_str(&format!("$ quorus {command} -h\n{}\n\n", parts.collect::<Vec<_>>().join("\n\n")));
     }
