@@ -137,14 +137,15 @@ impl Waits {
             (self.usual, self.busy) = (average.min(self.usual + USUAL_RISE_MAX), None);
             return;
         }
-        let since = self.busy.filter(|busy| busy.lasts(now)).and_then(|busy| busy.beyond_limit).unwrap_or(now);
+        let since = self.busy.filter(|busy| busy.lasts(now)).and_then(|busy| busy.beyond_limit);
         let is_backlog = sum >= length * BACKLOG_RUNS;
         let longest = match is_backlog {
             false => self.limit * TIMES_WITHOUT_BACKLOG,
-            true if sum < length * LARGE_BACKLOG_RUNS => self.limit,
+            // Decisions end in waves, so single windows of a large backlog show a smaller one.
+            true if sum < length * LARGE_BACKLOG_RUNS && since.is_none() => self.limit,
             true => self.limit / 2,
         };
-        self.busy = Some(Busy { seen: now, average, is_backlog, beyond_limit: (average > longest).then_some(since) });
+        self.busy = Some(Busy { seen: now, average, is_backlog, beyond_limit: (average > longest).then_some(since.unwrap_or(now)) });
     }
 
     /// Records that a leader has refused a start, because its decisions wait for `waited`.
@@ -353,5 +354,14 @@ mod tests {
             let of_others: usize = (0..100).map(|number| node.admitted(&format!("flood-{number}"))).sum();
             assert_eq!(of_others, WORKFLOWS_MAX - 2);
         }
+    }
+
+    #[test]
+    fn a_large_backlog_is_noticed_although_it_comes_in_waves() {
+        let mut node = Node::new();
+        for _ in 0..3 {
+            node.decides(100, FULL, 200).decides(100, FULL / 3, 200);
+        }
+        assert_eq!(node.admitted("flood"), 1);
     }
 }
