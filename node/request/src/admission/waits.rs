@@ -22,8 +22,8 @@ const RUNS_MIN: u32 = 16;
 /// From this number of runs on, they wait for each other. Fewer share a few records, and mostly wait for those to be
 /// replicated. That takes long while the machine has other work, such as the copy of a group, even if the node keeps up.
 const BACKLOG_RUNS: u32 = 512;
-/// From this number of runs on, waits may only be half as long as the limit. Each run that is accepted beyond it delays the end
-/// of all others.
+/// From this number of runs on, waits may exceed the usual ones only by half of the limit. Each further run delays the end of
+/// all others.
 const LARGE_BACKLOG_RUNS: u32 = 1_024;
 /// Without a backlog, waits may be this many times as long as the limit. Beyond that, the decisions themselves are slow.
 const TIMES_WITHOUT_BACKLOG: u32 = 4;
@@ -143,7 +143,7 @@ impl Waits {
             false => self.limit * TIMES_WITHOUT_BACKLOG,
             // Decisions end in waves, so single windows of a large backlog show a smaller one.
             true if sum < length * LARGE_BACKLOG_RUNS && since.is_none() => self.limit,
-            true => self.limit / 2,
+            true => self.limit.min(self.usual + self.limit / 2),
         };
         self.busy = Some(Busy { seen: now, average, is_backlog, beyond_limit: (average > longest).then_some(since.unwrap_or(now)) });
     }
@@ -239,7 +239,7 @@ mod tests {
     fn starts_are_refused_while_many_runs_wait_too_long() {
         let mut node = Node::new();
         assert_eq!(node.decides(5_000, FULL, 140).admitted("flood"), 20, "busy, but within the limit");
-        assert_eq!(node.decides(5_000, FULL / 3, 250).admitted("flood"), 20, "fewer runs may wait longer");
+        assert_eq!(Node::new().decides(5_000, FULL / 3, 250).admitted("flood"), 20, "fewer runs may wait longer");
         assert_eq!(Node::new().decides(1_000, FULL, 200).admitted("flood"), 1);
         assert_eq!(node.decides(300, FULL, 500).admitted("flood"), 20, "it may be a burst");
         assert_eq!(node.decides(200, FULL, 500).admitted("flood"), 1);
