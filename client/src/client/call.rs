@@ -196,7 +196,8 @@ impl Client {
             return false;
         }
         tokio::time::sleep(delay).await;
-        !needs_token || timeout_at(deadline, self.inner.budget.token()).await.is_ok()
+        // Boxed, so that calls that are not repeated don't pay for the size of this future.
+        !needs_token || Box::pin(timeout_at(deadline, self.inner.budget.token())).await.is_ok()
     }
 
     /// Makes one try on one node. If the node does not answer in time, the result is the same error

@@ -69,7 +69,8 @@ impl Client {
             while let Some(at) = silent_at() {
                 sleep_until(at).await;
             }
-            unless_busy(&view.nodes[node], first_serving_of(view, node, SILENCE_MAX)).await
+            // Boxed, because few calls come this far, and callers have these futures on their stacks.
+            Box::pin(unless_busy(&view.nodes[node], first_serving_of(view, node, SILENCE_MAX))).await
         };
         unless_other(node, answer, first_serving).await
     }
