@@ -94,9 +94,9 @@ test("a node that answers other calls is not left, although its health checks ta
   });
   const other = await mockNode(t, "one", { health: () => (++checks > 2 && end(), SERVING) });
   const client = clientOf(t, [busy, other]);
-  let isOver = false;
-  const slow = client.call(listQueues, {}).finally(() => (isOver = true));
-  while (!isOver) await client.call(pauseQueue, {});
+  const state = { isOver: false };
+  const slow = client.call(listQueues, {}).finally(() => (state.isOver = true));
+  while (!state.isOver) await client.call(pauseQueue, {});
   await slow;
   assert.deepEqual(other.calls, []);
 });
