@@ -21,6 +21,13 @@ pub struct Report {
     pub silent_for: BTreeMap<NodeId, Duration>,
 }
 
+/// The silences that a node reports. That of a node of which it has never heard counts from its own start, and would
+/// look like a recent answer at first. So it is left out until it is too long for that.
+pub fn silences(contacts: &BTreeMap<NodeId, Contact>, silence_max: Duration) -> BTreeMap<NodeId, Duration> {
+    let known = contacts.iter().filter(|(_, contact)| contact.called_ago.is_some() || contact.silent_for >= silence_max);
+    known.map(|(node, contact)| (*node, contact.silent_for)).collect()
+}
+
 /// The links between the nodes, as far as one of them knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reach {
@@ -33,8 +40,11 @@ impl Reach {
     /// `silence_max` without an answer.
     pub fn of(me: NodeId, contacts: &BTreeMap<NodeId, Contact>, mut reports: BTreeMap<NodeId, Report>, silence_max: Duration) -> Self {
         let now = Instant::now();
-        reports.insert(me, Report { at: now, silent_for: contacts.iter().map(|(node, contact)| (*node, contact.silent_for)).collect() });
-        let answered_ago = |report: &Report, node: NodeId| Some(now.duration_since(report.at) + *report.silent_for.get(&node)?);
+        reports.insert(me, Report { at: now, silent_for: silences(contacts, silence_max) });
+        let answered_ago = |report: &Report, node: NodeId| {
+            let silent_for = report.silent_for.get(&node).filter(|silent_for| **silent_for < silence_max)?;
+            Some(now.duration_since(report.at) + *silent_for)
+        };
         let alive_ago = |node: NodeId| {
             let reported = reports.get(&node).map(|report| now.duration_since(report.at));
             let called = contacts.get(&node).and_then(|contact| contact.called_ago);
@@ -99,5 +109,12 @@ mod tests {
         assert_eq!(calls_nobody.missed_by(1), BTreeSet::from([2, 3]));
         let called_by_nobody = reach([[0, 100, 100], [1_300, 0, 100], [1_300, 100, 0]], &[]);
         assert_eq!([1, 2, 3].map(|node| called_by_nobody.faults(node)), [2, 1, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_has_started_later_is_no_witness_that_a_dead_one_lives() {
+        assert_eq!(reach([[0, 100, 30_000], [100, 0, 5_000], [0; 3]], &[2]), Reach::default());
+        let never_heard = |millis| BTreeMap::from([(3, Contact { silent_for: Duration::from_millis(millis), ..Contact::default() })]);
+        assert_eq!([200, 5_000].map(|millis| silences(&never_heard(millis), SILENCE_MAX).len()), [0, 1]);
     }
 }

@@ -111,7 +111,10 @@ fn condition(disk: DiskCondition, host: &Host) -> NodeCondition {
         disk_low: disk.is_low,
         disk_delay_ms: millis(disk.delay),
         disk_hangs: disk.hangs,
-        silent_ms: host.contacts().into_iter().map(|(node, contact)| (node, millis(contact.silent_for))).collect(),
+        silent_ms: quorus_node_cluster::reach::silences(&host.contacts(), host.silence_max())
+            .into_iter()
+            .map(|(node, silent_for)| (node, millis(silent_for)))
+            .collect(),
     }
 }
 
