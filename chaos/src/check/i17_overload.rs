@@ -2,7 +2,8 @@
 //!
 //! For every fault of overload, in force from `t` to `u`:
 //! - every start that was definitely refused between `t` and `u + `[`RECOVERY_US`] was refused
-//!   because the cluster was at capacity, or because its run exists already;
+//!   because the cluster was at capacity, because its run exists already, or because a
+//!   fault has filled a disk at about that time;
 //! - no read is refused because the cluster is at capacity;
 //! - after `u + `[`RECOVERY_US`] no start is refused because the cluster is at capacity. If there
 //!   are starts while no other fault is in force, nor was shortly before, at least one succeeded;
@@ -54,8 +55,11 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         let (is_start, is_read) = (matches!(operation.call, Call::Start { .. }), matches!(operation.call, Call::Get { .. }));
         let at = signed(operation.invoked_us);
         let load = loads.iter().find(|window| window.from_us <= at && at <= window.to_us.saturating_add(RECOVERY_US));
+        let mut full_disks = joined.windows.iter().filter(|window| window.fault.kind == "disk-full");
+        let is_of_disk = says(operation, &["DISK_FULL"])
+            && full_disks.any(|window| window.from_us - RECOVERY_US <= at && at <= window.to_us.saturating_add(RECOVERY_US));
         let summary = match load {
-            Some(_) if is_start && !says(operation, &NO_ROOM) && !says(operation, &OTHER) => {
+            Some(_) if is_start && !says(operation, &NO_ROOM) && !says(operation, &OTHER) && !is_of_disk => {
                 "a start was refused under load for another reason than missing capacity"
             }
             Some(_) if is_read && says(operation, &NO_ROOM) => "a read was refused for missing capacity",
