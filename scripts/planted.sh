@@ -85,7 +85,7 @@ build() {
 
     # Without --locked: cargo writes the versions and dependencies of the copy into the Cargo.lock
     # of the copy. All other packages keep their versions.
-    scripts/cargo build --manifest-path "$copy/Cargo.toml" --workspace --bin quorus-planted
+    scripts/cargo build --manifest-path "$copy/Cargo.toml" --workspace --features quorus-sim/planted --bin quorus-planted
 }
 
 edit() {

@@ -5,6 +5,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 lines_max=600
 entries_max=25
+packages_max=220
 bad=0
 
 complain() {
@@ -44,21 +45,33 @@ forbid() { # forbid MANIFEST CRATE...: a name also stands for those that have on
     done
 }
 forbid node/engine/Cargo.toml tokio rocksdb tonic prost openraft ractor rand quorus-proto quorus-raft quorus-node quorus-mutants
-forbid node/lease/Cargo.toml tokio tonic rand quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
-forbid node/tls/Cargo.toml tonic prost quorus-proto quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
-forbid node/storage/Cargo.toml quorus-engine quorus-raft quorus-node quorus-client quorus-mutants
-forbid raft/Cargo.toml quorus-engine quorus-spec quorus-node quorus-client quorus-mutants ractor
-forbid proto/Cargo.toml quorus-engine quorus-spec quorus-raft quorus-node quorus-client
+forbid node/lease/Cargo.toml tokio tonic rand quorus-engine quorus-raft quorus-node quorus-client quorus-sdk quorus-mutants
+forbid node/tls/Cargo.toml tonic prost quorus-proto quorus-engine quorus-raft quorus-node quorus-client quorus-sdk quorus-mutants
+forbid node/storage/Cargo.toml quorus-engine quorus-raft quorus-node quorus-client quorus-sdk quorus-mutants
+forbid raft/Cargo.toml quorus-engine quorus-spec quorus-node quorus-client quorus-sdk quorus-mutants ractor
+forbid proto/Cargo.toml quorus-engine quorus-spec quorus-raft quorus-node quorus-client quorus-sdk
 for manifest in node/Cargo.toml node/*/Cargo.toml; do
-    forbid "$manifest" openraft quorus-client quorus-chaos quorus-mutants quorus-benches
+    forbid "$manifest" openraft quorus-client quorus-sdk quorus-chaos quorus-mutants quorus-benches
 done
 forbid node/console/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
 forbid node/http/Cargo.toml quorus-raft quorus-node-{cluster,leader,workers,service,automation,api}
 forbid chaos/base/Cargo.toml turmoil quorus-node-state
 forbid chaos/demo/Cargo.toml turmoil quorus-node-state
-forbid benches/options/Cargo.toml quorus-proto quorus-engine quorus-client quorus-node quorus-chaos tokio
-forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-spec quorus-client quorus-node quorus-chaos
-forbid client/Cargo.toml openraft rocksdb quorus-raft quorus-node quorus-chaos quorus-mutants quorus-benches
+forbid client/bench-options/Cargo.toml quorus-proto quorus-engine quorus-client quorus-sdk quorus-node quorus-chaos tokio
+forbid proto/surface/Cargo.toml quorus-proto quorus-engine quorus-spec quorus-client quorus-sdk quorus-node quorus-chaos
+forbid proto/rules/Cargo.toml tokio rand quorus
+for manifest in client/Cargo.toml client/*/Cargo.toml; do
+    forbid "$manifest" openraft rocksdb quorus-raft quorus-node quorus-chaos quorus-mutants quorus-benches
+done
+forbid chaos/check/Cargo.toml quorus-engine quorus-spec quorus-node
+forbid chaos/sim/Cargo.toml quorus-client
+
+# Every worker in Rust compiles the library with all that it depends on.
+packages=$(cargo tree --locked --package quorus-sdk --edges normal,build --prefix none | cut -d' ' -f1,2 | sort -u)
+(($(wc -l <<<"$packages") <= packages_max)) || complain "client/sdk: needs $(wc -l <<<"$packages") packages, more than $packages_max"
+for heavy in clap axum cel object_store; do
+    if grep -q "^$heavy " <<<"$packages"; then complain "client/sdk: must not need $heavy; see: cargo tree -p quorus-sdk -i $heavy"; fi
+done
 
 # Stored messages have types of their own, so that a change of the API can't change stored data.
 while IFS= read -r hit; do
@@ -85,11 +98,12 @@ for folder in node/src node/{base,request,state,cluster,leader,workers,automatio
         complain "$folder: these modules import each other: $(sed -n 's/^tsort: \([a-z_]*\)$/\1/p' <<<"$cycle" | sort -u | paste -sd' ')"
 done
 
-# A longer listing does not show where a thing belongs.
+# A longer listing does not show where a thing belongs. `gen` and `dist` have what builds generate.
 while IFS= read -r folder; do
-    entries=$(find "$folder" -mindepth 1 -maxdepth 1 | wc -l)
+    entries=$(find "$folder" -mindepth 1 -maxdepth 1 ! -name __pycache__ | wc -l)
     ((entries <= entries_max)) || complain "$folder: $entries entries, more than $entries_max: group them in folders"
-done < <(find node/src node/*/src node/tests -type d ! -name golden ! -name snapshots)
+done < <(find . \( -name target -o -name '.?*' -o -name node_modules -o -name gen -o -name dist \) -prune -o \
+    \( -name '*.rs' -o -name '*.py' -o -name '*.ts' \) -print | sed 's|/[^/]*$||' | sort -u)
 
 # Nobody would run the examples of a crate with `doctest = false`.
 while IFS= read -r manifest; do

@@ -8,10 +8,10 @@
 use anyhow::Context as _;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use quorus_chaos_base::cluster::free_ports;
-use quorus_client::{Client, Options, Worker};
 use quorus_node::node;
 use quorus_node_base::config::Config;
 use quorus_proto::v1::{ApplyWorkflowRequest, Source, StartRunRequest, apply_workflow_request::Definition};
+use quorus_sdk::{Client, Options, Worker};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use quorus_client::{Client, OnRetry, Options};
+use quorus_sdk::{Client, OnRetry, Options};
 
 /// The largest number of clients that share a connection: half of the streams that a node allows on
 /// one.

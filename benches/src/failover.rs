@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use quorus_bench_options::{Configuration, Failover};
-use quorus_client::Client;
+use quorus_sdk::Client;
 use serde::Serialize;
 use tokio::{
     task::JoinSet,

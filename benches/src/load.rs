@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use quorus_client::{Client, Error};
 use quorus_proto::v1::{Payload, RunStatus, StartRunRequest};
+use quorus_sdk::{Client, Error};
 
 use crate::{
     clients::Clients,
@@ -111,7 +111,7 @@ fn refusal(error: &Error) -> Option<Refused> {
 
 #[cfg(test)]
 mod tests {
-    use quorus_client::ApiError;
+    use quorus_sdk::ApiError;
     use tonic::Status;
 
     use super::*;

@@ -46,7 +46,7 @@ use std::{env, process::ExitCode};
 use anyhow::Context as _;
 use clap::Parser;
 use quorus_bench_options::{CONFIGURATION, Configuration, EXAMPLES, FIGURES, Format, Options};
-use quorus_client::DEFAULT_ENDPOINT;
+use quorus_sdk::DEFAULT_ENDPOINT;
 
 /// The same allocator as in the nodes.
 #[global_allocator]

@@ -1,8 +1,8 @@
 //! What `--observed` applies to the cluster: an objective and a notifier for the runs of the load.
 
 use anyhow::Context as _;
-use quorus_client::Client;
 use quorus_proto::v1::{self, NotifierEvent, notifier_receiver::Receiver};
+use quorus_sdk::Client;
 
 use crate::workload::Applied;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorus_chaos_base::splitmix;
+use quorus_chaos_base::random::Rng;
 
 /// A step needs only steps among this many before it, so that plans are long rather than broad.
 const WINDOW: usize = 8;
@@ -29,12 +29,12 @@ pub(crate) struct Drawn {
 /// Draws a plan of 2 to `steps_max` steps. `number` distinguishes the plans of one seed.
 pub(crate) fn plan(seed: u64, number: usize, steps_max: usize) -> Vec<Drawn> {
     // Seed and number are both mixed, so that neighbouring values give different plans.
-    let mut random = SplitMix64(SplitMix64(seed).next() ^ SplitMix64(number as u64 ^ 0x5EED).next());
+    let mut random = Rng::new(Rng::new(seed).draw() ^ Rng::new(number as u64 ^ 0x5EED).draw());
     let count = 2 + random.below((steps_max.max(2) - 1) as u64) as usize;
     (0..count).map(|index| step(index, &mut random)).collect()
 }
 
-fn step(index: usize, random: &mut SplitMix64) -> Drawn {
+fn step(index: usize, random: &mut Rng) -> Drawn {
     // The first step is a task, so that every plan has at least one task.
     let task = random.below(ONE_IS_SET) > 0 || index == 0;
     let root = random.below(ONE_IS_ROOT) == 0 || index == 0;
@@ -61,31 +61,9 @@ pub(crate) fn tasks_before(plan: &[Drawn]) -> Vec<Vec<usize>> {
     before.into_iter().map(|tasks| tasks.into_iter().collect()).collect()
 }
 
-/// A stream of random numbers from [`splitmix`].
-#[derive(Debug)]
-struct SplitMix64(u64);
-
-impl SplitMix64 {
-    fn next(&mut self) -> u64 {
-        splitmix::next(&mut self.0)
-    }
-
-    /// A number below `bound`. With small bounds the bias of the remainder does not matter.
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_generator_is_the_published_one() {
-        let mut random = SplitMix64(1_234_567);
-        let drawn: Vec<u64> = (0..3).map(|_| random.next()).collect();
-        assert_eq!(drawn, [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423]);
-    }
 
     #[test]
     fn plans_can_be_executed_and_differ_in_size_and_shape() {

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use quorus_bench_options::Configuration;
 use quorus_chaos_base::cluster::Cluster;
-use quorus_client::Client;
+use quorus_sdk::Client;
 use serde::Serialize;
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use quorus_bench_options::{Configuration, Waiting, WaitsFor};
-use quorus_client::is_final;
 use quorus_proto::v1::{CountRunsRequest, GetRunRequest, ListApprovalsRequest, ListRunsRequest, TerminateRunRequest};
+use quorus_sdk::is_final;
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -172,7 +172,7 @@ async fn until_idle(target: &Target, started: usize) -> anyhow::Result<f64> {
 /// Makes some calls one after another, and returns the median of their times in milliseconds.
 async fn median_ms<F>(call: impl Fn() -> F) -> anyhow::Result<f64>
 where
-    F: Future<Output = Result<(), quorus_client::Error>>,
+    F: Future<Output = Result<(), quorus_sdk::Error>>,
 {
     let mut times = [0.0; READS];
     for time in &mut times {

@@ -11,8 +11,8 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use parking_lot::Mutex;
-use quorus_client::{Client, Options, Output, Worker, WorkerError};
 use quorus_proto::v1::Task;
+use quorus_sdk::{Client, Options, Output, Worker, WorkerError};
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::{

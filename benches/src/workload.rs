@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use quorus_bench_options::{Fanout, Mixed, WaitsFor};
-use quorus_client::Client;
 use quorus_proto::v1::{self, step::Kind};
+use quorus_sdk::Client;
 
 use crate::random;
 

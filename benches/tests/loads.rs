@@ -304,11 +304,11 @@ async fn a_cluster_of_somebody_else_is_left_as_it_was_and_its_figures_are_absent
     let told = result(&format!("waiting {load} --http {http} --parked 10"));
     let node = &told["nodes"][0];
     assert!(node["rss_bytes"].is_u64() && node["bytes_written"].is_null() && node["absent"].is_string(), "{node}");
-    let client = quorus_client::Client::with_endpoints([endpoint]).unwrap();
+    let client = quorus_sdk::Client::with_endpoints([endpoint]).unwrap();
     let request = quorus_proto::v1::ListRunsRequest { workflow: "bench-waiting-signal".to_owned(), ..Default::default() };
     let left = client.list_runs(request).await.unwrap().runs;
     assert_eq!(left.len(), 10);
-    assert!(left.iter().all(|run| quorus_client::is_final(run.status())), "runs that waited do not wait any more: {left:?}");
+    assert!(left.iter().all(|run| quorus_sdk::is_final(run.status())), "runs that waited do not wait any more: {left:?}");
 
     other.interrupt();
     let status = until("the end", || other.0.try_wait().unwrap());

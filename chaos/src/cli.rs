@@ -10,15 +10,13 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Parser;
-
-use crate::{
-    check::recheck,
-    conformance, disk,
-    experiment::verbs,
-    fault, mutants,
+use quorus_check::{
+    recheck,
     record::{export, folder::Folder},
-    report, sim, stage, workload,
 };
+use quorus_sim::{self, mutants};
+
+use crate::{conformance, disk, experiment::verbs, fault, load, report, stage};
 
 /// Exit code if nothing was proven or the tool itself failed.
 const UNKNOWN: u8 = 2;
@@ -50,7 +48,7 @@ enum Verb {
         /// The results folder
         dir: PathBuf,
     },
-    Sim(sim::command::Args),
+    Sim(quorus_sim::command::Args),
     /// Simulates clusters with a planted bug, one bug after another, until an invariant catches it
     Mutants(mutants::Args),
     Cluster(stage::command::Args),
@@ -65,11 +63,11 @@ enum Verb {
     /// Sets the clock of a node
     Clock(disk::verb::ClockArgs),
     /// Drives a running cluster with random workflows, and records the outcomes
-    Workload(workload::verb::Args),
-    Fill(workload::fill::Args),
-    Bench(workload::bench::Args),
+    Workload(load::verb::Args),
+    Fill(load::fill::Args),
+    Bench(load::bench::Args),
     /// Executes the tasks of a workload, and records every execution in a ledger
-    Worker(workload::worker::Args),
+    Worker(load::worker::Args),
     Conformance(conformance::Args),
     /// Exports every replica of every shard of a running cluster into a results folder
     Export(export::Args),
@@ -84,7 +82,7 @@ pub fn main() -> ExitCode {
         Verb::Report(args) => report::report(&args),
         Verb::Recheck(args) => wait_for(recheck::run(args)),
         Verb::Show { dir } => show(&dir),
-        Verb::Sim(args) => sim::command::run(args),
+        Verb::Sim(args) => quorus_sim::command::run(args),
         Verb::Mutants(args) => wait_for(mutants::run(args)),
         Verb::Cluster(args) => wait_for(stage::command::run(args)),
         Verb::Fault(args) => wait_for(fault::command::fault(args)),
@@ -94,10 +92,10 @@ pub fn main() -> ExitCode {
         Verb::Gap(args) => wait_for(fault::gap::run(args)),
         Verb::Disk(args) => disk::verb::disk(&args),
         Verb::Clock(args) => disk::verb::clock(&args),
-        Verb::Workload(args) => wait_for(workload::verb::run(args)),
-        Verb::Fill(args) => wait_for(workload::fill::run(args)),
-        Verb::Bench(args) => wait_for(workload::bench::run(args)),
-        Verb::Worker(args) => wait_for(workload::worker::run(args)),
+        Verb::Workload(args) => wait_for(load::verb::run(args)),
+        Verb::Fill(args) => wait_for(load::fill::run(args)),
+        Verb::Bench(args) => wait_for(load::bench::run(args)),
+        Verb::Worker(args) => wait_for(load::worker::run(args)),
         Verb::Conformance(args) => conformance::run(args),
         Verb::Export(args) => wait_for(export::run(args)),
     };

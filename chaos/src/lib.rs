@@ -1,16 +1,12 @@
 //! Tests real clusters under faults, and proves from recorded evidence that they kept their
 //! promises.
 //!
-//! - [`quorus_chaos_base`]: nodes and workers as real processes.
-//! - [`workload`]: random workflows with a predicted outcome, the clients that drive them, and
-//!   their workers.
+//! This crate has the game days and the program. It builds on [`quorus_chaos_base`] (real processes), [`quorus_workload`] (workflows with a
+//! predicted outcome), [`quorus_check`] (evidence and verdicts) and [`quorus_sim`] (the simulation).
+//!
+//! - [`load`]: the commands that drive a real cluster.
 //! - [`stage`]: a cluster with a proxy on each link, owned by one process. [`fault`]: the faults
 //!   that can be injected into it, and how each is healed.
-//! - [`record`]: the evidence of an experiment: operations, ledgers, faults, replicas.
-//! - [`check`]: judges the evidence: one file per invariant, verdicts with counterexamples.
-//! - [`mutants`]: runs the checks against bugs that are planted on purpose, and records which
-//!   invariant caught each.
-//! - [`sim`]: whole clusters in a deterministic simulation, one run per seed.
 //! - [`disk`]: faults of disks and clocks.
 //! - [`experiment`]: experiments as files in the Chaos Toolkit format, and whole game days around
 //!   them. [`report`]: their report as one HTML page.
@@ -21,15 +17,11 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod check;
 pub mod cli;
 pub mod conformance;
 pub mod disk;
 pub mod experiment;
 pub mod fault;
-pub mod mutants;
-pub mod record;
+pub mod load;
 pub mod report;
-pub mod sim;
 pub mod stage;
-pub mod workload;

@@ -51,6 +51,12 @@ pub const REASON_METADATA: &str = "quorus-reason-bin";
 /// How many characters of [`REASON_METADATA`] are recorded.
 pub const REASON_CHARS_MAX: usize = 256;
 
+/// An entry in the metadata of an error's `ErrorInfo`: the message says what to do, although other errors with this reason don't.
+pub const HAS_REMEDY_DETAIL: &str = "has_remedy";
+
+/// An entry in the metadata of `NOT_AN_APPROVER`: the request has none of the roles that the step wants.
+pub const LACKS_ROLE_DETAIL: &str = "lacks_role";
+
 /// The encoding of a payload that stands for another one: its data is the text that `RunService.GetPayload` takes.
 pub const REFERENCE_ENCODING: &str = "quorus-reference";
 

@@ -13,19 +13,19 @@ use quorus_proto::peer::raft_service_server::RaftServiceServer;
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
-use crate::{DiskDelay, Taker, contact::Neighbours, relief::Takers};
 use crate::{
-    Error, Fatal, Group, GroupId, Index, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, agreement,
+    DiskDelay, Error, Fatal, Group, GroupId, Index, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, Taker,
     disk::{Batch, Disk, Durability, Table},
-    group::GroupInner,
-    keys,
-    network::{Endpoint, Links, MESSAGE_BYTES_MAX},
-    older, pulse,
+    group::{GroupInner, agreement, supervisor},
+    leadership::relief::Takers,
+    network::{Endpoint, Links, MESSAGE_BYTES_MAX, contact::Neighbours, pulse},
     shared::Shared,
-    store::StateShared,
-    stored_shards, supervisor,
+    store::{
+        StateShared, keys, older,
+        writer::{Alarm, Writer},
+    },
+    stored_shards,
     threads::spawning_on,
-    writer::{Alarm, Writer},
 };
 
 /// Interval at which the groups' gauges are updated.
@@ -272,7 +272,7 @@ pub(crate) struct HostInner {
     groups: RwLock<BTreeMap<GroupId, Arc<GroupInner>>>,
     /// Groups that are being opened. A second attempt to open one of them is refused.
     opening: Mutex<BTreeSet<GroupId>>,
-    /// Nodes that closed a connection, and are now being checked by [`crate::succession`].
+    /// Nodes that closed a connection, and are now being checked by [`crate::leadership::succession`].
     checked_nodes: Mutex<BTreeSet<NodeId>>,
     /// When [`observe`] last ran, which is a task of the caller's runtime.
     observed: Mutex<Instant>,

@@ -14,10 +14,13 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    ApplyError, Entry, Error, Index, NodeId, ReplicaId, ShardId, StateMachine, Term, codec,
+    ApplyError, Entry, Error, Index, NodeId, ReplicaId, ShardId, StateMachine, Term,
     disk::{Batch, Disk, DiskError, Durability, Table},
-    keys::{self, Meta},
-    shards::{Shards, overlapping, stored_key},
+    store::{
+        codec,
+        keys::{self, Meta},
+        shards::{Shards, overlapping, stored_key},
+    },
     types::{Membership, ReplicaLocation, StoredMembership, Vote, log_id},
 };
 

@@ -18,12 +18,14 @@ use openraft::EntryPayload;
 
 use crate::{
     Entry, Error, GroupId, Index, NodeId, ReplicaId, ShardId, Term, applied_state,
-    codec::{self, Malformed},
     disk::{Batch, Disk, Order, Table, View},
-    keys::{self, Meta},
     log_holds_state,
-    shards::Shards,
-    store::finish_installation,
+    store::{
+        codec::{self, Malformed},
+        finish_installation,
+        keys::{self, Meta},
+        shards::Shards,
+    },
     stored_shards,
     types::{LogId, Membership, RaftEntry, ReplicaLocation, StoredMembership, Vote, log_id},
 };

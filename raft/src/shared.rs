@@ -9,12 +9,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Error, GroupConfig, GroupId, Options, Peers, ReplicaId, ShardId, codec,
+    Error, GroupConfig, GroupId, Options, Peers, ReplicaId, ShardId,
     disk::{Batch, Disk, Durability, Table},
-    keys::{self, Meta},
     network::{Links, Sending},
-    shards::{Shards, overlapping},
-    writer::Writer,
+    store::{
+        codec,
+        keys::{self, Meta},
+        shards::{Shards, overlapping},
+        writer::Writer,
+    },
 };
 
 /// The groups whose replicas a split has stored, and that were not opened or deleted since. Each with the end of its shards.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{
     ApplyError, Entry, Group, GroupConfig, GroupId, Host, Index, Net, NodeId, Options, Peers, StateMachine,
     disk::{Batch, Disk, Order, Table},
-    keys,
+    store::keys,
 };
 
 pub(crate) const GROUP: GroupId = 7;

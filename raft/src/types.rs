@@ -7,9 +7,9 @@ use bytes::Bytes;
 use openraft::{impls::leader_id_std, raft::responder::Responder, vote::RaftLeaderId};
 
 use crate::{
-    NodeId, ReplicaId, ShardId, Term, codec,
+    NodeId, ReplicaId, ShardId, Term,
     runtime::Runtime,
-    store::{SnapshotData, StateStore},
+    store::{SnapshotData, StateStore, codec},
 };
 
 /// Configures openraft: log entries carry opaque records, the state machine returns opaque answers,

@@ -1,6 +1,6 @@
 //! The counters of the budget: metrics of the nodes, traffic between the nodes, and allocations.
 
-use quorus_chaos::sim::Traffic;
+use quorus_sim::Traffic;
 
 use crate::allocations::Allocated;
 

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
-use quorus_chaos::sim::quiet::Site;
-use quorus_client::{Client, Options, Worker};
 use quorus_proto::v1::{ApplyWorkflowRequest, RunStatus, Source, StartRunRequest, apply_workflow_request::Definition};
+use quorus_sdk::{Client, Options, Worker};
+use quorus_sim::quiet::Site;
 
 use crate::counters::{Counts, Reader};
 

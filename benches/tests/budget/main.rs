@@ -2,7 +2,7 @@
 //! these counts don't depend on how busy the machine is.
 //!
 //! Three real nodes with the default shards and groups, a worker and a client do real work in a simulation without faults
-//! ([`quorus_chaos::sim::quiet`]), so the counts are the same each time. `budget.txt` has the
+//! ([`quorus_sim::quiet`]), so the counts are the same each time. `budget.txt` has the
 //! accepted counts. The test fails if a count exceeds its budget by more than [`table::margin`]. If
 //! a change is worth a higher cost, write new figures, which are reviewed like code:
 //!
@@ -17,7 +17,7 @@ mod counters;
 mod loads;
 mod table;
 
-use quorus_chaos::sim::quiet;
+use quorus_sim::quiet;
 
 /// Any seed would do. With another seed other nodes lead, and the figures differ within
 /// the margins.

@@ -11,8 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorus_client::{LedgerEntry, LedgerEvent};
 use quorus_proto::v1::{Run, RunStatus, StepStatus};
+use quorus_sdk::{LedgerEntry, LedgerEvent};
 
 /// The findings of an audit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -25,7 +25,10 @@ use tokio::{
 use tonic::transport::Endpoint;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
-use crate::process::{Process, Signal};
+use crate::{
+    process::{Process, Signal},
+    serve::{Entrance, serve},
+};
 
 /// How often a node is asked whether it is ready.
 const READY_INTERVAL: Duration = Duration::from_millis(50);
@@ -214,35 +217,27 @@ impl Cluster {
         let mut words = home.enter.iter().map(AsRef::as_ref).chain([program.as_os_str()]);
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words);
-        command
-            .arg("serve")
-            .args(self.way_into_cluster(id))
-            .args(["--listen", &self.address_of(id).to_string()])
-            .args(["--http-listen", &SocketAddr::from((home.address, http)).to_string()])
-            .arg("--data-dir")
-            .arg(self.data_of(id))
-            .args(&self.flags)
-            .envs(self.variables.get(&id).into_iter().flatten().map(|(name, value)| (name, value)));
+        let http = SocketAddr::from((home.address, http));
+        serve(command.as_std_mut(), &self.entrance(id), self.address_of(id), http, &self.data_of(id));
+        if !self.first.contains_key(&id) {
+            command.args(["--advertise", &self.recorded(id).to_string()]);
+        }
+        command.args(&self.flags).envs(self.variables.get(&id).into_iter().flatten().map(|(name, value)| (name, value)));
         let process = Process::start(&format!("node {id}"), command, &self.log_of(id))?;
         self.pids.lock().insert(id, process.pid());
         Ok(process)
     }
 
-    /// The flags that tell a node how it finds the others.
-    fn way_into_cluster(&self, id: u64) -> Vec<String> {
+    fn entrance(&self, id: u64) -> Entrance {
         if !self.first.contains_key(&id) {
-            let others: Vec<String> =
-                self.ports.keys().filter(|other| **other != id).map(|other| self.recorded(*other).to_string()).collect();
-            return ["--join", &others.join(","), "--advertise", &self.recorded(id).to_string()].map(str::to_owned).into();
+            return Entrance::Join(self.ports.keys().filter(|other| **other != id).map(|other| self.recorded(*other)).collect());
         }
         let others = self.home(id).others;
         let peer = |(to, port): (&u64, &u16)| {
             let route = self.routes.get(&(id, *to)).unwrap_or(port);
-            let address = if *to == id { self.recorded(id) } else { SocketAddr::from((others, *route)) };
-            format!("{to}={address}")
+            (*to, if *to == id { self.recorded(id) } else { SocketAddr::from((others, *route)) })
         };
-        let peers = self.first.iter().map(peer).collect::<Vec<_>>().join(",");
-        ["--node-id", &id.to_string(), "--peers", &peers, "--bootstrap-expect", &self.first.len().to_string()].map(str::to_owned).into()
+        Entrance::First { id, peers: self.first.iter().map(peer).collect() }
     }
 
     /// Sets an environment variable of a node, from its next start on.

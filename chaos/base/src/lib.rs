@@ -6,7 +6,7 @@
 //! - [`audit`]: compares the cluster's state with the workers' ledgers, and counts lost runs and
 //!   steps executed twice.
 //! - [`probe`]: measures for how long a small request could not be completed.
-//! - [`splitmix`]: the random number generator behind all seeds.
+//! - [`random`]: the random numbers behind all seeds. [`serve`]: the command that starts a node.
 //! - [`view`]: the state of the cluster as each node reports it. [`whole`]: whether every shard has its replicas.
 //! - [`node_change`]: drains, removes or replaces a node.
 
@@ -17,7 +17,8 @@ pub mod cluster;
 pub mod node_change;
 pub mod probe;
 pub mod process;
-pub mod splitmix;
+pub mod random;
+pub mod serve;
 pub mod view;
 pub mod whole;
 pub mod workers;

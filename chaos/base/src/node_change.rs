@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorus_client::Client;
 use quorus_proto::v1::{ChangeNodeRequest, NodeChange};
+use quorus_sdk::Client;
 use tokio::time::{Instant, sleep};
 
 /// How long the cluster may take to notice that a node is gone, and to accept a change.

@@ -2,7 +2,7 @@
 //!
 //! The probe starts runs with a single `set` step, one after another, on the shard whose leader will fail. It tries
 //! all nodes in turn until one completes the start. The gap is the longest time between two completed starts. These
-//! starts are not recorded, so their runs are not part of the evidence (`is_unrecorded` in `chaos/src/record/evidence.rs`).
+//! starts are not recorded, so their runs are not part of the evidence (`is_unrecorded` in `chaos/check/src/record/evidence.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,8 +10,8 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use quorus_client::{Client, monotonic_us};
 use quorus_proto::v1::{self, ConflictPolicy, ReusePolicy, StartRunRequest, run_service_client::RunServiceClient};
+use quorus_sdk::{Client, monotonic_us};
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use quorus_client::LedgerEntry;
+use quorus_sdk::LedgerEntry;
 use tokio::process::Command;
 
 use crate::process::{Process, Signal};

@@ -5,8 +5,8 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context as _, bail};
 use quorus_chaos_base::{cluster::Cluster, node_change, view::View, whole};
-use quorus_client::Client;
 use quorus_proto::v1::NodeChange;
+use quorus_sdk::Client;
 use tokio::time::{Instant, sleep};
 
 use crate::{Options, show, showcase, story::READY_PATIENCE};

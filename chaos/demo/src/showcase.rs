@@ -10,7 +10,7 @@ use quorus_chaos_base::{
     process::Process,
     workers::{WorkerProgram, Workers},
 };
-use quorus_client::Client;
+use quorus_sdk::Client;
 use serde_json::json;
 use tokio::{
     process::Command,

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use anyhow::{Context as _, bail};
 use quorus_chaos_base::{audit, cluster::Cluster, probe, probe::Probe, process::Programs, workers::Workers};
-use quorus_client::Client;
 use quorus_proto::v1::{
     self, EventType, GetRunRequest, Payload, Run, StartRunRequest, WatchRunRequest, apply_workflow_request::Definition,
 };
+use quorus_sdk::Client;
 use tokio::{
     sync::watch,
     task::JoinHandle,

@@ -7,14 +7,13 @@ mod tasks;
 use std::{io, path::PathBuf, process::ExitCode, sync::Arc};
 
 use anyhow::Context as _;
-use quorus_client::{
+use quorus_sdk::{
     Client, Encryption, Error, Ledger, Options, Worker,
     v1::{self, RunStatus, apply_workflow_request::Definition},
 };
+use quorus_workload::{self, site::Clock, tasks::LedgerWriter};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::workload::{self, site::Clock, tasks::LedgerWriter};
 
 /// The program through which the conformance suite drives the Rust library
 #[derive(Clone, Debug, clap::Args)]
@@ -51,7 +50,7 @@ enum Verb {
 #[derive(Clone, Debug, clap::Args)]
 struct WorkerArgs {
     /// Queue from which the worker takes tasks
-    #[arg(long, default_value = workload::tasks::QUEUE)]
+    #[arg(long, default_value = quorus_workload::tasks::QUEUE)]
     queue: String,
     /// Number of tasks that the worker executes concurrently
     #[arg(long, default_value_t = 16)]
@@ -134,7 +133,7 @@ async fn work(args: WorkerArgs, client: &Client) -> anyhow::Result<()> {
     }
     if let Some(ledger) = &args.ledger {
         let writer = LedgerWriter { ledger: Ledger::open(ledger)?, clock: Clock::of_machine(), worker: Arc::from(name.as_str()) };
-        worker = workload::tasks::register(worker, &writer, 0.0);
+        worker = crate::load::register(worker, &writer, 0.0);
     }
     let stop = async move {
         terminate.recv().await;

@@ -2,7 +2,7 @@
 
 use std::{fs::OpenOptions, io::Write as _, path::PathBuf, time::Duration};
 
-use quorus_client::{Output, TaskContext, TaskError, WorkerBuilder};
+use quorus_sdk::{Output, TaskContext, TaskError, WorkerBuilder};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

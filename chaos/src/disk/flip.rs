@@ -15,10 +15,10 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
+use quorus_chaos_base::random::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    chance::Chance,
     needed_bit::{self, NeededBit},
     stopped::must_be_stopped,
 };
@@ -103,7 +103,7 @@ pub struct LostReplica {
 /// no longer be a minority.
 pub fn damage(data_dir: &Path, others: &[PathBuf], kind: FileKind, damage: Damage, seed: u64) -> anyhow::Result<Damaged> {
     must_leave_a_majority(data_dir, others)?;
-    let mut chance = Chance::new(seed);
+    let mut chance = Rng::new(seed);
     let files = files_of(data_dir, kind)?;
     if files.is_empty() {
         bail!("{} has no file of the kind {kind:?} with something in it", data_dir.display());

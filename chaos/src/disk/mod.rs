@@ -11,7 +11,6 @@
 //! Invariants: all random choices come from a seed ([`chance`]), and everything that is mounted is
 //! unmounted ([`mounts`]).
 
-pub mod chance;
 pub mod clock;
 #[cfg(target_os = "linux")]
 pub mod flip;

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::random::Rng;
 use quorus_raft::{
     ShardId, applied_state,
     disk::{Disk as _, Order, RocksDisk, RocksOptions, Table},
@@ -19,7 +20,7 @@ use quorus_raft::{
 };
 use tempfile::TempDir;
 
-use super::{chance::Chance, flip::LostReplica};
+use super::flip::LostReplica;
 
 /// The files of a database with their content.
 pub(super) type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -43,7 +44,7 @@ pub(super) struct NeededBit {
 /// Finds a bit that the node needs to lead one of these shards. The seed selects the shard.
 pub(super) fn find(files: &Files, shards: &[ShardId], seed: u64) -> anyhow::Result<NeededBit> {
     let tables = || files.keys().filter(|path| path.extension().is_some_and(|end| end == "sst"));
-    let first = Chance::new(seed).index(shards.len());
+    let first = Rng::new(seed).index(shards.len());
     for shard in shards.iter().copied().cycle().skip(first).take(shards.len()) {
         for table in tables() {
             if let Some(found) = (Search { files, table, shard }).run()? {
@@ -136,7 +137,7 @@ impl OpenCopy {
 
 #[cfg(test)]
 mod tests {
-    use quorus_chaos_base::splitmix;
+
     use quorus_raft::disk::{Batch, Durability};
 
     use super::*;
@@ -145,12 +146,12 @@ mod tests {
     fn files() -> Files {
         let folder = tempfile::tempdir().unwrap();
         let disk = RocksDisk::open(folder.path(), &RocksOptions::default()).unwrap();
-        let (mut batch, mut state) = (Batch::new(), 7);
+        let (mut batch, mut rng) = (Batch::new(), Rng::new(7));
         for shard in 1_u32..=3 {
             for (letter, row) in [b'H', OPEN_STEPS, b'R'].into_iter().flat_map(|letter| (0..40_u8).map(move |row| (letter, row))) {
                 let key = [&shard.to_be_bytes()[..], &[letter, row]].concat();
                 // Random, so that it can't be compressed.
-                let value: Vec<u8> = std::iter::repeat_with(|| splitmix::next(&mut state).to_le_bytes()).take(64).flatten().collect();
+                let value: Vec<u8> = std::iter::repeat_with(|| rng.draw().to_le_bytes()).take(64).flatten().collect();
                 batch.put(Table::State, key, value);
             }
         }

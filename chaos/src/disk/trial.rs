@@ -24,14 +24,14 @@ use quorus_chaos_base::{
     audit,
     cluster::Cluster,
     process::{Process, Programs},
+    random::Rng,
     workers::Workers,
 };
-use quorus_client::Client;
 use quorus_proto::v1::{self, GetRunRequest, Payload, StartRunRequest, apply_workflow_request::Definition};
+use quorus_sdk::Client;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    chance::Chance,
     clock,
     flip::{self, Damage, FileKind},
     lossy::{
@@ -130,7 +130,7 @@ struct Trial<'a> {
     args: &'a Args,
     folder: &'a Path,
     cluster: Cluster,
-    chance: Chance,
+    chance: Rng,
     load: Load,
     /// The node that still serves with a damaged file. No other node is damaged then, since a
     /// majority must be intact.
@@ -164,7 +164,7 @@ impl Trial<'_> {
         client.apply_workflow(v1::ApplyWorkflowRequest { definition: Some(Definition::Source(source)), ..Default::default() }).await?;
         let load = Load::default();
         let starters: Vec<_> = (0..4).map(|one| tokio::spawn(load.clone().start_runs(client.clone(), one))).collect();
-        let mut trial = Trial { args, folder, cluster, chance: Chance::new(args.seed), load: load.clone(), hurt: None };
+        let mut trial = Trial { args, folder, cluster, chance: Rng::new(args.seed), load: load.clone(), hurt: None };
         let mut ended = Ok(());
         for round in 1..=args.rounds {
             sleep(BETWEEN).await;

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use quorus_chaos_base::process::Signal;
+use quorus_check::record::FaultPhase;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -14,10 +15,7 @@ use super::{
     overload,
     rolling::Roll,
 };
-use crate::{
-    record::FaultPhase,
-    stage::{network::Pull, versions::Change},
-};
+use crate::stage::{network::Pull, versions::Change};
 
 impl State {
     /// Injects a fault. Returns how it is healed, and an observation as text.

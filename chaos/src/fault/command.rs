@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command, FromArgMatches, Subcommand};
+use quorus_check::record::figure;
 
 use super::{
     catalogue::{Bounds, KINDS, Kind, Parameter, Scope},
@@ -16,10 +17,7 @@ use super::{
     probes::Question,
     select::EXAMPLES,
 };
-use crate::{
-    record::figure,
-    stage::{Target, target::TargetArgs},
-};
+use crate::stage::{Target, target::TargetArgs};
 
 /// Inject a fault
 #[derive(Clone, Debug, clap::Args)]

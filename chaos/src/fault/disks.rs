@@ -4,10 +4,10 @@
 //! as an error. The node stays down until the fault is over.
 
 use anyhow::{Context as _, anyhow, bail};
+use quorus_chaos_base::random::Rng;
 
 use super::{
     controller::{ResolvedFault, State, Undo},
-    dice::Dice,
     name::FaultName,
 };
 use crate::{
@@ -25,7 +25,7 @@ impl State {
     pub(super) async fn lose_power(&mut self, resolved: &ResolvedFault) -> anyhow::Result<String> {
         self.must_live(&resolved.chosen)?;
         let keep: Keep = resolved.settled.text("keep").parse().map_err(|error: String| anyhow!(error))?;
-        let (torn, mut dice) = (resolved.settled.is_yes("torn"), Dice::new(resolved.seed));
+        let (torn, mut dice) = (resolved.settled.is_yes("torn"), Rng::new(resolved.seed));
         let mut orders = Vec::new();
         for node in &resolved.chosen {
             let kill = self.cluster.pid_of(*node)?;
@@ -91,7 +91,7 @@ impl State {
         self.look_after().await?;
         self.cluster.disks()?.lift(fault).await?;
         let mut seen = Vec::new();
-        let mut dice = Dice::new(power.unwrap_or_default());
+        let mut dice = Rng::new(power.unwrap_or_default());
         for node in nodes {
             let pid = self.cluster.pid_of(*node)?;
             if pid.is_none() && !self.is_kept_down(*node) {

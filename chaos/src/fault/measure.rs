@@ -23,13 +23,13 @@ use std::{
 
 use anyhow::Context as _;
 use quorus_chaos_base::{
-    probe,
-    probe::{MEASURING, Probe},
+    probe::{self, MEASURING, Probe},
     view::View,
 };
-use quorus_client::Client;
+use quorus_check::record::figure;
 use quorus_node_base::net::http_client;
 use quorus_proto::v1::StartRunRequest;
+use quorus_sdk::Client;
 use tokio::{
     sync::Semaphore,
     task::JoinSet,
@@ -37,7 +37,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{record::figure, stage::target::TargetArgs};
+use crate::stage::target::TargetArgs;
 
 /// The largest number of shards whose gap is measured. Each one costs about a hundred starts per second, which is
 /// much for a debug build.

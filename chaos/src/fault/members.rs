@@ -13,15 +13,15 @@ use quorus_chaos_base::{
     view::View,
     whole,
 };
-use quorus_client::Client;
+use quorus_check::record::FaultPhase;
 use quorus_proto::v1::NodeChange;
+use quorus_sdk::Client;
 use tokio::time::{Instant, sleep};
 
 use super::{
     controller::{FaultController, ResolvedFault, State},
     name::FaultName,
 };
-use crate::record::FaultPhase;
 
 /// How long a new node may take to be ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);

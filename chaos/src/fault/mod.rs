@@ -16,7 +16,6 @@
 //! - [`nemesis`]: random faults, one after another, drawn from a seed.
 //! - [`gap`]: measures for how long a shard is unavailable when its leader fails. `measure` measures this and other
 //!   figures during any fault.
-//! - [`dice`]: random numbers from a seed.
 //! - [`command`]: the commands `fault`, `heal`, `probe`, `nemesis` and `gap`.
 
 mod apply;
@@ -24,7 +23,6 @@ pub mod catalogue;
 pub mod command;
 pub mod controller;
 mod cuts;
-pub mod dice;
 mod disks;
 mod flips;
 pub mod gap;

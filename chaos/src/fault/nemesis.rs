@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_chaos_base::random::Rng;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::{
     catalogue::{KINDS, Kind, Scope},
-    dice::Dice,
     name::FaultName,
     order::Order,
     probes::Question,
@@ -115,7 +115,7 @@ impl Nemesis {
 
     /// The endless sequence of steps.
     pub fn turns(&self) -> impl Iterator<Item = Turn> + '_ {
-        let mut dice = Dice::new(self.seed);
+        let mut dice = Rng::new(self.seed);
         std::iter::from_fn(move || {
             let interval = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX);
             let pause = Duration::from_millis(interval / 4 + dice.below(interval / 2 + 1));
@@ -209,7 +209,7 @@ impl Nemesis {
     }
 
     /// Draws the parameters of some kinds.
-    fn spice(&self, kind: &Kind, mut order: Order, dice: &mut Dice) -> Order {
+    fn spice(&self, kind: &Kind, mut order: Order, dice: &mut Rng) -> Order {
         let mut set = |name: &str, value: String| {
             order.parameters.insert(name.to_owned(), value);
         };

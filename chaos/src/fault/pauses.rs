@@ -19,14 +19,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use quorus_chaos_base::view::View;
-use quorus_client::{Client, Output, TaskContext, Worker, v1};
+use quorus_check::record::figure;
+use quorus_sdk::{Client, Output, TaskContext, Worker, v1};
 use tokio::{
     task::JoinSet,
     time::{Instant, interval, sleep},
 };
 
 use super::{name::FaultName, order::Order};
-use crate::{record::figure, stage::target::TargetArgs};
+use crate::stage::target::TargetArgs;
 
 const START_EVERY: Duration = Duration::from_millis(100);
 const TIMER: Duration = Duration::from_millis(200);

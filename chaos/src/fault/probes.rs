@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Context as _;
 use quorus_chaos_base::{cluster::serves, probe::WORKFLOW, view::View, whole};
-use quorus_client::{Client, Options};
 use quorus_proto::v1;
+use quorus_sdk::{Client, Options};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -177,7 +177,7 @@ impl Question {
 /// True if a run has not ended. A run that needs attention does not count, since it only ends if an
 /// operator acts.
 fn is_open(status: v1::RunStatus) -> bool {
-    !quorus_client::is_final(status) && status != v1::RunStatus::NeedsAttention
+    !quorus_sdk::is_final(status) && status != v1::RunStatus::NeedsAttention
 }
 
 async fn runs_ended(endpoints: &[String], filter: &str) -> anyhow::Result<Answer> {

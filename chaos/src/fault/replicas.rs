@@ -10,8 +10,8 @@ use std::{
 
 use anyhow::bail;
 use quorus_chaos_base::view::View;
-use quorus_client::export_replica;
 use quorus_proto::v1::{ReplicaHead, export_replica_response::Part};
+use quorus_sdk::export_replica;
 use serde_json::json;
 use tokio::{
     task::JoinSet,

@@ -13,7 +13,8 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use quorus_chaos_base::{cluster::serves, view::View};
-use quorus_node_cluster::{recover, recover::End};
+use quorus_check::record::FaultPhase;
+use quorus_node_cluster::recover::{self, End};
 use quorus_raft::{
     GroupId,
     disk::{Disk, RocksDisk, RocksOptions},
@@ -24,7 +25,7 @@ use tokio::{
 };
 
 use super::controller::FaultController;
-use crate::{record::FaultPhase, stage::versions::Change};
+use crate::stage::versions::Change;
 
 /// How long a node may take to be ready again. If it takes longer, the remaining nodes are not
 /// restarted.

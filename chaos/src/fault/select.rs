@@ -4,8 +4,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use anyhow::{Context as _, bail};
-
-use super::dice::Dice;
+use quorus_chaos_base::random::Rng;
 
 /// All forms of a selector, for help texts.
 pub const EXAMPLES: &str = "2, 1,3, leader, leader:5, follower:5, leader-of-run:ID, leader-of-moving, random, random:2, minority, \
@@ -85,7 +84,7 @@ impl FromStr for Selector {
 
 impl Selector {
     /// Selects the targets; returns their numbers in ascending order.
-    pub fn choose(&self, known: &Known, dice: &mut Dice) -> anyhow::Result<Vec<u64>> {
+    pub fn choose(&self, known: &Known, dice: &mut Rng) -> anyhow::Result<Vec<u64>> {
         let leader = |shard: u32| known.leaders.get(&shard).copied().with_context(|| format!("shard {shard} has no known leader"));
         let mut chosen = match self {
             Self::These(these) => {
@@ -143,7 +142,7 @@ mod tests {
             moving: vec![7],
             regions: BTreeMap::from([("eu".to_owned(), vec![1, 2]), ("us".to_owned(), vec![3, 4]), ("ap".to_owned(), vec![5])]),
         };
-        text.parse::<Selector>()?.choose(&known, &mut Dice::new(1))
+        text.parse::<Selector>()?.choose(&known, &mut Rng::new(1))
     }
 
     #[test]

@@ -7,13 +7,11 @@ use std::{
     sync::Arc,
 };
 
+use quorus_check::record::Fault;
 use serde_json::json;
 
 use super::{FaultController, Order};
-use crate::{
-    record::Fault,
-    stage::{TargetCluster, dev::Dev},
-};
+use crate::stage::{TargetCluster, dev::Dev};
 
 pub(crate) struct Sleepers {
     pub(crate) folder: tempfile::TempDir,

@@ -4,13 +4,11 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use anyhow::Context as _;
+use quorus_check::record::{Evidence, folder::Folder};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::{
-    experiment::{Journal, day::collect::About},
-    record::{Evidence, folder::Folder},
-};
+use crate::experiment::{Journal, day::collect::About};
 
 /// The content of a results folder.
 #[derive(Debug, Default)]

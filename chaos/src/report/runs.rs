@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use quorus_client::{LedgerEntry, LedgerEvent};
+use quorus_check::record::{Call, Ending, Operation};
+use quorus_sdk::{LedgerEntry, LedgerEvent};
 use serde::Serialize;
 
 use super::{
     material::Material,
     series::{End, Series},
 };
-use crate::record::{Call, Ending, Operation};
 
 /// The largest number of runs in a page.
 const RUNS_MAX: usize = 400;

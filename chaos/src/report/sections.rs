@@ -76,7 +76,7 @@ impl Page<'_> {
         }
         html.push_str("</section><ul class=\"facts\" aria-label=\"How much was looked at\">");
         let evidence = &material.evidence;
-        let begun = evidence.ledger.iter().filter(|entry| entry.event == quorus_client::LedgerEvent::Begin).count();
+        let begun = evidence.ledger.iter().filter(|entry| entry.event == quorus_sdk::LedgerEvent::Begin).count();
         let replicas = evidence.replicas.iter().filter(|replica| replica.shard > 0).count();
         let faults = self.series.bands.iter().filter(|band| band.state == "in force").count();
         let longest = self.series.gaps.first().map_or_else(|| "–".to_owned(), |gap| span(gap.to_us - gap.from_us));

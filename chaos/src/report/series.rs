@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use quorus_check::record::{Ending, Evidence, FaultPhase, Operation};
 use serde::Serialize;
-
-use crate::record::{Ending, Evidence, FaultPhase, Operation};
 
 /// Approximate number of buckets.
 const BUCKETS: u64 = 120;
@@ -153,7 +152,7 @@ impl Series {
             }
             points.entry(index(at)).or_default().push(Point { at_us: at, took_us: at.saturating_sub(operation.invoked_us), end });
         }
-        for entry in evidence.ledger.iter().filter(|entry| entry.event == quorus_client::LedgerEvent::Begin && entry.mono_us > 0) {
+        for entry in evidence.ledger.iter().filter(|entry| entry.event == quorus_sdk::LedgerEvent::Begin && entry.mono_us > 0) {
             buckets[index(entry.mono_us)].begun += 1;
         }
         for (at, points) in &mut points {
@@ -269,8 +268,9 @@ fn bands(evidence: &Evidence) -> Vec<Band> {
 
 #[cfg(test)]
 mod tests {
+    use quorus_check::record::{Answer, Call, Fault};
+
     use super::*;
-    use crate::record::{Answer, Call, Fault};
 
     fn operation(id: u64, invoked_us: u64, took_us: Option<u64>, end: End) -> Operation {
         let ending = match end {

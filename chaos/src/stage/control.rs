@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
+use quorus_check::record::Fault;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::{
@@ -19,10 +20,7 @@ use tokio::{
     },
 };
 
-use crate::{
-    fault::{InjectedFault, Order, Report},
-    record::Fault,
-};
+use crate::fault::{InjectedFault, Order, Report};
 
 /// A request to the process that owns a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,109 +1,45 @@
 //! The command line. Each command has its own file, and uses the client library.
 //!
-//! - `args.rs` has the options that every command accepts. The arguments of a command are in its
-//!   own file. `slips.rs` suggests corrections for wrong command lines.
-//! - `read.rs` reads text from files and stdin. `source.rs` finds definitions in it.
-//! - `failure.rs` is the failure of a command: exit code, message, hint. It is printed once, in
-//!   this file.
-//! - `term.rs` writes to the terminal (colours, broken pipes). `table.rs`, `text.rs` and
-//!   `render.rs` create the text. `escape.rs` makes texts of users harmless in it.
+//! - `base` has what all commands use. A `Failure` is printed once, in this file. `output` writes to the terminal.
+//! - The other folders have the commands, by subject. The arguments of a command are in its own file.
 //!
 //! Results go to stdout, everything else to stderr. So `quorus ... | jq` always works.
 
-mod answered;
-mod api;
-mod apply;
-mod approvals;
-mod args;
-mod audit;
-mod auth;
-mod backup;
-mod bench;
-mod bulk;
-mod calendars;
-mod client;
+mod automation;
+mod base;
 mod cluster;
-mod comparison_view;
-mod completions;
-mod concurrency;
-mod context;
-mod deadletters;
-mod definition;
-mod describe;
-mod diff;
-mod dry_run;
-mod escape;
-mod export;
-mod failure;
-mod files;
-mod graph;
-mod help;
-mod import;
-mod init;
-mod items;
-mod lifecycle;
-mod lifecycle_view;
-mod limits;
-mod list;
-mod login;
-mod logs;
-mod maintenance;
-mod many;
-mod mcp;
-mod migrate;
-mod moves;
-mod names;
-mod nodes;
-mod notifiers;
-mod overrides;
-mod parent;
-mod plan;
+mod definitions;
+mod flow;
+mod objectives;
+mod output;
 mod policies;
-mod post_mortem;
-mod private;
-mod programs;
-mod progress;
-mod queues;
-mod read;
-mod render;
-mod repeat;
-mod report;
-mod resource;
-mod restore;
 mod runs;
-mod schedule_view;
-mod schedules;
-mod schema;
-mod secrets;
-mod select;
-mod set;
-mod slips;
-mod slo;
-mod source;
-mod start;
-mod stub;
-mod table;
-mod term;
+mod security;
 mod testing;
-mod text;
+mod tools;
 mod trial;
-mod triggers;
-mod trust;
-mod validate;
-mod version;
-mod view;
-mod wait;
-mod watch;
 mod worker;
-mod workers;
-mod workflows;
 
 use std::{process::ExitCode, time::Duration};
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use args::Globals;
-use failure::Failure;
+use self::{
+    automation::{calendars, notifiers, schedules, triggers},
+    base::{
+        args::Globals,
+        failure::{self, Failure},
+        help, slips,
+    },
+    cluster::{backup, nodes, restore},
+    definitions::{apply, diff, import, init, plan, schema, validate, workflows},
+    flow::{concurrency, limits, queues, workers},
+    objectives::{maintenance, report, slo},
+    output::term,
+    runs::{approvals, deadletters, files, start},
+    security::{audit, auth, login, secrets, trust},
+    tools::{api, bench, completions, context, mcp, stub, version},
+};
 
 /// How long the process waits at its end for tasks that are dropped.
 const DROP_MAX: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 
 use std::{os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
 
-use quorus_engine::{INCOMPLETE_MEMBER, Payload, PayloadFault};
+use quorus_engine::{INCOMPLETE_MEMBER, PayloadFault};
 use quorus_secrets::Cut;
 use serde_json::{Value, json};
 
@@ -144,10 +144,10 @@ fn fit(capture: &mut Capture, room: usize, cut_bytes: usize) {
 
 /// Parses stdout as JSON. `None` if it is not a JSON value.
 fn json_value(context: &TaskContext, stdout: &str) -> Option<Value> {
-    match Payload::check(stdout.as_bytes(), "") {
+    match quorus_rules::check_payload(stdout.as_bytes(), "") {
         Ok(()) => serde_json::from_str(stdout).ok(),
         // As numbers, these integers would be rounded.
-        Err(PayloadFault::WideInteger(_)) => serde_json::from_str(&Payload::wide_integers_as_texts(stdout)).ok(),
+        Err(PayloadFault::WideInteger(_)) => serde_json::from_str(&quorus_rules::wide_integers_as_texts(stdout)).ok(),
         // Stdout looks like JSON but is not valid. Write the reason to the log, because a step that
         // reads `json` will not find it.
         Err(fault @ PayloadFault::NotANumber(_)) if stdout.trim_start().starts_with(['{', '[']) => {

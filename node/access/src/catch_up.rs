@@ -37,7 +37,7 @@ impl CatchUp {
         timeout(CONFIRMED_WITHIN, self.port.read_within(RULES_AGE_MAX)).await.ok().and_then(Result::ok).ok_or_else(|| {
             let message = "no majority of the nodes tells this one whether your credential is still valid; ask another node. \
                 `quorus cluster status` works without a majority, and so does a key of `quorusd trust admin`";
-            errors::retry_later(Code::Unavailable, errors::reason::NO_LEADER, message, Duration::from_millis(200))
+            errors::with_remedy(&errors::retry_later(Code::Unavailable, errors::reason::NO_LEADER, message, Duration::from_millis(200)))
         })
     }
 

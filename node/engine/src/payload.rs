@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::{Millis, StepId};
+use crate::Millis;
 
-mod intake;
+pub(crate) mod stored_message;
 
-pub use intake::PayloadFault;
+pub use quorus_rules::PayloadFault;
+pub use stored_message::{denying_policies, failed_step, message_of_child};
 
 /// A value that belongs to users, such as an input or an output. Expressions can read it only if
 /// its encoding is `json`.
@@ -21,7 +22,7 @@ pub struct Payload {
 impl Payload {
     /// Maximum size of a payload in bytes. A larger output fails its step with
     /// `QuorusOutputTooLarge`.
-    pub const BYTES_MAX: usize = 2 * 1024 * 1024;
+    pub const BYTES_MAX: usize = quorus_rules::PAYLOAD_BYTES_MAX;
 
     /// Serializes a JSON value.
     pub fn json(value: &serde_json::Value) -> Self {
@@ -30,7 +31,7 @@ impl Payload {
 
     /// True if expressions can read the value.
     pub fn is_json(&self) -> bool {
-        intake::is_json(&self.encoding)
+        quorus_rules::is_json(&self.encoding)
     }
 }
 
@@ -72,33 +73,6 @@ pub struct Failure {
     pub nothing_done: bool,
     /// Minimum delay before the next attempt.
     pub retry_after: Option<Millis>,
-}
-
-impl Failure {
-    /// Builds the failure of a run, container or item from the failure of a step in it. The details are left out,
-    /// since they are stored with the step.
-    pub(crate) fn of_step(self, step: &StepId) -> Self {
-        Self { message: format!("{STEP}{step}{FAILED}{}", self.message), details: None, ..self }
-    }
-}
-
-const STEP: &str = "step ";
-const FAILED: &str = " failed: ";
-
-/// Splits the message of a run's failure into the innermost step that failed, and the message of that step. `None` if
-/// no step made the run fail.
-pub fn failed_step(message: &str) -> Option<(StepId, &str)> {
-    let one = |message: &str| {
-        let (step, _) = message.strip_prefix(STEP)?.split_once(FAILED)?;
-        (!step.contains(' ')).then_some(step.len())
-    };
-    let (mut step, mut rest) = (None, message);
-    while let Some(length) = one(rest) {
-        let begin = STEP.len();
-        step = Some(&rest[begin..begin + length]);
-        rest = &rest[begin + length + FAILED.len()..];
-    }
-    Some((step?.into(), rest))
 }
 
 /// The failure types that are reserved for Quorus.

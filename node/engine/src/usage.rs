@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chrono::{DateTime, Datelike, NaiveDate};
+pub use quorus_rules::is_unit;
 
 use crate::{BudgetPer, Timestamp};
 
@@ -20,14 +21,6 @@ pub const UNITS_MAX: usize = 16;
 
 /// The unit of a limit's budget that the cluster counts itself: 1 for each attempt that begins. Since format 4.
 pub const ATTEMPTS_UNIT: &str = "quorus.attempts";
-
-/// Maximum length of a unit's name.
-const UNIT_CHARS_MAX: usize = 200;
-
-/// True if this is a valid name of a unit.
-pub fn is_unit(name: &str) -> bool {
-    !name.is_empty() && name.len() <= UNIT_CHARS_MAX && name.chars().all(|character| character.is_ascii_graphic())
-}
 
 impl BudgetPer {
     /// The end of the hour, day or month (in UTC) that contains this time. `None` if each run has

@@ -31,7 +31,7 @@ impl fmt::Display for RunKey {
 
 /// The shard of a run, from 1 to `shards`.
 pub fn shard_of(namespace: &str, run_id: &str, shards: u32) -> GroupId {
-    quorus_spec::placement::RunHash::of(namespace, run_id).shard(shards)
+    quorus_rules::RunHash::of(namespace, run_id).shard(shards)
 }
 
 #[cfg(test)]

@@ -36,7 +36,6 @@
 //! | `language` | describes the fields of definitions, for the reader, for people and for editors |
 //! | `output` | prints definitions, and has [`render`], [`export`], [`report`] and [`text`] for messages of the API |
 //! | [`json`] | reads and writes requests and answers of the API as JSON, and describes them in OpenAPI |
-//! | [`placement`] | derives the id and the shard of a run, for nodes and clients |
 //! | [`wfformat`] | imports recorded scientific workflows |
 //! | `tests` | compares the lists of the manual with the source code |
 //!
@@ -52,7 +51,7 @@ mod document;
 pub mod json;
 mod language;
 mod output;
-pub mod placement;
+
 mod reader;
 mod resources;
 #[cfg(test)]

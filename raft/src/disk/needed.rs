@@ -10,8 +10,11 @@ use bytes::Bytes;
 
 use super::{Disk, DiskError, Order, Table};
 use crate::{
-    GroupId, codec,
-    keys::{self, GROUP_MAX, Meta},
+    GroupId,
+    store::{
+        codec,
+        keys::{self, GROUP_MAX, Meta},
+    },
 };
 
 /// A key after all keys of a table.

@@ -22,8 +22,8 @@ use super::{
 };
 use crate::{
     GroupId, NodeId, Options, ReplicaId,
-    candidacy::Candidacy,
-    peers::Lane,
+    leadership::candidacy::Candidacy,
+    network::peers::Lane,
     runtime,
     store::SnapshotData,
     types::{AppendRequest, ReplicaLocation, Snapshot, Types, Vote},

@@ -5,7 +5,7 @@ use openraft::raft::{AppendError, AppendResult, TransferLeaderRequest, VoteReque
 use quorus_proto::peer::{RaftAppend, RaftAppended, RaftAskVote, RaftMatched, RaftTransfer, RaftVoted, raft_appended::Result as Appended};
 
 use crate::{
-    codec::{self, Malformed},
+    store::codec::{self, Malformed},
     types::{AppendRequest, LogId, Types},
 };
 

@@ -25,7 +25,7 @@ use super::{FRAME_BYTES, MESSAGE_BYTES_MAX};
 use crate::{
     GroupId, NodeId, Peers, ReplicaId,
     metric_handles::{MESSAGE_BYTES, MESSAGES},
-    peers::Lane,
+    network::peers::Lane,
 };
 
 /// Time for which all calls fail at once after a lane broke. It doubles with each further failure,
@@ -293,7 +293,7 @@ impl Link {
                 return;
             }
             let Some(open) = state.open.take() else { return };
-            let backoff = BACKOFF_MAX.min(BACKOFF_MIN * 2_u32.saturating_pow(state.failures.min(8)));
+            let backoff = quorus_rules::doubling_pause(BACKOFF_MIN, BACKOFF_MAX, state.failures);
             state.failures += 1;
             state.closed_until = Some(Instant::now() + backoff);
             open

@@ -14,8 +14,12 @@
 
 mod append;
 mod client;
+pub(crate) mod contact;
 mod convert;
+pub(crate) mod dial;
 mod link;
+pub(crate) mod peers;
+pub(crate) mod pulse;
 mod sending;
 mod service;
 mod snapshot;

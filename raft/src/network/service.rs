@@ -8,8 +8,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt};
-use openraft::RaftState;
-use openraft::type_config::async_runtime::watch::WatchReceiver;
+use openraft::{RaftState, type_config::async_runtime::watch::WatchReceiver};
 use parking_lot::Mutex;
 use quorus_proto::peer::{
     ExchangeRequest, ExchangeResponse, InstallSnapshotRequest, InstallSnapshotResponse, RaftAppend, RaftCall, RaftHello, RaftRefused,
@@ -21,12 +20,12 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{convert, link::poll_frame, snapshot};
-use crate::shared::Shared;
 use crate::{
     GroupId,
     group::GroupInner,
     host::HostInner,
-    succession,
+    leadership::succession,
+    shared::Shared,
     types::{AppendRequest, LogId, Raft, Types, Vote},
 };
 
@@ -260,7 +259,7 @@ async fn accepts_heartbeat(group: &GroupInner, raft: &Raft, vote: Vote, previous
 
 async fn answer(group: &GroupInner, call: Call) -> Result<Reply, String> {
     let raft = group.raft().ok_or("the group is not running")?;
-    let malformed = |error: crate::codec::Malformed| error.to_string();
+    let malformed = |error: crate::store::codec::Malformed| error.to_string();
     match call {
         Call::Append(append) => {
             let request = convert::append_from_proto(append).map_err(malformed)?;

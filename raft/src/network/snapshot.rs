@@ -32,12 +32,10 @@ use super::{
     sending::Sending,
 };
 use crate::{
-    GroupId, NodeId, codec,
+    GroupId, NodeId,
     disk::{Batch, Durability},
-    group::GroupInner,
-    shards::Shards,
-    split,
-    store::{Arrival, Position, Progress, SnapshotData, StoreError, Transfer},
+    group::{GroupInner, split},
+    store::{Arrival, Position, Progress, SnapshotData, StoreError, Transfer, codec, shards::Shards},
     types::{Snapshot, SnapshotMeta, Vote},
 };
 

@@ -27,8 +27,10 @@ use super::{
 use crate::{
     GroupId, ShardId,
     disk::{Batch, Disk, Durability, Table},
-    keys::{self, Meta},
-    shards::{Shards, stored_key},
+    store::{
+        keys::{self, Meta},
+        shards::{Shards, stored_key},
+    },
     stored_shards,
 };
 

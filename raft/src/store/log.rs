@@ -8,7 +8,11 @@
 //! Invariant: entries are deleted on disk only if no crash can take the state back to before them. Purged
 //! entries that the durable state does not include yet stay on disk until a later purge.
 
-use std::{io, ops::Bound, ops::ControlFlow, ops::RangeBounds, sync::Arc};
+use std::{
+    io,
+    ops::{Bound, ControlFlow, RangeBounds},
+    sync::Arc,
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::Stream;
@@ -26,12 +30,14 @@ use super::{
 };
 use crate::{
     GroupId, Index, Options,
-    applied::{stored_applied, unlogged_key},
-    codec,
     disk::{Batch, Disk, DiskError, Durability, Order, Table},
-    keys::{self, Meta},
+    store::{
+        applied::{stored_applied, unlogged_key},
+        codec,
+        keys::{self, Meta},
+        writer::{Progress, Writer},
+    },
     types::{LogId, RaftEntry, Types, Vote},
-    writer::{Progress, Writer},
 };
 
 /// Up to this many keys are deleted one by one. Above it, one range deletion is used, which slows
@@ -111,7 +117,7 @@ impl LogStore {
         Ok(true)
     }
 
-    /// Lets [`crate::trim`] purge the entries that [`LogStore::read_older`] could not read, and those before them. This
+    /// Lets [`crate::store::trim`] purge the entries that [`LogStore::read_older`] could not read, and those before them. This
     /// loses nothing, because the state includes all of them. Returns false if it was called before.
     pub(crate) fn leave_out_older(&self) -> bool {
         !std::mem::replace(&mut self.shared.tail.lock().leaves_out_older, true)

@@ -1,19 +1,31 @@
 //! The two stores that openraft needs for a replica: the log with the vote, and the state with its
 //! snapshots.
 
+pub(crate) mod applied;
+pub(crate) mod codec;
 mod deferred;
+pub(crate) mod history;
 mod installation;
+pub(crate) mod keys;
 mod loading;
 mod log;
+pub(crate) mod older;
 mod opening;
 mod outgoing;
+pub(crate) mod shards;
 mod shared_state;
 mod sizes;
 mod snapshot;
 mod staging;
 mod state;
 mod tail;
+pub(crate) mod trim;
+pub(crate) mod writer;
 
+use std::io;
+
+use self::codec::Malformed;
+use crate::{Error, GroupId, ReplicaId, disk::DiskError};
 pub(crate) use deferred::DeferralTimer;
 pub(crate) use installation::finish_installation;
 pub(crate) use log::LogStore;
@@ -23,10 +35,6 @@ pub(crate) use sizes::Sizes;
 pub(crate) use snapshot::{SnapshotData, SnapshotView};
 pub(crate) use staging::{Arrival, Contents};
 pub(crate) use state::StateStore;
-
-use std::io;
-
-use crate::{Error, GroupId, ReplicaId, codec::Malformed, disk::DiskError};
 
 /// Why a store can't be used: the disk failed, or the stored data are damaged or contradict
 /// themselves.

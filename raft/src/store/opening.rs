@@ -11,7 +11,7 @@ use super::{StoreError, log::read_entry, tail::Tail};
 use crate::{
     GroupId, Index,
     disk::{Disk, Order, Table},
-    keys,
+    store::keys,
     types::{LogId, RaftEntry},
 };
 

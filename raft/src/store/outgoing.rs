@@ -20,7 +20,7 @@ use crate::{
     GroupId, Index, ReplicaId,
     disk::{Disk, DiskError},
     runtime,
-    shards::Shards,
+    store::shards::Shards,
     types::{Snapshot, SnapshotMeta},
 };
 

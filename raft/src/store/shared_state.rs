@@ -12,8 +12,11 @@ use std::{
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use quorus_proto::peer::RaftSnapshotEnd;
-use tokio::sync::oneshot;
-use tokio::{sync::watch, task::yield_now, time::sleep};
+use tokio::{
+    sync::{oneshot, watch},
+    task::yield_now,
+    time::sleep,
+};
 
 use super::{
     Arrival, StoreError,
@@ -21,9 +24,12 @@ use super::{
     outgoing::Outbox,
     staging::{Staged, StagingLock},
 };
-use crate::disk::View;
 use crate::{
-    GroupId, GroupShards, Index, ShardId, SplitOff, StateMachine, disk::Disk, freshness::Freshness, runtime::blocking, writer::Alarm,
+    GroupId, GroupShards, Index, ShardId, SplitOff, StateMachine,
+    disk::{Disk, View},
+    group::freshness::Freshness,
+    runtime::blocking,
+    store::writer::Alarm,
 };
 
 type WantedView = (Index, oneshot::Sender<Box<dyn View>>);

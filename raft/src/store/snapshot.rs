@@ -19,11 +19,12 @@ use parking_lot::Mutex;
 use super::{Arrival, Outgoing, StoreError};
 use crate::{
     GroupId, ShardId,
-    applied::stored_applied,
-    codec,
     disk::{DiskError, Order, Table, View},
-    keys,
-    shards::{Shards, snapshot_key},
+    store::{
+        applied::stored_applied,
+        codec, keys,
+        shards::{Shards, snapshot_key},
+    },
     types::{Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 

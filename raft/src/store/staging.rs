@@ -25,8 +25,10 @@ use super::{StoreError, loading::Loading, outgoing::KEPT_FOR, snapshot::read_chu
 use crate::{
     GroupId, ShardId,
     disk::{Batch, Disk, DiskError, Durability, Order, Table},
-    keys::{self, Meta},
-    shards::Shards,
+    store::{
+        keys::{self, Meta},
+        shards::Shards,
+    },
 };
 
 /// Lock for the staging area of a group, which has room for one snapshot.

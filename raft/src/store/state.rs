@@ -44,12 +44,14 @@ use super::{
 };
 use crate::{
     ApplyError, Entry, StateMachine,
-    applied::{stored_applied, unlogged_key},
-    codec,
     disk::{Batch, Durability, Table},
-    keys::{self, Meta},
     metric_handles::STATE_BYTES,
     runtime::blocking,
+    store::{
+        applied::{stored_applied, unlogged_key},
+        codec,
+        keys::{self, Meta},
+    },
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 

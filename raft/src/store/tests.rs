@@ -24,11 +24,13 @@ use super::{
 use crate::{
     Index, Options, StateMachine, WriterMode, applied_state,
     disk::{Batch, Disk, Durability, MemoryDisk, RocksDisk, RocksOptions, Table},
-    keys::{self, Meta},
     log_holds_state,
+    store::{
+        keys::{self, Meta},
+        writer::{Alarm, Writer},
+    },
     testing::{GROUP, Records},
     types::{RaftEntry, Record, Types, Vote, log_id},
-    writer::{Alarm, Writer},
 };
 
 async fn stores(disk: Arc<dyn Disk>, options: &Options) -> Result<(LogStore, StateStore), StoreError> {
@@ -214,7 +216,7 @@ async fn an_interrupted_installation_is_finished_at_the_next_open() {
                 arrival.stage(GROUP, disk.as_ref(), chunk).unwrap();
             }
             arrival.write_rest(disk.as_ref()).unwrap();
-            let applied = crate::codec::encode_applied(snapshot.meta.last_log_id, &snapshot.meta.last_membership);
+            let applied = crate::store::codec::encode_applied(snapshot.meta.last_log_id, &snapshot.meta.last_membership);
             let mut marker = Batch::new();
             marker.put(Table::Meta, keys::meta(GROUP, keys::Meta::Installing), applied);
             disk.write(marker, Durability::Synced).unwrap();

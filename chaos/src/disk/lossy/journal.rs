@@ -9,8 +9,9 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt};
 
+use quorus_chaos_base::random::Rng;
+
 use super::keep::Keep;
-use crate::disk::chance::Chance;
 
 /// The size in bytes that a disk writes atomically.
 const SECTOR: u64 = 512;
@@ -97,7 +98,7 @@ impl Journal {
 
     /// Brings the file to the state after a loss of power. Returns how many changes were lost or
     /// torn.
-    pub(super) fn lose(&mut self, file: &File, keep: Keep, torn: bool, chance: &mut Chance) -> io::Result<u64> {
+    pub(super) fn lose(&mut self, file: &File, keep: Keep, torn: bool, chance: &mut Rng) -> io::Result<u64> {
         let changes = std::mem::take(&mut self.changes);
         for change in changes.iter().rev() {
             match &change.kind {
@@ -131,7 +132,7 @@ impl Journal {
 
 impl Change {
     /// Applies the change again or, with a random `part`, only its first sectors.
-    fn make(&self, file: &File, part: Option<&mut Chance>) -> io::Result<()> {
+    fn make(&self, file: &File, part: Option<&mut Rng>) -> io::Result<()> {
         match (&self.kind, part) {
             (Kind::Write { offset, new, .. }, None) => file.write_all_at(new, *offset),
             (Kind::Write { offset, new, .. }, Some(chance)) => {

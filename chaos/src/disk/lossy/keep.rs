@@ -2,9 +2,8 @@
 
 use std::str::FromStr;
 
+use quorus_chaos_base::random::Rng;
 use serde::{Deserialize, Serialize};
-
-use crate::disk::chance::Chance;
 
 /// Which unsynced changes survive a loss of power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +45,7 @@ pub(super) struct Choice {
 }
 
 impl Keep {
-    pub(super) fn choose(self, changes: usize, chance: &mut Chance) -> Choice {
+    pub(super) fn choose(self, changes: usize, chance: &mut Rng) -> Choice {
         let left = match self {
             Self::Prefix => chance.index(changes + 1),
             Self::Nothing | Self::Scattered(_) | Self::Everything => 0,
@@ -55,7 +54,7 @@ impl Keep {
     }
 
     /// How many changes of names survive. These are always the first ones.
-    pub(super) fn names(self, changes: usize, chance: &mut Chance) -> usize {
+    pub(super) fn names(self, changes: usize, chance: &mut Rng) -> usize {
         match self {
             Self::Nothing => 0,
             Self::Prefix | Self::Scattered(_) => chance.index(changes + 1),
@@ -66,11 +65,11 @@ impl Keep {
 
 impl Choice {
     /// Whether the next change survives.
-    pub(super) fn next(&mut self, chance: &mut Chance) -> bool {
+    pub(super) fn next(&mut self, chance: &mut Rng) -> bool {
         match self.keep {
             Keep::Nothing => false,
             Keep::Everything => true,
-            Keep::Scattered(percent) => chance.percent(percent),
+            Keep::Scattered(percent) => chance.percent(percent.into()),
             Keep::Prefix => {
                 let kept = self.left > 0;
                 self.left = self.left.saturating_sub(1);
@@ -81,7 +80,7 @@ impl Choice {
 
     /// Whether the change that did not survive is torn, that is, kept in part. This is the first
     /// one after a prefix, or half of the scattered ones.
-    pub(super) fn tears(&mut self, chance: &mut Chance) -> bool {
+    pub(super) fn tears(&mut self, chance: &mut Rng) -> bool {
         match self.keep {
             Keep::Scattered(_) => chance.percent(50),
             _ => !std::mem::replace(&mut self.torn, true),

@@ -24,16 +24,14 @@ use std::{
 use anyhow::{Context as _, bail};
 use fuser::{BackgroundSession, Config, MountOption};
 use parking_lot::Mutex;
+use quorus_chaos_base::random::Rng;
 
 use super::{
     control::{Answer, Order},
     kernel::Kernel,
     volume::Volume,
 };
-use crate::disk::{
-    chance::Chance,
-    mounts::{detach, mounted_at},
-};
+use crate::disk::mounts::{detach, mounted_at};
 
 /// How long a killed process may take to disappear.
 const DEATH_PATIENCE: Duration = Duration::from_secs(20);
@@ -83,7 +81,7 @@ impl Mounted {
                 self.volume.lock().power_off();
                 let died = kill.as_ref().map_or(Ok(()), |pid| kill_and_wait(*pid));
                 let mut volume = self.volume.lock();
-                let lost = died.and_then(|()| Ok(volume.lose_power(*keep, *torn, &mut Chance::new(*seed))?));
+                let lost = died.and_then(|()| Ok(volume.lose_power(*keep, *torn, &mut Rng::new(*seed))?));
                 if kill.is_some() && lost.is_ok() {
                     volume.power_on();
                 }

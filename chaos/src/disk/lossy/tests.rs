@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quorus_chaos_base::random::Rng;
 use quorus_raft::disk::{Batch, Disk as _, Durability, RocksDisk, RocksOptions, Table};
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
     mount::{Mounted, unavailable},
     volume::{Lost, ROOT, Volume},
 };
-use crate::disk::{chance::Chance, mounts::mounted_at};
+use crate::disk::mounts::mounted_at;
 
 /// The operations that the tests need. Folders and files are named; the root folder is "".
 trait Disk {
@@ -75,7 +76,7 @@ impl Disk for Direct {
         self.0.sync_folder(self.folder_number(folder), began).unwrap();
     }
     fn lose(&mut self, keep: Keep, seed: u64) -> u64 {
-        let lost = self.0.lose_power(keep, false, &mut Chance::new(seed)).unwrap();
+        let lost = self.0.lose_power(keep, false, &mut Rng::new(seed)).unwrap();
         self.0.power_on();
         lost.changes + lost.names
     }
@@ -201,7 +202,7 @@ fn was_once(past: &[Vec<u8>], content: &Vec<u8>) -> bool {
 }
 
 fn torture(disk: &mut impl Disk, seed: u64, steps: usize) {
-    let mut chance = Chance::new(seed);
+    let mut chance = Rng::new(seed);
     let mut model = Model::default();
     for folder in &FOLDERS[1..] {
         disk.folder(folder);
@@ -339,7 +340,7 @@ fn a_torn_write_ends_at_a_sector_and_is_the_first_that_is_missing() {
         volume.sync_file(file, began).unwrap();
         volume.write(file, 700, &[2; 2000]).unwrap();
         volume.write(file, 2700, &[3; 2000]).unwrap();
-        let Lost { changes, .. } = volume.lose_power(Keep::Nothing, true, &mut Chance::new(seed)).unwrap();
+        let Lost { changes, .. } = volume.lose_power(Keep::Nothing, true, &mut Rng::new(seed)).unwrap();
         assert_eq!(changes, 2);
         let found = fs::read(folder.path().join("live/wal")).unwrap();
         assert_eq!(found[..700], [1; 700]);
@@ -365,7 +366,7 @@ fn a_sync_that_failed_is_not_made_good_by_the_next_one() {
     volume.write(file, 10, &[2; 10]).unwrap();
     let began = volume.sync_begins().unwrap();
     volume.sync_file(file, began).unwrap();
-    volume.lose_power(Keep::Everything, false, &mut Chance::new(1)).unwrap();
+    volume.lose_power(Keep::Everything, false, &mut Rng::new(1)).unwrap();
     let found = fs::read(folder.path().join("live/wal")).unwrap();
     assert_eq!(found, [[0; 10], [2; 10]].concat(), "the second write is there, the first one is a hole");
 }
@@ -382,7 +383,7 @@ fn a_sync_covers_what_was_written_before_it_began_and_fails_if_power_went_meanwh
     volume.write(file, 10, &[2; 10]).unwrap();
     let other = volume.sync_begins().unwrap();
     volume.sync_file(file, began).unwrap();
-    volume.lose_power(Keep::Nothing, false, &mut Chance::new(1)).unwrap();
+    volume.lose_power(Keep::Nothing, false, &mut Rng::new(1)).unwrap();
     volume.power_on();
     assert_eq!(fs::read(folder.path().join("live/wal")).unwrap(), [1; 10]);
     volume.sync_file(file, other).unwrap_err();
@@ -414,7 +415,7 @@ fn a_folder_that_was_never_synced_into_its_parent_is_lost_with_all_in_it() {
     let began = volume.sync_begins().unwrap();
     volume.sync_file(file, began).unwrap();
     volume.sync_folder(db, began).unwrap();
-    volume.lose_power(Keep::Nothing, false, &mut Chance::new(1)).unwrap();
+    volume.lose_power(Keep::Nothing, false, &mut Rng::new(1)).unwrap();
     assert_eq!((fs::read_dir(folder.path().join("live")).unwrap().count(), volume.used()), (0, 0));
 }
 
@@ -435,7 +436,7 @@ fn a_file_moved_between_folders_is_in_exactly_one_of_them() {
             let began = volume.sync_begins().unwrap();
             volume.sync_folder(folders[name], began).unwrap();
         }
-        volume.lose_power(Keep::Nothing, false, &mut Chance::new(1)).unwrap();
+        volume.lose_power(Keep::Nothing, false, &mut Rng::new(1)).unwrap();
         let there = ["a", "b"].into_iter().filter(|name| folder.path().join("live").join(name).join("file").exists());
         assert_eq!(there.collect::<Vec<_>>(), [found_in], "synced: {synced:?}");
     }

@@ -10,15 +10,13 @@ use std::{
 
 use anyhow::Context as _;
 use data_encoding::HEXLOWER;
+use quorus_check::record::{Operation, evidence::Setup, figure::FIGURES, folder::Folder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::{super::game_day::GameDay, rate::Choice};
-use crate::{
-    fault::overload,
-    record::{Operation, evidence::Setup, figure::FIGURES, folder::Folder},
-};
+use crate::fault::overload;
 
 /// Default duration of a lease in milliseconds.
 const LEASE_MS: u64 = 30_000;
@@ -107,7 +105,7 @@ pub fn complete_setup(folder: &Folder, title: &str, about: &About, healed_us: u6
     // The nodes are built together with this program, so they have the same profile.
     setup.release_build = !cfg!(debug_assertions);
     if setup.wall_at_zero_ms == 0 {
-        let since_zero = i64::try_from(quorus_client::monotonic_us() / 1_000).unwrap_or(0);
+        let since_zero = i64::try_from(quorus_sdk::monotonic_us() / 1_000).unwrap_or(0);
         setup.wall_at_zero_ms = chrono::Utc::now().timestamp_millis() - since_zero;
     }
     for (name, least) in &about.game_day.expects {
@@ -229,8 +227,9 @@ fn sort_lines(path: &Path, by: &str) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use quorus_check::record::Call;
+
     use super::*;
-    use crate::record::Call;
 
     #[test]
     fn what_others_left_is_gathered_sorted_and_once() {

@@ -4,15 +4,15 @@
 //! experiment is only an upper limit.
 
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
-
-use super::super::game_day::Load;
-use crate::workload::{
+use quorus_workload::{
     mix::Mix,
     model::{Definition, Kind, Step},
     plan::Catalogue,
     tasks::QUEUE,
 };
+use serde::{Deserialize, Serialize};
+
+use super::super::game_day::Load;
 
 /// The share of the measured steps per second that the workload may ask for. Its steps cost more than the measured
 /// ones, because clients read the runs and workers write ledgers. The cluster must also catch up after each fault.

@@ -12,6 +12,10 @@ use std::{
 };
 
 use anyhow::Context as _;
+use quorus_check::{
+    figure_in_words,
+    record::{figure, folder::Folder},
+};
 use serde_json::Value;
 use tokio::{
     process::Child,
@@ -30,10 +34,6 @@ use super::{
     suits::{must_have_programs, must_suit_dev},
     target::{Target, must_be_local},
     tools::{Cluster, Judgement, Tools},
-};
-use crate::{
-    check::figure_in_words,
-    record::{figure, folder::Folder},
 };
 
 /// Pause before a check is repeated.
@@ -271,7 +271,7 @@ impl Day {
         if let Err(error) = self.tools.heal(cluster).await {
             outcome.harness_errors.push(format!("{error:#}"));
         }
-        let healed_us = quorus_client::monotonic_us();
+        let healed_us = quorus_sdk::monotonic_us();
         match self.until(HEALED, "all nodes are ready again", || self.tools.ready(cluster)).await {
             Ok(()) => self.show.good("all nodes are ready again"),
             Err(error) => outcome.harness_errors.push(format!("{error:#}")),
@@ -342,7 +342,7 @@ impl Day {
                 return;
             }
         }
-        let exported_us = quorus_client::monotonic_us();
+        let exported_us = quorus_sdk::monotonic_us();
         let gathered = collect::gather(&cluster.folder, &self.results)
             .and_then(|()| collect::complete_setup(&self.results, &self.experiment.title, &self.about, healed_us, exported_us))
             .and_then(|()| self.results.write_lines("harness.jsonl", &outcome.harness_errors));

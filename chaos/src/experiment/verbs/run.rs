@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
+use quorus_check::record::folder::Folder;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -25,7 +26,6 @@ use super::super::{
     scope::{convert, plain},
 };
 use crate::{
-    record::folder::Folder,
     report,
     stage::{
         network::{self, Network},

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use quorus_chaos_base::{probe, probe::Probe, view::View};
-use quorus_client::Client;
+use quorus_sdk::Client;
 use serde_json::json;
 use tokio::{
     process::Command,

@@ -15,8 +15,8 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
-use quorus_client::{ApiError, Client, TaskError, Worker, WorkerError};
 use quorus_proto::v1::{self, StartRunRequest};
+use quorus_sdk::{ApiError, Client, TaskError, Worker, WorkerError};
 use tokio::{
     sync::oneshot,
     task::JoinSet,
@@ -175,7 +175,7 @@ impl Chains {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         // The time keeps the ids apart from those of earlier loads.
-        let run_id = format!("chain-{:x}-{number}", quorus_client::monotonic_us());
+        let run_id = format!("chain-{:x}-{number}", quorus_sdk::monotonic_us());
         let (sender, ended) = oneshot::channel();
         self.seen.waiting.lock().insert(run_id.clone(), sender);
         let request = StartRunRequest {
@@ -294,6 +294,6 @@ mod tests {
         for status in [Status::resource_exhausted("h2 protocol error"), Status::unavailable("no leader")] {
             assert!(matches!(miss(status), Miss::Failed(_)));
         }
-        assert!(crate::record::evidence::is_unrecorded(NAME));
+        assert!(quorus_check::record::evidence::is_unrecorded(NAME));
     }
 }

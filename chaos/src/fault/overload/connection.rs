@@ -98,8 +98,8 @@ fn framed(start: &StartRunRequest) -> anyhow::Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use quorus_client::ApiError;
     use quorus_node_request::wire::errors;
+    use quorus_sdk::ApiError;
     use tokio::net::TcpListener;
     use tonic::codegen::http::Response;
 

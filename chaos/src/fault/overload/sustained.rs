@@ -24,6 +24,7 @@ use std::{collections::BTreeMap, process::ExitCode, sync::Arc, time::Duration};
 use anyhow::{Context as _, anyhow, ensure};
 use parking_lot::Mutex;
 use quorus_chaos_base::view::View;
+use quorus_check::{figure_in_words, record::figure};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
@@ -31,12 +32,10 @@ use tokio::{
 
 use super::chains::{AT_A_TIME, Capacity, Chains, EACH, Miss, purge};
 use crate::{
-    check::figure_in_words,
     experiment::{library, read::read},
     fault::{Order, home},
-    record::figure,
+    load::verb::told_to_end,
     stage::target::TargetArgs,
-    workload::verb::told_to_end,
 };
 
 /// How long a new cluster may take to spread its leaders. That changes terms, too.

@@ -9,6 +9,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use quorus_chaos_base::random::Rng;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
@@ -16,7 +17,6 @@ use tokio::{
 };
 
 use super::rules::Flow;
-use crate::fault::dice::Dice;
 
 /// The largest size of a piece in bytes.
 const PIECE_BYTES: usize = 16 * 1024;
@@ -70,7 +70,7 @@ async fn read(
     mut flow: watch::Receiver<Flow>,
     seed: u64,
 ) -> io::Result<()> {
-    let (mut dice, mut last) = (Dice::new(seed), Instant::now());
+    let (mut dice, mut last) = (Rng::new(seed), Instant::now());
     let (room, mut buffer) = (Arc::new(Semaphore::new(HELD_BYTES_MAX)), vec![0; PIECE_BYTES]);
     loop {
         thaw(&mut flow).await;
@@ -93,7 +93,7 @@ async fn read(
 }
 
 /// How long a piece is on its way. If it is lost, it comes when it is sent again.
-fn lateness(flow: Flow, dice: &mut Dice) -> Duration {
+fn lateness(flow: Flow, dice: &mut Rng) -> Duration {
     let jitter = u64::try_from(flow.jitter.as_micros()).unwrap_or(u64::MAX);
     let jitter = Duration::from_micros(if jitter == 0 { 0 } else { dice.below(jitter.saturating_add(1)) });
     let is_lost = flow.lost_percent > 0 && dice.below(100) < flow.lost_percent;

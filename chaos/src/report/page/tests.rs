@@ -1,10 +1,10 @@
-use quorus_client::{LedgerEntry, LedgerEvent};
+use quorus_check::record::{Answer, Call, Ending, Evidence, Fault, FaultPhase, Operation, RecordedRun, Replica, evidence::Setup};
+use quorus_sdk::{LedgerEntry, LedgerEvent};
 
 use super::{
     super::material::{Counterexample, Invariant, Judged, Testimony},
     *,
 };
-use crate::record::{Answer, Call, Ending, Evidence, Fault, FaultPhase, Operation, RecordedRun, Replica, evidence::Setup};
 
 const NASTY: &str = "<script>alert('x')</script>&\"";
 

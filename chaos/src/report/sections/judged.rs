@@ -1,5 +1,6 @@
 //! Renders the verdicts: invariants with their counterexamples, and the coverage.
 
+use quorus_check::{Bound, Demand, is_invariant};
 use serde_json::Value;
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     },
     Page, badge,
 };
-use crate::check::{Bound, Demand, is_invariant};
 
 impl Page<'_> {
     /// A table of the invariants, followed by all counterexamples.

@@ -12,7 +12,10 @@ use flate2::{Compression, write::GzEncoder};
 use quorus_client::{Error, exit_code};
 use serde_json::json;
 
-use crate::cli::{args::Globals, client, failure::Failure, render, term, text::plural};
+use crate::cli::{
+    base::{args::Globals, client, failure::Failure},
+    output::{render, term, text::plural},
+};
 
 /// A node that can't be asked gets a file that says why. The command fails only if none can.
 pub(super) async fn run(out: &Path, globals: &Globals) -> Result<(), Failure> {

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorus_client::{exit_code, v1::ReplicaDigest};
 use serde_json::json;
 
-use crate::cli::{args::Globals, client, failure::Failure, render, term, text::plural};
+use crate::cli::{
+    base::{args::Globals, client, failure::Failure},
+    output::{render, term, text::plural},
+};
 
 /// Compares these shards, or all. Fails if replicas differ, or if one could not be compared.
 pub(super) async fn run(mut shards: Vec<u32>, globals: &Globals) -> Result<(), Failure> {

@@ -11,13 +11,17 @@ use super::{
     past::{Past, plan_of, principal},
 };
 use crate::cli::{
-    args::{Format, Globals},
-    client,
-    definition::Resource,
-    failure::Failure,
-    select::{Pages, Select},
-    source, term,
-    text::{now, plural},
+    base::{
+        args::{Format, Globals},
+        client,
+        failure::Failure,
+    },
+    definitions::{definition::Resource, source},
+    output::{
+        term,
+        text::{now, plural},
+    },
+    runs::select::{Pages, Select},
 };
 
 pub(super) const EXAMPLES: &str = "\

@@ -6,11 +6,11 @@ use quorus_client::{exit_code, v1};
 use quorus_engine::{Policy, PolicyDefinition, Timestamp};
 use quorus_spec::{Diagnostic, render_all};
 
-use super::KIND;
+const KIND: &str = "Policy";
 use crate::cli::{
-    failure::Failure,
-    source::{self, Source},
-    term, text,
+    base::failure::Failure,
+    definitions::source::{self, Source},
+    output::{term, text},
 };
 
 /// Why files have no usable policies.

@@ -8,7 +8,7 @@ use quorus_engine::{
 use serde_json::{Value, json};
 
 use super::{files, sections};
-use crate::cli::{
+use crate::cli::output::{
     table::{table, table_with},
     text::plural,
 };

@@ -15,16 +15,19 @@ use quorus_client::{exit_code, v1};
 use quorus_spec::text::{override_scope, policy_mode, policy_point};
 
 use super::{
-    args::{Format, Globals, duration},
-    client,
-    failure::Failure,
-    render, resource,
-    table::{facts, table, table_with},
-    term,
-    text::{age, time},
+    base::{
+        args::{Format, Globals, duration},
+        client,
+        failure::Failure,
+    },
+    definitions::resource,
+    output::{
+        render,
+        table::{facts, table, table_with},
+        term,
+        text::{age, time},
+    },
 };
-
-const KIND: &str = "Policy";
 
 const APPLY_EXAMPLE: &str = "\
 Example of a definition:
@@ -145,7 +148,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
 }
 
 async fn apply(paths: &[String], globals: &Globals) -> Result<(), Failure> {
-    let defined = resource::read_all::<v1::Policy>(paths, KIND)?;
+    let defined = resource::read_all::<v1::Policy>(paths)?;
     // Nothing is applied if one of the policies has a mistake.
     let mut is_wrong = false;
     for one in &defined {
@@ -186,7 +189,7 @@ async fn override_policy(args: OverrideArgs, globals: &Globals) -> Result<(), Fa
     };
     let covered = override_scope(&request.namespace, &request.workflow, &request.run_id);
     let lasts = quorus_spec::format_duration(&request.lasts.unwrap_or_default());
-    let answer = client::connect(globals)?.override_policy(request).await.map_err(super::overrides::refused)?;
+    let answer = client::connect(globals)?.override_policy(request).await.map_err(super::base::overrides::refused)?;
     let effect = match (end, answer.changed) {
         (false, _) => format!("policy {name} is overridden for {lasts}: {covered}"),
         (true, true) => format!("the override of policy {name} has ended: {covered}"),
@@ -199,7 +202,7 @@ async fn override_policy(args: OverrideArgs, globals: &Globals) -> Result<(), Fa
 
 fn warn_of_shards(unconfirmed: &[u32]) {
     if !unconfirmed.is_empty() {
-        let shards = super::text::shard_numbers(unconfirmed.iter().copied());
+        let shards = super::output::text::shard_numbers(unconfirmed.iter().copied());
         term::note(&format!("warning: the leaders of these shards have not confirmed the change, and may not know it yet: {shards}\n"));
     }
 }

@@ -28,10 +28,11 @@ use serde_json::json;
 
 use self::suite::Suite;
 use super::{
-    args::{Format, Globals},
-    failure::Failure,
-    term,
-    text::plural,
+    base::{
+        args::{Format, Globals},
+        failure::Failure,
+    },
+    output::{term, text::plural},
 };
 
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,10 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use serde_json::{Value, json};
 
 use super::suite::{Suite, TestResult};
-use crate::cli::{args::Globals, failure::Failure, term, text::painted};
+use crate::cli::{
+    base::{args::Globals, failure::Failure},
+    output::{term, text::painted},
+};
 
 const OK: Style = AnsiColor::Green.on_default();
 const FAILED: Style = AnsiColor::Red.on_default().bold();

@@ -15,13 +15,14 @@ use serde_json::Value;
 use serde_saphyr::{Location, Spanned};
 
 use super::{
-    super::{failure::Failure, policies::files::Mistakes, read},
+    super::policies::files::Mistakes,
     check::{self, Mismatch},
     file::{Case, TestFile},
     policies::{self, TestPolicies},
     trace::since,
     world::World,
 };
+use crate::cli::base::{failure::Failure, read};
 
 /// Maximum number of lines of a run's history that a report shows.
 const LINES_MAX: usize = 60;

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use quorus_engine::{Audience, Captions, Event, EventKind, Failure, Outcome, Run, RunStatus, SkipCause, StepId, Timestamp};
 
-use crate::cli::text;
+use crate::cli::output::text;
 
 /// What a run did, in the form that tests compare.
 #[derive(Debug, Default)]

@@ -3,10 +3,12 @@
 use quorus_client::{Client, v1};
 
 use crate::cli::{
-    args::Globals,
-    failure::{Failure, hint_line},
-    lifecycle, lifecycle_view, term,
-    text::shell_word,
+    base::{
+        args::Globals,
+        failure::{Failure, hint_line},
+    },
+    output::{term, text::shell_word},
+    runs::{lifecycle, lifecycle_view},
 };
 
 pub(super) struct Answers {

@@ -12,7 +12,11 @@ use quorus_client::{
 };
 use quorus_spec::text::named;
 
-use crate::cli::{escape, failure::Failure, text::painted, view};
+use crate::cli::{
+    base::failure::Failure,
+    output::{escape, text::painted},
+    runs::view,
+};
 
 /// Something that happened.
 pub(super) enum Seen {

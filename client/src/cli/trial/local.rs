@@ -19,7 +19,10 @@ use tokio::{
 };
 
 use super::{Args, LOOK_EVERY, setup::Setup};
-use crate::cli::{failure::Failure, files, programs};
+use crate::cli::{
+    base::{failure::Failure, programs},
+    runs::files,
+};
 
 const NODE: &str = "quorusd";
 /// How many of the children's last log lines an error shows.

@@ -26,15 +26,23 @@ use self::{
     setup::Setup,
 };
 use super::{
-    apply,
-    args::{Globals, key_value, labels},
-    client,
-    dry_run::{self, Report},
-    failure::{Failure, INTERRUPTED},
-    files::of_run,
-    lifecycle, names, source, term,
-    text::{plural, span},
-    watch::{self, Show},
+    base::{
+        args::{Globals, key_value, labels},
+        client,
+        failure::{Failure, INTERRUPTED},
+        names,
+    },
+    definitions::{apply, source},
+    output::{
+        term,
+        text::{plural, span},
+    },
+    runs::{
+        dry_run::{self, Report},
+        files::of_run,
+        lifecycle,
+        watch::{self, Show},
+    },
 };
 
 /// Pause between two looks at the run.

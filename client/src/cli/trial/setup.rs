@@ -6,9 +6,8 @@ use quorus_client::executors::exec::TASK_TYPE;
 use quorus_engine::PlannedKind;
 
 use crate::cli::{
-    args::Globals,
-    definition::{Name, Resource},
-    failure::Failure,
+    base::{args::Globals, failure::Failure},
+    definitions::definition::{Name, Resource},
 };
 
 /// The kinds that a run uses. The others would start more runs, send messages to people, or have no effect.
@@ -30,8 +29,8 @@ pub(super) struct Setup {
 
 impl Setup {
     pub(super) fn new(all: Vec<Resource>, wanted: Option<&str>, globals: &Globals) -> Result<Self, Failure> {
-        let (resources, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|resource| APPLIED.contains(&resource.name().kind));
-        let workflows: Vec<&Resource> = resources.iter().filter(|resource| resource.name().kind == "workflow").collect();
+        let (resources, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|resource| APPLIED.contains(&resource.name().kind.noun));
+        let workflows: Vec<&Resource> = resources.iter().filter(|resource| resource.name().kind.is_workflow()).collect();
         let first = choose(&workflows, wanted)?;
         let mut remarks: Vec<String> =
             others.iter().map(Resource::name).map(|other| format!("{} {} is left out of this try", other.kind, other.name)).collect();
@@ -91,7 +90,7 @@ mod tests {
     use quorus_spec::Severity;
 
     use super::*;
-    use crate::cli::{Cli, source};
+    use crate::cli::{Cli, definitions::source};
 
     fn workflow(name: &str, steps: &str) -> String {
         format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec: {{steps: [{steps}]}}\n")

@@ -15,10 +15,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Common, Signals};
 use crate::cli::{
-    args::{Globals, duration},
-    failure::Failure,
-    files::StorageArgs,
-    read, term,
+    base::{
+        args::{Globals, duration},
+        failure::Failure,
+        read,
+    },
+    output::term,
+    runs::files::StorageArgs,
 };
 
 /// A claim on a pod is renewed five times in this time.

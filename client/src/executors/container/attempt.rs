@@ -3,6 +3,7 @@
 use std::{convert::Infallible, future::Future, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorus_rules::Backoff;
 use tokio::{
     sync::{Notify, oneshot, watch},
     time::{Instant, sleep},
@@ -166,7 +167,7 @@ impl Attempt {
 
     /// Ends when there is a container that belongs to this attempt.
     async fn begin(&self, began: Instant) -> Result<(), TaskError> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let why = match self.try_to_begin().await {
                 Ok(()) => return Ok(()),
@@ -174,8 +175,7 @@ impl Attempt {
                 Err(Trouble::Passing(why)) => why,
             };
             self.wait_for_start(began, &why)?;
-            self.unless_cancelled(sleep(pause)).await?;
-            pause = (pause * 2).min(PAUSE_MAX);
+            self.unless_cancelled(sleep(backoff.failed())).await?;
         }
     }
 

@@ -35,7 +35,7 @@ pub use images::ImagePattern;
 pub use job::Rules;
 pub use pods::{PodSettings, PodTemplate, Transfer};
 
-pub use crate::worker::WorkerState;
+pub use crate::WorkerState;
 use crate::{Output, TaskContext, TaskError, files::Storage};
 use runtime::Runtime;
 

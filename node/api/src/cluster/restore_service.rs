@@ -76,6 +76,7 @@ impl RestoreService for Api {
             undone_count: report.undone_count,
             undone: report.undone.into_iter().map(change).collect(),
             warnings: report.warnings,
+            superseded: context.system.is_superseded(),
         }))
     }
 

@@ -2,7 +2,10 @@
 
 use quorus_engine::{Compensation, Phase, Plan, PlannedStep, Role, RunStatus, StepId, StepState, StepStatus};
 use quorus_node_state::store::LoadedRun;
-use quorus_spec::{has_effect, text::RollbackLine};
+use quorus_spec::{
+    has_effect,
+    text::{Reason, RollbackLine},
+};
 
 use super::steps::{belongs, compensation_of};
 
@@ -27,7 +30,7 @@ enum Effect {
 }
 
 /// The lines about the rollback of a run that has failed or was stopped. Empty if it has nothing that can be undone.
-pub(super) fn lines(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Vec<String> {
+pub(super) fn lines(plan: &Plan, run: &LoadedRun, name: &dyn Fn(&StepId) -> String) -> Vec<Reason> {
     let head = &run.head;
     let has_stopped = head.status.is_final() || head.status == RunStatus::NeedsAttention;
     if head.status == RunStatus::Succeeded || head.phase == Phase::Rewinding || !has_stopped && head.compensation == Compensation::None {
@@ -118,7 +121,7 @@ mod tests {
         for (id, status) in undoing {
             run.steps.insert(StepId::from(*id).compensation(), Box::new(StepState { status: *status, ..StepState::default() }));
         }
-        lines(&plan, &run, &StepId::to_string)
+        lines(&plan, &run, &StepId::to_string).into_iter().map(|line| line.sentence).collect()
     }
 
     #[test]

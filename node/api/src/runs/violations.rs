@@ -4,7 +4,7 @@ use quorus_engine::{EventKind, PolicyVerdict, PolicyViolation, StepId};
 use quorus_node_request::wire::{errors, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::store::{LoadedRun, ShardStore};
-use quorus_spec::text;
+use quorus_spec::text::{self, Reason};
 use tonic::Status;
 
 /// Maximum number of events that are searched for violations.
@@ -13,7 +13,7 @@ const SEARCHED_MAX: usize = 5_000;
 const SEARCHED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// One line for each policy and verdict. The history is read only if the cluster has policies.
-pub(super) fn lines(context: &ServiceContext, store: &ShardStore, run: &LoadedRun) -> Result<Vec<String>, Status> {
+pub(super) fn lines(context: &ServiceContext, store: &ShardStore, run: &LoadedRun) -> Result<Vec<Reason>, Status> {
     if context.system.policies().is_empty() {
         return Ok(Vec::new());
     }
@@ -30,12 +30,16 @@ pub(super) fn lines(context: &ServiceContext, store: &ShardStore, run: &LoadedRu
     }
     let mut lines = Vec::new();
     for (step, violation, more) in found {
-        let subject = step.map_or_else(|| "its start".to_owned(), |step| format!("step {step}"));
-        let more = if more == 0 { String::new() } else { format!(" (and {more} more)") };
-        lines.push(format!("{subject}{more} {}", text::violation(&to_proto::violation(violation))));
+        let more = if more == 0 { String::new() } else { format!("(and {more} more) ") };
+        let statement = format!("{more}{}", text::violation(&to_proto::violation(violation)));
+        lines.push(match step {
+            Some(step) => Reason::other(statement).of_step(step.as_str(), String::new()),
+            None => Reason::other(format!("its start {statement}")),
+        });
     }
     if !lines.is_empty() && events.last().is_some_and(|(last, _)| *last < run.head.seq) {
-        lines.push(format!("these are the violations in the first {} events; `quorus runs history` has all", events.len()));
+        let statement = format!("these are the violations in the first {} events", events.len());
+        lines.push(Reason::other(statement).advising(';', "quorus runs history", "has all"));
     }
     Ok(lines)
 }

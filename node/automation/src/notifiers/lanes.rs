@@ -101,7 +101,7 @@ impl Lane {
         match work.await.unwrap_or(Err(Pause { at_least: Duration::ZERO })) {
             Ok(()) => (self.failures, self.again_at) = (0, None),
             Err(Pause { at_least }) => {
-                let pause = (AGAIN_AFTER * 2_u32.pow(self.failures.min(10))).min(AGAIN_AFTER_MAX).max(at_least);
+                let pause = quorus_rules::doubling_pause(AGAIN_AFTER, AGAIN_AFTER_MAX, self.failures).max(at_least);
                 (self.failures, self.again_at) = (self.failures + 1, Some(Instant::now() + pause));
             }
         }

@@ -4,7 +4,6 @@
 //! Invariant: no byte is replaced. Errors continue a sentence that begins with "the body".
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, mem::decode_latin1};
-use quorus_engine::Payload;
 use reqwest::header::HeaderValue;
 use serde_json::Value;
 
@@ -81,7 +80,7 @@ pub fn json_text(content_type: &str, bytes: &[u8]) -> Result<String, String> {
 /// # Errors
 /// If the text is not JSON.
 pub fn parse_json(text: &str) -> Result<Value, String> {
-    serde_json::from_str(&Payload::wide_integers_as_texts(text)).map_err(|error| format!("is not JSON: {error}"))
+    serde_json::from_str(&quorus_rules::wide_integers_as_texts(text)).map_err(|error| format!("is not JSON: {error}"))
 }
 
 /// Decodes text. `None` if the bytes are not text, and the media type does not say that they are.

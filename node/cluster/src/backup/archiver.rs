@@ -16,6 +16,7 @@ use quorus_node_state::{
 };
 use quorus_raft::StateCopy;
 use quorus_raft::{Entry, Group, History, Index, ShardId};
+use quorus_rules::Backoff;
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -43,7 +44,7 @@ pub(super) struct Archiver {
     parts: Parts,
     /// Permits for backup copies, of which all groups of this node share one.
     copies: Arc<Semaphore>,
-    pause: Duration,
+    backoff: Backoff,
     /// The shards whose lag was shown last.
     shown: Range<ShardId>,
     /// Since when the changes of a group without a complete copy are missing. A split may have made it long after the
@@ -85,7 +86,7 @@ impl Drop for Archiver {
 
 impl Archiver {
     pub(super) fn new(group: Group, backup: Backup, parts: Parts, copies: Arc<Semaphore>) -> Self {
-        Self { group, backup, parts, copies, pause: AGAIN_MIN, shown: 0..0, new_since: None }
+        Self { group, backup, parts, copies, backoff: Backoff::new(AGAIN_MIN, AGAIN_MAX), shown: 0..0, new_since: None }
     }
 
     /// Archives the group until the future is dropped.
@@ -120,7 +121,8 @@ impl Archiver {
 
     async fn failed(&mut self, error: &BackupError) {
         let group = self.group.id();
-        tracing::warn!(group, %error, again_in = ?self.pause, "this group can't be backed up now; trying again");
+        let pause = self.backoff.failed();
+        tracing::warn!(group, %error, again_in = ?pause, "this group can't be backed up now; trying again");
         metrics::counter!(names::BACKUP_FAILURES).increment(1);
         self.parts.progress.change(group, |progress| {
             progress.error = Some(error.to_string());
@@ -129,12 +131,11 @@ impl Archiver {
             }
         });
         self.show_lag();
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(AGAIN_MAX);
+        tokio::time::sleep(pause).await;
     }
 
     fn succeeded(&mut self) {
-        self.pause = AGAIN_MIN;
+        self.backoff.reset();
         self.parts.progress.change(self.group.id(), |progress| progress.error = None);
     }
 

@@ -117,8 +117,7 @@ async fn reason(api: &Calls) -> Option<String> {
     // This call needs no permission, only a valid credential. Its error explains what is wrong with the credential.
     let question = v1::CheckAccessRequest { verb: "read".to_owned(), ..v1::CheckAccessRequest::default() };
     let refusal = api.access().check_access(question).await.err()?;
-    // The rest of the message is advice for the command line.
-    refusal.message().split(". Run `quorus login`").next().map(str::to_owned)
+    Some(quorus_node_request::wire::errors::cause_of(&refusal))
 }
 
 /// Redirects the browser to an OIDC issuer.

@@ -18,11 +18,9 @@ use super::{
 use crate::{
     DEPTH_MAX_DEFAULT, EventKind, Failure, Payload, Phase, PlannedChild, PlannedKind, Rejection, RunStatus, RunUid, StepId, StepStatus,
     failure_type,
+    payload::stored_message::CHILD_FAILED,
     run::{Instance, States, View},
 };
-
-/// How the message of a step begins whose child run failed.
-const CHILD_FAILED: &str = "the child run failed: ";
 
 /// The child run was accepted, or has begun to undo its work. A repeated answer changes nothing.
 pub(super) fn started(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: RunUid) -> Result<(), Rejection> {

@@ -11,7 +11,7 @@ use super::env;
 use super::path::{Path, Root, Segment};
 use super::reading::Reading;
 use super::schema::{self, Followed};
-use crate::plan::did_you_mean;
+use crate::plan::{Hint, did_you_mean};
 
 /// Maximum depth of an expression. Evaluation uses the stack.
 const DEPTH_MAX: usize = 80;
@@ -45,7 +45,7 @@ pub(crate) struct Flaw {
     pub(crate) offset: Option<usize>,
     pub(crate) code: &'static str,
     pub(crate) message: String,
-    pub(crate) hint: Option<String>,
+    pub(crate) hint: Option<Hint>,
     /// True if the expression can be evaluated nevertheless.
     pub(crate) warning: bool,
 }
@@ -223,7 +223,7 @@ impl Checker<'_> {
             if let (Some(members), Some(first)) = (&members, &first)
                 && !members.contains(&first.as_str())
             {
-                let hint = did_you_mean(first, members.iter().copied()).unwrap_or_else(|| format!("it has {}", members.join(", ")));
+                let hint = did_you_mean(first, members.iter().copied()).unwrap_or_else(|| format!("it has {}", members.join(", ")).into());
                 self.flaw(id, "unknown-field", format!("`{root}` has no `{first}`"), Some(hint));
                 return None;
             }
@@ -237,8 +237,8 @@ impl Checker<'_> {
                 {
                     let fields: Vec<&str> = self.reading.run_fields().collect();
                     let hint = match field.as_str() {
-                        "status" | "error" => "only steps in `finally` and `on_attention` see how the run ends".to_owned(),
-                        _ => did_you_mean(field, fields.iter().copied()).unwrap_or_else(|| format!("it has {}", fields.join(", "))),
+                        "status" | "error" => "only steps in `finally` and `on_attention` see how the run ends".into(),
+                        _ => did_you_mean(field, fields.iter().copied()).unwrap_or_else(|| format!("it has {}", fields.join(", ")).into()),
                     };
                     self.flaw(id, "unknown-field", format!("`run` has no `{field}` here"), Some(hint));
                     return None;
@@ -262,7 +262,7 @@ impl Checker<'_> {
                     }
                     false => ("secrets are not available here", Reading::elsewhere("secrets").unwrap_or_default().to_owned()),
                 };
-                self.flaw(id, "secret-not-allowed", message, Some(hint));
+                self.flaw(id, "secret-not-allowed", message, Some(hint.into()));
                 None
             }
             _ => {
@@ -271,7 +271,7 @@ impl Checker<'_> {
                         id,
                         "unknown-field",
                         "`now` is a timestamp and has no members",
-                        Some("call a method, as in `now.getHours()`".to_owned()),
+                        Some("call a method, as in `now.getHours()`".to_owned().into()),
                     );
                     segments.clear();
                 }
@@ -316,7 +316,7 @@ impl Checker<'_> {
     fn step_path(&mut self, id: u64, mut segments: Vec<Segment>) -> Option<Path> {
         let Some(Segment::Key(step)) = segments.first().cloned() else {
             let hint = "write `steps.<id>.output`, `.status` or `.error`".to_owned();
-            self.flaw(id, "bad-reference", "`steps` needs the id of a step", Some(hint));
+            self.flaw(id, "bad-reference", "`steps` needs the id of a step", Some(hint.into()));
             return None;
         };
         let Some(index) = self.steps.index(&step) else {
@@ -341,7 +341,7 @@ impl Checker<'_> {
                     format!("a step has no `{field}`")
                 };
                 let hint = did_you_mean(&field, ["output", "status", "error"])
-                    .unwrap_or_else(|| format!("write `steps.{step}.output`, `.status` or `.error`"));
+                    .unwrap_or_else(|| format!("write `steps.{step}.output`, `.status` or `.error`").into());
                 self.flaw(id, "unknown-field", message, Some(hint));
                 return None;
             }
@@ -358,12 +358,12 @@ impl Checker<'_> {
                     true => place.to_owned(),
                     false => format!("{place}; here, expressions begin with {}", self.reading.roots().join(", ")),
                 };
-                self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(hint));
+                self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(hint.into()));
             } else {
                 let mut roots = self.reading.roots();
                 roots.extend(self.steps.constants().filter(|known| !known.is_empty()).map(|_| constants::ROOT));
                 let hint = did_you_mean(&name, roots.iter().copied().chain(self.variables.iter().map(String::as_str)))
-                    .unwrap_or_else(|| format!("expressions begin with {}", roots.join(", ")));
+                    .unwrap_or_else(|| format!("expressions begin with {}", roots.join(", ")).into());
                 self.flaw(id, "unknown-root", format!("nothing is called `{name}`"), Some(hint));
             }
         }
@@ -401,7 +401,7 @@ impl Checker<'_> {
         let CallExpr { func_name, target, args } = self.callee(id, call);
         if func_name == operators::DIVIDE && args.len() == 2 && self.is_int(&args[0]) && self.is_int(&args[1]) {
             let hint = "write double(a) / b, or int(double(a) / b)".to_owned();
-            self.flaw(id, "int-division", "int / int would drop the remainder", Some(hint));
+            self.flaw(id, "int-division", "int / int would drop the remainder", Some(hint.into()));
         }
         self.output_guarded |= [operators::EQUALS, operators::NOT_EQUALS].contains(&func_name.as_str()) && self.compares_output(&args);
         let mut target = target.map(|target| Box::new(self.rewrite(*target, depth + 1)));
@@ -493,7 +493,7 @@ impl Checker<'_> {
         Expr::Comprehension(Box::new(ComprehensionExpr { iter_range, accu_init, loop_cond, loop_step, result, ..node }))
     }
 
-    fn flaw(&mut self, id: u64, code: &'static str, message: impl Into<String>, hint: Option<String>) {
+    fn flaw(&mut self, id: u64, code: &'static str, message: impl Into<String>, hint: Option<Hint>) {
         let offset = (self.offset_of)(id);
         self.flaws.push(Flaw { offset, code, message: message.into(), hint, warning: false });
     }

@@ -139,7 +139,7 @@ fn read_as_code(program: &str, place: &Occurrence<'_>) -> Flaw {
         _ => format!("hand it over as data: with `env: {{VALUE: \"${{{source}}}\"}}`, read the variable VALUE there"),
     };
     let message = format!("`{program}` reads this value as code");
-    Flaw { offset: Some(place.start), code: "value-as-code", message, hint: Some(hint), warning: true }
+    Flaw { offset: Some(place.start), code: "value-as-code", message, hint: Some(hint.into()), warning: true }
 }
 
 /// The scripts in a command list that starts a shell: the texts after the options in `[sh, -c,
@@ -157,24 +157,24 @@ pub(super) fn hint_at_variable(command: &str, flaw: &mut Flaw) {
     let source = command[start..].split('}').next().unwrap_or_default();
     // No CEL expression starts with these characters, as in `${#LIST[@]}` or `${@}`.
     if source.starts_with(['#', '@', '*', '?', '$']) {
-        flaw.hint = Some(format!("for the shell this is written `$${{{source}}}`"));
+        flaw.hint = Some(format!("for the shell this is written `$${{{source}}}`").into());
         return;
     }
     let name = source.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).next().unwrap_or_default();
     let is_upper = name.contains(|c: char| c.is_ascii_uppercase()) && !name.contains(|c: char| c.is_ascii_lowercase());
-    let is_meant = flaw.hint.as_ref().is_some_and(|hint| hint.starts_with("did you mean"));
+    let is_meant = flaw.hint.as_ref().is_some_and(|hint| hint.is_correction);
     let is_unknown = flaw.code == "unknown-root" && flaw.offset == Some(start);
     if (!is_upper && is_meant) || !(is_unknown || flaw.code == "bad-expression") {
         return;
     }
     if name == source {
-        flaw.hint = Some(format!("a variable of the shell is written `${name}` or `$${{{name}}}`"));
+        flaw.hint = Some(format!("a variable of the shell is written `${name}` or `$${{{name}}}`").into());
         return;
     }
     let rest = &source[name.len()..];
     let is_expansion = rest.starts_with([':', '-', '=', '?', '+', '#', '%', '/', '^', ',']) || (is_upper && rest.starts_with('['));
     if !name.is_empty() && is_expansion {
-        flaw.hint = Some(format!("for the shell this is written `$${{{source}}}`"));
+        flaw.hint = Some(format!("for the shell this is written `$${{{source}}}`").into());
     }
 }
 

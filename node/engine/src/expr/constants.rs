@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::path::{Path, Root, Segment};
-use crate::plan::did_you_mean;
+use crate::plan::{Hint, did_you_mean};
 
 /// The name under which expressions read constants.
 pub(super) const ROOT: &str = "constants";
@@ -22,14 +22,14 @@ pub(crate) fn shared(constants: &BTreeMap<String, Value>) -> Constants {
 
 /// Finds the constant that `segments` begin with, and the path in it. Unless the expression only asks whether the path
 /// exists (`presence`), it must lead to a value. The error has a message and a hint.
-pub(super) fn find(known: &Constants, segments: Vec<Segment>, presence: bool) -> Result<(Path, Arc<Value>), (String, Option<String>)> {
+pub(super) fn find(known: &Constants, segments: Vec<Segment>, presence: bool) -> Result<(Path, Arc<Value>), (String, Option<Hint>)> {
     let mut segments = segments.into_iter();
     let Some(Segment::Key(name)) = segments.next() else {
         let hint = "write `constants.<name>`; to look a value up, put a mapping into a constant: `constants.hosts[input.stage]`";
-        return Err(("`constants` needs the name of a constant".to_owned(), Some(hint.to_owned())));
+        return Err(("`constants` needs the name of a constant".to_owned(), Some(hint.into())));
     };
     let Some(constant) = known.get(&name) else {
-        let hint = did_you_mean(&name, known.keys().map(String::as_str)).unwrap_or_else(|| "add it to `spec.constants`".to_owned());
+        let hint = did_you_mean(&name, known.keys().map(String::as_str)).unwrap_or_else(|| "add it to `spec.constants`".to_owned().into());
         return Err((format!("there is no constant `{name}`"), Some(hint)));
     };
     let path = Path { root: Root::Constant, segments: segments.collect(), root_text: format!("{ROOT}{}", Segment::Key(name)) };

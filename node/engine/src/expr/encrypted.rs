@@ -6,9 +6,7 @@
 
 use serde_json::Value;
 
-/// Begin of the text that stands for an encrypted value. After it come the id of the key, a colon,
-/// the encrypted data and `}}`.
-pub const ENCRYPTED_MARKER: &str = "{{quorus.encrypted:";
+pub use quorus_rules::ENCRYPTED_MARKER;
 
 /// True if the value itself is encrypted.
 pub(super) fn is_encrypted(value: &Value) -> bool {

@@ -371,7 +371,13 @@ fn parse_flaw(source: &str, error: &cel::ParseError) -> Flaw {
     // The parser's message ends with a list of all tokens that could follow, which is dropped.
     let message = error.msg.split(" expecting ").next().unwrap_or_default();
     let message = message.trim_start_matches("Syntax error: ").replace("mismatched input '<EOF>'", "it ends too early");
-    Flaw { offset: Some(offset), code: "bad-expression", message: format!("not an expression: {message}"), hint, warning: false }
+    Flaw {
+        offset: Some(offset),
+        code: "bad-expression",
+        message: format!("not an expression: {message}"),
+        hint: hint.map(Into::into),
+        warning: false,
+    }
 }
 
 /// Byte offset of a node in the source.

@@ -18,7 +18,7 @@ pub(super) fn explain_dashes(source: &str, flaws: &mut Vec<Flaw>) {
             return false;
         }
         let Some((word, hint)) = dashed(source, at) else { return true };
-        flaw.hint = Some(hint);
+        flaw.hint = Some(hint.into());
         told = Some(word);
         true
     });
@@ -38,7 +38,7 @@ pub(super) fn dashed_run(source: &str) -> Option<Flaw> {
     let (at, _) = found?;
     let (_, hint) = dashed(source, at + 1)?;
     let message = "the dash is read as a subtraction, and nothing can be taken from `run`".to_owned();
-    Some(Flaw { offset: Some(at + 1), code: "dashed-key", message, hint: Some(hint), warning: true })
+    Some(Flaw { offset: Some(at + 1), code: "dashed-key", message, hint: Some(hint.into()), warning: true })
 }
 
 /// Guesses what was meant by a source with a syntax error at this byte.

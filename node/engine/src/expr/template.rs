@@ -363,13 +363,13 @@ impl Compiler<'_> {
         if let Some(at) = text.find(SECRET_MARKER) {
             let message = format!("`{SECRET_MARKER}` is reserved");
             let hint = "write `${secrets.<name>}`".to_owned();
-            self.flaw(Flaw { offset: Some(at), code: "reserved-text", message, hint: Some(hint), warning: false });
+            self.flaw(Flaw { offset: Some(at), code: "reserved-text", message, hint: Some(hint.into()), warning: false });
         }
         let cuts = Cuts::new(text);
         if let Some(open) = cuts.open {
             let hint = "close it with `}`, or write `$${` for the characters themselves".to_owned();
             let message = "`${` without its `}`".to_owned();
-            self.flaw(Flaw { offset: Some(open), code: "unterminated-expression", message, hint: Some(hint), warning: false });
+            self.flaw(Flaw { offset: Some(open), code: "unterminated-expression", message, hint: Some(hint.into()), warning: false });
         }
         cuts
     }

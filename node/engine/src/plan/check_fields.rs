@@ -275,6 +275,6 @@ pub(super) fn declared_signal(definition: &Definition, path: &str, name: &str, p
         return;
     }
     let problem = Problem::error(path, "unknown-signal", format!("`signals` does not declare `{name}`, so it never comes"));
-    let hint = did_you_mean(name, definition.signals.keys().map(String::as_str)).unwrap_or_else(|| "add it to `signals`".to_owned());
+    let hint = did_you_mean(name, definition.signals.keys().map(String::as_str)).unwrap_or_else(|| "add it to `signals`".to_owned().into());
     problems.push(problem.with_hint(hint));
 }

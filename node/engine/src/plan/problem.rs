@@ -14,7 +14,7 @@ pub struct Problem {
     /// What is wrong, for people.
     pub message: String,
     /// How to repair the problem, for people.
-    pub hint: Option<String>,
+    pub hint: Option<Hint>,
     /// True if the definition can be used nevertheless.
     pub warning: bool,
 }
@@ -27,7 +27,7 @@ impl Problem {
 
     /// Adds a hint how to repair the problem.
     #[must_use]
-    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn with_hint(mut self, hint: impl Into<Hint>) -> Self {
         self.hint = Some(hint.into());
         self
     }
@@ -57,11 +57,46 @@ impl fmt::Display for Problem {
     }
 }
 
+/// How to repair a problem, for people.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Hint {
+    /// The words of the hint.
+    pub text: String,
+    /// True if it only names the word that was probably meant.
+    pub is_correction: bool,
+}
+
+impl Hint {
+    pub(crate) fn meant(word: &str) -> Self {
+        Self { text: format!("did you mean `{word}`?"), is_correction: true }
+    }
+}
+
+impl<T: Into<String>> From<T> for Hint {
+    fn from(text: T) -> Self {
+        Self { text: text.into(), is_correction: false }
+    }
+}
+
+impl fmt::Display for Hint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::ops::Deref for Hint {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.text
+    }
+}
+
 /// Maximum number of names that are compared, which limits the cost of a long list of mistakes.
 const CANDIDATES_MAX: usize = 1_000;
 
 /// Suggests the candidate that was probably meant, if one differs only by a few characters.
-pub(crate) fn did_you_mean<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<String> {
+pub(crate) fn did_you_mean<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<Hint> {
     let allowed = 1 + word.chars().count() / 4;
     candidates
         .into_iter()
@@ -70,5 +105,5 @@ pub(crate) fn did_you_mean<'a>(word: &str, candidates: impl IntoIterator<Item = 
         .map(|candidate| (strsim::osa_distance(word, candidate), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min()
-        .map(|(_, candidate)| format!("did you mean `{candidate}`?"))
+        .map(|(_, candidate)| Hint::meant(candidate))
 }

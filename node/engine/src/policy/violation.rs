@@ -5,7 +5,10 @@ use std::fmt;
 use serde_json::json;
 
 use super::{PolicyMode, PolicySubject};
-use crate::{Failure, Payload, Principal, failure_type};
+use crate::{
+    Failure, Payload, Principal, failure_type,
+    payload::stored_message::{DENIED_BY, OVERRIDE, OWNER, RUNBOOK},
+};
 
 /// What followed from a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,7 +71,7 @@ impl fmt::Display for PolicyViolation {
         let Self { policy, message, owner, runbook, reason, .. } = self;
         match self.verdict {
             PolicyVerdict::Violated => write!(f, "violates policy {policy}: {message}")?,
-            PolicyVerdict::Denied => write!(f, "denied by policy {policy}: {message}")?,
+            PolicyVerdict::Denied => write!(f, "{DENIED_BY}{policy}: {message}")?,
             PolicyVerdict::Excepted => return write!(f, "violates policy {policy}, which has an exception: {reason}"),
             PolicyVerdict::Overridden => {
                 return write!(
@@ -80,9 +83,9 @@ impl fmt::Display for PolicyViolation {
         }
         match (owner.is_empty(), runbook.is_empty()) {
             (true, true) => Ok(()),
-            (true, false) => write!(f, " (runbook: {runbook})"),
-            (false, true) => write!(f, " (owner: {owner})"),
-            (false, false) => write!(f, " (owner: {owner}, runbook: {runbook})"),
+            (true, false) => write!(f, "{RUNBOOK}{runbook})"),
+            (false, true) => write!(f, "{OWNER}{owner})"),
+            (false, false) => write!(f, "{OWNER}{owner}, runbook: {runbook})"),
         }
     }
 }
@@ -131,7 +134,7 @@ impl fmt::Display for Denial {
         };
         write!(
             f,
-            "{}. A cluster-operator or cluster-admin can override {which}: `quorus policies override {name} {} --for 1h --reason TEXT`",
+            "{}{OVERRIDE}or cluster-admin can override {which}: `quorus policies override {name} {} --for 1h --reason TEXT`",
             all.join("; ").trim_end_matches('.'),
             self.options
         )

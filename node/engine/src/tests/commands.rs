@@ -301,7 +301,7 @@ fn a_variable_of_the_shell_is_hinted_at() {
         ("echo ${file%.txt}", "for the shell this is written `$${file%.txt}`"),
         ("echo ${inptu}", "did you mean `input`?"),
     ] {
-        assert_eq!(hint(command), expected, "{command}");
+        assert_eq!(hint(command).text, expected, "{command}");
     }
 }
 

@@ -46,7 +46,7 @@ fn a_subtraction_stays_one() {
 fn variables_of_a_shell_are_told_apart_from_expressions() {
     let hint = |command: serde_json::Value| {
         let (_, found) = Template::compile_command(&json!({"command": command}), &OneStep, &Reading::RUN);
-        found.flaws.into_iter().next().and_then(|flaw| flaw.what.hint).unwrap_or_default()
+        found.flaws.into_iter().next().and_then(|flaw| flaw.what.hint).unwrap_or_default().text
     };
     for source in ["#LIST[@]", "@", "1:-none", "FILE%.txt", "NAME:-nobody", "LIST[0]", "name-default"] {
         assert_eq!(hint(json!(format!("echo ${{{source}}}"))), format!("for the shell this is written `$${{{source}}}`"), "{source}");

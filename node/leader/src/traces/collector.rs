@@ -16,6 +16,7 @@ use quorus_node_base::{
     net::{http_client, retry_after},
     observe::names,
 };
+use quorus_rules::Backoff;
 use reqwest::{
     Client, Response, Url,
     header::{CONTENT_TYPE, HeaderMap, HeaderValue},
@@ -122,7 +123,7 @@ async fn until_answered<F>(number: u64, post: impl Fn() -> F) -> u64
 where
     F: Future<Output = Result<ExportTracePartialSuccess, PostError>>,
 {
-    let mut pause = AGAIN_MIN;
+    let mut backoff = Backoff::new(AGAIN_MIN, AGAIN_MAX);
     loop {
         let (why, at_least) = match post().await {
             // The specification of OTLP forbids sending rejected spans again.
@@ -142,7 +143,7 @@ where
             }
             Err(PostError::Later { why, at_least }) => (why, at_least),
         };
-        if pause == AGAIN_MIN {
+        if !backoff.has_failed() {
             tracing::warn!(
                 error = why,
                 "the receiver of traces does not accept spans; they are sent again, and dropped if there are too many"
@@ -150,8 +151,7 @@ where
         } else {
             tracing::debug!(error = why, "the receiver of traces still does not accept spans");
         }
-        tokio::time::sleep(pause.max(at_least)).await;
-        pause = (pause * 2).min(AGAIN_MAX);
+        tokio::time::sleep(backoff.failed().max(at_least)).await;
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use prost::encoding::decode_varint;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet, field_descriptor_proto::Type};
 use quorus_node_base::api_key;
+use quorus_spec::applying::KINDS;
 
 use crate::origin::{Call, Told};
 
@@ -34,9 +35,6 @@ const TEXTS: [&str; 17] = [
 const NUMBERS: [&str; 8] = ["node_id", "shard", "version", "workflow_version", "dry_run", "allow", "reject", "no_compensate"];
 /// Names of enum fields that say what a request is about.
 const CHOICES: [&str; 1] = ["change"];
-/// Names of fields with a definition. Only the `metadata` of the definition is read.
-const DEFINITIONS: [&str; 11] =
-    ["workflow", "schedule", "trigger", "limit", "secret", "access", "slo", "maintenance", "notifier", "calendar", "policy"];
 /// The longest text that is recorded, in bytes. Longer ones are left out.
 const TEXT_MAX: usize = 1_024;
 /// Length of the gRPC header before a message. It says whether the message is compressed, and how long it is.
@@ -113,7 +111,8 @@ impl<'a> Messages<'a> {
             // `start` is the start request inside of a request that also signals the run. `key` is an API
             // key.
             (Type::Message, "start" | "key") => Some(Field::Message(self.fields(inside))),
-            (Type::Message, name) if DEFINITIONS.contains(&name) => Some(Field::Message(self.read(inside, |field| {
+            // Of a definition, only the `metadata` is read.
+            (Type::Message, name) if KINDS.iter().any(|kind| kind.noun == name) => Some(Field::Message(self.read(inside, |field| {
                 let metadata = || {
                     self.read(field.type_name(), |field| match field.name() {
                         "namespace" => Some(Field::Text(What::Object("namespace"))),

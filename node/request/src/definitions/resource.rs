@@ -110,7 +110,7 @@ pub fn wire(problem: Problem) -> v1::Problem {
         path: problem.path,
         code: problem.code.to_owned(),
         message: problem.message,
-        hint: problem.hint.unwrap_or_default(),
+        hint: problem.hint.unwrap_or_default().text,
         warning: problem.warning,
         ..v1::Problem::default()
     }

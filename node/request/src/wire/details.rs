@@ -21,6 +21,8 @@ const ENVELOPE_BYTES: usize = 600;
 const TEXT_BYTES_MAX: usize = 2 * 1024;
 /// Longest description of one violation, in bytes.
 const DESCRIPTION_BYTES_MAX: usize = 1024;
+/// Longest value of an entry in the metadata, in bytes.
+const ENTRY_BYTES_MAX: usize = 512;
 
 /// A field, and what is wrong with it.
 pub(super) type Violation = (String, String);
@@ -49,6 +51,15 @@ pub(super) fn refusal(
         details.set_retry_info(retry_after);
     }
     Status::with_error_details(code, cut_to_header(text.into(), text_bytes_max), details)
+}
+
+/// Adds an entry to the metadata of an error's `ErrorInfo`.
+pub(super) fn with_entry(error: &Status, name: &str, value: &str) -> Status {
+    let mut details = error.get_error_details();
+    let Some(mut info) = details.error_info().cloned() else { return error.clone() };
+    info.metadata.insert(name.to_owned(), cut(value.to_owned(), ENTRY_BYTES_MAX));
+    details.set_error_info(info.reason, info.domain, info.metadata);
+    Status::with_error_details(error.code(), error.message(), details)
 }
 
 /// How many violations fit into the headers, but at least one.

@@ -190,6 +190,29 @@ pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {
     details::refusal(code, reason, message, Vec::new(), None)
 }
 
+/// Marks an error whose message says what to do, so that a client adds no advice of its own.
+pub fn with_remedy(error: &Status) -> Status {
+    details::with_entry(error, quorus_proto::HAS_REMEDY_DETAIL, "true")
+}
+
+/// Builds the error for an approver whose request has none of the roles that the step wants.
+pub fn lacks_role(message: String) -> Status {
+    details::with_entry(&status(Code::PermissionDenied, reason::NOT_AN_APPROVER, message), quorus_proto::LACKS_ROLE_DETAIL, "true")
+}
+
+/// Adds what is wrong without the advice of the message, for callers who give other advice.
+pub fn with_cause(error: &Status, cause: &str) -> Status {
+    details::with_entry(error, CAUSE, cause)
+}
+
+/// What [`with_cause`] has added, or else the whole message.
+pub fn cause_of(error: &Status) -> String {
+    error.get_details_error_info().and_then(|mut info| info.metadata.remove(CAUSE)).unwrap_or_else(|| error.message().to_owned())
+}
+
+/// The name of the cause in the metadata of an error.
+const CAUSE: &str = "cause";
+
 /// Builds the error for a request with mistakes. A violation is the field, and what is wrong with
 /// it.
 pub fn invalid(violations: Vec<(String, String)>) -> Status {
@@ -317,7 +340,8 @@ pub fn too_busy(wait: Duration, slow_disk: Option<&str>, after: Duration) -> Sta
         Some(slow_disk) => format!("on this node {slow_disk}, so {waits}. Check the disks that `quorus cluster status` names"),
         None => format!("this node has more work than it can do: {waits}. Start fewer runs, or add nodes"),
     };
-    let mut status = retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after);
+    let status = retry_later(Code::ResourceExhausted, reason::OVERLOADED, message, after);
+    let mut status = if slow_disk.is_some() { with_remedy(&status) } else { status };
     status.metadata_mut().insert(WAITED, u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).into());
     status
 }
@@ -358,10 +382,8 @@ pub fn audit_unavailable(fault: &str) -> Status {
 }
 
 /// Builds the error for a change of a run while the cluster is held.
-pub fn cluster_held(reason: &str) -> Status {
-    // If something else must be done before the release, the reason explains that, and names the command already.
-    let how = if reason.contains("`quorus restore release`") { "" } else { ". `quorus restore release` ends that" };
-    let message = format!("the cluster is held, so no run begins or changes: {reason}{how}");
+pub fn cluster_held(reason: &str, is_superseded: bool) -> Status {
+    let message = format!("the cluster is held, so no run begins or changes: {}", quorus_spec::text::hold(reason, is_superseded));
     status(Code::FailedPrecondition, reason::CLUSTER_HELD, message)
 }
 

@@ -56,14 +56,15 @@ pub fn check_size(field: &str, payload: &Payload) -> Result<(), Status> {
     Err(errors::status(Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE, message))
 }
 
-/// Refuses a payload that is too large, a reference, or malformed (see [`Payload::check`]).
+/// Refuses a payload that is too large, a reference, or malformed (see [`quorus_rules::check_payload`]).
 pub fn check_payload(field: &str, payload: Option<&Payload>) -> Result<(), Status> {
     let Some(payload) = payload else { return Ok(()) };
     check_size(field, payload)?;
     if payload.encoding == REFERENCE_ENCODING {
         return Err(errors::invalid(vec![(field.to_owned(), errors::IS_REFERENCE.to_owned())]));
     }
-    Payload::check(&payload.data, &payload.encoding).map_err(|fault| errors::invalid(vec![(field.to_owned(), fault.to_string())]))
+    quorus_rules::check_payload(&payload.data, &payload.encoding)
+        .map_err(|fault| errors::invalid(vec![(field.to_owned(), fault.to_string())]))
 }
 
 /// Fills in the default namespace if none is given, and checks it.

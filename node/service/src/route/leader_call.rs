@@ -70,7 +70,7 @@ impl<'a, M: Clone + Send + Sync> LeaderCall<'a, M> {
         if !self.only_reads
             && let Some(held) = self.context.system.held()
         {
-            return Err(errors::cluster_held(&held.reason));
+            return Err(errors::cluster_held(&held.reason, self.context.system.is_superseded()));
         }
         if let Some(group) = group {
             let answer = self.of_group(group, here, there).await?;

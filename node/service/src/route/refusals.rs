@@ -7,7 +7,7 @@ use quorus_node_leader::mailboxes::Refusal;
 use quorus_node_request::{
     caller,
     caller::CallerKind,
-    wire::errors::{internal, no_leader, outcome_unknown, reason, retry_later, run_not_found, status},
+    wire::errors::{self, internal, no_leader, outcome_unknown, reason, retry_later, run_not_found, status},
 };
 use quorus_spec::text::shell_word;
 use tonic::{Code, Status};
@@ -72,10 +72,10 @@ pub fn run_error(namespace: &str, run_id: &str, refusal: &Refusal) -> Status {
                 let (code, reason) = code_of(rejection);
                 status(code, reason, format!("{rejection}; {APPROVAL_REMEDY}"))
             }
-            Rejection::NotAnApprover { roles, .. } => {
-                let (code, reason) = code_of(rejection);
-                status(code, reason, format!("{rejection}{}", role_remedy(namespace, roles)))
-            }
+            Rejection::NotAnApprover { roles, .. } => match role_remedy(namespace, roles) {
+                remedy if remedy.is_empty() => errors::lacks_role(rejection.to_string()),
+                remedy => errors::with_remedy(&errors::lacks_role(format!("{rejection}{remedy}"))),
+            },
             other => {
                 let (code, reason) = code_of(other);
                 status(code, reason, other.to_string())

@@ -7,7 +7,7 @@ use quorus_node_leader::mailboxes::{OnConflict, OnReuse};
 use quorus_node_request::wire::{RequestContext, errors, from_proto, limits, to_proto};
 use quorus_node_state::store::CHANGE_MARK;
 use quorus_proto::{REFERENCE_ENCODING, v1};
-use quorus_spec::placement::derived_run_id;
+use quorus_rules::derived_run_id;
 use tonic::Status;
 
 use crate::route::other_nodes;
@@ -88,7 +88,7 @@ impl StartRun {
         must(self.on_reuse.is_some(), "on_reuse", "is not a policy that this version knows");
         must(self.input.as_ref().is_none_or(|input| input.encoding != REFERENCE_ENCODING), "input", errors::IS_REFERENCE);
         if let Some(input) = &self.input
-            && let Err(fault) = Payload::check(&input.data, &input.encoding)
+            && let Err(fault) = quorus_rules::check_payload(&input.data, &input.encoding)
         {
             must(false, "input", &fault.to_string());
         }

@@ -16,7 +16,7 @@ pub fn warnings(context: &ServiceContext, plan: &Plan) -> Vec<v1::Problem> {
         path: problem.path,
         code: problem.code.to_owned(),
         message: problem.message,
-        hint: problem.hint.unwrap_or_default(),
+        hint: problem.hint.unwrap_or_default().text,
         warning: true,
         ..v1::Problem::default()
     };

@@ -196,14 +196,16 @@ pub(crate) fn is_leaf(message: &MessageDescriptor) -> bool {
 
 /// Describes in words which values a field allows.
 pub(crate) fn takes(field: &FieldDescriptor) -> String {
-    let one = if schema::has_constants(field) { "any values".to_owned() } else { single(field) };
+    let is_several = field.is_map() || field.is_list();
+    let values = if schema::has_constants(field) { "any values".to_owned() } else { allowed(field, is_several) };
     if field.is_map() {
-        return format!("a mapping from names to {}", plural(&one));
+        return format!("a mapping from names to {values}");
     }
-    if field.is_list() { format!("a list of {}", plural(&one)) } else { one }
+    if field.is_list() { format!("a list of {values}") } else { values }
 }
 
-fn single(field: &FieldDescriptor) -> String {
+fn allowed(field: &FieldDescriptor, is_several: bool) -> String {
+    let either = |one: &str, several: &str| if is_several { several } else { one }.to_owned();
     if schema::is_size(field) {
         return "a size such as 1MiB".to_owned();
     }
@@ -215,30 +217,20 @@ fn single(field: &FieldDescriptor) -> String {
         Kind::Message(message) => match message.full_name() {
             schema::DURATION => "a duration such as 30s".to_owned(),
             schema::TEMPLATE => "any value, with `${...}` in its texts".to_owned(),
-            schema::JSON_VALUE => "a JSON Schema".to_owned(),
+            schema::JSON_VALUE => either("a JSON Schema", "JSON Schemas"),
             schema::ERROR_MATCH => "true, or a list of error types".to_owned(),
             _ if schema::shorthand(message).is_some() => format!("a name, or a mapping ({})", message.name()),
-            _ => format!("a mapping ({})", message.name()),
+            _ => format!("{} ({})", either("a mapping", "mappings"), message.name()),
         },
         Kind::Enum(choice) => {
             let names: Vec<String> = choice.values().filter_map(|value| schema::short_name(choice, value.name())).collect();
             format!("one of {}", names.join(", "))
         }
         Kind::Bool => "true or false".to_owned(),
-        Kind::String if schema::is_numeric_text(field) => "a text or a number".to_owned(),
-        Kind::String => "a text".to_owned(),
+        Kind::String if schema::is_numeric_text(field) => either("a text or a number", "texts or numbers"),
+        Kind::String => either("a text", "texts"),
         Kind::Double | Kind::Float => "a number".to_owned(),
-        _ => "a whole number".to_owned(),
-    }
-}
-
-fn plural(one: &str) -> String {
-    match one {
-        "a text" => "texts".to_owned(),
-        "a text or a number" => "texts or numbers".to_owned(),
-        "a whole number" => "whole numbers".to_owned(),
-        "a JSON Schema" => "JSON Schemas".to_owned(),
-        _ => one.strip_prefix("a mapping").map_or_else(|| one.to_owned(), |rest| format!("mappings{rest}")),
+        _ => either("a whole number", "whole numbers"),
     }
 }
 

@@ -18,13 +18,19 @@ pub static POOL: LazyLock<DescriptorPool> =
 
 /// Converts a message to JSON. Fields that are not set are left out.
 pub fn value<M: Message + Name>(message: &M) -> Value {
-    let Some(descriptor) = POOL.get_message_by_name(&M::full_name()) else { return Value::Null };
+    object(&dynamic(message))
+}
+
+/// A message of the API in the form that is read by its descriptor.
+#[expect(clippy::expect_used, reason = "both forms are made from the same descriptors")]
+pub fn dynamic<M: Message + Name>(message: &M) -> DynamicMessage {
+    let descriptor = POOL.get_message_by_name(&M::full_name()).expect("the API has this message");
     let mut dynamic = DynamicMessage::new(descriptor);
-    match dynamic.transcode_from(message) {
-        Ok(()) => object(&dynamic),
-        // This can't happen, because both sides use the same descriptors.
-        Err(_) => Value::Null,
+    // Only a message that is nested too deeply can't be read. Nodes refuse it, too.
+    if dynamic.transcode_from(message).is_err() {
+        dynamic.clear();
     }
+    dynamic
 }
 
 pub(crate) fn object(message: &DynamicMessage) -> Value {

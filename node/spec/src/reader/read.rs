@@ -58,8 +58,8 @@ impl Read {
         let mut finding = Finding::error(problem.code, &problem.path, span, problem.message.as_str());
         // A short suggestion is shown beside the underlined text, anything longer below.
         match problem.hint.clone().unwrap_or_default() {
-            hint if hint.starts_with("did you mean") => finding.label = hint,
-            hint => finding.hint = hint,
+            hint if hint.is_correction => finding.label = hint.text,
+            hint => finding.hint = hint.text,
         }
         finding.severity = if problem.warning { Severity::Warning } else { Severity::Error };
         finding.place(&self.source)
@@ -143,19 +143,14 @@ fn document(document: Document, source: Arc<Source>) -> Read {
 
 /// Reads the tree of a document as a message. `noun` is the kind of definition in error messages.
 fn examine(document: Document, source: Arc<Source>, descriptor: &MessageDescriptor, noun: &str) -> (Option<DynamicMessage>, Read) {
-    let mut walk = Walk { findings: document.findings, ..Walk::default() };
+    let mut walk = Walk { noun: noun.to_owned(), findings: document.findings, ..Walk::default() };
     walk.map.insert("", None, &document.root);
     let message = walk.message(descriptor, &document.root, "");
-    let Walk { map, mut findings, incomplete } = walk;
+    let Walk { map, mut findings, incomplete, .. } = walk;
     let mut read = Read { workflow: None, source_map: map, diagnostics: Vec::new(), source, incomplete, left_out: 0 };
     findings.sort_by(|one, other| (one.span, &one.code).cmp(&(other.span, &other.code)));
     // An anchored value is read again for each alias, under another path. Report its mistakes once.
     findings.dedup_by(|one, other| one.span == other.span && one.code == other.code);
-    if noun != "workflow" {
-        for finding in &mut findings {
-            finding.message = finding.message.replace("the workflow", &format!("the {noun}"));
-        }
-    }
     read.left_out = findings.len().saturating_sub(PLACED_MAX);
     read.diagnostics = findings.into_iter().take(PLACED_MAX).map(|finding| finding.place(&read.source)).collect();
     (message, read)

@@ -30,7 +30,7 @@ pub struct ReadResource {
     pub diagnostics: Vec<Diagnostic>,
     /// The text of this document.
     pub text: String,
-    message: Option<DynamicMessage>,
+    pub(crate) message: Option<DynamicMessage>,
 }
 
 impl ReadResource {
@@ -62,7 +62,7 @@ pub fn read_resources(text: &str, name: &str) -> Vec<ReadResource> {
 
 fn read(document: Document, source: &Source) -> ReadResource {
     let kind = text_at(&document.root, "kind").unwrap_or_default().to_owned();
-    let mut walk = Walk { findings: document.findings, ..Walk::default() };
+    let mut walk = Walk { noun: kind.to_lowercase(), findings: document.findings, ..Walk::default() };
     let resources = schema::resources();
     let descriptor = resources.iter().find(|resource| resource.name() == kind);
     let message = match descriptor {

@@ -26,6 +26,8 @@ mod zero;
 /// The state of reading one document.
 #[derive(Default)]
 pub(crate) struct Walk {
+    /// The kind of the document, in lower case.
+    pub(crate) noun: String,
     pub(crate) map: SourceMap,
     pub(crate) findings: Vec<Finding>,
     /// Paths of messages of which a part was left out. A part that seems to be missing there may
@@ -59,7 +61,7 @@ impl Walk {
             let value = self.field_value(&field, entry, &join(path, field.name()));
             if let Some(oneof) = field.containing_oneof() {
                 if let Some((first, span)) = chosen.get(oneof.name()) {
-                    let message = format!("{} has both `{first}` and `{}`", place(path), field.name());
+                    let message = format!("{} has both `{first}` and `{}`", self.place(path), field.name());
                     let names: Vec<String> = oneof.fields().map(|field| field.name().to_owned()).collect();
                     self.findings.push(
                         Finding::error("more-than-one", &join(path, field.name()), entry.key.span, message)
@@ -90,7 +92,7 @@ impl Walk {
         let names = schema::field_names(of);
         let same = words::same(of, key).filter(|name| !present.contains(name));
         let suggestion = same.or_else(|| schema::suggestion(key, names.iter().map(String::as_str)));
-        let message = format!("unknown field `{key}` in {}", place(path));
+        let message = format!("unknown field `{key}` in {}", self.place(path));
         let finding = Finding::error("unknown-field", &join(path, key), entry.key.span, message);
         let otherwise = if suggestion.is_none() { words::otherwise(of, key, present) } else { None };
         let hint = otherwise.unwrap_or_else(|| format!("it takes: {}", listed(&names)));
@@ -229,7 +231,7 @@ impl Walk {
     pub(crate) fn unique<'n>(&mut self, entries: &'n [Entry], path: &str) -> Vec<&'n Entry> {
         let (firsts, repeats) = unique(entries);
         for (entry, first) in repeats {
-            let message = format!("`{}` is given twice in {}", entry.key.text, place(path));
+            let message = format!("`{}` is given twice in {}", entry.key.text, self.place(path));
             let finding = Finding::error("duplicate-key", &join(path, &entry.key.text), entry.key.span, message);
             // At the top level, repeated keys usually come from files that were joined.
             let hint = if path.is_empty() { "a line with `---` separates definitions" } else { "" };
@@ -239,14 +241,14 @@ impl Walk {
     }
 
     fn wrong_type(&mut self, expected: &str, node: &Node, path: &str, hint: String) {
-        let message = format!("{} must be {expected}, found {}", place(path), node.describe());
+        let message = format!("{} must be {expected}, found {}", self.place(path), node.describe());
         self.findings.push(Finding::error("wrong-type", path, node.span, message).label(format!("expected {expected}")).hint(hint));
     }
-}
 
-/// Describes a path in a message.
-pub(crate) fn place(path: &str) -> String {
-    if path.is_empty() { "the workflow".into() } else { format!("`{path}`") }
+    /// Describes a path in a message.
+    fn place(&self, path: &str) -> String {
+        if path.is_empty() { format!("the {}", self.noun) } else { format!("`{path}`") }
+    }
 }
 
 pub(crate) fn join(path: &str, name: &str) -> String {

@@ -3,13 +3,25 @@
 //! An older program would drop a field that it does not know, and execute another workflow than the one that was applied.
 //! It could not plan a workflow that calls a function which it does not know.
 
-use prost_reflect::{DynamicMessage, Value as Wire};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Value as Wire};
 use quorus_proto::v1::Workflow;
 
-use crate::{
-    language::{comments, schema},
-    workflow::check::check,
-};
+use crate::{language::schema, workflow::check::check};
+
+/// The fields that the first format does not have, each with the format that brought it.
+const SINCE: &[(&str, u32)] = &[
+    ("quorus.v1.WorkflowSpec.constants", 4),
+    ("quorus.v1.WorkflowSpec.defaults", 4),
+    ("quorus.v1.Expect.times_usual", 4),
+    ("quorus.v1.Step.read_only", 4),
+    ("quorus.v1.TaskStep.slots", 4),
+    ("quorus.v1.HttpStep.query", 4),
+    ("quorus.v1.HttpStep.form", 4),
+    ("quorus.v1.HttpStep.answer_encoding", 4),
+    ("quorus.v1.HttpStep.keep_credentials", 4),
+    ("quorus.v1.ForEachStep.item_name", 4),
+    ("quorus.v1.WorkflowStep.max_depth", 4),
+];
 
 /// The format that a workflow needs, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,10 +51,13 @@ pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
 
 fn in_message(message: &DynamicMessage) -> Option<NeededFormat> {
     let needs = message.fields().flat_map(|(field, value)| {
-        let since = comments::of_field(&field).rsplit_once("Since format ").and_then(|(_, rest)| rest.strip_suffix('.')?.parse().ok());
-        [since.map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) }), in_value(value)]
+        [since(&field).map(|format| NeededFormat { format, feature: format!("the field `{}`", field.name()) }), in_value(value)]
     });
     needs.flatten().max()
+}
+
+fn since(field: &FieldDescriptor) -> Option<u32> {
+    SINCE.iter().find(|(name, _)| *name == field.full_name()).map(|(_, format)| *format)
 }
 
 fn in_value(value: &Wire) -> Option<NeededFormat> {
@@ -53,4 +68,19 @@ fn in_value(value: &Wire) -> Option<NeededFormat> {
         return entries.values().filter_map(in_value).max();
     }
     value.as_message().and_then(in_message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_comments_of_fields_name_the_same_formats() {
+        let fields: Vec<_> = schema::workflow().parent_file().messages().flat_map(|message| message.fields().collect::<Vec<_>>()).collect();
+        for field in &fields {
+            let said = crate::language::comments::of_field(field).rsplit_once("Since format ").map(|(_, rest)| rest.to_owned());
+            assert_eq!(said, since(field).map(|format| format!("{format}.")), "{}", field.full_name());
+        }
+        assert_eq!(fields.iter().filter_map(since).count(), SINCE.len());
+    }
 }

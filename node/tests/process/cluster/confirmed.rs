@@ -99,7 +99,7 @@ async fn a_leader_that_no_quorum_confirms_answers_nothing_from_its_state() {
 
     let leader = cluster.leader_of(1).await;
     let others = (1..=3).filter(|node| *node != leader);
-    others.clone().for_each(|node| cluster.signal(node, libc::SIGSTOP));
+    others.clone().for_each(|node| cluster.signal(node, Signal::Pause));
     let endpoints = vec![cluster.endpoint_of(leader)];
     let alone = Client::new(Options { endpoints, timeout: Duration::from_secs(2), ..Options::default() }).unwrap();
     let answers = futures::future::join_all(IDLE.iter().map(|idle| (idle.call)(alone.clone()))).await;
@@ -108,7 +108,7 @@ async fn a_leader_that_no_quorum_confirms_answers_nothing_from_its_state() {
         assert!(silent, "{}: a leader without a quorum answered {answer:?}", idle.name);
     }
 
-    others.for_each(|node| cluster.signal(node, libc::SIGCONT));
+    others.for_each(|node| cluster.signal(node, Signal::Continue));
     for idle in IDLE {
         (idle.call)(client.clone()).await.unwrap_or_else(|error| panic!("{}: {error}", idle.name));
     }

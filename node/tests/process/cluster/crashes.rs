@@ -138,7 +138,7 @@ async fn a_node_that_stops_takes_no_connections_that_it_will_not_answer() {
     // The node stops within moments. A busy machine may miss the moment in which the port is closed
     // but the node still runs, so the test has several tries.
     for _ in 0..5 {
-        cluster.signal(2, libc::SIGTERM);
+        cluster.signal(2, Signal::Stop);
         eventually("the port is closed", || async { is_closed().await.then_some(()) }).await;
         let still_lives = http_get(http, "/livez").await.is_some();
         cluster.ended(2);

@@ -16,7 +16,7 @@ const FOUNDS: &str = "makes a new cluster";
 
 /// Three nodes that differ only in their ports and folders.
 struct Pods {
-    ports: [(Port, Port); 3],
+    ports: [(u16, u16); 3],
     children: [Option<Child>; 3],
     settings: Vec<(&'static str, String)>,
     dir: tempfile::TempDir,
@@ -24,7 +24,7 @@ struct Pods {
 
 impl Pods {
     fn open() -> Self {
-        let ports = [(); 3].map(|()| (Port::reserve(), Port::reserve()));
+        let ports = [(); 3].map(|()| (reserved_port(), reserved_port()));
         Self { ports, children: [None, None, None], settings: Vec::new(), dir: tempfile::tempdir().unwrap() }
     }
 
@@ -46,7 +46,7 @@ impl Pods {
     }
 
     fn address(&self, pod: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[pod].0.number)
+        format!("127.0.0.1:{}", self.ports[pod].0)
     }
 
     fn start(&mut self, pod: usize) {
@@ -57,7 +57,7 @@ impl Pods {
             .arg([0, 1, 2].map(|pod| self.address(pod)).join(","))
             .env("QUORUS_DATA_DIR", self.path(&format!("data-{pod}")))
             .env("QUORUS_LISTEN", self.address(pod))
-            .env("QUORUS_HTTP_LISTEN", format!("127.0.0.1:{}", self.ports[pod].1.number))
+            .env("QUORUS_HTTP_LISTEN", format!("127.0.0.1:{}", self.ports[pod].1))
             .envs(self.settings.clone())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
@@ -93,7 +93,7 @@ impl Pods {
     }
 
     async fn probe(&self, pod: usize) -> String {
-        http_get(self.ports[pod].1.number, "/readyz?replicas").await.unwrap_or_default()
+        http_get(self.ports[pod].1, "/readyz?replicas").await.unwrap_or_default()
     }
 
     async fn ready(&self, pod: usize) {

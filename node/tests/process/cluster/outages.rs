@@ -67,13 +67,13 @@ async fn a_silent_minority_changes_nothing_but_a_gap() {
     let record = Record::default();
     let _worker = work(&cluster, "w", 4, &record, |_| async { Ok(Output::from(serde_json::json!(1))) });
     for silent in 1..=3 {
-        cluster.signal(silent, libc::SIGSTOP);
+        cluster.signal(silent, Signal::Pause);
         for run in 0..3 {
             let id = format!("r{silent}-{run}");
             start(&client, "chain", &id, revision).await;
             assert_eq!(end(&client, &id).await.status(), RunStatus::Succeeded);
         }
-        cluster.signal(silent, libc::SIGCONT);
+        cluster.signal(silent, Signal::Continue);
         cluster.ready().await;
     }
     assert!(record.counts().values().all(|count| *count == 1), "{:?}", record.counts());
@@ -84,7 +84,7 @@ async fn commands_succeed_while_the_first_endpoint_hangs() {
     let mut cluster = Cluster::start(3).await;
     let revision = apply(&cluster.client(), &chain("chain", 1)).await;
     start(&cluster.client(), "chain", "r", revision).await;
-    cluster.signal(1, libc::SIGSTOP);
+    cluster.signal(1, Signal::Pause);
     let contexts = tempfile::tempdir().unwrap();
     // The timeout is shorter than the time after which a connection notices a hanging node.
     let run = |arguments: &[&str]| {
@@ -100,7 +100,7 @@ async fn commands_succeed_while_the_first_endpoint_hangs() {
     assert!(!remembered.trim_end().ends_with(&cluster.endpoint_of(1)), "{remembered}");
     run(&["runs", "cancel", "r", "--yes"]);
     run(&["runs", "get", "r"]);
-    cluster.signal(1, libc::SIGCONT);
+    cluster.signal(1, Signal::Continue);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use tokio::{
     sync::Notify,
 };
 
-use super::{Begins, Cluster, Port};
+use super::{Begins, Cluster, reserved_port};
 
 /// A port that works like a host name: each new connection goes to the current target, and open ones stay where they are.
 pub struct Name {
@@ -47,7 +47,7 @@ impl Name {
     }
 
     pub fn lead_to(&self, cluster: &Cluster, id: u64) {
-        self.target.store(cluster.nodes.iter().find(|node| node.id == id).unwrap().grpc.number, Ordering::Relaxed);
+        self.target.store(cluster.nodes.iter().find(|node| node.id == id).unwrap().grpc, Ordering::Relaxed);
     }
 
     pub fn lead_nowhere(&self) {
@@ -85,8 +85,7 @@ impl Cluster {
             self.kill(*id);
             let node = self.node(*id);
             node.begins = Begins::Joins;
-            // The nodes still call the old port, so no other test may get it.
-            std::mem::forget(std::mem::replace(&mut node.grpc, Port::reserve()));
+            node.grpc = reserved_port();
         }
         for id in ids {
             self.restart(id);

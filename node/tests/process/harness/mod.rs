@@ -2,12 +2,19 @@
 //! can kill and restart each node.
 
 use std::{
+    net::SocketAddr,
     os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
+pub use quorus_chaos_base::process::Signal;
+use quorus_chaos_base::{
+    cluster::free_ports,
+    process::send,
+    serve::{Entrance, serve},
+};
 use quorus_client::Client;
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
@@ -16,11 +23,11 @@ pub mod runs;
 mod addresses;
 mod calls;
 mod disks;
-mod ports;
+
 mod secure;
 mod worker;
 
-pub use self::{calls::*, ports::*, worker::*};
+pub use self::{calls::*, worker::*};
 
 /// The number of shards, unless a test sets another. With up to three nodes they are in one group, so one node leads them all.
 pub const SHARDS: u32 = 4;
@@ -37,8 +44,8 @@ pub struct Cluster {
 
 struct Node {
     id: u64,
-    grpc: Port,
-    http: Port,
+    grpc: u16,
+    http: u16,
     data: PathBuf,
     child: Option<Child>,
     begins: Begins,
@@ -77,8 +84,8 @@ impl Cluster {
     pub async fn start_in(dir: tempfile::TempDir, count: usize, settings: &[(&str, &str)]) -> Self {
         let node = |index: usize| Node {
             id: index as u64 + 1,
-            grpc: Port::reserve(),
-            http: Port::reserve(),
+            grpc: reserved_port(),
+            http: reserved_port(),
             data: dir.path().join(format!("node-{}", index + 1)),
             child: None,
             begins: Begins::WithPeers,
@@ -139,7 +146,7 @@ impl Cluster {
 
     fn add(&mut self, id: u64, begins: Begins) {
         let data = self._dir.path().join(format!("node-{id}"));
-        self.nodes.push(Node { id, grpc: Port::reserve(), http: Port::reserve(), data, child: None, begins });
+        self.nodes.push(Node { id, grpc: reserved_port(), http: reserved_port(), data, child: None, begins });
         self.restart(id);
     }
 
@@ -154,8 +161,7 @@ impl Cluster {
 
     /// Forgets a node that has left the cluster.
     pub fn forget(&mut self, id: u64) {
-        // Clients and other nodes may still call its ports, so no other test may get them.
-        self.nodes.extract_if(.., |node| node.id == id).for_each(|node| std::mem::forget((node.grpc, node.http)));
+        self.nodes.retain(|node| node.id != id);
     }
 
     /// Changes a setting of every node. It takes effect at the next start of a node.
@@ -187,30 +193,21 @@ impl Cluster {
     }
 
     fn program(&self, node: &Node, data: &Path) -> Command {
-        let founders = self.nodes.iter().filter(|node| node.begins == Begins::WithPeers);
-        let peers: Vec<_> = founders.map(|node| format!("{}=127.0.0.1:{}", node.id, node.grpc.number)).collect();
-        let others = self.nodes.iter().filter(|other| other.id != node.id).map(|node| format!("127.0.0.1:{}", node.grpc.number));
-        let id = node.id.to_string();
+        let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
+        let entrance = match node.begins {
+            Begins::WithPeers => {
+                let founders = self.nodes.iter().filter(|node| node.begins == Begins::WithPeers);
+                Entrance::First { id: node.id, peers: founders.map(|node| (node.id, address(node.grpc))).collect() }
+            }
+            Begins::Init(nodes) => Entrance::Init(nodes),
+            Begins::Joins => Entrance::Join(self.nodes.iter().filter(|other| other.id != node.id).map(|node| address(node.grpc)).collect()),
+        };
         std::fs::create_dir_all(data).unwrap();
         let log = std::fs::File::options().create(true).append(true).open(data.join("log")).unwrap();
         let mut program = Command::new(env!("CARGO_BIN_EXE_quorusd"));
-        program
-            .arg("serve")
-            .env("QUORUS_DATA_DIR", data)
-            .env("QUORUS_SHARDS", SHARDS.to_string())
-            .env("QUORUS_LISTEN", format!("127.0.0.1:{}", node.grpc.number))
-            .env("QUORUS_HTTP_LISTEN", format!("127.0.0.1:{}", node.http.number))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log);
-        match node.begins {
-            Begins::WithPeers => {
-                let founders = peers.len().to_string();
-                program.env("QUORUS_NODE_ID", &id).env("QUORUS_PEERS", peers.join(",")).env("QUORUS_BOOTSTRAP_EXPECT", founders)
-            }
-            Begins::Init(nodes) => program.args(["--init", "--nodes", &nodes.to_string()]),
-            Begins::Joins => program.env("QUORUS_JOIN", others.collect::<Vec<_>>().join(",")),
-        };
+        serve(&mut program, &entrance, address(node.grpc), address(node.http), data);
+        program.env("QUORUS_SHARDS", SHARDS.to_string()).stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+        let id = node.id.to_string();
         program.envs(self.settings.iter().map(|(name, value)| (name, value.replace("{id}", &id))));
         program
     }
@@ -218,13 +215,13 @@ impl Cluster {
     /// Waits until every node that is up is ready.
     pub async fn ready(&self) {
         for node in self.nodes.iter().filter(|node| node.child.is_some()) {
-            eventually(&format!("node {} is ready", node.id), || async { http_ok(node.http.number, "/readyz").await.then_some(()) }).await;
+            eventually(&format!("node {} is ready", node.id), || async { http_ok(node.http, "/readyz").await.then_some(()) }).await;
         }
     }
 
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, id: u64) {
-        self.signal(id, libc::SIGKILL);
+        self.signal(id, Signal::Kill);
         if let Some(mut child) = self.node(id).child.take() {
             child.wait().unwrap();
         }
@@ -259,7 +256,7 @@ impl Cluster {
 
     /// Stops a node with SIGTERM, and waits for its end. Returns whether its exit code was 0.
     pub fn stop(&mut self, id: u64) -> bool {
-        self.signal(id, libc::SIGTERM);
+        self.signal(id, Signal::Stop);
         self.node(id).child.take().unwrap().wait().unwrap().success()
     }
 
@@ -269,15 +266,10 @@ impl Cluster {
     }
 
     /// Sends a signal to the process of a node. After SIGSTOP, waits until all of its threads have stopped.
-    pub fn signal(&mut self, id: u64, signal: i32) {
-        let pid = self.node(id).child.as_ref().unwrap().id();
-        // SAFETY: `kill` takes no pointers, and the child was not waited for yet, so its process id
-        // still belongs to it.
-        #[expect(unsafe_code, reason = "there is no safe way to send a signal")]
-        unsafe {
-            libc::kill(i32::try_from(pid).unwrap(), signal);
-        }
-        if signal == libc::SIGSTOP {
+    pub fn signal(&mut self, id: u64, signal: Signal) {
+        let pid = self.pid(id);
+        send(pid, signal).unwrap();
+        if signal == Signal::Pause {
             let mut info = std::mem::MaybeUninit::uninit();
             // SAFETY: `info` has room for what `waitid` writes. With WNOWAIT, `Child` can still wait for the process.
             #[expect(unsafe_code, reason = "there is no safe way to wait for a stop")]
@@ -299,23 +291,23 @@ impl Cluster {
 
     /// The text of a node's `/metrics`.
     pub async fn metrics(&self, id: u64) -> String {
-        let port = self.nodes.iter().find(|node| node.id == id).unwrap().http.number;
+        let port = self.nodes.iter().find(|node| node.id == id).unwrap().http;
         http_get(port, "/metrics").await.unwrap()
     }
 
     pub fn endpoints(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| endpoint(node.grpc.number)).collect()
+        self.nodes.iter().map(|node| endpoint(node.grpc)).collect()
     }
 
     /// The HTTP address of a node.
     pub fn http_address(&self, id: u64) -> String {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
-        format!("127.0.0.1:{}", node.http.number)
+        format!("127.0.0.1:{}", node.http)
     }
 
     /// The gRPC address of a node.
     pub fn endpoint_of(&self, id: u64) -> String {
-        endpoint(self.nodes.iter().find(|node| node.id == id).unwrap().grpc.number)
+        endpoint(self.nodes.iter().find(|node| node.id == id).unwrap().grpc)
     }
 
     /// A client of all nodes.
@@ -326,13 +318,13 @@ impl Cluster {
     /// A client of one node.
     pub fn client_of(&self, id: u64) -> Client {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
-        Client::with_endpoints([endpoint(node.grpc.number)]).unwrap()
+        Client::with_endpoints([endpoint(node.grpc)]).unwrap()
     }
 
     /// The health of a node, from its gRPC health service. `None` if it does not answer.
     pub async fn health_of(&self, id: u64) -> Option<ServingStatus> {
         let node = self.nodes.iter().find(|node| node.id == id).unwrap();
-        let channel = tonic::transport::Endpoint::from_shared(endpoint(node.grpc.number)).unwrap().connect().await.ok()?;
+        let channel = tonic::transport::Endpoint::from_shared(endpoint(node.grpc)).unwrap().connect().await.ok()?;
         let answer = HealthClient::new(channel).check(HealthCheckRequest::default()).await.ok()?;
         Some(answer.into_inner().status())
     }
@@ -394,6 +386,11 @@ pub fn quorus(cluster: &Cluster) -> Command {
         command.env("QUORUS_ENDPOINTS", cluster.secure_endpoints().join(",")).env("QUORUS_CA_FILE", cluster.tls().ca_file.unwrap());
     }
     command
+}
+
+/// A port of loopback that no other test gets while this process lives, also while its server is down.
+pub fn reserved_port() -> u16 {
+    free_ports(1).unwrap()[0]
 }
 
 fn endpoint(port: u16) -> String {

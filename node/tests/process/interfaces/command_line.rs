@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     examples::scenarios::Running,
-    harness::{Port, eventually},
+    harness::{eventually, reserved_port},
 };
 
 /// Runs `quorusd` with these arguments and only these environment variables.
@@ -64,8 +64,8 @@ fn a_node_that_cannot_start_says_why_and_fails() {
 
 #[tokio::test]
 async fn a_node_starts_whatever_it_inherits_says_that_it_makes_a_cluster_and_survives_a_hangup() {
-    let (folder, grpc, http) = (tempfile::tempdir().unwrap(), Port::reserve(), Port::reserve());
-    let (listen, http_listen) = (format!("127.0.0.1:{}", grpc.number), format!("127.0.0.1:{}", http.number));
+    let (folder, grpc, http) = (tempfile::tempdir().unwrap(), reserved_port(), reserved_port());
+    let (listen, http_listen) = (format!("127.0.0.1:{}", grpc), format!("127.0.0.1:{}", http));
     let log = folder.path().join("log");
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorusd"));
     command.args(["serve", "--shards", "1", "--listen", &listen, "--http-listen", &http_listen]).current_dir(folder.path()).env_clear();

@@ -146,9 +146,9 @@ async fn no_start_that_comes_after_the_answer_begins_also_not_by_a_leader_that_s
         // paused, and continues after the pause was confirmed.
         let sleeper = 1 + round;
         let others = Client::with_endpoints((1..=3).filter(|node| *node != sleeper).map(|node| cluster.endpoint_of(node))).unwrap();
-        cluster.signal(sleeper, libc::SIGSTOP);
+        cluster.signal(sleeper, Signal::Pause);
         eventually("all leaders know", || async { pause(&others).await.unconfirmed_shards.is_empty().then_some(()) }).await;
-        cluster.signal(sleeper, libc::SIGCONT);
+        cluster.signal(sleeper, Signal::Continue);
         let of_sleeper = cluster.client_of(sleeper);
         let starts = (0..24).map(|number| {
             let (client, id) = (if number % 2 == 0 { &of_sleeper } else { &others }, format!("r{round}-{number}"));

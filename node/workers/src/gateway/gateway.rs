@@ -17,6 +17,7 @@ use quorus_proto::{
     v1,
 };
 use quorus_raft::Peers;
+use quorus_rules::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -184,20 +185,19 @@ impl Gateway {
     }
 
     async fn link_to(&self, node: u64, peers: Arc<Peers>) {
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let given_up = CancellationToken::new();
             self.links.lock().insert(node, given_up.clone());
-            if let Some(Err(error)) = given_up.run_until_cancelled(self.link_once(node, &peers, &mut pause)).await {
+            if let Some(Err(error)) = given_up.run_until_cancelled(self.link_once(node, &peers, &mut backoff)).await {
                 tracing::debug!(node, %error, "the gateway can't link to the node's dispatcher");
             }
             self.registry.lock().link_down(node);
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            tokio::time::sleep(backoff.failed()).await;
         }
     }
 
-    async fn link_once(&self, node: u64, peers: &Peers, pause: &mut Duration) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    async fn link_once(&self, node: u64, peers: &Peers, backoff: &mut Backoff) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let mut client = DispatchServiceClient::new(peers.channel(node)?)
             .max_decoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX)
             .max_encoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX);
@@ -207,7 +207,7 @@ impl Gateway {
         let tell_mark = |mark| LinkRequest { message: Some(link_request::Message::Mark(mark)) };
         let requests_with_marks = self.marks.clone().announce(without_yield(receiver), tell_mark);
         let mut responses = client.link(requests_with_marks).await?.into_inner();
-        *pause = RETRY_MIN;
+        backoff.reset();
         self.registry.lock().link_up(node, requests);
         while let Some(response) = responses.message().await? {
             self.handle(node, response);

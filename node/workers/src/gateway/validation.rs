@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorus_engine::{Payload, PayloadFault, failure_type, is_unit};
+use quorus_engine::{PayloadFault, failure_type, is_unit};
 use quorus_lease::{LOG_LINE_BYTES_MAX, cut_with_mark};
 use quorus_node_request::wire::errors::reason;
 use quorus_proto::{
@@ -85,7 +85,7 @@ fn check(payload: &v1::Payload) -> Result<(), PayloadFault> {
     if payload.encoding == REFERENCE_ENCODING {
         return Err(PayloadFault::Reference);
     }
-    Payload::check(&payload.data, &payload.encoding)
+    quorus_rules::check_payload(&payload.data, &payload.encoding)
 }
 
 /// The failure for an output that can't be stored. It is not retried: the work was done, and

@@ -27,8 +27,7 @@ use tonic::{
 use super::{AppendSession, commits::ToldCommits};
 use crate::{
     Index, Net, NodeId, Peers,
-    network::{Links, link::Target},
-    peers::Lane,
+    network::{Links, link::Target, peers::Lane},
     types::{AppendRequest, RaftEntry, Record, Vote, log_id},
 };
 

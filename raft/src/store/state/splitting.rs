@@ -1,14 +1,16 @@
-//! Applies the entry that splits a group, see [`crate::split`].
+//! Applies the entry that splits a group, see [`crate::group::split`].
 
 use super::{StateStore, restore};
 use crate::{
-    ShardId, codec,
+    ShardId,
     disk::{Batch, Durability, Table},
-    keys::{self, Meta},
+    group::split,
     runtime::blocking,
-    shards::Shards,
-    split,
-    store::StoreError,
+    store::{
+        StoreError, codec,
+        keys::{self, Meta},
+        shards::Shards,
+    },
     types::LogId,
 };
 

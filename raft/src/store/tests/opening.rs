@@ -15,8 +15,7 @@ use super::{append, apply, record, stores, task_options};
 use crate::{
     Index, Options,
     disk::{Batch, Disk, Durability, MemoryDisk, Table},
-    keys,
-    store::LogStore,
+    store::{LogStore, keys},
     testing::GROUP,
     types::{RaftEntry, Vote, log_id},
 };

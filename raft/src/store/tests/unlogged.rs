@@ -13,8 +13,10 @@ use super::{append, apply, record, stores, stores_of, task_options};
 use crate::{
     Index,
     disk::{Batch, Disk, Durability, MemoryDisk, Table},
-    keys::{self, Meta},
-    store::{LogStore, StateStore},
+    store::{
+        LogStore, StateStore,
+        keys::{self, Meta},
+    },
     testing::{GROUP, UnloggedRecords, records},
     types::{RaftEntry, Types, Vote, log_id},
 };

@@ -2,11 +2,10 @@
 
 use std::{fs, io};
 
+use quorus_chaos_base::random::Rng;
+
 use super::{Lost, Volume};
-use crate::disk::{
-    chance::Chance,
-    lossy::{keep::Keep, names::NameChange},
-};
+use crate::disk::lossy::{keep::Keep, names::NameChange};
 
 impl Volume {
     /// Takes the power away: all operations fail from now on.
@@ -21,7 +20,7 @@ impl Volume {
     }
 
     /// Takes the power away, and undoes all unsynced changes except those that `keep` selects.
-    pub fn lose_power(&mut self, keep: Keep, torn: bool, chance: &mut Chance) -> io::Result<Lost> {
+    pub fn lose_power(&mut self, keep: Keep, torn: bool, chance: &mut Rng) -> io::Result<Lost> {
         self.power_off();
         let mut lost = Lost::default();
         let dirty: Vec<u64> = self.nodes.iter().filter(|(_, node)| !node.journal.is_clean()).map(|(number, _)| *number).collect();

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use quorus_proto::v1;
 use quorus_secrets::secret_problems;
-use quorus_spec::{DEFAULT_NAMESPACE, Diagnostic, KIND, Problem, TEXT_BYTES_MAX, applying, planned_step};
-
-use super::kinds::Definition;
+use quorus_spec::applying::{Definition, Kind};
+use quorus_spec::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step};
 
 /// The largest number of documents in the editor.
 const DOCUMENTS_MAX: usize = 100;
@@ -38,14 +37,14 @@ impl Checked {
 
     /// Reads one document. Returns its definition if that has no mistakes.
     fn read(&mut self, document: &str) -> Vec<Definition> {
-        let is_other = |read: &quorus_spec::ReadResource| read.kind != KIND && Definition::KINDS.contains(&read.kind.as_str());
-        let others: Vec<_> = quorus_spec::read_resources(document, SOURCE).into_iter().filter(is_other).collect();
+        let with_kind = |read: quorus_spec::ReadResource| Some((Kind::named(&read.kind).filter(|kind| !kind.is_workflow())?, read));
+        let others: Vec<_> = quorus_spec::read_resources(document, SOURCE).into_iter().filter_map(with_kind).collect();
         let mut definitions = Vec::new();
-        for read in &others {
-            let problems = applying::problems(read, secret_problems);
+        for (kind, read) in &others {
+            let problems = kind.problems(read, secret_problems);
             self.diagnostics.extend(read.diagnostics.iter().cloned());
             self.diagnostics.extend(quorus_spec::place(document, SOURCE, &read.kind, &problems));
-            definitions.extend(Definition::decode(read).filter(|_| problems.is_empty()));
+            definitions.extend(Definition::read(read).filter(|_| problems.is_empty()));
         }
         // The reader of workflows also reports missing and unknown kinds.
         for loaded in if others.is_empty() { quorus_spec::load_all(document, SOURCE) } else { Vec::new() } {
@@ -55,7 +54,7 @@ impl Checked {
                     self.plans.push((plan.name.clone(), plan.steps.iter().map(|step| planned_step(plan, step)).collect()));
                     self.children.insert(plan.name.clone(), applying::children(plan).into_iter().map(str::to_owned).collect());
                     self.diagnostics.extend(loaded.warnings);
-                    definitions.push(loaded.workflow.into());
+                    definitions.push(Definition::of(&loaded.workflow));
                 }
                 Err(diagnostics) => self.diagnostics.extend(diagnostics),
             }
@@ -76,7 +75,7 @@ pub(super) fn check(text: &str, namespace: &str) -> Checked {
     let mut first = BTreeMap::new();
     for document in &documents {
         for mut definition in checked.read(document) {
-            let (kind, name) = (definition.kind(), definition.metadata().name);
+            let (kind, name) = (definition.kind.name, definition.metadata.name.clone());
             if let Err(problem) = adopt_namespace(&mut definition, namespace) {
                 checked.diagnostics.extend(quorus_spec::place(document, SOURCE, kind, &[problem]));
             }
@@ -89,7 +88,7 @@ pub(super) fn check(text: &str, namespace: &str) -> Checked {
     checked.diagnostics.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
     // Child workflows come before their parents.
     let depths = applying::depths(&checked.children);
-    checked.definitions.sort_by_cached_key(|one| (applying::rank(&one.noun()), depths.get(one.metadata().name.as_str()).copied()));
+    checked.definitions.sort_by_cached_key(|one| (one.kind.rank(), depths.get(one.metadata.name.as_str()).copied()));
     checked
 }
 
@@ -106,8 +105,8 @@ fn adopt_namespace(definition: &mut Definition, of_page: &str) -> Result<(), Pro
     let Some(own) = definition.namespace() else { return Ok(()) };
     let wanted = if of_page.is_empty() { own } else { of_page.to_owned() };
     // The default namespace is not written into a workflow, because that would make a new version.
-    let stays_empty = matches!(definition, Definition::Workflow(_)) && wanted == DEFAULT_NAMESPACE;
-    let named = &mut definition.metadata_mut().namespace;
+    let stays_empty = definition.kind.is_workflow() && wanted == DEFAULT_NAMESPACE;
+    let named = &mut definition.metadata.namespace;
     if named.is_empty() && !stays_empty {
         *named = wanted;
     } else if !named.is_empty() && *named != wanted {
@@ -139,7 +138,7 @@ mod tests {
         let text = [SCHEDULE, &workflow("parent", "workflow: {name: child}"), &workflow("child", "set: 1"), POLICY, ""].join("---\n");
         let checked = check(&text, "");
         assert!(checked.is_valid(), "{:?}", checked.diagnostics);
-        let names: Vec<_> = checked.definitions.iter().map(|definition| definition.metadata().name).collect();
+        let names: Vec<_> = checked.definitions.iter().map(|definition| definition.metadata.name.clone()).collect();
         assert_eq!(names, ["owned", "child", "parent", "nightly"]);
         assert_eq!(
             checked.plans.iter().map(|(name, steps)| (name.as_str(), steps.len())).collect::<Vec<_>>(),
@@ -170,7 +169,7 @@ mod tests {
     #[test]
     fn the_namespace_of_the_page_acts_like_the_option() {
         let text = [&workflow("parent", "set: 1"), SCHEDULE, POLICY].join("---\n");
-        let named = |of_page| check(&text, of_page).definitions.iter().map(|one| one.metadata().namespace).collect::<Vec<_>>();
+        let named = |of_page| check(&text, of_page).definitions.iter().map(|one| one.metadata.namespace.clone()).collect::<Vec<_>>();
         assert_eq!(named("shop"), ["", "shop", "shop"]);
         assert_eq!((named("default"), named("")), (named(""), ["", "", "default"].map(str::to_owned).to_vec()));
         let elsewhere = workflow("one, namespace: bank", "set: 1");

@@ -20,10 +20,10 @@ use axum::{
 };
 use quorus_proto::{REASON_CHARS_MAX, v1};
 use quorus_spec::applying;
+use quorus_spec::applying::{Definition, Kind};
 
 use self::{
     check::Checked,
-    kinds::Definition,
     review::{Outcome, Review},
 };
 use crate::{
@@ -51,15 +51,13 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 }
 
 async fn first_text(visitor: &Visitor, params: &Params) -> Result<String, Refusal> {
-    let named = |name: &str, namespace: &str| Some(v1::Metadata { name: name.into(), namespace: namespace.into(), ..Default::default() });
-    let wanted: Definition = match (params.get("workflow"), params.get("policy")) {
+    let (kind, name) = match (params.get("workflow"), params.get("policy")) {
         ("", "") => return Ok(if params.get("example") == "policy" { POLICY_EXAMPLE } else { WORKFLOW_EXAMPLE }.to_owned()),
-        ("", policy) => v1::Policy { metadata: named(policy, ""), ..Default::default() }.into(),
-        (workflow, _) => v1::Workflow { metadata: named(workflow, params.namespace()), ..Default::default() }.into(),
+        ("", policy) => (Kind::of::<v1::Policy>(), policy),
+        (workflow, _) => (Kind::of::<v1::Workflow>(), workflow),
     };
-    let found = wanted.ask_for_stored(&visitor.api, super::workflow::number(params, "version")?).await?;
-    let (stored, _) = found.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "There is no such definition."))?;
-    Ok(stored.yaml())
+    let found = kinds::get(&visitor.api, kind, params.namespace(), name, super::workflow::number(params, "version")?).await?;
+    Ok(found.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "There is no such definition."))?.definition.yaml())
 }
 
 async fn check(text: &str, params: &Params) -> Result<Checked, Refusal> {

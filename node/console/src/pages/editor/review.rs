@@ -2,9 +2,10 @@
 
 use quorus_node_request::wire::errors::{reason::POLICY_DENIED, reason_of};
 use quorus_spec::applying::SET_LABEL;
+use quorus_spec::applying::{Applied, Definition, Stored};
 use tonic::Status;
 
-use super::kinds::{Applied, Definition};
+use super::kinds;
 use crate::{answer::fingerprint, offer, params::Params, visitor::Visitor};
 
 /// What applying one definition would change.
@@ -20,12 +21,12 @@ pub(super) struct Change {
 }
 
 impl Change {
-    fn new(mut definition: Definition, stored: Option<(Definition, u64)>) -> Self {
+    fn new(mut definition: Definition, stored: Option<Stored>) -> Self {
         // A definition that names no set remains in the set that it has on the cluster.
-        if let Some(set) = stored.as_ref().and_then(|(stored, _)| stored.metadata().labels.remove(SET_LABEL)) {
-            definition.metadata_mut().labels.entry(SET_LABEL.to_owned()).or_insert(set);
+        if let Some(set) = stored.as_ref().and_then(|stored| stored.definition.set()) {
+            definition.metadata.labels.entry(SET_LABEL.to_owned()).or_insert_with(|| set.to_owned());
         }
-        let (before, after) = (stored.map(|(stored, version)| (stored.yaml(), version)), definition.yaml());
+        let (before, after) = (stored.map(|stored| (stored.definition.yaml(), stored.version)), definition.yaml());
         Self { definition, before, after, warnings: Vec::new(), refusal: None }
     }
 
@@ -49,13 +50,13 @@ impl Review {
         let mut review = Self::default();
         for definition in definitions {
             let place = Params::default().with("namespace", &definition.namespace().unwrap_or_default());
-            let why_not = offer::why_not(visitor, &place, &format!("Apply{}", definition.kind())).await;
-            let mut change = match definition.stored(&visitor.api).await {
+            let why_not = offer::why_not(visitor, &place, &format!("Apply{}", definition.kind.name)).await;
+            let mut change = match kinds::stored(&visitor.api, &definition).await {
                 Ok(stored) => Change::new(definition, stored),
                 Err(status) => Change { refusal: Some(status), ..Change::new(definition, None) },
             };
             if why_not.is_none() && change.refusal.is_none() {
-                match change.definition.apply(&visitor.api, true, "").await {
+                match kinds::apply(&visitor.api, &change.definition, true, "").await {
                     Ok(applied) => change.warnings = applied.warnings,
                     Err(status) => change.refusal = Some(status),
                 }
@@ -69,7 +70,7 @@ impl Review {
 
     /// The old policies have judged. They must not stop the change of a policy that would allow the workflows.
     fn doubt_denials(&mut self) {
-        if !self.changes.iter().any(|change| change.definition.kind() == "Policy" && change.before.is_some() && change.differs()) {
+        if !self.changes.iter().any(|change| change.definition.kind.name == "Policy" && change.before.is_some() && change.differs()) {
             return;
         }
         for change in &mut self.changes {
@@ -100,7 +101,7 @@ impl Review {
                 outcome.left += 1;
                 continue;
             }
-            match definition.apply(&visitor.api, false, reason).await {
+            match kinds::apply(&visitor.api, &definition, false, reason).await {
                 Ok(applied) => outcome.applied.push((definition, applied)),
                 Err(status) => outcome.failed = Some((definition, status)),
             }
@@ -132,7 +133,7 @@ mod tests {
     #[test]
     fn a_definition_stays_in_its_set_and_its_spelling_is_no_change() {
         let stored = definition("Workflow", "name: a, labels: {quorus.dev/set: shop}", "timeout: 60m, steps: [{id: a, set: 1}]");
-        let change = |spec| Change::new(definition("Workflow", "name: a", spec), Some((stored.clone(), 3)));
+        let change = |spec| Change::new(definition("Workflow", "name: a", spec), Some(Stored { definition: stored.clone(), version: 3 }));
         assert!(!change("steps: [{set: 1, id: a}], timeout: 1h").differs());
         let other = change("steps: [{id: a, set: 2}]");
         assert!(other.differs() && other.after.contains("shop"), "{}", other.after);
@@ -144,7 +145,10 @@ mod tests {
         let is_refused = |mode| {
             let refusal = Some(errors::status(Code::FailedPrecondition, POLICY_DENIED, "denied".to_owned()));
             let denied = Change { refusal, ..Change::new(definition("Workflow", "name: a", "steps: [{id: a, set: 1}]"), None) };
-            let mut review = Review { changes: vec![Change::new(policy(mode), Some((policy("enforce"), 0))), denied], why_not: None };
+            let mut review = Review {
+                changes: vec![Change::new(policy(mode), Some(Stored { definition: policy("enforce"), version: 0 })), denied],
+                why_not: None,
+            };
             review.doubt_denials();
             (review.is_refused(), review.changes[1].warnings.len())
         };

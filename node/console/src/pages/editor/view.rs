@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 use quorus_proto::REASON_CHARS_MAX;
+use quorus_spec::applying::Definition;
 use quorus_spec::{Diagnostic, text::plural};
 
 use super::{
     Stage,
     check::Checked,
-    kinds::Definition,
     review::{Change, Outcome, Review},
 };
 use crate::{
@@ -134,7 +134,7 @@ fn drawing(checked: &Checked, shown: &str) -> Markup {
 
 fn title(params: &Params, definition: &Definition) -> Markup {
     html! {
-        span class="quiet" { (definition.kind()) } b { (definition.metadata().name) }
+        span class="quiet" { (definition.kind.name) } b { (definition.metadata.name) }
         @if let Some(namespace) = definition.namespace().filter(|namespace| namespace != params.namespace()) {
             span class="quiet" { "in the namespace " (namespace) }
         }
@@ -229,16 +229,15 @@ fn applied(params: &Params, outcome: &Outcome) -> Markup {
 /// Links to the pages of a definition that was applied.
 fn links(definition: &Definition) -> Markup {
     let namespace = definition.namespace().filter(|namespace| namespace != quorus_spec::DEFAULT_NAMESPACE).unwrap_or_default();
-    let link =
-        |page: &str, field: &str| Params::default().with("namespace", &namespace).with(field, &definition.metadata().name).link(page);
+    let link = |page: &str, field: &str| Params::default().with("namespace", &namespace).with(field, &definition.metadata.name).link(page);
     html! {
         span class="actions" {
-            @match definition {
-                Definition::Workflow(_) => {
+            @match definition.kind.noun {
+                "workflow" => {
                     a class="button small" href=(link("workflow", "name")) { "Open" }
                     a class="button small" href=(link("start", "workflow")) { "Start a run" }
                 }
-                Definition::Policy(_) => a class="button small" href=(link("policies", "policy")) { "Open" },
+                "policy" => a class="button small" href=(link("policies", "policy")) { "Open" },
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use prost_types::Timestamp;
-use quorus_engine::{failed_step, failure_type};
+use quorus_engine::{denying_policies, failed_step, failure_type};
 use quorus_node_request::wire::errors::reason;
 use quorus_proto::v1::{self, PolicyPoint};
 use quorus_spec::{
@@ -102,14 +102,8 @@ fn of_run(run: &v1::Run) -> Vec<Denial> {
         by: run.started_by.as_ref().map(|by| by.subject.clone()).unwrap_or_default(),
         ..Denial::default()
     };
-    let named = |part: &str| {
-        let (policy, rest) = part.split_once(": ")?;
-        // The page has the owner, the runbook and the override in other places.
-        let end = [" (owner: ", " (runbook: ", ". A cluster-operator "].iter().filter_map(|text| rest.find(text)).min();
-        let message = rest[..end.unwrap_or(rest.len())].trim_end_matches("; ").to_owned();
-        Some(Denial { policy: policy.to_owned(), message, ..unnamed.clone() })
-    };
-    let found: Vec<_> = rest.split("denied by policy ").skip(1).filter_map(named).collect();
+    let named = |(policy, message): (&str, &str)| Denial { policy: policy.to_owned(), message: message.to_owned(), ..unnamed.clone() };
+    let found: Vec<_> = denying_policies(rest).map(named).collect();
     if found.is_empty() { vec![unnamed] } else { found }
 }
 

@@ -1,9 +1,9 @@
 //! Says in one sentence what has happened to a run, and adds what else the cluster knows about it.
 
 use maud::{Markup, html};
-use quorus_engine::failed_step;
-use quorus_proto::v1::{self, RunStatus, StepState, StepStatus};
-use quorus_spec::text::{self, RollbackLine};
+use quorus_engine::{failed_step, message_of_child};
+use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
+use quorus_spec::text;
 
 use super::{
     ansi,
@@ -44,12 +44,22 @@ pub(super) fn asks_people(step: &StepState) -> bool {
     step.approval.is_some() && step.status() == StepStatus::Awaiting
 }
 
+/// The reasons in an explanation. A leader of an older version sends only their sentences.
+pub(super) fn reasons(explained: &v1::ExplainRunResponse) -> Vec<v1::RunReason> {
+    let whole = |sentence: &String| text::Reason::other(sentence).parts;
+    if explained.run_reason_parts.is_empty() {
+        explained.run_reasons.iter().map(whole).collect()
+    } else {
+        explained.run_reason_parts.clone()
+    }
+}
+
 /// Tells about a run that has its steps.
 pub(super) struct Story<'s> {
     pub(super) params: &'s Params,
     pub(super) run: &'s v1::Run,
     /// What the API says about the run as a whole.
-    pub(super) reasons: &'s [String],
+    pub(super) reasons: &'s [v1::RunReason],
     pub(super) effects: Effects<'s>,
     pub(super) rollbacks: Rollbacks,
 }
@@ -67,7 +77,7 @@ impl Story<'_> {
         let why = match (run.stopped_by.as_ref(), &run.failure) {
             (None, Some(failure)) if run.status() != RunStatus::Succeeded => {
                 let own = failed_step(&failure.message).filter(|_| cause(run).is_some()).map_or(failure.message.as_str(), |(_, own)| own);
-                let own = own.trim_start_matches("the child run failed: ");
+                let own = message_of_child(own);
                 if own.is_empty() { &failure.r#type } else { own }
             }
             (stop, _) => stop.or(run.paused_by.as_ref().filter(|_| run.paused))?.reason.as_str(),
@@ -165,23 +175,27 @@ impl Story<'_> {
 
     /// The reasons that the sentence does not give, without the commands that they suggest.
     pub(super) fn notes(&self) -> Vec<Markup> {
-        let cause = cause(self.run).map(|step| format!("step {} failed", text::named(&step.step, &step.item_name)));
-        let is_told = |reason: &&String| {
-            let told = ["failed with ", "cancelled by ", "terminated by ", "needs attention since "];
-            told.into_iter().chain(cause.as_deref()).any(|begin| reason.starts_with(begin))
-                || (reason.starts_with("paused by ") && self.run.status() == RunStatus::Running)
-                || (self.effects.has_plan() && RollbackLine::is_one(reason))
+        let is_told = |reason: &&v1::RunReason| match reason.kind() {
+            RunReasonKind::Failed | RunReasonKind::Stopped | RunReasonKind::NeedsAttention => true,
+            RunReasonKind::StepFailed => cause(self.run).is_some_and(|cause| cause.step == reason.step),
+            RunReasonKind::Paused => self.run.status() == RunStatus::Running,
+            RunReasonKind::Rollback => self.effects.has_plan(),
+            _ => false,
         };
-        let note = |reason: &String| {
-            let said = reason.split_once("`quorus ").map_or(reason.as_str(), |(said, _)| said.trim_end_matches([' ', ';', ':', '.']));
-            let said = text::brief(&ansi::plain(said), 2 * MESSAGE_MAX);
-            let step = said.strip_prefix("step ").and_then(|rest| rest.split_once(' '));
-            let page = [("`quorus slo override", "objectives"), ("`quorus calendars override", "schedules")];
+        let note = |reason: &v1::RunReason| {
+            let said = text::brief(&ansi::plain(&reason.statement), 2 * MESSAGE_MAX);
+            let page = match reason.kind() {
+                RunReasonKind::HeldByObjective => Some("objectives"),
+                RunReasonKind::HeldByCalendar => Some("schedules"),
+                _ => None,
+            };
             html! {
-                @if let Some((id, rest)) = step { "Step " (self.link_to(id, id)) " " bdi { (rest) } } @else { bdi { (capital(&said)) } }
-                @if let Some((_, page)) = page.into_iter().find(|(command, _)| reason.contains(command)) {
-                    ". " a href=(self.params.elsewhere().link(page)) { "Override" }
+                @if reason.step.is_empty() {
+                    bdi { (capital(&said)) }
+                } @else {
+                    "Step " (self.link_to(&reason.step, &text::named(&reason.step, &reason.item_name))) " " bdi { (said) }
                 }
+                @if let Some(page) = page { ". " a href=(self.params.elsewhere().link(page)) { "Override" } }
             }
         };
         let repair = self.run.repairs.last().map(|repair| {
@@ -226,6 +240,7 @@ fn by(decision: &v1::Decision) -> Markup {
 #[cfg(test)]
 pub(super) mod tests {
     use quorus_proto::v1::CompensationState;
+    use quorus_spec::text::{Reason, RollbackLine};
 
     use super::{
         super::{
@@ -239,15 +254,15 @@ pub(super) mod tests {
         params: &'s Params,
         run: &'s v1::Run,
         of: Option<&'s Definition>,
-        reasons: &'s [String],
+        reasons: &'s [v1::RunReason],
     ) -> Story<'s> {
         let rollbacks = Rollbacks::new(run, of.map(|of| of.steps.as_slice()).unwrap_or_default(), &[]);
         Story { params, run, reasons, effects: Effects::new(of.map(|of| &of.plan), run), rollbacks }
     }
 
     /// The sentence and the notes about a run of [`RELEASE`].
-    fn told(run: &v1::Run, reasons: &[&str]) -> (String, Vec<String>) {
-        let reasons: Vec<_> = reasons.iter().map(|reason| (*reason).to_owned()).collect();
+    fn told(run: &v1::Run, reasons: &[Reason]) -> (String, Vec<String>) {
+        let reasons: Vec<_> = reasons.iter().map(|reason| reason.parts.clone()).collect();
         let (params, definition) = (Params::parse("id=r"), definition(RELEASE));
         let story = story(&params, run, Some(&definition), &reasons);
         let second = Some(words(&story.without_compensation())).filter(|second| !second.is_empty());
@@ -268,11 +283,11 @@ pub(super) mod tests {
             step.scope.get_or_insert_default().phase = "compensated".into();
         });
         let reasons = [
-            "failed with ExitCode",
-            "step deploy failed, attempt 1 on worker w: ExitCode: exit code 1",
-            "step deploy last measured: errors = 7",
-            &RollbackLine::RolledBack.with("deploy, hosts[0].copy, migrate"),
-            "the run keeps version 1 of its workflow, also in a retry; `quorus runs migrate r` moves it to version 2",
+            Reason::new(RunReasonKind::Failed, "failed with ExitCode"),
+            Reason::new(RunReasonKind::StepFailed, "failed, attempt 1 on worker w: ExitCode: exit code 1").of_step("deploy", String::new()),
+            Reason::other("last measured: errors = 7").of_step("deploy", String::new()),
+            RollbackLine::RolledBack.with("deploy, hosts[0].copy, migrate"),
+            text::newer_version(&v1::Run { workflow_version: 1, ..v1::Run::default() }, 2).unwrap(),
         ];
         let (sentence, notes) = told(&run, &reasons);
         assert_eq!(
@@ -324,13 +339,13 @@ pub(super) mod tests {
 
     #[test]
     fn without_its_plan_a_run_shows_what_the_api_says_about_the_rollback() {
-        let reasons = [RollbackLine::RolledBack.with("a")];
+        let reasons = [RollbackLine::RolledBack.with("a").parts];
         assert_eq!(words(&story(&Params::default(), &held(), None, &reasons).notes()[0]), "Rolled back; undone: a");
     }
 
     #[test]
     fn a_calendar_is_overridden_on_the_page_of_schedules() {
-        let reasons = ["it is a change. `quorus calendars override freeze` lets changes begin".to_owned()];
+        let reasons = [Reason::new(RunReasonKind::HeldByCalendar, "it is a change").parts];
         assert!(story(&Params::default(), &v1::Run::default(), None, &reasons).notes()[0].0.contains(r#"href="schedules""#));
     }
 

@@ -5,7 +5,7 @@ use cel::common::ast::{CallExpr, Expr, IdedExpr};
 use super::table::{self, Function, NAMESPACES};
 use super::values::{SORT, SORT_BY};
 use crate::expr::check::{Checker, Flaw};
-use crate::plan::did_you_mean;
+use crate::plan::{Hint, did_you_mean};
 
 /// The parser replaces a correct call of one of these by a loop or a test. So a call that remains is wrong.
 const MACROS: [&str; 7] = ["all", "exists", "exists_one", "filter", "has", "map", "sortBy"];
@@ -77,13 +77,13 @@ impl Checker<'_> {
             return self.flaws.push(unknown(format!("there is no function `{name}`"), meant(name)));
         };
         if MACROS.contains(&name) || (function.is_extension && function.is_member() != call.target.is_some()) {
-            self.flaws.push(unknown(format!("`{name}` is not called like this"), Some(usage(named(name)))));
+            self.flaws.push(unknown(format!("`{name}` is not called like this"), Some(usage(named(name)).into())));
         } else if function.is_extension {
             self.extension.get_or_insert(function.name());
             // As in CEL, wrong arguments fail only if the call is evaluated.
             if !named(name).any(|function| function.takes(call.args.len())) {
                 let message = format!("`{name}` will fail with this number of arguments");
-                self.flaws.push(Flaw { offset, code: "wrong-arguments", message, hint: Some(usage(named(name))), warning: true });
+                self.flaws.push(Flaw { offset, code: "wrong-arguments", message, hint: Some(usage(named(name)).into()), warning: true });
             }
         }
     }
@@ -98,14 +98,14 @@ fn usage(functions: impl Iterator<Item = &'static Function>) -> String {
 }
 
 /// Guesses which function an unknown name means.
-fn meant(name: &str) -> Option<String> {
+fn meant(name: &str) -> Option<Hint> {
     let plain = name.to_lowercase().replace('_', "");
     if let Some((known, _)) = ELSEWHERE.iter().find(|(_, others)| others.contains(&plain.as_str())) {
-        return Some(usage(named(known)));
+        return Some(usage(named(known)).into());
     }
     let lacks_namespace = |function: &&Function| function.name().split_once('.').is_some_and(|(_, short)| short == name);
     if table::all().any(|function| lacks_namespace(&function)) {
-        return Some(usage(table::all().filter(lacks_namespace)));
+        return Some(usage(table::all().filter(lacks_namespace)).into());
     }
     did_you_mean(name, table::all().map(Function::name))
 }

@@ -125,7 +125,7 @@ fn json_encode<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
 fn json_decode<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
     let text = text(&args, 0)?;
     let reason = match serde_json::from_str::<Value>(text) {
-        Ok(_) if Payload::wide_integers_as_texts(text).len() > text.len() => {
+        Ok(_) if quorus_rules::wide_integers_as_texts(text).len() > text.len() => {
             "an integer does not fit into 64 bits, and would be rounded".to_owned()
         }
         Ok(json) if mentions(&json, ENCRYPTED_MARKER) => "the text has an encrypted value, which can only be passed on".to_owned(),

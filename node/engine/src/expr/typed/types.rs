@@ -10,7 +10,7 @@ use crate::expr::cost::PATTERN_ROUNDS;
 use crate::expr::env::{ENV, TYPES};
 use crate::expr::expression::offset;
 use crate::expr::functions::table::NAMESPACES;
-use crate::plan::did_you_mean;
+use crate::plan::{Hint, did_you_mean};
 
 /// Maximum estimated cost of a condition, in rounds of its loops.
 const CONDITION_ROUNDS_MAX: u32 = 500_000;
@@ -65,7 +65,7 @@ pub(super) fn check(source: &str, variables: &[(&'static str, Type)]) -> Vec<Fla
     checker.expect(node.id, "a condition", &result, &Type::Bool);
     if checker.rounds > f64::from(CONDITION_ROUNDS_MAX) {
         let message = format!("it could take {:.0} rounds with usual values, more than {CONDITION_ROUNDS_MAX}", checker.rounds);
-        let hint = Some("nest fewer loops, and call `matches` outside of them".to_owned());
+        let hint = Some("nest fewer loops, and call `matches` outside of them".into());
         checker.flaws.push(Flaw { offset: None, code: "too-costly", message, hint, warning: false });
     }
     checker.flaws
@@ -124,7 +124,7 @@ impl TypeChecker<'_> {
         if found.is_none() && !name.starts_with('@') && !TYPES.contains(&name) {
             let names: Vec<&str> = self.names.iter().map(|(known, _)| known.as_str()).filter(|known| !known.starts_with('@')).collect();
             let hint = format!("here, a condition reads {}", names.join(", "));
-            self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(hint));
+            self.flaw(id, "unknown-root", format!("`{name}` is not available here"), Some(hint.into()));
         }
         found.unwrap_or(Type::Any)
     }
@@ -141,7 +141,7 @@ impl TypeChecker<'_> {
                     return member.clone();
                 }
                 let names: Vec<&str> = members.iter().map(|(name, _)| *name).collect();
-                let hint = did_you_mean(field, names.iter().copied()).unwrap_or_else(|| format!("it has {}", names.join(", ")));
+                let hint = did_you_mean(field, names.iter().copied()).unwrap_or_else(|| format!("it has {}", names.join(", ")).into());
                 (format!("{} has no `{field}`", shown(operand)), Some(hint))
             }
             other => (format!("{} is {}, and has no `{field}`", shown(operand), other.name().unwrap_or_default()), None),
@@ -248,7 +248,7 @@ impl TypeChecker<'_> {
             Type::Map(_) | Type::Object(_) => self.compare(id, element, &Type::Text),
             other => {
                 let message = format!("`in` needs a list or a map, and {} is {}", shown(within), other.name().unwrap_or_default());
-                self.flaw(id, "wrong-type", message, Some("to search a text, write `text.contains(part)`".to_owned()));
+                self.flaw(id, "wrong-type", message, Some("to search a text, write `text.contains(part)`".to_owned().into()));
             }
         }
         if let Expr::List(list) = &within.expr {
@@ -273,12 +273,12 @@ impl TypeChecker<'_> {
         if let (Type::Word(words), Some(word)) = (kind, text(node))
             && !words.contains(&word)
         {
-            let hint = did_you_mean(word, words.iter().copied()).unwrap_or_else(|| format!("it is one of {}", words.join(", ")));
+            let hint = did_you_mean(word, words.iter().copied()).unwrap_or_else(|| format!("it is one of {}", words.join(", ")).into());
             self.flaw(node.id, "unknown-value", format!("the value is never `{word}`"), Some(hint));
         }
     }
 
-    fn flaw(&mut self, id: u64, code: &'static str, message: String, hint: Option<String>) {
+    fn flaw(&mut self, id: u64, code: &'static str, message: String, hint: Option<Hint>) {
         self.flaws.push(Flaw { offset: offset(self.source, self.info, id), code, message, hint, warning: false });
     }
 }

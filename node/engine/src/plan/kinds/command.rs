@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::plan::{Problem, did_you_mean};
+use crate::plan::{Hint, Problem, did_you_mean};
 
 /// The members of `with`, each with what it takes.
 const MEMBERS: [(&str, &str); 7] = [
@@ -96,10 +96,10 @@ pub(super) fn warning(path: &str, code: &'static str, message: impl Into<String>
     Problem::error(path, code, message).as_warning()
 }
 
-fn hint(name: &str) -> String {
+fn hint(name: &str) -> Hint {
     let names = MEMBERS.map(|(name, _)| name);
-    let other = OTHER_NAMES.iter().find(|(_, others)| others.contains(&name)).map(|(meant, _)| format!("did you mean `{meant}`?"));
-    other.or_else(|| did_you_mean(name, names)).unwrap_or_else(|| format!("it has {}", names.join(", ")))
+    let other = OTHER_NAMES.iter().find(|(_, others)| others.contains(&name)).map(|(meant, _)| Hint::meant(meant));
+    other.or_else(|| did_you_mean(name, names)).unwrap_or_else(|| format!("it has {}", names.join(", ")).into())
 }
 
 /// True if the type of a value may be known only when the step runs.
@@ -149,7 +149,7 @@ mod tests {
             assert_eq!(found(&with), [expected], "{with}");
         }
         assert_eq!(check("s", None)[0].code, "missing-command");
-        assert_eq!(["comand", "cwd"].map(hint), ["did you mean `command`?", "did you mean `workdir`?"]);
+        assert_eq!(["comand", "cwd"].map(|name| hint(name).text), ["did you mean `command`?", "did you mean `workdir`?"]);
     }
 
     #[test]

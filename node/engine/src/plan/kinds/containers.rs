@@ -79,7 +79,7 @@ impl Compiler<'_> {
         let template = self.text(at, ".for_each.item_name", name);
         let hint = "the name of an item is made of `item`, `index` and `constants`, for example \"${item.host}\"";
         for problem in self.problems[known..].iter_mut().filter(|problem| problem.code == "unknown-root") {
-            problem.hint = Some(hint.to_owned());
+            problem.hint = Some(hint.to_owned().into());
         }
         if self.problems.len() == known && matches!(template, Template::Literal(_)) {
             self.error(format!("{}.for_each.item_name", at.path), "same-name", "all items would have this name", hint);

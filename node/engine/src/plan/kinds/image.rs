@@ -5,7 +5,7 @@
 use serde_json::{Map, Value};
 
 use super::command::{self, is_computed, warning};
-use crate::plan::{Problem, did_you_mean};
+use crate::plan::{Hint, Problem, did_you_mean};
 
 /// The members that are as in a task of type `exec`.
 const SHARED: [&str; 6] = ["command", "env", "workdir", "stop_on_error", "allow_truncated", "files"];
@@ -88,14 +88,14 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
     problems
 }
 
-fn hint(name: &str) -> String {
+fn hint(name: &str) -> Hint {
     let names = || OWN.iter().map(|(name, _)| *name).chain(SHARED);
     match name {
-        "resources" | "limits" | "requests" => "write `cpu` and `memory`".to_owned(),
-        "entrypoint" | "script" | "run" | "cmd" => "did you mean `command`?".to_owned(),
-        "stdin" => "hand data over with `env` or `files`".to_owned(),
-        _ if OF_OPERATOR.contains(&name) => "the operator of the worker sets that, with `--run-option` or `--template`".to_owned(),
-        _ => did_you_mean(name, names()).unwrap_or_else(|| format!("it has {}", names().collect::<Vec<_>>().join(", "))),
+        "resources" | "limits" | "requests" => "write `cpu` and `memory`".into(),
+        "entrypoint" | "script" | "run" | "cmd" => Hint::meant("command"),
+        "stdin" => "hand data over with `env` or `files`".into(),
+        _ if OF_OPERATOR.contains(&name) => "the operator of the worker sets that, with `--run-option` or `--template`".into(),
+        _ => did_you_mean(name, names()).unwrap_or_else(|| format!("it has {}", names().collect::<Vec<_>>().join(", ")).into()),
     }
 }
 

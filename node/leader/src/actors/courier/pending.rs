@@ -64,7 +64,7 @@ impl Pending {
                     self.overflowed = true;
                     return;
                 }
-                let at = now + (RETRY_MIN * 2_u32.saturating_pow(tries.min(16))).min(RETRY_MAX);
+                let at = now + quorus_rules::doubling_pause(RETRY_MIN, RETRY_MAX, tries);
                 self.tries.insert(place.clone(), tries + 1);
                 self.by_time.insert((at, place.clone()));
                 self.later.insert(place, entry);

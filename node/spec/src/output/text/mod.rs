@@ -10,6 +10,7 @@ mod event;
 mod groups;
 mod moves;
 mod policy;
+mod reason;
 mod resource;
 mod rollback;
 pub mod tree;
@@ -32,6 +33,7 @@ pub use event::{event, violation};
 pub use groups::{ShardGroup, groups_summary, shard_groups, shard_names, shard_numbers};
 pub use moves::{move_progress, move_reason, moved_shards};
 pub use policy::{override_scope, policy_mode, policy_point};
+pub use reason::Reason;
 pub use resource::{
     breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,
     slo_state, trigger_auth, trigger_format, trigger_start,
@@ -166,13 +168,18 @@ pub fn not_undone(run: &Run) -> String {
 }
 
 /// Says that the repair of a run does not use the latest version of its workflow. `None` if it does.
-pub fn newer_version(run: &Run, latest: u64) -> Option<String> {
-    let remedy = match run.ended_at {
-        Some(_) => "a new run uses".to_owned(),
-        None => format!("`quorus runs migrate {}{}` moves it to", shell_word(&run.run_id), namespace_option(&run.namespace)),
-    };
-    let own = run.workflow_version;
-    (latest > own).then(|| format!("the run keeps version {own} of its workflow, also in a retry; {remedy} version {latest}"))
+pub fn newer_version(run: &Run, latest: u64) -> Option<Reason> {
+    let keeps = format!("the run keeps version {} of its workflow, also in a retry", run.workflow_version);
+    let migrate = format!("quorus runs migrate {}{}", shell_word(&run.run_id), namespace_option(&run.namespace));
+    (latest > run.workflow_version).then(|| match run.ended_at {
+        Some(_) => Reason::other(format!("{keeps}; a new run uses version {latest}")),
+        None => Reason::other(keeps).advising(';', migrate, &format!("moves it to version {latest}")),
+    })
+}
+
+/// Why the cluster is held, and what ends that. The reason of a superseded cluster says itself what to do.
+pub fn hold(reason: &str, is_superseded: bool) -> String {
+    if is_superseded { reason.to_owned() } else { format!("{reason}. `quorus restore release` ends that") }
 }
 
 /// A payload as one line, cut to `max` characters.
@@ -246,7 +253,9 @@ mod tests {
     fn only_a_run_that_has_not_ended_can_move_to_a_newer_version() {
         let run = Run { run_id: "r".into(), namespace: "shop".into(), workflow_version: 1, ..Run::default() };
         assert_eq!(newer_version(&run, 1), None);
-        assert!(newer_version(&run, 2).unwrap().ends_with("`quorus runs migrate r -n shop` moves it to version 2"));
-        assert!(newer_version(&Run { ended_at: Some(Timestamp::default()), ..run }, 2).unwrap().ends_with("a new run uses version 2"));
+        assert!(newer_version(&run, 2).unwrap().sentence.ends_with("`quorus runs migrate r -n shop` moves it to version 2"));
+        assert!(
+            newer_version(&Run { ended_at: Some(Timestamp::default()), ..run }, 2).unwrap().sentence.ends_with("a new run uses version 2")
+        );
     }
 }

@@ -1,5 +1,9 @@
 //! The lines that say what the rollback of a run has undone, and what remains.
 
+use quorus_proto::v1::RunReasonKind;
+
+use super::Reason;
+
 /// The subject of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RollbackLine {
@@ -23,26 +27,20 @@ pub enum RollbackLine {
     InDoubt,
 }
 
-const HEADINGS: [(RollbackLine, &str); 9] = [
-    (RollbackLine::RolledBack, "rolled back; undone: "),
-    (RollbackLine::UndoneSoFar, "undone so far: "),
-    (RollbackLine::BeingUndone, "being undone: "),
-    (RollbackLine::NotUndone, "remains, because the compensation did not succeed: "),
-    (RollbackLine::Due, "still to be undone: "),
-    (RollbackLine::NotRolledBack, "remains, not rolled back: "),
-    (RollbackLine::Kept, "remains, because the compensation was skipped: "),
-    (RollbackLine::Done, "remains, has no compensation: "),
-    (RollbackLine::InDoubt, "may have had an effect, has no compensation: "),
-];
-
 impl RollbackLine {
     /// The line about these steps.
-    pub fn with(self, steps: &str) -> String {
-        HEADINGS.iter().filter(|(line, _)| *line == self).map(|(_, heading)| *heading).chain([steps]).collect()
-    }
-
-    /// True if a reason of a run is one of these lines.
-    pub fn is_one(reason: &str) -> bool {
-        HEADINGS.iter().any(|(_, heading)| reason.starts_with(heading))
+    pub fn with(self, steps: &str) -> Reason {
+        let heading = match self {
+            Self::RolledBack => "rolled back; undone",
+            Self::UndoneSoFar => "undone so far",
+            Self::BeingUndone => "being undone",
+            Self::NotUndone => "remains, because the compensation did not succeed",
+            Self::Due => "still to be undone",
+            Self::NotRolledBack => "remains, not rolled back",
+            Self::Kept => "remains, because the compensation was skipped",
+            Self::Done => "remains, has no compensation",
+            Self::InDoubt => "may have had an effect, has no compensation",
+        };
+        Reason::new(RunReasonKind::Rollback, format!("{heading}: {steps}"))
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     diagnostics::finding::Finding,
     document::node::{Literal, Node, Scalar},
     language::schema,
-    reader::walk::{Walk, listed, place},
+    reader::walk::{Walk, listed},
 };
 
 impl Walk {
@@ -42,7 +42,7 @@ impl Walk {
                 let converted = integer(kind, value);
                 if converted.is_none() {
                     let (low, high) = integer_range(kind).unwrap_or_default();
-                    let message = format!("{} is out of range", place(path));
+                    let message = format!("{} is out of range", self.place(path));
                     self.findings.push(Finding::error("bad-number", path, node.span, message).label(format!("{low} to {high}")));
                 }
                 converted
@@ -68,7 +68,7 @@ impl Walk {
             }
         }
         let short_names: Vec<String> = names.iter().map(|(name, _)| name.clone()).collect();
-        let message = format!("{} can't be {}", place(path), node.describe());
+        let message = format!("{} can't be {}", self.place(path), node.describe());
         let mut finding = Finding::error("unknown-value", path, node.span, message).hint(format!("one of: {}", listed(&short_names)));
         if let Some(name) = schema::suggestion(&scalar.text, short_names.iter().map(String::as_str)) {
             finding = finding.label(format!("did you mean `{name}`?"));

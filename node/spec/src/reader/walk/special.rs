@@ -8,7 +8,7 @@ use crate::{
     diagnostics::finding::Finding,
     document::node::{Layout, Literal, Node, Scalar, Value},
     language::schema,
-    reader::walk::{Walk, join, place, text_of},
+    reader::walk::{Walk, join, text_of},
     values::{duration::parse_duration, expression, size::parse_size},
 };
 
@@ -21,12 +21,12 @@ impl Walk {
                 }
                 _ => "write for example `30s`, `5m` or `1h30m`".into(),
             };
-            let message = format!("{} must be a duration, found {}", place(path), node.describe());
+            let message = format!("{} must be a duration, found {}", self.place(path), node.describe());
             self.findings.push(Finding::error("bad-duration", path, node.span, message).label("expected a duration").hint(hint));
             return None;
         };
         if scalar.text.contains("${") {
-            let message = format!("{} takes a fixed duration, not an expression", place(path));
+            let message = format!("{} takes a fixed duration, not an expression", self.place(path));
             self.findings.push(Finding::error("bad-duration", path, node.span, message).hint("write for example `30s`, `5m` or `1h30m`"));
             return None;
         }
@@ -38,7 +38,7 @@ impl Walk {
                 Some(value)
             }
             Err(error) => {
-                let message = format!("{} is not a duration: {error}", place(path));
+                let message = format!("{} is not a duration: {error}", self.place(path));
                 self.findings.push(Finding::error("bad-duration", path, node.span, message).hint(error.hint));
                 None
             }
@@ -56,7 +56,7 @@ impl Walk {
         let twin = schema::expression_twin(field)?;
         let scalar = text_of(node).filter(|scalar| scalar.text.contains("${"))?;
         let Some(source) = expression::whole(&scalar.text) else {
-            let message = format!("{} mixes text and an expression", place(path));
+            let message = format!("{} mixes text and an expression", self.place(path));
             let hint = "write one expression whose value is a duration such as \"90s\": `\"${...}\"`";
             self.findings.push(Finding::error("bad-duration", path, node.span, message).hint(hint));
             return Some((twin, None));
@@ -103,7 +103,7 @@ impl Walk {
                 Some(Node { span: node.span, value })
             }
             None => {
-                let message = format!("{} is not a size: `{}`", place(path), scalar.text);
+                let message = format!("{} is not a size: `{}`", self.place(path), scalar.text);
                 self.findings.push(Finding::error("bad-size", path, node.span, message).hint("write for example `512KiB` or `1MiB`"));
                 Some(Node { span: node.span, value: Value::Broken })
             }
@@ -179,7 +179,7 @@ impl Walk {
                 (Ok(value), _) => Some(Number::from(value)),
                 (_, Ok(value)) => Some(Number::from(value)),
                 _ => {
-                    let message = format!("{} needs more than 64 bits and loses digits", place(path));
+                    let message = format!("{} needs more than 64 bits and loses digits", self.place(path));
                     self.findings
                         .push(Finding::error("number-precision", path, node.span, message).hint("quote it to keep every digit").warning());
                     Number::from_f64(value as f64)
@@ -188,13 +188,13 @@ impl Walk {
             Literal::Float(value) => Number::from_f64(value),
         };
         if number.is_none() {
-            let message = format!("{} is `{}`, which JSON has no number for", place(path), scalar.text);
+            let message = format!("{} is `{}`, which JSON has no number for", self.place(path), scalar.text);
             self.findings.push(Finding::error("bad-number", path, node.span, message).hint("quote it, or leave it out"));
         }
         if let Some(number) = number.as_ref().filter(|number| is_used_as_text(path) && number.to_string() != scalar.text)
             && self.findings.last().is_none_or(|finding| finding.path != path)
         {
-            let message = format!("{} is a number, so `{}` becomes `{number}`", place(path), scalar.text);
+            let message = format!("{} is a number, so `{}` becomes `{number}`", self.place(path), scalar.text);
             let hint = format!("quote it: `\"{}\"`", scalar.text);
             self.findings.push(Finding::error("number-precision", path, node.span, message).hint(hint).warning());
         }

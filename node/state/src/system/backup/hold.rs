@@ -45,6 +45,12 @@ impl SystemStore {
         Some(held)
     }
 
+    /// True if the cluster is held because another one was restored from its backup. The only other hold is that of its own restore.
+    pub fn is_superseded(&self) -> bool {
+        let restored_to = self.restore_report().ok().flatten().map(|report| report.mark_time_ms);
+        self.cluster().is_some_and(|cluster| cluster.held.as_ref().is_some_and(|held| Some(held.since.0) != restored_to))
+    }
+
     /// By how much timers are delayed, because the cluster was held when they were due.
     pub fn timer_shifts(&self) -> TimerShifts {
         self.cluster().map(|cluster| cluster.timer_shifts.clone()).unwrap_or_default()

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::{
     disk::{Batch, Disk, Durability, Order, RocksDisk, RocksOptions},
-    keys::{self, Meta},
+    store::keys::{self, Meta},
 };
 
 fn key(group: u32, row: u32) -> Vec<u8> {

@@ -1,0 +1,47 @@
+//! The invariants, each in a file with its formal statement. Only the simulation has the evidence for those after I18.
+
+mod i01_no_lost_submission;
+mod i02_no_phantom;
+mod i03_one_outcome;
+mod i04_one_live_attempt;
+mod i05_server_faults_repeat_nothing;
+mod i06_nothing_orphaned;
+mod i07_compensation;
+mod i08_order;
+mod i09_never_early;
+mod i10_linearizable;
+mod i11_signals_and_cancels;
+mod i12_late_completion;
+mod i13_replicas_agree;
+pub(crate) mod i14_power_loss;
+mod i15_corruption;
+mod i16_unique_ids;
+mod i17_overload;
+mod i18_coverage;
+pub mod i19_backups;
+pub mod i20_denied_steps;
+pub mod i21_progress;
+
+use crate::findings::Invariant;
+
+/// All invariants, in the order of their numbers.
+pub(crate) const INVARIANTS: [Invariant; 18] = [
+    i01_no_lost_submission::INVARIANT,
+    i02_no_phantom::INVARIANT,
+    i03_one_outcome::INVARIANT,
+    i04_one_live_attempt::INVARIANT,
+    i05_server_faults_repeat_nothing::INVARIANT,
+    i06_nothing_orphaned::INVARIANT,
+    i07_compensation::INVARIANT,
+    i08_order::INVARIANT,
+    i09_never_early::INVARIANT,
+    i10_linearizable::INVARIANT,
+    i11_signals_and_cancels::INVARIANT,
+    i12_late_completion::INVARIANT,
+    i13_replicas_agree::INVARIANT,
+    i14_power_loss::INVARIANT,
+    i15_corruption::INVARIANT,
+    i16_unique_ids::INVARIANT,
+    i17_overload::INVARIANT,
+    i18_coverage::INVARIANT,
+];

@@ -1,0 +1,115 @@
+//! Simulates an operator who drains, removes and replaces nodes through the API, and asks again until
+//! that is accepted. In a cluster with regions, the operator also says where the leaders should be.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use quorus_raft::NodeId;
+use quorus_sdk::{
+    Client, Options,
+    v1::{ChangeNodeRequest, NodeChange},
+};
+use tokio::task::JoinHandle;
+
+use super::secure;
+use crate::{
+    load::work,
+    scene::Scene,
+    story::{self, Story},
+};
+
+/// Name of the operator's host.
+pub(crate) const HOST: &str = "operator";
+
+/// Timeout of a call with all its retries.
+const CALL_WITHIN: Duration = Duration::from_secs(12);
+/// Timeout of a single try.
+const TRY_WITHIN: Duration = Duration::from_secs(4);
+/// How often the host checks for new orders, and the pause before a node is asked again.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// The reason if the cluster has no such node, so that nothing is left to do.
+const NOT_FOUND: &str = "NODE_NOT_FOUND";
+/// The reasons for which the cluster may refuse a change that makes sense.
+const GOOD_REASONS: [&str; 5] = ["NODE_ANSWERS", "NODE_SILENT", "NODE_LEAVES", "NEEDS_MAJORITY", "NEEDS_NODES"];
+
+/// What the operator is to do. All clones share the same queue.
+#[derive(Clone, Default)]
+pub(crate) struct Orders(Arc<Mutex<VecDeque<Order>>>);
+
+/// A change of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Order {
+    /// The number of the node.
+    pub(crate) node: NodeId,
+    /// What to do with it.
+    pub(crate) change: NodeChange,
+    /// Simulated time at which the operator gives up. None if never.
+    pub(crate) until: Option<Duration>,
+}
+
+impl Orders {
+    /// Tells the operator to change a node.
+    pub(crate) fn give(&self, order: Order) {
+        self.0.lock().push_back(order);
+    }
+}
+
+/// Waits for orders and carries them out, several at a time. Never returns.
+pub(crate) async fn run(orders: Orders, scene: Arc<Scene>, story: Story) -> turmoil::Result {
+    let client =
+        Client::new(Options { endpoints: scene.endpoints(0), timeout: CALL_WITHIN, try_timeout: TRY_WITHIN, ..secure::client_options() })?;
+    if let Some(regions) = scene.regions.clone() {
+        tokio::task::spawn_local(regions.place_leaders(client.clone(), story.clone()));
+    }
+    let mut drains: BTreeMap<NodeId, Vec<JoinHandle<()>>> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Some(order) = orders.0.lock().pop_front() else { continue };
+        let (node, change) = (order.node, order.change);
+        let carried_out = carry_out(client.clone(), order, story.clone());
+        // A drain that is still being repeated could be accepted after its `undrain`, and would never end.
+        let before = if change == NodeChange::Undrain { drains.remove(&node).unwrap_or_default() } else { Vec::new() };
+        let task = tokio::task::spawn_local(async move {
+            futures::future::join_all(before).await;
+            carried_out.await;
+        });
+        if change == NodeChange::Drain {
+            drains.entry(node).or_default().push(task);
+        }
+    }
+}
+
+async fn carry_out(client: Client, order: Order, story: Story) {
+    let Order { node, change, until } = order;
+    let name = format!("{HOST}: {} of node {node}", change.as_str_name());
+    let reason = "the simulation asks for it".to_owned();
+    let request = ChangeNodeRequest { node_id: node, change: change.into(), reason, ..ChangeNodeRequest::default() };
+    // Each answer is told once, because a log that grows is a sign that something still happens.
+    let mut told = BTreeSet::new();
+    loop {
+        let (answer, ends) = match client.change_node(request.clone()).await {
+            Ok(answer) => (format!("accepted, changed: {}", answer.changed), true),
+            Err(error) if work::is_answer(&error, true) => {
+                let reason = error.reason().to_owned();
+                let is_good = GOOD_REASONS.contains(&reason.as_str());
+                if !is_good && reason != NOT_FOUND {
+                    story.find(format!("members: {name} was refused without need: {error}"));
+                }
+                (format!("refused: {reason}"), !is_good)
+            }
+            Err(error) => (format!("no answer: {}", work::kind_of(&error)), false),
+        };
+        if told.insert(answer.clone()) {
+            story.note(format_args!("{name}: {answer}"));
+        }
+        if ends || until.is_some_and(|until| story::now() >= until) {
+            return;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}

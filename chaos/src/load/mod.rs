@@ -1,0 +1,18 @@
+//! The commands that put load on a real cluster.
+//!
+//! [`verb`] drives it with the workloads of [`quorus_workload`], and [`worker`] executes their tasks. [`fill`] starts runs that only give
+//! shards more data, and [`mod@bench`] runs that measure the cluster.
+
+pub mod bench;
+pub mod fill;
+pub mod verb;
+pub mod worker;
+
+use quorus_client::{TaskContext, WorkerBuilder, executors::replay};
+use quorus_workload::tasks::{self, LedgerWriter};
+
+/// Registers the tasks of a workload at a worker, and the replay of imported scientific workflows.
+/// The recorded durations of the latter are multiplied by `time_scale`.
+pub(crate) fn register(worker: WorkerBuilder, ledger_writer: &LedgerWriter, time_scale: f64) -> WorkerBuilder {
+    tasks::register(worker, ledger_writer).register(replay::TASK_TYPE, move |context: TaskContext| replay::replay(context, time_scale))
+}

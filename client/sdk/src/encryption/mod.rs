@@ -1,0 +1,253 @@
+//! Encrypts values before they leave a client or a worker, and decrypts those that come back.
+//!
+//! ```text
+//!   {"id": 7, "card": "4111..."}  ->  {"id": 7, "card": "{{quorus.encrypted:k1:...}}"}
+//!   client or worker                  run state, history, task
+//! ```
+//!
+//! Nodes have no keys. Expressions can pass an encrypted value on, as `${input.card}`, and fail if
+//! they do anything else with it. So the caller chooses what is encrypted.
+//!
+//! - `keys.rs` encrypts bytes. This file finds the values to encrypt or decrypt in payloads.
+//!
+//! Invariant: no error and no debug output has a value or a key.
+
+mod keys;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod vectors;
+
+use std::{path::Path, sync::Arc};
+
+use quorus_proto::v1::Payload;
+use quorus_rules::{ENCRYPTED_MARKER, PayloadFault};
+use quorus_secrets::read_file;
+use serde_json::Value;
+
+use self::keys::{Keys, MARKER_END};
+
+/// Begin of the encoding of an encrypted payload that is not JSON. The rest is its own encoding.
+const OPAQUE: &str = "quorus-encrypted+";
+
+/// Why a value can't be encrypted or decrypted. Never contains the value or a key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EncryptionError {
+    /// The keys can't be read.
+    #[error("the encryption keys can't be used: {0}")]
+    Keys(String),
+    /// The value was encrypted with a key that is not there.
+    #[error("the value is encrypted with the key `{0}`, which is not among the keys here; add it")]
+    UnknownKey(String),
+    /// The encrypted value was changed, or another key has the same id.
+    #[error("an encrypted value can't be decrypted: it was changed, or its key has the id of another one")]
+    Damaged,
+    /// The value is not JSON, although it claims to be, or can't be stored unchanged.
+    #[error("the value can't be encrypted: it {0}")]
+    Unfit(String),
+    /// The value is too large to be encrypted.
+    #[error("the value is too large to be encrypted")]
+    TooLarge,
+}
+
+/// Encrypts and decrypts values, with AES-256-GCM. Clones are cheap.
+///
+/// Without [`Encryption::fields`] or [`Encryption::whole_values`], values are only decrypted.
+///
+/// ```
+/// use quorus_sdk::Encryption;
+///
+/// # fn example(keys: &str) -> Result<(), quorus_sdk::EncryptionError> {
+/// // `keys` has lines such as `k1:` and the output of `openssl rand -base64 32`.
+/// let encryption = Encryption::from_text(keys)?.fields(["card", "patient.name"]);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Encryption {
+    keys: Arc<Keys>,
+    /// Paths of the values that are encrypted. An empty path stands for the whole value.
+    paths: Arc<Vec<Vec<String>>>,
+}
+
+impl Encryption {
+    /// Reads keys from a text with a line `ID:KEY` for each. A key is 32 bytes in base64. The first
+    /// one encrypts, and all of them decrypt. To replace a key, add the new one at the end everywhere,
+    /// and then move it to the front.
+    pub fn from_text(keys: &str) -> Result<Self, EncryptionError> {
+        Ok(Self { keys: Arc::new(Keys::parse(keys)?), paths: Arc::default() })
+    }
+
+    /// Reads keys from a file, see [`Encryption::from_text`].
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, EncryptionError> {
+        let path = path.as_ref();
+        let unusable = |why: String| EncryptionError::Keys(format!("{}: {why}", path.display()));
+        let bytes = read_file(path, None).map_err(|error| unusable(error.to_string()))?;
+        let text = String::from_utf8(bytes).map_err(|_| unusable("it is not text".to_owned()))?;
+        Self::from_text(&text)
+    }
+
+    /// Encrypts these fields of inputs, signals and outputs, if they exist: `card`, or
+    /// `patient.name` for a field of a field. In a list, the field of each element is meant.
+    /// Checkpoints are encrypted as a whole.
+    pub fn fields<S: AsRef<str>>(mut self, fields: impl IntoIterator<Item = S>) -> Self {
+        let path = |field: S| field.as_ref().split('.').filter(|name| !name.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+        self.paths = Arc::new(fields.into_iter().map(path).collect());
+        self
+    }
+
+    /// Encrypts inputs, signals, outputs and checkpoints as a whole.
+    pub fn whole_values(mut self) -> Self {
+        self.paths = Arc::new(vec![Vec::new()]);
+        self
+    }
+
+    /// Encrypts a single value. The result can be put anywhere into an input or an output.
+    pub fn encrypt_value(&self, value: &Value) -> Result<Value, EncryptionError> {
+        self.encrypted_value(value, &random_salt())
+    }
+
+    /// Encrypts the chosen parts of a payload. The same salt and payload give the same result.
+    pub(crate) fn encrypt(&self, payload: Payload, salt: &[u8]) -> Result<Payload, EncryptionError> {
+        if self.paths.is_empty() || payload.data.is_empty() {
+            return Ok(payload);
+        }
+        if !is_json(&payload) {
+            // No field can be found in it.
+            let is_whole = self.paths.iter().any(Vec::is_empty) && !payload.encoding.starts_with(OPAQUE);
+            return if is_whole { self.encrypt_opaque(&payload, salt) } else { Ok(payload) };
+        }
+        // Parsing would round numbers that a node refuses. The fault itself may show a part of the value.
+        quorus_rules::check_payload(&payload.data, &payload.encoding).map_err(|fault| match fault {
+            PayloadFault::TooLarge(_) => EncryptionError::TooLarge,
+            PayloadFault::WideInteger(_) => {
+                EncryptionError::Unfit("has an integer beyond 64 bits, which would be rounded; write it as a text".to_owned())
+            }
+            _ => EncryptionError::Unfit("is not JSON".to_owned()),
+        })?;
+        let mut value = parse(&payload.data)?;
+        for path in self.paths.iter() {
+            self.encrypt_at(&mut value, path, salt)?;
+        }
+        Ok(Payload { data: value.to_string().into(), encoding: payload.encoding })
+    }
+
+    /// True if fields are to be encrypted, and a payload has none of them.
+    pub fn misses_fields(&self, payload: &Payload) -> bool {
+        let is_readable = |payload: Payload| !payload.encoding.starts_with(OPAQUE) && !holds_marker(&payload.data);
+        !self.paths.is_empty() && !payload.data.is_empty() && self.encrypt_output(payload.clone()).is_ok_and(is_readable)
+    }
+
+    /// Like [`Encryption::encrypt`], for an output. Each call gives another result.
+    pub(crate) fn encrypt_output(&self, payload: Payload) -> Result<Payload, EncryptionError> {
+        self.encrypt(payload, &random_salt())
+    }
+
+    /// Encrypts a checkpoint as a whole, unless values are only decrypted.
+    pub(crate) fn encrypt_checkpoint(&self, payload: Payload) -> Result<Payload, EncryptionError> {
+        if self.paths.is_empty() { Ok(payload) } else { self.clone().whole_values().encrypt_output(payload) }
+    }
+
+    /// Decrypts all encrypted values in a payload.
+    pub(crate) fn decrypt(&self, payload: Payload) -> Result<Payload, EncryptionError> {
+        if let Some(encoding) = payload.encoding.strip_prefix(OPAQUE) {
+            let text = std::str::from_utf8(&payload.data).map_err(|_| EncryptionError::Damaged)?;
+            let inner = text.strip_prefix(ENCRYPTED_MARKER).and_then(|text| text.strip_suffix(MARKER_END));
+            let data = self.keys.decrypt(inner.ok_or(EncryptionError::Damaged)?)?;
+            return Ok(Payload { data: data.into(), encoding: encoding.to_owned() });
+        }
+        // The text of a payload without encrypted values stays as it is.
+        if !is_json(&payload) || !holds_marker(&payload.data) {
+            return Ok(payload);
+        }
+        let value = self.decrypted(parse(&payload.data)?)?;
+        Ok(Payload { data: value.to_string().into(), encoding: payload.encoding })
+    }
+
+    /// Decrypts a payload for somebody who reads it. It stays as it is if that is not possible.
+    pub(crate) fn show(&self, payload: &mut Option<Payload>) {
+        if let Some(known) = payload.as_mut()
+            && let Ok(plain) = self.decrypt(known.clone())
+        {
+            *known = plain;
+        }
+    }
+
+    fn encrypted_value(&self, value: &Value, salt: &[u8]) -> Result<Value, EncryptionError> {
+        self.keys.encrypt(value.to_string().as_bytes(), salt).map(Value::String)
+    }
+
+    fn encrypt_opaque(&self, payload: &Payload, salt: &[u8]) -> Result<Payload, EncryptionError> {
+        let data = self.keys.encrypt(&payload.data, salt)?;
+        Ok(Payload { data: data.into(), encoding: format!("{OPAQUE}{}", payload.encoding) })
+    }
+
+    fn encrypt_at(&self, value: &mut Value, path: &[String], salt: &[u8]) -> Result<(), EncryptionError> {
+        match (value, path) {
+            // Somebody has encrypted it already.
+            (Value::String(text), []) if text.starts_with(ENCRYPTED_MARKER) => Ok(()),
+            (value, []) => {
+                *value = self.encrypted_value(value, salt)?;
+                Ok(())
+            }
+            (Value::Array(elements), path) => elements.iter_mut().try_for_each(|element| self.encrypt_at(element, path, salt)),
+            (Value::Object(members), [name, rest @ ..]) => {
+                members.get_mut(name).map_or(Ok(()), |member| self.encrypt_at(member, rest, salt))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn decrypted(&self, value: Value) -> Result<Value, EncryptionError> {
+        match value {
+            Value::String(text) if text.contains(ENCRYPTED_MARKER) => self.decrypted_text(&text),
+            Value::Array(elements) => {
+                elements.into_iter().map(|element| self.decrypted(element)).collect::<Result<_, _>>().map(Value::Array)
+            }
+            Value::Object(members) => {
+                let members = members.into_iter().map(|(name, member)| self.decrypted(member).map(|member| (name, member)));
+                members.collect::<Result<_, _>>().map(Value::Object)
+            }
+            other => Ok(other),
+        }
+    }
+
+    /// Decrypts a text. One that is a single encrypted value becomes this value, with its type. In a
+    /// longer text, a text is inserted unchanged, and any other value as JSON: as for `${...}`.
+    fn decrypted_text(&self, text: &str) -> Result<Value, EncryptionError> {
+        let mut out = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once(ENCRYPTED_MARKER) {
+            let (inner, after) = after.split_once(MARKER_END).ok_or(EncryptionError::Damaged)?;
+            let value = parse(&self.keys.decrypt(inner)?)?;
+            if out.is_empty() && before.is_empty() && after.is_empty() {
+                return Ok(value);
+            }
+            out.push_str(before);
+            match value {
+                Value::String(text) => out.push_str(&text),
+                other => out.push_str(&other.to_string()),
+            }
+            rest = after;
+        }
+        out.push_str(rest);
+        Ok(Value::String(out))
+    }
+}
+
+fn is_json(payload: &Payload) -> bool {
+    matches!(payload.encoding.as_str(), "" | "json")
+}
+
+fn holds_marker(data: &[u8]) -> bool {
+    std::str::from_utf8(data).is_ok_and(|text| text.contains(ENCRYPTED_MARKER))
+}
+
+/// Parses JSON. The error leaves out the text of the parser, which may repeat a part of the value.
+fn parse(data: &[u8]) -> Result<Value, EncryptionError> {
+    serde_json::from_slice(data).map_err(|_| EncryptionError::Unfit("is not JSON".to_owned()))
+}
+
+fn random_salt() -> [u8; 16] {
+    rand::random()
+}

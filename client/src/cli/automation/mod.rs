@@ -1,0 +1,7 @@
+//! The commands for schedules, calendars, triggers and notifiers.
+
+pub(crate) mod calendars;
+pub(crate) mod notifiers;
+pub(crate) mod schedule_view;
+pub(crate) mod schedules;
+pub(crate) mod triggers;

@@ -1,0 +1,14 @@
+//! What all commands use: options, the client, failures, and reading files.
+
+pub(crate) mod answered;
+pub(crate) mod args;
+pub(crate) mod client;
+pub(crate) mod failure;
+pub(crate) mod help;
+pub(crate) mod names;
+pub(crate) mod overrides;
+pub(crate) mod private;
+pub(crate) mod programs;
+pub(crate) mod read;
+pub(crate) mod repeat;
+pub(crate) mod slips;

@@ -1,0 +1,67 @@
+//! `quorus runs items`: lists the items of a step, with their results.
+
+use quorus_client::v1;
+use serde_json::json;
+
+use crate::cli::{
+    base::{
+        args::{Format, Globals},
+        client,
+        failure::Failure,
+    },
+    output::{
+        render, table, term,
+        text::{between, failure, named, painted, payload, plural, span, step_status, step_style},
+    },
+};
+
+/// Size of a page. Nodes return no larger ones.
+const PAGE: u32 = 1000;
+/// Longest value that is shown, in characters.
+const VALUE_MAX: usize = 80;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Id of the run
+    #[arg(value_name = "RUN")]
+    run: String,
+    /// The step, for example `regions`, or `regions[2].hosts` of one that is in an item itself
+    #[arg(value_name = "STEP")]
+    step: String,
+    /// At most this many [default: 100; with -o json all]
+    #[arg(long, value_name = "NUMBER")]
+    limit: Option<usize>,
+}
+
+pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
+    let client = client::connect(globals)?;
+    let limit = args.limit.unwrap_or(if globals.output == Format::Table { 100 } else { usize::MAX });
+    let mut request = v1::ListItemsRequest { run_id: args.run, step: args.step, ..Default::default() };
+    let mut items = Vec::new();
+    let mut more = true;
+    while more && items.len() < limit {
+        request.page_size = u32::try_from(limit - items.len()).unwrap_or(PAGE).min(PAGE);
+        let page = client.list_items(request.clone()).await?;
+        items.extend(page.items);
+        more = !page.next_page_token.is_empty();
+        request.page_token = page.next_page_token;
+    }
+    if globals.output == Format::Table {
+        if items.is_empty() {
+            term::remark(globals, "no item has begun");
+        } else if more {
+            term::remark(globals, &format!("the first {} are shown; see --limit", plural(items.len(), "item")));
+        }
+    }
+    let value = || json!({"items": items.iter().map(render::value).collect::<Vec<_>>()});
+    term::print_as(globals, value, || table::table(["ITEM", "STATUS", "DURATION", "RESULT"], items.iter().map(row)))
+}
+
+fn row(item: &v1::StepState) -> [String; 4] {
+    let duration = between(item.started_at.or(item.ready_at).as_ref(), item.ended_at.as_ref()).map(span).unwrap_or_default();
+    let result = match &item.output {
+        Some(output) => payload(output, VALUE_MAX),
+        None => failure(item.failure.as_ref()),
+    };
+    [named(&item.step, &item.item_name), painted(step_style(item.status()), &step_status(item.status())), duration, result]
+}

@@ -1,0 +1,30 @@
+//! The rules that nodes and clients must apply alike. It is pure and small, so that a client needs no engine for them.
+//!
+//! - `placement`: which id and which shard a run gets.
+//! - `payload`: which values can be stored.
+//! - `duration`: how durations are written.
+//! - `pause`: how long to wait before the next try.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod duration;
+mod pause;
+mod payload;
+mod placement;
+
+pub use duration::{DurationError, parse_duration};
+pub use pause::{Backoff, doubling_pause};
+pub use payload::{PAYLOAD_BYTES_MAX, PayloadFault, check_payload, is_json, wide_integers_as_texts};
+pub use placement::{RunHash, derived_run_id};
+
+/// Begin of the text that stands for an encrypted value. After it come the id of the key, a colon,
+/// the encrypted data and `}}`.
+pub const ENCRYPTED_MARKER: &str = "{{quorus.encrypted:";
+
+/// Maximum length of the name of a unit of usage.
+const UNIT_CHARS_MAX: usize = 200;
+
+/// True if this is a valid name of a unit.
+pub fn is_unit(name: &str) -> bool {
+    !name.is_empty() && name.len() <= UNIT_CHARS_MAX && name.chars().all(|character| character.is_ascii_graphic())
+}
