@@ -206,7 +206,7 @@ fn tables(status: &GetTrustResponse) -> String {
     let issuers: Vec<_> = status.issuers.iter().map(u32::to_string).collect();
     let mut rows = vec![
         ("Security", word(status.security()).to_owned()),
-        ("Issuers", issuers.join(", ")),
+        ("Intermediate CAs", issuers.join(", ")),
         ("Hash of the root's key", status.root_key_hash.clone()),
     ];
     // Without the key of the old root, nodes can only prove that they belong to the new one.
@@ -221,7 +221,7 @@ fn tables(status: &GetTrustResponse) -> String {
         let issuer = match (node.certified, node.issuer) {
             (false, _) => "none".to_owned(),
             (true, 0) => "from a file".to_owned(),
-            (true, issuer) => format!("issuer {issuer}"),
+            (true, issuer) => format!("intermediate CA {issuer}"),
         };
         let root = if node.root == 0 { String::new() } else { node.root.to_string() };
         [node.node_id.to_string(), issuer, root, time(node.valid_until.as_ref())]
@@ -258,7 +258,7 @@ mod tests {
         let node = |node_id, certified, issuer| NodeCertificate { node_id, certified, issuer, ..Default::default() };
         let nodes = vec![node(1, true, 2), node(2, true, 0), node(3, false, 0)];
         let text = tables(&GetTrustResponse { security: Security::Mixed.into(), issuers: vec![1, 2], nodes, ..Default::default() });
-        for part in ["mixed", "1, 2", "issuer 2", "from a file", "none"] {
+        for part in ["mixed", "1, 2", "intermediate CA 2", "from a file", "none"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

@@ -32,7 +32,7 @@ impl Api {
         if self.is_replaced(&cluster, newest) {
             return match begun {
                 Some(issuer) => Ok(v1::RotateIssuerResponse { issuer, ..Default::default() }),
-                None => Err(unfinished("an issuer is being replaced, and the root can only be replaced after that")),
+                None => Err(unfinished("an intermediate CA is being replaced, and the root can only be replaced after that")),
             };
         }
         if request.root
@@ -83,7 +83,7 @@ impl Api {
             return Err(errors::invalid(vec![("lost_key".into(), message.into())]));
         }
         if self.is_replaced(cluster, newest) {
-            return Err(unfinished("an issuer is being replaced, and the root can only be replaced after that"));
+            return Err(unfinished("an intermediate CA is being replaced, and the root can only be replaced after that"));
         }
         let made = if request.confirmed {
             let missing = || {

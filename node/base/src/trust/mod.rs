@@ -143,7 +143,7 @@ pub enum Error {
     #[error("this is not a join token, or not a whole one: it begins with quorus-join-, and `quorus nodes token` prints one")]
     Token,
     /// The cluster has no issuer of its own, so nothing can sign certificates.
-    #[error("this node has no issuer that could sign certificates")]
+    #[error("this node has no intermediate CA that could sign certificates")]
     NoIssuer,
     /// This node does not have the key of the root certificate.
     #[error("the key of the root is not on this node: copy it to {0} for the time of the change")]

@@ -49,7 +49,7 @@ enum Error {
     #[error("{}", .0.message())]
     Group(#[from] Box<Status>),
     /// No other node has sent the keys of the certificate issuer.
-    #[error("no node has sent the keys of the issuer: {0}")]
+    #[error("no node has sent the keys of the intermediate CA: {0}")]
     NotShared(String),
 }
 

@@ -442,3 +442,29 @@ fn a_loop_of_small_items_fails_when_they_fill_the_run() {
     complete_first(&mut world, None);
     assert_eq!(world.run.head().failure.as_ref().unwrap().kind, crate::failure_type::RUN_TOO_LARGE);
 }
+
+#[test]
+fn a_repeat_fails_when_its_iterations_fill_the_run() {
+    let steps = vec![step("work".to_owned(), vec![], task())];
+    let again = crate::RepeatDefinition { steps, until: "false".to_owned(), interval: None, max_iterations: 1_000, output: None };
+    let mut world = World::of(&workflow(vec![step("again".to_owned(), vec![], Kind::Repeat(again))]), &json!({}));
+    world.run_bytes_max = 2_000;
+    world.start();
+    while world.run.head().failure.is_none() {
+        complete_first(&mut world, None);
+    }
+    assert_eq!(world.run.head().failure.as_ref().unwrap().kind, crate::failure_type::RUN_TOO_LARGE);
+}
+
+#[test]
+fn a_returned_task_keeps_its_checkpoint_only_if_the_run_has_room() {
+    for (run_bytes_max, is_kept) in [(250_000, true), (50_000, false)] {
+        let mut world = wide_loop(1, 1);
+        world.run_bytes_max = run_bytes_max;
+        let step = world.first(StepStatus::Queued).unwrap();
+        world.act(&Command::Lease { step: step.clone(), worker: worker("w") }).unwrap();
+        let outcome = Outcome::Released(Some(crate::Payload::json(&json!("x".repeat(100_000)))));
+        world.act(&Command::Complete { attempt: world.attempt(&step), outcome }).unwrap();
+        assert_eq!(world.run.step(&step).unwrap().checkpoint.is_some(), is_kept);
+    }
+}

@@ -20,6 +20,10 @@ pub(in crate::decide) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &A
                     let message = format!("{} [its details are left out: the run holds too much]", failure.message);
                     Outcome::Failed(Failure { message, details: None, ..failure })
                 }
+                // The next attempt goes on from the last checkpoint that was stored.
+                Outcome::Released(checkpoint) if instance.goes_forward() && !decider.can_keep(checkpoint.as_ref()) => {
+                    Outcome::Released(None)
+                }
                 outcome => outcome,
             };
             decider.end_attempt(&instance, outcome);
