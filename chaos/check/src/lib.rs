@@ -1,7 +1,7 @@
-//! Judges the evidence of an experiment: one file per invariant, each with its formal statement.
+//! Judges the evidence of an experiment. [`record`] has its types and files, and [`invariants`] a file for each invariant.
 //!
 //! The checkers are pure: they use no clock, files or randomness. The same evidence always gets the
-//! same verdict, and newer checkers can judge old evidence again. [`joined`] sorts and joins the
+//! same verdict, and newer checkers can judge old evidence again. `joined` sorts and joins the
 //! evidence once, and each invariant makes a few passes over the result: O(n log n).
 //!
 //! The verdict of an experiment is `violated` if any invariant is violated, else `unknown` if any

@@ -8,7 +8,7 @@
 //! - [`trial`]: repeats one fault on a small cluster under load, and reports the outcome.
 //! - [`verb`]: the subcommands for all of them.
 //!
-//! Invariants: all random choices come from a seed ([`chance`]), and everything that is mounted is
+//! Invariants: all random choices come from a seed, and everything that is mounted is
 //! unmounted ([`mounts`]).
 
 pub mod clock;

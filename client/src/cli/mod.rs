@@ -26,11 +26,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::{
     automation::{calendars, notifiers, schedules, triggers},
-    base::{
-        args::Globals,
-        failure::{self, Failure},
-        help, slips,
-    },
+    base::{Failure, Globals, failure, help, slips},
     cluster::{backup, nodes, restore},
     definitions::{apply, diff, import, init, plan, schema, validate, workflows},
     flow::{concurrency, limits, queues, workers},

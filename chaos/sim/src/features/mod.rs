@@ -1,5 +1,16 @@
 //! The optional features of a simulated run. The seed chooses them, unless the command line names them.
 //!
+//! - `formats`: some clusters begin with the first format of stored data.
+//! - `members`: how the members of the cluster change in some seeds. `changes` carries that out, with an
+//!   `operator` who calls the API. `settled` judges where the replicas are in the end.
+//! - `splits`: the feature in which groups are split while nodes die, and the checks of which replica has which shards.
+//! - `regions` and `addresses`: the features that put hosts into regions and that change the addresses
+//!   of nodes, each with its faults and checks.
+//! - `backup`: the feature in which the cluster is backed up to a `storage` that has faults of its own. In the end,
+//!   `restore` makes new clusters from it.
+//! - `sickness`: the feature in which nodes are sick but alive, and the check that a healthy majority makes progress.
+//! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
+//!
 //! Invariant: a feature draws from streams of random numbers of its own, so a seed without it is not
 //! affected.
 

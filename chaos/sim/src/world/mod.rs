@@ -1,6 +1,9 @@
 //! The simulated world: hosts with nodes, workers and clients, and the operations on them that
 //! faults need.
 //!
+//! `net`, `links`, `node` and `chance` give the hosts a network, disks, clocks and random numbers. `nemesis` injects the planned
+//! faults. `traffic` counts the messages between nodes.
+//!
 //! Invariant: a node that has ended loses everything that it had in memory at the next simulation
 //! step, like a real process.
 

@@ -4,12 +4,7 @@ use clap::Subcommand;
 use quorus_client::v1;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-        overrides::Override,
-    },
+    base::{Failure, Format, Globals, client, overrides::Override},
     definitions::resource,
     output::{render, table::table, term, text::age},
 };

@@ -7,11 +7,7 @@ use quorus_client::{
 };
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     definitions::resource,
     output::{
         render,

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::schedule_view as view;
 use crate::cli::{
     base::{
-        args::{Format, Globals, duration, json_text, key_value, labels},
+        Failure, Format, Globals,
+        args::{duration, json_text, key_value, labels},
         client,
-        failure::Failure,
     },
     definitions::resource,
     output::{escape, render, term, text::firing_reason},

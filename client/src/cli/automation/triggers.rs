@@ -8,9 +8,9 @@ use serde_json::json;
 
 use crate::cli::{
     base::{
-        args::{Format, Globals, json_text, key_value},
+        Failure, Format, Globals,
+        args::{json_text, key_value},
         client,
-        failure::Failure,
     },
     definitions::resource,
     output::{

@@ -12,3 +12,8 @@ pub(crate) mod programs;
 pub(crate) mod read;
 pub(crate) mod repeat;
 pub(crate) mod slips;
+
+pub(crate) use self::{
+    args::{Format, Globals},
+    failure::Failure,
+};

@@ -13,7 +13,7 @@ use quorus_client::{Error, exit_code};
 use serde_json::json;
 
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     output::{render, term, text::plural},
 };
 

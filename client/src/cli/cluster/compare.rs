@@ -6,7 +6,7 @@ use quorus_client::{exit_code, v1::ReplicaDigest};
 use serde_json::json;
 
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     output::{render, term, text::plural},
 };
 

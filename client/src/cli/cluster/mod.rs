@@ -18,7 +18,7 @@ use quorus_client::v1::{
 
 use self::nodes::{PLACES, known, place, reachable, state};
 use super::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     flow::queues::stopped,
     output::{
         render,

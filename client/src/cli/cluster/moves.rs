@@ -10,11 +10,7 @@ use serde_json::json;
 
 use super::wait::{self, Wait};
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{
         render, table, term,
         text::{move_progress, move_reason, moved_shards, plural, shard_names, shard_numbers},

@@ -11,11 +11,7 @@ use super::{
     wait::{self, Wait},
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     flow::queues::stopped,
     output::{
         render,

@@ -7,10 +7,7 @@ use quorus_client::{Client, Options, exit_code, v1::GetClusterStatusResponse};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        failure::{Failure, INTERRUPTED},
-    },
+    base::{Failure, Format, Globals, failure::INTERRUPTED},
     output::{escape, term, text::span},
 };
 

@@ -28,11 +28,7 @@ use super::{
     diff, set, source,
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{
         table, term,
         text::{painted, plural},

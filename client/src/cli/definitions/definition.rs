@@ -15,7 +15,7 @@ use tonic::Code;
 
 use super::source::Source;
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::term,
 };
 pub(crate) use quorus_spec::applying::Applied;

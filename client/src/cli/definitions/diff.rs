@@ -11,11 +11,7 @@ use super::{
     set, source,
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{term, text::painted},
 };
 

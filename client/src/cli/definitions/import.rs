@@ -4,11 +4,7 @@ use clap::Subcommand;
 use quorus_spec::wfformat;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        failure::Failure,
-        read,
-    },
+    base::{Failure, Format, Globals, read},
     output::{
         term,
         text::{plural, span},

@@ -11,11 +11,7 @@ use super::{
     source,
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals, json_text},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, args::json_text, client},
     output::{
         render, table, term,
         text::{cut, plural},

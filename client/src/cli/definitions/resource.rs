@@ -15,7 +15,7 @@ use super::{
     source::{self, Source},
 };
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     output::term,
 };
 

@@ -9,10 +9,7 @@ use quorus_spec::{Explanation, Member};
 use serde_json::json;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals},
     output::{term, text::painted},
 };
 

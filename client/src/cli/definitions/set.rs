@@ -7,7 +7,7 @@ use quorus_client::Client;
 
 use super::definition::{Name, Resource};
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::text::plural,
 };
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::definition::{Name, Resource};
 use crate::cli::{
-    base::{args::Globals, failure::Failure, read},
+    base::{Failure, Globals, read},
     output::term,
 };
 

@@ -6,10 +6,7 @@ use serde_json::{Value, json};
 
 use super::{definition::Resource, source};
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals},
     output::{render, term, text::plural},
 };
 

@@ -5,12 +5,7 @@ use quorus_client::v1;
 use serde_json::json;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-        names,
-    },
+    base::{Failure, Format, Globals, client, names},
     flow::queues::stopped,
     output::{
         render, table, term,

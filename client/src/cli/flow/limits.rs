@@ -6,11 +6,7 @@ use quorus_client::v1;
 
 use super::queues;
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     definitions::resource,
     output::{
         render,

@@ -4,11 +4,7 @@ use clap::Subcommand;
 use quorus_client::v1;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{
         render,
         table::{facts, table},

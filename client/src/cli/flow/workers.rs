@@ -5,11 +5,7 @@ use quorus_client::v1;
 
 use super::queues::{missing, stopped};
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{render, table::table, term, text::age},
 };
 

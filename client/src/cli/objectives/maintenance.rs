@@ -6,11 +6,7 @@ use clap::Subcommand;
 use quorus_client::v1::{self, maintenance_spec::When};
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals, duration},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, args::duration, client},
     output::{
         render,
         table::table,

@@ -7,12 +7,7 @@ use clap::{Subcommand, ValueEnum};
 use quorus_client::v1;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-        overrides::Override,
-    },
+    base::{Failure, Format, Globals, client, overrides::Override},
     definitions::resource,
     output::{
         render,

@@ -6,10 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use serde_json::Value;
 
 use super::escape;
-use crate::cli::base::{
-    args::{Format, Globals},
-    failure::Failure,
-};
+use crate::cli::base::{Failure, Format, Globals};
 
 /// Writes a text to stdout and flushes it.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {

@@ -11,11 +11,7 @@ use super::{
     past::{Past, plan_of, principal},
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     definitions::{definition::Resource, source},
     output::{
         term,

@@ -8,7 +8,7 @@ use quorus_spec::{Diagnostic, render_all};
 
 const KIND: &str = "Policy";
 use crate::cli::{
-    base::failure::Failure,
+    base::Failure,
     definitions::source::{self, Source},
     output::{term, text},
 };

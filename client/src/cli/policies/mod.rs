@@ -15,11 +15,7 @@ use quorus_client::{exit_code, v1};
 use quorus_spec::text::{override_scope, policy_mode, policy_point};
 
 use super::{
-    base::{
-        args::{Format, Globals, duration},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, args::duration, client},
     definitions::resource,
     output::{
         render,

@@ -20,7 +20,7 @@ use super::{
     files::timestamp,
     findings::{Findings, Place},
 };
-use crate::cli::base::failure::Failure;
+use crate::cli::base::Failure;
 
 /// Number of events in a page. Nodes return no more.
 const EVENTS: u32 = 1000;

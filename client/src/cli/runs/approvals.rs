@@ -6,11 +6,7 @@ use serde_json::json;
 
 use super::lifecycle_view as view;
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{render, term},
 };
 

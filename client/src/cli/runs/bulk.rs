@@ -21,11 +21,7 @@ use super::{
     select::{Pages, Select},
 };
 use crate::cli::{
-    base::{
-        args::Globals,
-        client,
-        failure::{Failure, INTERRUPTED},
-    },
+    base::{Failure, Globals, client, failure::INTERRUPTED},
     output::{
         escape, render, term,
         text::{plural, run_status},

@@ -9,11 +9,7 @@ use super::{
     select::{Select, word},
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{
         render, table, term,
         text::{age, cut, failure, named, plural},

@@ -14,10 +14,7 @@ use serde_json::{Value, json};
 
 use super::watch::{self, Show};
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals},
     output::{
         escape, render, term,
         text::{failure, named, payload, step_status},

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::select::{Pages, Select};
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure, private},
+    base::{Failure, Globals, client, private},
     output::{escape, term, text::plural},
 };
 

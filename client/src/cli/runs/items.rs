@@ -4,11 +4,7 @@ use quorus_client::v1;
 use serde_json::json;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{
         render, table, term,
         text::{between, failure, named, painted, payload, plural, span, step_status, step_style},

@@ -11,10 +11,9 @@ use super::{
 };
 use crate::cli::{
     base::{
-        args::{Globals, json_text, key_value, labels},
-        client,
-        failure::Failure,
-        names, repeat,
+        Failure, Globals,
+        args::{json_text, key_value, labels},
+        client, names, repeat,
     },
     output::{render, term, text::namespace_option},
 };

@@ -8,9 +8,9 @@ use serde_json::json;
 use super::select::{Pages, Select};
 use crate::cli::{
     base::{
-        args::{Globals, Shape, Staleness},
+        Failure, Globals,
+        args::{Shape, Staleness},
         client,
-        failure::Failure,
     },
     output::{
         render, table, term,

@@ -6,12 +6,7 @@ use anstyle::AnsiColor;
 use quorus_client::{is_final, v1};
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-        names,
-    },
+    base::{Failure, Format, Globals, client, names},
     output::{escape, render, term},
 };
 

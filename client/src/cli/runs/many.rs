@@ -9,7 +9,7 @@ use super::{
     bulk::{self, Targets, Verb},
     lifecycle::{Why, payload},
 };
-use crate::cli::base::{args::Globals, failure::Failure};
+use crate::cli::base::{Failure, Globals};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

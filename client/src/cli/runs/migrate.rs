@@ -11,7 +11,7 @@ use super::{
     lifecycle::Why,
 };
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::{render, term, text::plural},
 };
 

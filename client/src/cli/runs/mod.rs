@@ -32,12 +32,7 @@ use self::{
     watch::Show,
 };
 use super::{
-    base::{
-        args::{Format, Globals, Staleness},
-        client,
-        failure::Failure,
-        names,
-    },
+    base::{Failure, Format, Globals, args::Staleness, client, names},
     output::{
         render, term,
         text::{self, namespace_option, run_status},

@@ -6,7 +6,7 @@ use quorus_client::{
 };
 
 use crate::cli::{
-    base::args::Globals,
+    base::Globals,
     output::{
         term,
         text::{namespace_option, plural, shell_word},

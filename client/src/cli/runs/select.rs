@@ -4,7 +4,7 @@ use clap::Args;
 use quorus_client::{Client, v1};
 
 use crate::cli::{
-    base::{args::key_value, failure::Failure},
+    base::{Failure, args::key_value},
     output::text::run_status,
 };
 

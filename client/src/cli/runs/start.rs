@@ -9,10 +9,9 @@ use super::{
 };
 use crate::cli::{
     base::{
-        args::{Format, Globals, json_text, key_value, labels},
-        client,
-        failure::Failure,
-        names, repeat,
+        Failure, Format, Globals,
+        args::{json_text, key_value, labels},
+        client, names, repeat,
     },
     definitions::{apply, source},
     output::{render, term},

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::cli::{
     base::{
-        args::{Format, Globals},
-        failure::{Failure, INTERRUPTED, hint_line},
+        Failure, Format, Globals,
+        failure::{INTERRUPTED, hint_line},
     },
     output::{
         escape, render, term,

@@ -21,9 +21,9 @@ use quorus_client::{
 use self::chain::Chains;
 use crate::cli::{
     base::{
-        args::{Format, Globals, Shape, duration},
+        Failure, Format, Globals,
+        args::{Shape, duration},
         client,
-        failure::Failure,
     },
     output::{
         render,

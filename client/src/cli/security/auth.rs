@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 
 use crate::cli::{
     base::{
-        args::{self, Format, Globals, Suggested},
+        Failure, Format, Globals,
+        args::{self, Suggested},
         client,
-        failure::Failure,
     },
     output::{render, table::table, term, text::time},
 };

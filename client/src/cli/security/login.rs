@@ -28,7 +28,7 @@ use self::{
 };
 use super::auth;
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     output::{term, text::shell_word},
 };
 

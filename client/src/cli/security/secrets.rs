@@ -5,11 +5,7 @@ use clap::Subcommand;
 use quorus_client::v1::{self, secret_spec::Source};
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     definitions::resource,
     output::{render, table::table, term, text::age},
 };

@@ -10,11 +10,7 @@ use quorus_client::{
 };
 
 use crate::cli::{
-    base::{
-        args::{Globals, duration},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Globals, args::duration, client},
     cluster::nodes,
     output::{
         render,

@@ -28,10 +28,7 @@ use serde_json::json;
 
 use self::suite::Suite;
 use super::{
-    base::{
-        args::{Format, Globals},
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals},
     output::{term, text::plural},
 };
 

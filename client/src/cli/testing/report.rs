@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::suite::{Suite, TestResult};
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::{term, text::painted},
 };
 

@@ -22,7 +22,7 @@ use super::{
     trace::since,
     world::World,
 };
-use crate::cli::base::{failure::Failure, read};
+use crate::cli::base::{Failure, read};
 
 /// Maximum number of lines of a run's history that a report shows.
 const LINES_MAX: usize = 60;

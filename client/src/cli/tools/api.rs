@@ -7,11 +7,7 @@ use quorus_spec::json::{DynamicCodec, methods, openapi, read};
 use serde_json::json;
 
 use crate::cli::{
-    base::{
-        args::{Globals, json_text},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Globals, args::json_text, client},
     output::{table, term},
 };
 
@@ -105,7 +101,7 @@ fn print(globals: &Globals, message: &DynamicMessage) -> Result<(), Failure> {
     let value = message.serialize_with_options(serde_json::value::Serializer, &options);
     let value = value.map_err(|error| Failure::error(format!("can't print the answer: {error}")))?;
     match globals.output {
-        crate::cli::base::args::Format::Yaml => term::print(&format!("---\n{}", term::yaml(&value)?)),
+        crate::cli::base::Format::Yaml => term::print(&format!("---\n{}", term::yaml(&value)?)),
         _ => term::print(&term::json(&value)),
     }
 }

@@ -10,11 +10,7 @@ use std::{io, process::Command};
 
 use quorus_bench_options::{CONFIGURATION, Configuration, Format as Output, Options, PROGRAM};
 
-use crate::cli::base::{
-    args::{Format, Globals},
-    failure::Failure,
-    programs,
-};
+use crate::cli::base::{Failure, Format, Globals, programs};
 
 pub(crate) fn run(options: Options, globals: &Globals) -> Result<(), Failure> {
     let configuration = serde_json::to_string(&configuration(options, globals))

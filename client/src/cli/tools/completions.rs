@@ -3,7 +3,7 @@
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 
-use crate::cli::{Cli, base::failure::Failure, output::term};
+use crate::cli::{Cli, base::Failure, output::term};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -11,11 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::cli::{
-    base::{
-        args::{Format, Globals, VAULT},
-        failure::Failure,
-        private, read,
-    },
+    base::{Failure, Format, Globals, args::VAULT, private, read},
     output::{table, term, text::shell_word},
 };
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::term,
 };
 

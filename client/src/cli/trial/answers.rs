@@ -3,10 +3,7 @@
 use quorus_client::{Client, v1};
 
 use crate::cli::{
-    base::{
-        args::Globals,
-        failure::{Failure, hint_line},
-    },
+    base::{Failure, Globals, failure::hint_line},
     output::{term, text::shell_word},
     runs::{lifecycle, lifecycle_view},
 };

@@ -13,7 +13,7 @@ use quorus_client::{
 use quorus_spec::text::named;
 
 use crate::cli::{
-    base::failure::Failure,
+    base::Failure,
     output::{escape, text::painted},
     runs::view,
 };

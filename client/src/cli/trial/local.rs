@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{Args, LOOK_EVERY, setup::Setup};
 use crate::cli::{
-    base::{failure::Failure, programs},
+    base::{Failure, programs},
     runs::files,
 };
 

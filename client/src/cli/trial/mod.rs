@@ -27,9 +27,10 @@ use self::{
 };
 use super::{
     base::{
-        args::{Globals, key_value, labels},
+        Failure, Globals,
+        args::{key_value, labels},
         client,
-        failure::{Failure, INTERRUPTED},
+        failure::INTERRUPTED,
         names,
     },
     definitions::{apply, source},

@@ -6,7 +6,7 @@ use quorus_client::executors::exec::TASK_TYPE;
 use quorus_engine::PlannedKind;
 
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     definitions::definition::{Name, Resource},
 };
 

@@ -15,11 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Common, Signals};
 use crate::cli::{
-    base::{
-        args::{Globals, duration},
-        failure::Failure,
-        read,
-    },
+    base::{Failure, Globals, args::duration, read},
     output::term,
     runs::files::StorageArgs,
 };

@@ -15,9 +15,10 @@ use tracing_subscriber::EnvFilter;
 
 use super::{
     base::{
-        args::{Globals, duration, host_name, key_value},
+        Failure, Globals,
+        args::{duration, host_name, key_value},
         client,
-        failure::{Failure, INTERRUPTED, unusable_credential},
+        failure::{INTERRUPTED, unusable_credential},
     },
     output::term,
     runs::files::StorageArgs,

@@ -6,11 +6,7 @@ use quorus_client::v1;
 use super::{Overlap, ScheduleArg, policy};
 use crate::cli::{
     automation::schedule_view as view,
-    base::{
-        args::{Globals, duration},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Globals, args::duration, client},
     output::{
         render, term,
         text::{now, plural},

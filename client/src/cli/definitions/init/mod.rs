@@ -9,7 +9,7 @@ use std::{
 use serde_json::json;
 
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::{term, text::shell_word},
 };
 

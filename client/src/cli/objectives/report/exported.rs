@@ -17,7 +17,7 @@ use quorus_spec::{
 };
 use serde_json::Value;
 
-use crate::cli::base::failure::Failure;
+use crate::cli::base::Failure;
 
 /// The runs that were read so far.
 #[derive(Debug)]

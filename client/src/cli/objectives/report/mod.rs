@@ -19,11 +19,7 @@ use quorus_spec::{
 };
 
 use crate::cli::{
-    base::{
-        args::{Globals, key_value},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Globals, args::key_value, client},
     output::{
         render, term,
         text::{now, plural},

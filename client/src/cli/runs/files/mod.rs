@@ -10,7 +10,7 @@ use quorus_client::{
     v1,
 };
 
-use crate::cli::base::{args::Globals, failure::Failure};
+use crate::cli::base::{Failure, Globals};
 
 /// The variable that names the storage.
 pub(crate) const VARIABLE: &str = "QUORUS_FILES";

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{StorageArgs, each_value};
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     output::{
         table::table,
         term,

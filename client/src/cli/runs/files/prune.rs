@@ -17,11 +17,7 @@ use serde_json::json;
 
 use super::{StorageArgs, each_value};
 use crate::cli::{
-    base::{
-        args::{Globals, duration},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Globals, args::duration, client},
     output::{table::table, term, text::plural},
     runs::select::Pages,
 };

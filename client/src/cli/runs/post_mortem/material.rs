@@ -10,7 +10,7 @@ use quorus_client::{
     v1::{self, EventType, RunStatus},
 };
 
-use crate::cli::{base::failure::Failure, output::text, runs::select::Pages};
+use crate::cli::{base::Failure, output::text, runs::select::Pages};
 
 /// Maximum number of child runs whose histories are read.
 const CHILDREN_MAX: usize = 50;

@@ -13,7 +13,7 @@ mod tests;
 use serde_json::json;
 
 use crate::cli::{
-    base::{args::Globals, client, failure::Failure},
+    base::{Failure, Globals, client},
     output::term,
 };
 

@@ -16,11 +16,7 @@ use super::{
     complete, each_line, missing_logs,
 };
 use crate::cli::{
-    base::{
-        args::{Format, Globals},
-        client,
-        failure::Failure,
-    },
+    base::{Failure, Format, Globals, client},
     output::{term, text::plural},
 };
 

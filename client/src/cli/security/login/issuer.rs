@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::stored::{ClientId, Login, Renewal};
 use crate::cli::{
-    base::failure::Failure,
+    base::Failure,
     output::{term, text::span},
 };
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::cli::{
-    base::{failure::Failure, private},
+    base::{Failure, private},
     tools::context,
 };
 

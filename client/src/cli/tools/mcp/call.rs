@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{answer, tools::Invocation};
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::text::span,
 };
 

@@ -23,7 +23,7 @@ use tokio::{
 
 use self::{call::Commands, protocol::Action};
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     output::term,
 };
 

@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Deserializer, de};
 use serde_json::Value;
 
-use crate::cli::{base::failure::Failure, definitions::source::Source};
+use crate::cli::{base::Failure, definitions::source::Source};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -20,7 +20,7 @@ use clap::Subcommand;
 
 use self::answer::{Answer, Stub};
 use crate::cli::{
-    base::{args::Globals, failure::Failure},
+    base::{Failure, Globals},
     definitions::source,
     output::term,
 };
