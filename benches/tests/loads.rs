@@ -243,15 +243,15 @@ impl Guard {
     }
 }
 
-/// The command lines of all nodes whose data is in `folder`.
+/// The environments of all nodes whose data is in `folder`.
 fn nodes_in(folder: &Path) -> Vec<Vec<String>> {
-    let line = |entry: std::fs::DirEntry| {
-        let line = std::fs::read(entry.path().join("cmdline")).ok()?;
-        let words: Vec<String> = line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
-        let ours = words.first()?.ends_with("quorusd") && words.iter().any(|word| word.starts_with(folder.to_str().unwrap()));
-        ours.then_some(words)
+    let data = format!("QUORUS_DATA_DIR={}", folder.display());
+    let of_process = |entry: std::fs::DirEntry| {
+        let all = std::fs::read(entry.path().join("environ")).ok()?;
+        let variables: Vec<String> = all.split(|byte| *byte == 0).map(|variable| String::from_utf8_lossy(variable).into_owned()).collect();
+        variables.iter().any(|variable| variable.starts_with(&data)).then_some(variables)
     };
-    std::fs::read_dir("/proc").unwrap().filter_map(|entry| line(entry.ok()?)).collect()
+    std::fs::read_dir("/proc").unwrap().filter_map(|entry| of_process(entry.ok()?)).collect()
 }
 
 fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
@@ -292,8 +292,8 @@ async fn a_cluster_of_somebody_else_is_left_as_it_was_and_its_figures_are_absent
     let mut line = String::new();
     BufReader::new(other.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let endpoint = line.trim_end().strip_prefix("endpoints: ").unwrap();
-    let words = nodes_in(&data).pop().unwrap();
-    let http = words.iter().skip_while(|word| *word != "--http-listen").nth(1).unwrap();
+    let variables = nodes_in(&data).pop().unwrap();
+    let http = variables.iter().find_map(|variable| variable.strip_prefix("QUORUS_HTTP_LISTEN=")).unwrap();
 
     let load = format!("--endpoints {endpoint} --no-worker --runs 3 --steps 2 --concurrency 1");
     let unknown = result(&format!("chain {load}"));

@@ -112,10 +112,10 @@ enum Command {
     /// Show, pause and resume queues
     #[command(subcommand, visible_alias = "queue")]
     Queues(queues::Command),
-    /// Show and change what the whole cluster may do at a time
+    /// Limit the concurrency, rate and cost of steps across runs
     #[command(subcommand, visible_alias = "limit")]
     Limits(limits::Command),
-    /// Show and close breakers
+    /// Show and close circuit breakers
     #[command(subcommand, visible_alias = "breaker")]
     Breakers(limits::BreakerCommand),
     /// Say where secrets are and who may use them

@@ -419,3 +419,15 @@ fn a_context_names_a_cluster_and_flags_and_environment_win() {
     assert_eq!(value["current"], Value::Null);
     assert_eq!(value["contexts"]["here"]["namespace"], "shop");
 }
+
+#[test]
+fn the_command_of_one_kind_refuses_another_kind_in_one_line() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("release.yaml");
+    std::fs::write(&file, "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: release}\nspec: {steps: [{id: a, set: 1}]}\n").unwrap();
+    for (command, kind, expected) in [("limits", "Limit", 2), ("calendars", "Calendar", 1)] {
+        let (code, _, stderr) = quorus(&[command, "apply", "-f", file.to_str().unwrap()], "127.0.0.1:1");
+        assert_eq!((code, stderr.lines().count()), (expected, 2), "{stderr}");
+        assert!(stderr.contains(&format!("`release` is a Workflow, expected a {kind}")) && stderr.contains("`quorus apply`"), "{stderr}");
+    }
+}

@@ -176,6 +176,7 @@ fn hint(error: &Error) -> &'static str {
         (_, "SCHEDULE_NOT_FOUND") => "see `quorus schedules list`; schedules belong to a namespace (-n)",
         (_, "TRIGGER_NOT_FOUND") => "see `quorus triggers list`; triggers belong to a namespace (-n)",
         (_, "CALENDAR_NOT_FOUND") => "see `quorus calendars list`",
+        (_, "LIMIT_NOT_FOUND") => "see `quorus limits list`",
         (_, "NOTIFIER_NOT_FOUND") => "see `quorus notifiers list`",
         (_, "POLICY_NOT_FOUND") => "see `quorus policies list`",
         (_, "SECRET_NOT_FOUND") => "see `quorus secrets list`",

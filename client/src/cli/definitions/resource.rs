@@ -31,6 +31,7 @@ pub(crate) fn read_all<M: Message + Name + Default>(paths: &[String]) -> Result<
     let mut broken = false;
     let sources = source::read_all(paths)?;
     for source in sources.iter().flat_map(source::documents).filter(has_definition) {
+        refuse_other_kind(&source, M::NAME)?;
         match read_resource::<M>(&source.text, &source.name, M::NAME) {
             Ok(message) => read.push(Defined { message, source }),
             Err(found) => {
@@ -40,6 +41,16 @@ pub(crate) fn read_all<M: Message + Name + Default>(paths: &[String]) -> Result<
         }
     }
     if broken { Err(Failure::silent(exit_code::ERROR)) } else { Ok(read) }
+}
+
+/// Fails in one line for a definition of another kind, of which every field would be a mistake.
+fn refuse_other_kind(document: &Source, wanted: &str) -> Result<(), Failure> {
+    let is_other = |read: &quorus_spec::ReadResource| read.kind != wanted && Kind::named(&read.kind).is_some();
+    let Some(other) = read_resources(&document.text, &document.name).into_iter().find(is_other) else { return Ok(()) };
+    // Scripts may rely on these exit codes, which were released so.
+    let code = if wanted == v1::Limit::NAME { exit_code::USAGE } else { exit_code::ERROR };
+    let message = format!("{}: `{}` is a {}, expected a {wanted}", document.name, other.name, other.kind);
+    Err(Failure::new(code, message).hint("`quorus apply` takes definitions of all kinds"))
 }
 
 /// False for an empty document, such as the one after a last `---`.
