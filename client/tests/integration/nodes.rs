@@ -125,11 +125,11 @@ fn a_removal_that_somebody_took_back_is_an_error() {
 fn a_refusal_says_what_to_do() {
     let cluster = FakeNode::start(Script::default().on_change_node(|_, _| {
         let details = ErrorDetails::with_error_info("NEEDS_NODES", "quorus.dev", std::collections::HashMap::new());
-        Err(Status::with_error_details(Code::FailedPrecondition, "shard 3 has no other node", details))
+        Err(Status::with_error_details(Code::FailedPrecondition, "join another node first (`quorusd serve --join ...`)", details))
     }));
     let (code, _, stderr) = quorus(&cluster, &["nodes", "remove", "2", "--no-wait"]);
     assert_eq!(code, 1, "{stderr}");
-    assert!(stderr.contains("(NEEDS_NODES)\nhint: ") && stderr.contains("--join"), "{stderr}");
+    assert!(stderr.ends_with("--join ...`) (NEEDS_NODES)\n"), "{stderr}");
 }
 
 #[test]

@@ -238,12 +238,13 @@ mod tests {
 
     #[test]
     fn a_hint_does_not_repeat_the_message() {
-        let hint = |message: &str| {
-            let details = ErrorDetails::with_error_info("NODE_SILENT", "quorus.dev", std::collections::HashMap::new());
-            Failure::from(Error::from(Status::with_error_details(Code::FailedPrecondition, message, details))).hint
+        let hint = |details: &[&str]| {
+            let metadata: std::collections::HashMap<_, _> = details.iter().map(|name| ((*name).to_owned(), "true".to_owned())).collect();
+            let details = ErrorDetails::with_error_info("NOT_AN_APPROVER", "quorus.dev", metadata);
+            Failure::from(Error::from(Status::with_error_details(Code::PermissionDenied, "any words", details))).hint
         };
-        assert_eq!(hint("node 2 has not answered for 9 s: start it again, or use `quorus nodes replace 2` if it is lost"), "");
-        assert!(hint("node 2 has not answered for 9 s").contains("`quorus nodes replace`"));
+        assert!(hint(&["lacks_role"]).contains("--role"));
+        assert_eq!([hint(&["lacks_role", "has_remedy"]), hint(&[])], ["", ""]);
     }
 
     #[test]
