@@ -6,7 +6,7 @@
 //! must hold without a mutant, or a catch would not prove anything.
 //!
 //! The bugs are not in the sources of the product. `make mutants` plants them in a copy, and builds
-//! this program from it as `quorus-planted`. See the crate [`quorus_mutants`].
+//! the program `quorus-planted` from it. See the crate [`quorus_mutants`].
 //!
 //! The simulations run in other processes of this program, because a process has one mutant for its
 //! whole life. The environment variable `QUORUS_MUTANT` selects it.
