@@ -61,6 +61,8 @@ pub struct Admission {
     slow_disk: Arc<Mutex<Option<String>>>,
     /// True if nodes with enough room can take all leaderships of this one.
     can_hand_over: Arc<AtomicBool>,
+    /// True while this node tells that it can't serve requests.
+    is_unready: Arc<AtomicBool>,
     /// How many runs each namespace may start in a second. 0 for any number.
     starts: u32,
     started: Arc<Mutex<Started>>,
@@ -155,6 +157,7 @@ impl Admission {
             disk: DiskSpace::unlimited(),
             slow_disk: Arc::default(),
             can_hand_over: Arc::default(),
+            is_unready: Arc::default(),
             starts: 0,
             started: Arc::default(),
             waits: None,
@@ -188,6 +191,11 @@ impl Admission {
     /// the moment before they do.
     pub fn set_can_hand_over(&self, can: bool) {
         self.can_hand_over.store(can, Ordering::Relaxed);
+    }
+
+    /// Records whether this node can serve requests.
+    pub fn set_ready(&self, is_ready: bool) {
+        self.is_unready.store(!is_ready, Ordering::Relaxed);
     }
 
     /// Records that a decision of a run has taken effect, which was asked for at this time.
@@ -247,7 +255,8 @@ impl Admission {
 
     /// Takes a permit for a cancellation, a termination, or a change of definitions.
     pub fn change(&self) -> Result<Permit, Status> {
-        self.changes.take("requests")
+        // The requests in a node that is cut off don't end. Clients would stay with it if it told them that it is only busy.
+        self.changes.take("requests").map_err(|busy| if self.is_unready.load(Ordering::Relaxed) { errors::not_ready() } else { busy })
     }
 
     /// Takes a permit for a change that waits for a leader, for the answer of another node, or for
@@ -360,5 +369,15 @@ mod tests {
         assert!(starts("shop", 6_000));
         let any_number = Admission::new(1, 1, 1, 1);
         assert!((0..100).all(|_| any_number.count_start("shop", Timestamp(0)).is_ok()));
+    }
+
+    #[test]
+    fn a_full_node_that_is_not_ready_sends_clients_to_another_one() {
+        let admission = Admission::new(1, 1, 1, 1);
+        admission.set_ready(false);
+        let _held = admission.change().unwrap();
+        assert_eq!(admission.start().unwrap_err().code(), tonic::Code::Unavailable);
+        admission.set_ready(true);
+        assert_eq!(admission.start().unwrap_err().code(), tonic::Code::ResourceExhausted);
     }
 }

@@ -62,6 +62,7 @@ pub async fn follow(context: Arc<ServiceContext>, leaders: Check, network: Check
                 leaders.wait_for(why);
             }
         }
+        context.admission.set_ready(obstacle.is_none());
         health.set(obstacle.is_none()).await;
         told = obstacle;
     }

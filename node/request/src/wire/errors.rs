@@ -249,6 +249,12 @@ pub fn retry_later(code: Code, reason: &str, message: impl Into<String>, after: 
     details::refusal(code, reason, message, Vec::new(), Some(after))
 }
 
+/// Builds the error for a request to a node that is not ready, and that holds as many requests as it may.
+pub fn not_ready() -> Status {
+    let message = "this node can't carry out the requests that it holds; ask another one";
+    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+}
+
 /// Builds the error NO_LEADER: this node can't reach a leader of the shard. The number of a group names its first shard.
 pub fn no_leader(shard: u32) -> Status {
     let message = format!("the group of shard {shard} has no leader that this node can reach; a majority of its nodes may be down");

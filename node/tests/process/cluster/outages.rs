@@ -217,7 +217,8 @@ async fn an_outage_gathers_a_bounded_number_of_requests_and_tells_the_others_at_
             Ok(_) => done += 1,
             // The leader has room for two changes at a time. The result of the first tries is
             // unknown, because their node was killed.
-            Err(reason) => assert!(reason == "OVERLOADED" || reason == "OUTCOME_UNKNOWN", "{reason}"),
+            // A node is ready again a moment after the election.
+            Err(reason) => assert!(["OVERLOADED", "OUTCOME_UNKNOWN", "NO_LEADER"].contains(&reason.as_str()), "{reason}"),
         }
     }
     assert!(done > 0);
