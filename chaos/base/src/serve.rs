@@ -14,7 +14,7 @@ pub enum Entrance {
         /// All first nodes, each with the address at which this one reaches it.
         peers: Vec<(u64, SocketAddr)>,
     },
-    /// It makes a cluster that waits for so many nodes.
+    /// It makes a new cluster, which waits until it has this number of nodes.
     Init(usize),
     /// It joins the nodes at these addresses.
     Join(Vec<SocketAddr>),

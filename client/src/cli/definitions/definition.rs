@@ -221,7 +221,7 @@ impl Name {
         send(client, self.kind.delete(self.namespace_for(client), &self.name)).await.map(drop)
     }
 
-    /// Like [`Name::delete`], for a definition that was just listed. If it is gone, an earlier try or somebody else has deleted it.
+    /// Deletes a definition that was just listed. If it is gone already, that counts as success.
     pub(crate) async fn prune(&self, client: &Client) -> Result<(), Error> {
         self.delete(client).await.or_else(|error| if has_code(&error, &[Code::NotFound]) { Ok(()) } else { Err(error) })
     }

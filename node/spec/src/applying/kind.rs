@@ -1,4 +1,4 @@
-//! The kinds of definitions. A new kind needs a row here. Its messages and methods are found by its name, see `call`.
+//! The kinds of definitions. A new kind needs a row here. `call.rs` finds the RPCs of a kind by its name.
 
 use std::{
     fmt,
