@@ -246,7 +246,8 @@ impl Admission {
 
     /// Takes a permit for the start of a run, from the pool for changes.
     pub fn start(&self) -> Result<Permit, Status> {
-        let is_excused = || self.disk.level() == Level::Low && self.can_hand_over.load(Ordering::Relaxed);
+        // A start takes the same room on this disk if another node leads.
+        let is_excused = || self.disk.level() < Level::Exhausted && self.can_hand_over.load(Ordering::Relaxed);
         match self.disk.refusal().filter(|_| !is_excused()) {
             Some(refusal) => Err(errors::disk_full(refusal)),
             None => self.change(),
@@ -345,6 +346,18 @@ mod tests {
         assert_eq!(errors::reason_of(&refused).as_deref(), Some(errors::reason::DISK_FULL));
         // Requests that remove, cancel or repair runs take a permit for changes.
         assert!(admission.change().is_ok() && admission.worker().is_ok());
+    }
+
+    #[test]
+    fn a_node_with_little_room_takes_starts_until_it_has_handed_over() {
+        for (free_percent, takes) in [(8, true), (4, true), (1, false)] {
+            let disk = DiskSpace::simulated(1);
+            disk.simulate(free_percent);
+            let admission = Admission::new(1, 1, 1, 1).on_disk(disk);
+            assert!(admission.start().is_err());
+            admission.set_can_hand_over(true);
+            assert_eq!(admission.start().is_ok(), takes, "{free_percent} %");
+        }
     }
 
     #[test]
