@@ -28,6 +28,9 @@ use tracing::warn;
 use super::attempt::masked_payload;
 use crate::{Encryption, PAYLOAD_BYTES_MAX};
 
+/// Filters of logs name this target.
+const LOG: &str = "quorus_client::worker::context";
+
 /// A message from an attempt to the driver.
 #[derive(Debug)]
 pub(super) enum Report {
@@ -243,7 +246,7 @@ impl TaskContext {
             Ok(()) => Ok(()),
             Err(CheckpointError::LeaseLost(lost)) => Err(lost),
             Err(CheckpointError::Refused(why)) => {
-                warn!(run = self.task.run_id, step = self.task.step, attempt = self.task.attempt, why, "a checkpoint is not kept");
+                warn!(target: LOG, run = self.task.run_id, step = self.task.step, attempt = self.task.attempt, why, "a checkpoint is not kept");
                 self.log(format!("a checkpoint is not kept: {why}"));
                 Ok(())
             }
