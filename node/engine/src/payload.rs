@@ -7,7 +7,7 @@ use crate::Millis;
 pub(crate) mod stored_message;
 
 pub use quorus_rules::PayloadFault;
-pub use stored_message::{denying_policies, failed_step, message_of_child};
+pub use stored_message::{denying_policies, failed_step, message_of_child, with_failed_step};
 
 /// A value that belongs to users, such as an input or an output. Expressions can read it only if
 /// its encoding is `json`.
@@ -152,6 +152,10 @@ mod tests {
         let of_run = ["hosts[1].deploy", "hosts[1]", "hosts"].iter().fold(failure, |failure, step| failure.of_step(&(*step).into()));
         assert_eq!(of_run.message, "step hosts failed: step hosts[1] failed: step hosts[1].deploy failed: it can't: no disk");
         assert_eq!(failed_step(&of_run.message), Some(("hosts[1].deploy".into(), "it can't: no disk")));
+        assert!(
+            with_failed_step(&of_run.message, |step| format!("{step} (db)"))
+                .ends_with("step hosts[1].deploy (db) failed: it can't: no disk")
+        );
         for message in ["", "the run took longer than 1h", "step in the wrong direction failed: no"] {
             assert_eq!(failed_step(message), None, "{message}");
         }

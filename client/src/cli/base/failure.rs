@@ -89,12 +89,6 @@ impl Failure {
         self
     }
 
-    /// Lets the message name the flag that people have written, instead of the field of the request that a node has refused.
-    pub(crate) fn with_flag(mut self, field: &str, flag: &str) -> Self {
-        self.message = self.message.replacen(&format!("{field}: "), &format!("{flag}: "), 1);
-        self
-    }
-
     #[cfg(test)]
     pub(crate) fn code(&self) -> u8 {
         self.code

@@ -40,5 +40,9 @@ impl Override {
 
 /// The failure of a request for an override.
 pub(crate) fn refused(error: Error) -> Failure {
-    Failure::from(error).with_flag("lasts", "--for")
+    match error.api().and_then(|api| api.violations.iter().find(|violation| violation.field == "lasts")) {
+        // People have written the flag, not the field of the request.
+        Some(violation) => Failure::new(error.exit_code(), format!("--for: {}", violation.description)),
+        None => error.into(),
+    }
 }

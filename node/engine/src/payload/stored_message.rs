@@ -41,6 +41,13 @@ pub fn failed_step(message: &str) -> Option<(StepId, &str)> {
     Some((step?.into(), rest))
 }
 
+/// The message of a run's failure, with another name for the step that [`failed_step`] finds.
+pub fn with_failed_step(message: &str, name: impl FnOnce(&StepId) -> String) -> String {
+    let Some((step, rest)) = failed_step(message) else { return message.to_owned() };
+    let before = &message[..message.len() - rest.len() - FAILED.len() - step.as_str().len()];
+    format!("{before}{}{FAILED}{rest}", name(&step))
+}
+
 /// The message of a child run, from that of its step. Any other message stays as it is.
 pub fn message_of_child(message: &str) -> &str {
     message.trim_start_matches(CHILD_FAILED)

@@ -192,4 +192,17 @@ mod tests {
         let next: v1::ListWorkflowsRequest = kind.list("shop", Some(&page)).unwrap().request.transcode_to().unwrap();
         assert_eq!((next.namespace.as_str(), next.page_token.as_str()), ("shop", "more"));
     }
+
+    #[test]
+    fn the_deepest_workflow_is_whole_in_a_list() {
+        let text = |depth| {
+            let step = (0..depth).fold("{id: a, set: 1}".to_owned(), |step, _| format!("{{id: a, group: {{steps: [{step}]}}}}"));
+            format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: deep}}\nspec: {{steps: [{step}]}}")
+        };
+        let read = |depth| Some(crate::read(&text(depth), "deep")).filter(|read| read.diagnostics.is_empty())?.workflow;
+        let deepest = (1..).map_while(read).last().unwrap();
+        let workflows = vec![v1::WorkflowVersion { workflow: Some(deepest), ..Default::default() }];
+        let page = v1::ListWorkflowsResponse { workflows, ..Default::default() };
+        assert_eq!(render::dynamic(&page).transcode_to::<v1::ListWorkflowsResponse>().unwrap(), page);
+    }
 }

@@ -26,7 +26,7 @@ pub fn value<M: Message + Name>(message: &M) -> Value {
 pub fn dynamic<M: Message + Name>(message: &M) -> DynamicMessage {
     let descriptor = POOL.get_message_by_name(&M::full_name()).expect("the API has this message");
     let mut dynamic = DynamicMessage::new(descriptor);
-    // Only a message that is nested too deeply can't be read. Nodes refuse it, too.
+    // This fails only for a message that is nested 100 levels deep. The reader of workflows stops far below that.
     if dynamic.transcode_from(message).is_err() {
         dynamic.clear();
     }

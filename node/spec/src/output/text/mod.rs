@@ -148,13 +148,10 @@ pub fn failure(failure: Option<&Failure>) -> String {
 
 /// Like [`failure`]. If the message names one of these steps as the cause, the name of its item is added.
 pub fn named_failure(cause: Option<&Failure>, steps: &[StepState]) -> String {
-    let id = cause.and_then(|cause| quorus_engine::failed_step(&cause.message)).map(|(id, _)| id);
-    match id.and_then(|id| steps.iter().find(|step| step.step == id.as_str())) {
-        Some(StepState { step, item_name, .. }) => {
-            failure(cause).replacen(&format!(" {step} "), &format!(" {} ", named(step, item_name)), 1)
-        }
-        None => failure(cause),
-    }
+    let name = |id: &quorus_engine::StepId| {
+        named(id.as_str(), steps.iter().find(|step| step.step == id.as_str()).map_or("", |step| &step.item_name))
+    };
+    failure(cause.map(|cause| Failure { message: quorus_engine::with_failed_step(&cause.message, name), ..cause.clone() }).as_ref())
 }
 
 /// The steps whose effects remain. Those in an item that the run lists have its name.
