@@ -1,6 +1,5 @@
 //! The methods for calendars: apply, delete, list and override. Changes go to the leader of group 0.
 
-use bytes::Bytes;
 use prost::Message as _;
 use quorus_node_request::wire::{RequestContext, errors, errors::reason, to_proto};
 use quorus_node_service::ServiceContext;
@@ -22,8 +21,15 @@ impl Kind for v1::Calendar {
         kind::refuse(quorus_spec::calendar_problems(self))
     }
 
-    async fn store(context: &ServiceContext, asker: Asker, key: &Key, encoded: Option<Bytes>) -> Result<(bool, u64), Status> {
-        change_resource(context, &asker.request_context, calendar_entry(&key.name), encoded.unwrap_or_default(), asker.principal).await
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        change_resource(
+            context,
+            &asker.request_context,
+            calendar_entry(&key.name),
+            kind::encoded(definition).unwrap_or_default(),
+            asker.principal,
+        )
+        .await
     }
 
     fn not_found(key: &Key) -> Status {

@@ -1,4 +1,5 @@
-//! What applying, deleting and listing have in common for the kinds of definitions that group 0 stores as they are.
+//! What applying, deleting and listing have in common for the kinds of definitions. Workflows, schedules and triggers
+//! have versions or a state, so the leader of group 0 changes them in services of their own.
 
 use bytes::Bytes;
 use quorus_node_request::wire::{RequestContext, SizeLimit, errors};
@@ -39,8 +40,8 @@ pub(crate) trait Kind: prost::Message + prost::Name + Sized {
     /// Refuses a definition that has mistakes, or that needs a newer format.
     async fn check(&self, context: &ServiceContext) -> Result<(), Status>;
 
-    /// Stores an encoded definition, or else deletes it. Returns whether that changed something, and the revision.
-    async fn store(context: &ServiceContext, asker: Asker, key: &Key, encoded: Option<Bytes>) -> Result<(bool, u64), Status>;
+    /// Stores a definition, or else deletes it. Returns whether that changed something, and the revision.
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status>;
 
     fn not_found(key: &Key) -> Status;
 }
@@ -61,7 +62,7 @@ pub(crate) async fn apply<K: Kind, R>(
         named(&mut metadata.namespace, &metadata.name)?;
     }
     let key = Key { namespace: metadata.namespace.clone(), name: metadata.name.clone() };
-    K::store(context, Asker { request_context, principal }, &key, Some(definition.encode_to_vec().into())).await
+    K::store(context, Asker { request_context, principal }, &key, Some(definition)).await
 }
 
 /// Returns the revision.
@@ -105,4 +106,9 @@ pub(crate) async fn list<K: Kind, R, S: prost::Message>(
 /// Refuses a definition with these wrong fields, if there are any.
 pub(crate) fn refuse(problems: Vec<(String, String)>) -> Result<(), Status> {
     if problems.is_empty() { Ok(()) } else { Err(errors::invalid(problems)) }
+}
+
+/// The bytes in which a definition is stored.
+pub(crate) fn encoded(definition: Option<impl Kind>) -> Option<Bytes> {
+    definition.map(|definition| definition.encode_to_vec().into())
 }

@@ -1,6 +1,5 @@
 //! The gRPC service for notifiers: apply, list, delete and test. Changes go to the leader of group 0.
 
-use bytes::Bytes;
 use quorus_engine::Formula;
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
 use quorus_node_request::wire::{errors, errors::reason, to_proto};
@@ -29,8 +28,15 @@ impl Kind for v1::Notifier {
         Ok(())
     }
 
-    async fn store(context: &ServiceContext, asker: Asker, key: &Key, encoded: Option<Bytes>) -> Result<(bool, u64), Status> {
-        change_resource(context, &asker.request_context, notifier_entry(&key.name), encoded.unwrap_or_default(), asker.principal).await
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        change_resource(
+            context,
+            &asker.request_context,
+            notifier_entry(&key.name),
+            kind::encoded(definition).unwrap_or_default(),
+            asker.principal,
+        )
+        .await
     }
 
     fn not_found(key: &Key) -> Status {

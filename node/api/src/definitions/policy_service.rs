@@ -4,40 +4,70 @@ use futures::FutureExt as _;
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_request::{
     caller::{self, Caller},
-    wire::{RequestContext, SizeLimit},
+    wire::RequestContext,
 };
-use quorus_node_service::system::policies;
+use quorus_node_service::{
+    ServiceContext,
+    system::{change::change_resource, policies, workflow_pause::find_unconfirmed},
+};
+use quorus_node_state::system::policy_entry;
 use quorus_proto::v1::{self, policy_service_server::PolicyService};
 use tonic::{Request, Response, Status};
 
+use super::kind::{self, Asker, Key, Kind};
 use crate::Api;
+
+#[tonic::async_trait]
+impl Kind for v1::Policy {
+    fn metadata(&mut self) -> &mut v1::Metadata {
+        self.metadata.get_or_insert_default()
+    }
+
+    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+        policies::check(context, self).await
+    }
+
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        if definition.is_none() {
+            // Before format 4 there is no policy, and older nodes would audit the command in another way.
+            context.port.read_barrier().await?;
+            context.system.policies().get(&key.name).ok_or_else(|| Self::not_found(key))?;
+        }
+        let encoded = kind::encoded(definition).unwrap_or_default();
+        change_resource(context, &asker.request_context, policy_entry(&key.name), encoded, asker.principal).await
+    }
+
+    fn not_found(key: &Key) -> Status {
+        policies::not_found(&key.name)
+    }
+}
 
 #[tonic::async_trait]
 impl PolicyService for Api {
     async fn apply_policy(&self, request: Request<v1::ApplyPolicyRequest>) -> Result<Response<v1::ApplyPolicyResponse>, Status> {
-        let request_context = RequestContext::of(&request);
-        let _permit = self.context.admission.change()?;
-        policies::apply(&self.context, &request_context, request.into_inner()).boxed().await.map(Response::new)
+        let (request_context, policy) = (RequestContext::of(&request), request.get_ref().policy.clone().unwrap_or_default());
+        let (changed, revision) = kind::apply(&self.context, request, |request| (request.policy, request.principal)).await?;
+        let warnings = policies::confirm(&self.context, &request_context, &policy, revision).boxed().await?;
+        Ok(Response::new(v1::ApplyPolicyResponse { changed, revision, warnings }))
     }
 
     async fn delete_policy(&self, request: Request<v1::DeletePolicyRequest>) -> Result<Response<v1::DeletePolicyResponse>, Status> {
         let request_context = RequestContext::of(&request);
-        let _permit = self.context.admission.change()?;
-        policies::delete(&self.context, &request_context, request.into_inner()).boxed().await.map(Response::new)
+        let revision =
+            kind::delete::<v1::Policy, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
+        let unconfirmed_shards = find_unconfirmed(&self.context, &request_context, revision).boxed().await?;
+        Ok(Response::new(v1::DeletePolicyResponse { revision, unconfirmed_shards }))
     }
 
     async fn list_policies(&self, request: Request<v1::ListPoliciesRequest>) -> Result<Response<v1::ListPoliciesResponse>, Status> {
-        let size_limit = SizeLimit::of(request.metadata())?;
-        let name = request.into_inner().name;
-        let _permit = self.context.admission.read()?;
-        self.context.port.read_barrier().await?;
-        let mut listed = policies::list(&self.context, &name, self.context.clock.now());
-        if listed.is_empty() && !name.is_empty() {
-            return Err(policies::not_found(&name));
-        }
-        caller::serving(|serving| listed.iter_mut().for_each(|policy| policy.overrides.retain(|made| may_see(&serving.caller, made))));
-        let left_out = size_limit.cut(&mut listed);
-        Ok(Response::new(v1::ListPoliciesResponse { policies: listed, left_out }))
+        let select = |key: &Key| {
+            let mut listed = policies::list(&self.context, &key.name, self.context.clock.now());
+            caller::serving(|serving| listed.iter_mut().for_each(|policy| policy.overrides.retain(|made| may_see(&serving.caller, made))));
+            Ok(listed)
+        };
+        let (policies, left_out) =
+            kind::list::<v1::Policy, _, _>(&self.context, request, |request| Key::shared(request.name), select).await?;
+        Ok(Response::new(v1::ListPoliciesResponse { policies, left_out }))
     }
 
     async fn override_policy(&self, request: Request<v1::OverridePolicyRequest>) -> Result<Response<v1::OverridePolicyResponse>, Status> {

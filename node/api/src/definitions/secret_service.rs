@@ -1,7 +1,6 @@
 //! The service for secrets. A secret here is a rule: where its value is found on each node, and
 //! which steps may use it.
 
-use bytes::Bytes;
 use quorus_node_request::wire::{errors, errors::reason, from_proto, to_proto};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -32,9 +31,9 @@ impl Kind for v1::Secret {
         kind::refuse(problems)
     }
 
-    async fn store(context: &ServiceContext, asker: Asker, key: &Key, encoded: Option<Bytes>) -> Result<(bool, u64), Status> {
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
         let principal = Some(codec::principal_to_proto(&from_proto::principal(asker.principal)));
-        let command = SystemCommand::ChangeSecret(ChangeSecret { name: key.name.clone(), secret: encoded, principal });
+        let command = SystemCommand::ChangeSecret(ChangeSecret { name: key.name.clone(), secret: kind::encoded(definition), principal });
         match context.port.propose_for(&asker.request_context, &command).await? {
             SystemAnswer::Secret(changed) => Ok((changed.changed, changed.revision)),
             _ => Err(errors::outcome_unknown()),

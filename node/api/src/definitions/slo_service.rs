@@ -1,7 +1,6 @@
 //! The gRPC service for objectives and maintenance. Group 0 stores the definitions, the overrides and the counts of
 //! runs.
 
-use bytes::Bytes;
 use quorus_node_request::{
     definitions::maintenance,
     wire::{RequestContext, errors, errors::reason, from_proto, to_proto},
@@ -36,8 +35,8 @@ impl Kind for v1::Slo {
         kind::refuse(quorus_spec::slo_problems(self))
     }
 
-    async fn store(context: &ServiceContext, asker: Asker, key: &Key, encoded: Option<Bytes>) -> Result<(bool, u64), Status> {
-        store(context, asker, &key.namespace, slo_entry(&key.name), encoded.map(Entry::Slo)).await
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        store(context, asker, &key.namespace, slo_entry(&key.name), kind::encoded(definition).map(Entry::Slo)).await
     }
 
     fn not_found(key: &Key) -> Status {
@@ -56,8 +55,8 @@ impl Kind for v1::Maintenance {
         maintenance::compile(self).map(drop).map_err(|problems| refused(&problems))
     }
 
-    async fn store(context: &ServiceContext, asker: Asker, key: &Key, encoded: Option<Bytes>) -> Result<(bool, u64), Status> {
-        store(context, asker, &key.namespace, maintenance_entry(&key.name), encoded.map(Entry::Maintenance)).await
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        store(context, asker, &key.namespace, maintenance_entry(&key.name), kind::encoded(definition).map(Entry::Maintenance)).await
     }
 
     fn not_found(key: &Key) -> Status {

@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto};
 use quorus_node_service::{
-    open_runs_here,
-    system::change::{FlowChange, change_flow, require_format},
+    ServiceContext, open_runs_here,
+    system::change::{change_flow, require_format},
 };
 use quorus_node_state::{
     formats::Format,
@@ -18,38 +18,59 @@ use quorus_proto::v1::{self, limit_service_client::LimitServiceClient, limit_ser
 use quorus_raft::NodeId;
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Api, fan_out};
+use crate::{
+    Api,
+    definitions::kind::{self, Asker, Key, Kind},
+    fan_out,
+};
+
+#[tonic::async_trait]
+impl Kind for v1::Limit {
+    fn metadata(&mut self) -> &mut v1::Metadata {
+        self.metadata.get_or_insert_default()
+    }
+
+    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+        kind::refuse(quorus_spec::limit_problems(self))?;
+        let limit = stored(self.clone())?;
+        if matches!(limit.target, LimitTarget::Match(_)) {
+            require_format(context, Format::V4, "the field `match` of a limit can be used").await?;
+        }
+        if limit.counts_attempts() {
+            require_format(context, Format::V4, "a budget can count attempts").await?;
+        }
+        Ok(())
+    }
+
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        let principal = from_proto::principal(asker.principal);
+        let command = match definition {
+            Some(limit) => FlowCommand::PutLimit { limit: stored(limit)?, principal },
+            None => FlowCommand::DeleteLimit { name: key.name.clone(), principal },
+        };
+        change_flow(context, &asker.request_context, command).await.map(|change| (change.changed, change.revision))
+    }
+
+    fn not_found(key: &Key) -> Status {
+        errors::status(Code::NotFound, reason::LIMIT_NOT_FOUND, format!("there is no limit {:?}", key.name))
+    }
+}
+
+fn stored(limit: v1::Limit) -> Result<LimitSpec, Status> {
+    LimitSpec::from_proto(limit).map_err(|error| errors::invalid(vec![("limit".into(), error.to_string())]))
+}
 
 #[tonic::async_trait]
 impl LimitService for Api {
     async fn apply_limit(&self, request: Request<v1::ApplyLimitRequest>) -> Result<Response<v1::ApplyLimitResponse>, Status> {
-        let request_context = RequestContext::of(&request);
-        let v1::ApplyLimitRequest { limit, principal } = request.into_inner();
-        let _permit = self.context.admission.change()?;
-        let limit = limit.ok_or_else(|| errors::invalid(vec![("limit".into(), "is required".into())]))?;
-        let problems = quorus_spec::limit_problems(&limit);
-        if !problems.is_empty() {
-            return Err(errors::invalid(problems));
-        }
-        let limit = LimitSpec::from_proto(limit).map_err(|error| errors::invalid(vec![("limit".into(), error.to_string())]))?;
-        if matches!(limit.target, LimitTarget::Match(_)) {
-            require_format(&self.context, Format::V4, "the field `match` of a limit can be used").await?;
-        }
-        if limit.counts_attempts() {
-            require_format(&self.context, Format::V4, "a budget can count attempts").await?;
-        }
-        let command = FlowCommand::PutLimit { limit, principal: from_proto::principal(principal) };
-        let FlowChange { changed, revision, .. } = change_flow(&self.context, &request_context, command).await?;
+        let (changed, revision) = kind::apply(&self.context, request, |request| (request.limit, request.principal)).await?;
         Ok(Response::new(v1::ApplyLimitResponse { changed, revision }))
     }
 
     async fn delete_limit(&self, request: Request<v1::DeleteLimitRequest>) -> Result<Response<v1::DeleteLimitResponse>, Status> {
-        let request_context = RequestContext::of(&request);
-        let v1::DeleteLimitRequest { name, principal } = request.into_inner();
-        let _permit = self.context.admission.change()?;
-        let command = FlowCommand::DeleteLimit { name: name.clone(), principal: from_proto::principal(principal) };
-        let FlowChange { changed: existed, revision, .. } = change_flow(&self.context, &request_context, command).await?;
-        if existed { Ok(Response::new(v1::DeleteLimitResponse { revision })) } else { Err(not_found(&name)) }
+        let revision =
+            kind::delete::<v1::Limit, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
+        Ok(Response::new(v1::DeleteLimitResponse { revision }))
     }
 
     async fn list_limits(&self, request: Request<v1::ListLimitsRequest>) -> Result<Response<v1::ListLimitsResponse>, Status> {
@@ -105,7 +126,7 @@ impl Api {
             return Ok(());
         }
         self.context.system_group()?.read_barrier().await.map_err(|_| errors::no_leader(0))?;
-        if self.context.system.flow().limits.contains_key(name) { Ok(()) } else { Err(not_found(name)) }
+        if self.context.system.flow().limits.contains_key(name) { Ok(()) } else { Err(v1::Limit::not_found(&Key::shared(name.to_owned()))) }
     }
 
     /// Counts the open runs by namespace on all nodes. Returns the namespaces, that with the most runs first, and the nodes
@@ -139,10 +160,6 @@ fn shortened(mut limits: Vec<v1::LimitStatus>, size_limit: SizeLimit) -> (Vec<v1
     }
     let left_out = size_limit.cut(&mut limits);
     (limits, left_out)
-}
-
-fn not_found(name: &str) -> Status {
-    errors::status(Code::NotFound, reason::LIMIT_NOT_FOUND, format!("there is no limit {name:?}"))
 }
 
 #[cfg(test)]

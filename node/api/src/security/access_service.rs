@@ -1,7 +1,7 @@
 //! The service for access rules: grants, issuers, keys, and questions about them.
 
 use futures::FutureExt as _;
-use prost::Message;
+
 use quorus_engine::{Formula, Timestamp};
 use quorus_node_access::{Needs, Permission, Place, ROLES, Where, decide, fixed_keys, is_token_id};
 use quorus_node_base::{api_key, trust::Credentials};
@@ -11,7 +11,10 @@ use quorus_node_request::{
     origin,
     wire::{RequestContext, SizeLimit, errors, errors::reason, from_proto, to_proto},
 };
-use quorus_node_service::system::change::{check_extension, require_format};
+use quorus_node_service::{
+    ServiceContext,
+    system::change::{check_extension, require_format},
+};
 use quorus_node_state::{
     codec,
     formats::Format,
@@ -23,7 +26,10 @@ use quorus_proto::{
 };
 use tonic::{Code, Request, Response, Status};
 
-use crate::Api;
+use crate::{
+    Api,
+    definitions::kind::{self, Asker, Key, Kind},
+};
 
 /// The longest life of a key.
 const KEY_DAYS_MAX: i64 = 366;
@@ -34,42 +40,47 @@ const UNOWNED_MAX: usize = 1000;
 const WORKER: &str = "worker";
 
 #[tonic::async_trait]
+impl Kind for v1::Access {
+    fn metadata(&mut self) -> &mut v1::Metadata {
+        self.metadata.get_or_insert_default()
+    }
+
+    async fn check(&self, context: &ServiceContext) -> Result<(), Status> {
+        let issuer = self.spec.as_ref().and_then(|spec| spec.issuer.as_ref());
+        kind::refuse(quorus_spec::access_problems(self).into_iter().chain(issuer.into_iter().flat_map(issuer_problems)).collect())?;
+        let Some(issuer) = issuer else { return Ok(()) };
+        let extension = issuer.rules.iter().find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension());
+        check_extension(context, extension).await?;
+        let Some(field) = field_of_format_4(issuer) else { return Ok(()) };
+        require_format(context, Format::V4, &format!("the field `{field}` can be used")).await
+    }
+
+    async fn store(context: &ServiceContext, asker: Asker, key: &Key, definition: Option<Self>) -> Result<(bool, u64), Status> {
+        let entry = kind::encoded(definition).map(Entry::Access);
+        change_access(context, &asker.request_context, rules_entry(&key.name), entry, asker.principal).await
+    }
+
+    fn not_found(key: &Key) -> Status {
+        errors::status(Code::NotFound, reason::ACCESS_NOT_FOUND, format!("there are no access rules with the name {:?}", key.name))
+    }
+}
+
+#[tonic::async_trait]
 impl AccessService for Api {
     async fn apply_access(&self, request: Request<v1::ApplyAccessRequest>) -> Result<Response<v1::ApplyAccessResponse>, Status> {
-        let request_context = RequestContext::of(&request);
-        let v1::ApplyAccessRequest { access, principal } = request.into_inner();
-        let _permit = self.context.admission.change()?;
-        let access = access.ok_or_else(|| errors::invalid(vec![("access".into(), "is required".into())]))?;
-        let issuer = access.spec.as_ref().and_then(|spec| spec.issuer.as_ref());
-        let mut problems = quorus_spec::access_problems(&access);
-        problems.extend(issuer.into_iter().flat_map(issuer_problems));
-        if !problems.is_empty() {
-            return Err(errors::invalid(problems));
-        }
-        let extension = issuer
-            .into_iter()
-            .flat_map(|issuer| &issuer.rules)
-            .find_map(|rule| Formula::compile(&rule.when, &[quorus_spec::CLAIMS]).ok()?.extension());
-        check_extension(&self.context, extension).await?;
-        if let Some(field) = issuer.and_then(field_of_format_4) {
-            require_format(&self.context, Format::V4, &format!("the field `{field}` can be used")).await?;
-        }
-        let name = access.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default();
-        let entry = Some(Entry::Access(access.encode_to_vec().into()));
-        let (changed, revision) = self.change_access(&request_context, rules_entry(&name), entry, principal).await?;
-        let warnings = match issuer {
-            Some(issuer) => self.context.access.try_issuer(&name, issuer).boxed().await,
+        let v1::Access { metadata, spec, .. } = request.get_ref().access.clone().unwrap_or_default();
+        let (changed, revision) = kind::apply(&self.context, request, |request| (request.access, request.principal)).await?;
+        let warnings = match spec.and_then(|spec| spec.issuer) {
+            Some(issuer) => self.context.access.try_issuer(&metadata.unwrap_or_default().name, &issuer).boxed().await,
             None => Vec::new(),
         };
         Ok(Response::new(v1::ApplyAccessResponse { changed, revision, warnings }))
     }
 
     async fn delete_access(&self, request: Request<v1::DeleteAccessRequest>) -> Result<Response<v1::DeleteAccessResponse>, Status> {
-        let request_context = RequestContext::of(&request);
-        let v1::DeleteAccessRequest { name, principal } = request.into_inner();
-        let _permit = self.context.admission.change()?;
-        let (existed, revision) = self.change_access(&request_context, rules_entry(&name), None, principal).await?;
-        if existed { Ok(Response::new(v1::DeleteAccessResponse { revision })) } else { Err(not_found("access rules", &name)) }
+        let revision =
+            kind::delete::<v1::Access, _>(&self.context, request, |request| (Key::shared(request.name), request.principal)).await?;
+        Ok(Response::new(v1::DeleteAccessResponse { revision }))
     }
 
     async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Result<Response<v1::ListAccessResponse>, Status> {
@@ -79,7 +90,7 @@ impl AccessService for Api {
         self.context.port.read_barrier().await?;
         let book = self.context.system.access();
         if !name.is_empty() && !book.rules.contains_key(&name) {
-            return Err(not_found("access rules", &name));
+            return Err(v1::Access::not_found(&Key::shared(name)));
         }
         let status = |rules: &Entered<v1::Access>| v1::AccessStatus {
             access: Some(rules.entry.clone()),
@@ -124,7 +135,7 @@ impl AccessService for Api {
         };
         tell_audit(&stored);
         key.created_by = Some(to_proto::principal(&from_proto::principal(principal.clone())));
-        self.change_access(&request_context, key_entry(&key.id), Some(Entry::Key(stored)), principal).await?;
+        change_access(&self.context, &request_context, key_entry(&key.id), Some(Entry::Key(stored)), principal).await?;
         Ok(Response::new(v1::CreateKeyResponse { key: Some(key) }))
     }
 
@@ -160,13 +171,13 @@ impl AccessService for Api {
             if key.change.changed_by.as_ref().is_some_and(|by| by.subject == Credentials::AUTHOR) {
                 // Without this entry, nodes would add the key again from their folder.
                 let revocation = Some(Entry::Revocation(Revocation { reason }));
-                self.change_access(&request_context, revoked_entry(&credential), revocation, principal.clone()).await?;
+                change_access(&self.context, &request_context, revoked_entry(&credential), revocation, principal.clone()).await?;
             }
             (key_entry(&credential), None)
         } else {
             (revoked_entry(&credential), Some(Entry::Revocation(Revocation { reason })))
         };
-        let (changed, _) = self.change_access(&request_context, name, entry, principal).await?;
+        let (changed, _) = change_access(&self.context, &request_context, name, entry, principal).await?;
         Ok(Response::new(v1::RevokeCredentialResponse { changed, unknown }))
     }
 
@@ -233,22 +244,20 @@ impl AccessService for Api {
     }
 }
 
-impl Api {
-    async fn change_access(
-        &self,
-        request_context: &RequestContext,
-        name: String,
-        entry: Option<Entry>,
-        principal: Option<v1::Principal>,
-    ) -> Result<(bool, u64), Status> {
-        require_format(&self.context, Format::V3, "access rules can be stored").await?;
-        let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
-        let entry = entry.map(|entry| AccessEntry { entry: Some(entry) });
-        let command = SystemCommand::ChangeAccess(ChangeAccess { name, entry, principal });
-        match self.context.port.propose_for(request_context, &command).await? {
-            SystemAnswer::Access(changed) => Ok((changed.changed, changed.revision)),
-            _ => Err(errors::outcome_unknown()),
-        }
+async fn change_access(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    name: String,
+    entry: Option<Entry>,
+    principal: Option<v1::Principal>,
+) -> Result<(bool, u64), Status> {
+    require_format(context, Format::V3, "access rules can be stored").await?;
+    let principal = Some(codec::principal_to_proto(&from_proto::principal(principal)));
+    let entry = entry.map(|entry| AccessEntry { entry: Some(entry) });
+    let command = SystemCommand::ChangeAccess(ChangeAccess { name, entry, principal });
+    match context.port.propose_for(request_context, &command).await? {
+        SystemAnswer::Access(changed) => Ok((changed.changed, changed.revision)),
+        _ => Err(errors::outcome_unknown()),
     }
 }
 
@@ -344,10 +353,6 @@ fn needed(verb: &str) -> Result<(Permission, Place), Status> {
             Err(errors::invalid(vec![("verb".into(), format!("is neither a method nor one of {}", known.join(", ")))]))
         }
     }
-}
-
-fn not_found(what: &str, name: &str) -> Status {
-    errors::status(Code::NotFound, reason::ACCESS_NOT_FOUND, format!("there are no {what} with the name {name:?}"))
 }
 
 #[cfg(test)]

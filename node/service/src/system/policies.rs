@@ -4,17 +4,13 @@
 //! Invariant: a change is acknowledged after the leader of each shard has confirmed that it knows the change, or the
 //! answer names the shard.
 
-use bytes::Bytes;
 use prost::Message as _;
 use quorus_engine::{Plan, PolicyPoint, PolicySubject, PolicyVerdict, Principal, Problem, RunUid, Timestamp};
 use quorus_node_request::{
     definitions::resource,
     wire::{RequestContext, errors, errors::reason, limits, to_proto},
 };
-use quorus_node_state::{
-    formats::Format,
-    system::{policy_entry, policy_override_entry},
-};
+use quorus_node_state::{formats::Format, system::policy_override_entry};
 use quorus_proto::{log, v1};
 use quorus_raft::GroupId;
 use quorus_spec::POLICY_TEXT_BYTES_MAX;
@@ -32,26 +28,29 @@ const POLICIES_MAX: usize = 200;
 /// Maximum number of overrides of one policy that are in force.
 const OVERRIDES_MAX: usize = 100;
 
-/// Creates or changes a policy.
-pub async fn apply(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    request: v1::ApplyPolicyRequest,
-) -> Result<v1::ApplyPolicyResponse, Status> {
-    let message = request.policy.ok_or_else(|| errors::invalid(vec![("policy".into(), "is required".into())]))?;
-    let policy = quorus_spec::compile_policy(&message).map_err(|problems| refused(&problems))?;
-    let definition = policy.definition();
+/// Refuses a policy that has mistakes, or for which the cluster has no room.
+pub async fn check(context: &ServiceContext, message: &v1::Policy) -> Result<(), Status> {
+    let policy = quorus_spec::compile_policy(message).map_err(|problems| refused(&problems))?;
     require_format(context, Format::V4, "policies can be applied").await?;
     context.port.read_barrier().await?;
     let book = context.system.policies();
-    if book.get(&definition.name).is_none() && book.all().count() >= POLICIES_MAX {
+    if book.get(&policy.definition().name).is_none() && book.all().count() >= POLICIES_MAX {
         let what = format!("would be one more than the {POLICIES_MAX} policies that a cluster can have; delete or merge some");
         return Err(errors::invalid(vec![("metadata.name".into(), what)]));
     }
-    let (entry, encoded) = (policy_entry(&definition.name), Bytes::from(message.encode_to_vec()));
-    let (changed, revision) = change_resource(context, request_context, entry, encoded, request.principal).await?;
+    Ok(())
+}
+
+/// Waits until the leaders of all shards know a policy that was stored at this revision. Returns the warnings for its caller.
+pub async fn confirm(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    message: &v1::Policy,
+    revision: u64,
+) -> Result<Vec<v1::Problem>, Status> {
+    let policy = quorus_spec::compile_policy(message).map_err(|problems| refused(&problems))?;
+    let (definition, now) = (policy.definition(), context.clock.now());
     let mut warnings = Vec::new();
-    let now = context.clock.now();
     for (index, exception) in definition.except.iter().enumerate().filter(|(_, exception)| exception.until <= now) {
         let message = format!("an exception of policy {} has ended at {}: {}", definition.name, exception.until, exception.reason);
         warnings.push(Problem::error(format!("spec.except[{index}].until"), "exception-ended", message).with_hint("remove it"));
@@ -62,23 +61,7 @@ pub async fn apply(
         let message = format!("the policy is stored, but the leaders of these shards have not confirmed it: {}", shards.join(", "));
         warnings.push(Problem::error("spec", "unconfirmed-shards", message).with_hint("see `quorus cluster status`, and apply it again"));
     }
-    let warnings = warnings.into_iter().map(|warning| resource::wire(warning.as_warning())).collect();
-    Ok(v1::ApplyPolicyResponse { changed, revision, warnings })
-}
-
-/// Deletes a policy with its overrides.
-pub async fn delete(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    request: v1::DeletePolicyRequest,
-) -> Result<v1::DeletePolicyResponse, Status> {
-    // Before format 4 there is no policy, and older nodes would audit the command in another way.
-    context.port.read_barrier().await?;
-    if context.system.policies().get(&request.name).is_none() {
-        return Err(not_found(&request.name));
-    }
-    let (_, revision) = change_resource(context, request_context, policy_entry(&request.name), Bytes::new(), request.principal).await?;
-    Ok(v1::DeletePolicyResponse { revision, unconfirmed_shards: find_unconfirmed(context, request_context, revision).await? })
+    Ok(warnings.into_iter().map(|warning| resource::wire(warning.as_warning())).collect())
 }
 
 /// Makes or ends an override.

@@ -99,11 +99,7 @@ pub async fn learn_revision(
 
 /// Returns the shards whose leaders did not confirm in time that they know the changes of group 0
 /// up to `revision`.
-pub(super) async fn find_unconfirmed(
-    context: &ServiceContext,
-    request_context: &RequestContext,
-    revision: u64,
-) -> Result<Vec<GroupId>, Status> {
+pub async fn find_unconfirmed(context: &ServiceContext, request_context: &RequestContext, revision: u64) -> Result<Vec<GroupId>, Status> {
     if context.system.held().is_some() {
         // While the cluster is held, no leader starts runs. The leaders that start after the release know the pause
         // from group 0.
