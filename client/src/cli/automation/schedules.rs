@@ -218,24 +218,14 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             term::print_as(globals, || render::value(&state), || format!("schedule {name} continues, next {}\n", view::next(&state)))
         }
         Command::Backfill(args) => backfill::run(globals, args).await,
-        Command::Delete { names } => {
-            let client = client::connect(globals)?;
-            for name in names {
-                client.delete_schedule(v1::DeleteScheduleRequest { name: name.clone(), ..Default::default() }).await?;
-                term::remark(globals, &format!("schedule {name} deleted"));
-            }
-            Ok(())
-        }
+        Command::Delete { names } => resource::delete_all::<v1::Schedule>(globals, names, "deleted").await,
         Command::Firings { schedule, status, limit } => firings(globals, schedule.name, &status, limit).await,
         Command::Next { name, file, count } => next(globals, name, file, count).await,
     }
 }
 
 async fn apply(globals: &Globals, files: &[String], dry_run: bool) -> Result<(), Failure> {
-    let defined = resource::read_all::<v1::Schedule>(files)?;
-    for one in &defined {
-        resource::namespace(globals, one.message.metadata.as_ref())?;
-    }
+    let defined = resource::read_in_namespace::<v1::Schedule>(globals, files)?;
     let client = client::connect(globals)?;
     let mut answers = Vec::new();
     for one in &defined {
@@ -296,31 +286,18 @@ fn print_applied(globals: &Globals, answer: &v1::ApplyScheduleResponse, dry_run:
 }
 
 async fn list(globals: &Globals) -> Result<(), Failure> {
-    let client = client::connect(globals)?;
-    let mut schedules = Vec::new();
-    let mut request = v1::ListSchedulesRequest::default();
-    loop {
-        let page = client.list_schedules(request.clone()).await?;
-        schedules.extend(page.schedules);
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
-    }
-    if schedules.is_empty() && globals.output == Format::Table {
-        let namespace = &client.options().namespace;
-        term::remark(globals, &format!("no schedules in namespace {namespace}; see `quorus schedules create --help`"));
-    }
+    let schedules = resource::list_all::<v1::Schedule, _>(globals, "create", async |client, page_token| {
+        let page = client.list_schedules(v1::ListSchedulesRequest { page_token, ..Default::default() }).await?;
+        Ok((page.schedules, page.next_page_token))
+    })
+    .await?;
     schedules.iter().for_each(|state| warn(globals, state));
     let value = || json!({"schedules": schedules.iter().map(render::value).collect::<Vec<_>>()});
     term::print_as(globals, value, || view::schedules(&schedules))
 }
 
-/// Prints the warnings of a schedule that is active.
 fn warn(globals: &Globals, state: &v1::ScheduleState) {
-    for warning in &state.warnings {
-        term::remark(globals, &format!("warning: schedule {}: {}; {}", view::name(state), warning.message, warning.hint));
-    }
+    resource::warn_of::<v1::Schedule>(globals, &view::name(state), &state.warnings);
 }
 
 async fn trigger(globals: &Globals, name: String, overlap: Option<Overlap>) -> Result<(), Failure> {

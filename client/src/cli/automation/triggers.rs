@@ -121,23 +121,13 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
             let state = client::connect(globals)?.resume_trigger(request).await?;
             term::print_as(globals, || render::value(&state), || format!("trigger {name} takes events again\n"))
         }
-        Command::Delete { names } => {
-            let client = client::connect(globals)?;
-            for name in names {
-                client.delete_trigger(v1::DeleteTriggerRequest { name: name.clone(), ..Default::default() }).await?;
-                term::remark(globals, &format!("trigger {name} deleted"));
-            }
-            Ok(())
-        }
+        Command::Delete { names } => resource::delete_all::<v1::Trigger>(globals, names, "deleted").await,
         Command::Test { name, file, event, header } => test(globals, name, file, &event, header).await,
     }
 }
 
 async fn apply(globals: &Globals, files: &[String], dry_run: bool) -> Result<(), Failure> {
-    let defined = resource::read_all::<v1::Trigger>(files)?;
-    for one in &defined {
-        resource::namespace(globals, one.message.metadata.as_ref())?;
-    }
+    let defined = resource::read_in_namespace::<v1::Trigger>(globals, files)?;
     let client = client::connect(globals)?;
     let mut answers = Vec::new();
     for one in &defined {
@@ -155,21 +145,11 @@ async fn apply(globals: &Globals, files: &[String], dry_run: bool) -> Result<(),
 }
 
 async fn list(globals: &Globals) -> Result<(), Failure> {
-    let client = client::connect(globals)?;
-    let mut triggers = Vec::new();
-    let mut request = v1::ListTriggersRequest::default();
-    loop {
-        let page = client.list_triggers(request.clone()).await?;
-        triggers.extend(page.triggers);
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
-    }
-    if triggers.is_empty() && globals.output == Format::Table {
-        let namespace = &client.options().namespace;
-        term::remark(globals, &format!("no triggers in namespace {namespace}; see `quorus triggers apply --help`"));
-    }
+    let triggers = resource::list_all::<v1::Trigger, _>(globals, "apply", async |client, page_token| {
+        let page = client.list_triggers(v1::ListTriggersRequest { page_token, ..Default::default() }).await?;
+        Ok((page.triggers, page.next_page_token))
+    })
+    .await?;
     triggers.iter().for_each(|state| warn(globals, state));
     let value = || json!({"triggers": triggers.iter().map(render::value).collect::<Vec<_>>()});
     let row = |state: &v1::TriggerState| {
@@ -191,11 +171,8 @@ async fn list(globals: &Globals) -> Result<(), Failure> {
     })
 }
 
-/// Prints the warnings of a trigger that is active.
 fn warn(globals: &Globals, state: &v1::TriggerState) {
-    for warning in &state.warnings {
-        term::remark(globals, &format!("warning: trigger {}: {}; {}", name(state), warning.message, warning.hint));
-    }
+    resource::warn_of::<v1::Trigger>(globals, &name(state), &state.warnings);
 }
 
 fn describe(state: &v1::TriggerState) -> String {

@@ -2,7 +2,7 @@
 //! are shown at their places in the text.
 
 use prost::{Message, Name};
-use quorus_client::{Error, exit_code, v1};
+use quorus_client::{Client, Error, exit_code, v1};
 use quorus_spec::{
     Diagnostic, Problem,
     applying::{Definition, Kind},
@@ -15,7 +15,7 @@ use super::{
     source::{self, Source},
 };
 use crate::cli::{
-    base::{Failure, Globals, client},
+    base::{Failure, Format, Globals, client},
     output::term,
 };
 
@@ -79,9 +79,44 @@ pub(crate) async fn apply_all<M: Message + Name + Default>(globals: &Globals, pa
     Ok(())
 }
 
+/// Reads the definitions of a kind that belongs to namespaces. Fails if one names another namespace than `-n`.
+pub(crate) fn read_in_namespace<M: Message + Name + Default>(globals: &Globals, paths: &[String]) -> Result<Vec<Defined<M>>, Failure> {
+    let defined = read_all::<M>(paths)?;
+    defined.iter().try_for_each(|one| namespace(globals, Some(&Definition::of(&one.message).metadata)))?;
+    Ok(defined)
+}
+
+/// Lists all definitions of a kind in the namespace. `page` returns those after a token, and the next token. If there are none,
+/// the help of `command` is recommended.
+pub(crate) async fn list_all<M: Name, S>(
+    globals: &Globals,
+    command: &str,
+    page: impl AsyncFn(&Client, String) -> Result<(Vec<S>, String), Error>,
+) -> Result<Vec<S>, Failure> {
+    let (client, kind) = (client::connect(globals)?, Kind::of::<M>());
+    let (mut all, mut token) = page(&client, String::new()).await?;
+    while !token.is_empty() {
+        let (more, next) = page(&client, token).await?;
+        all.extend(more);
+        token = next;
+    }
+    if all.is_empty() && globals.output == Format::Table {
+        term::remark(globals, &format!("no {kind}s in namespace {}; see `quorus {kind}s {command} --help`", client.options().namespace));
+    }
+    Ok(all)
+}
+
+/// Prints the warnings of a stored definition.
+pub(crate) fn warn_of<M: Name>(globals: &Globals, name: &str, warnings: &[v1::Problem]) {
+    for warning in warnings {
+        term::remark(globals, &format!("warning: {} {name}: {}; {}", Kind::of::<M>(), warning.message, warning.hint));
+    }
+}
+
 /// Deletes definitions of one kind. `effect` follows the name of each one.
 pub(crate) async fn delete_all<M: Name>(globals: &Globals, names: Vec<String>, effect: &str) -> Result<(), Failure> {
     let (client, kind) = (client::connect(globals)?, Kind::of::<M>());
+
     for name in names {
         definition::Name { kind, namespace: String::new(), name: name.clone() }.delete(&client).await?;
         term::remark(globals, &format!("{kind} {name} {effect}"));
