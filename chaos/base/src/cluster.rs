@@ -76,6 +76,8 @@ pub struct Cluster {
     ports: BTreeMap<u64, (u16, u16)>,
     /// Ports for gRPC of the nodes that made the cluster, also of those that have left.
     first: BTreeMap<u64, u16>,
+    /// If node 1 makes the cluster alone, the number of nodes for which it waits.
+    expected: Option<usize>,
     /// The highest number that a node had.
     last: u64,
     /// Ports that the cluster records for nodes. Nodes without an entry report their own port.
@@ -112,6 +114,7 @@ impl Cluster {
             variables: BTreeMap::new(),
             first: ports.iter().map(|(id, (grpc, _))| (*id, *grpc)).collect(),
             last: count,
+            expected: None,
             advertised: BTreeMap::new(),
             ports,
             homes: BTreeMap::new(),
@@ -134,6 +137,19 @@ impl Cluster {
         self.last += 1;
         self.ports.insert(self.last, ports);
         Ok(self.last)
+    }
+
+    /// Lets node 1 make a new cluster, which waits until it has this number of nodes. With `None`, it joins like the others.
+    pub fn expect(&mut self, nodes: Option<usize>) {
+        self.expected = nodes;
+    }
+
+    /// Gives a node a new port for gRPC, from its next start on. It then looks for the others like a node that joins.
+    pub fn relocate(&mut self, id: u64) -> anyhow::Result<()> {
+        let (grpc, _) = self.ports.get_mut(&id).with_context(|| format!("there is no node {id}"))?;
+        *grpc = free_ports(1)?.pop().context("finding a free port")?;
+        self.first.remove(&id);
+        Ok(())
     }
 
     /// Adds a node with the addresses of one that is lost, in its place. Returns its number.
@@ -209,26 +225,34 @@ impl Cluster {
     /// Starts a node that is down with any program. The process belongs to the caller, and the node
     /// does not count as alive.
     pub fn start_with(&self, id: u64, program: &Path) -> anyhow::Result<Process> {
-        let (_, http) = *self.ports.get(&id).with_context(|| format!("there is no node {id}"))?;
         if self.alive.contains_key(&id) {
             bail!("node {id} is running already");
         }
+        let process = Process::start(&format!("node {id}"), self.command(id, program)?, &self.log_of(id))?;
+        self.pids.lock().insert(id, process.pid());
+        Ok(process)
+    }
+
+    /// The command that starts a node.
+    pub fn command(&self, id: u64, program: &Path) -> anyhow::Result<Command> {
+        let (_, http) = *self.ports.get(&id).with_context(|| format!("there is no node {id}"))?;
         let home = self.home(id);
         let mut words = home.enter.iter().map(AsRef::as_ref).chain([program.as_os_str()]);
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words);
         let http = SocketAddr::from((home.address, http));
         serve(command.as_std_mut(), &self.entrance(id), self.address_of(id), http, &self.data_of(id));
-        if !self.first.contains_key(&id) {
+        if !self.first.contains_key(&id) && self.advertised.contains_key(&id) {
             command.args(["--advertise", &self.recorded(id).to_string()]);
         }
         command.args(&self.flags).envs(self.variables.get(&id).into_iter().flatten().map(|(name, value)| (name, value)));
-        let process = Process::start(&format!("node {id}"), command, &self.log_of(id))?;
-        self.pids.lock().insert(id, process.pid());
-        Ok(process)
+        Ok(command)
     }
 
     fn entrance(&self, id: u64) -> Entrance {
+        if let Some(nodes) = self.expected.filter(|_| id == 1) {
+            return Entrance::Init(nodes);
+        }
         if !self.first.contains_key(&id) {
             return Entrance::Join(self.ports.keys().filter(|other| **other != id).map(|other| self.recorded(*other)).collect());
         }
@@ -243,6 +267,16 @@ impl Cluster {
     /// Sets an environment variable of a node, from its next start on.
     pub fn set_variable(&mut self, id: u64, name: &str, value: &str) {
         self.variables.entry(id).or_default().push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Removes the environment variables of a node, from its next start on.
+    pub fn clear_variables(&mut self, id: u64) {
+        self.variables.remove(&id);
+    }
+
+    /// Gives the process of a node to the caller. From then on the node does not count as alive.
+    pub fn take(&mut self, id: u64) -> Option<Process> {
+        self.alive.remove(&id)
     }
 
     /// True if the node's process is running.
@@ -369,7 +403,8 @@ impl Cluster {
         self.homes.get(&id).unwrap_or(Home::HERE)
     }
 
-    fn endpoint(&self, id: u64) -> String {
+    /// The gRPC endpoint of a node.
+    pub fn endpoint(&self, id: u64) -> String {
         format!("http://{}", self.address_of(id))
     }
 

@@ -18,7 +18,7 @@ pub mod node_change;
 pub mod probe;
 pub mod process;
 pub mod random;
-pub mod serve;
+mod serve;
 pub mod view;
 pub mod whole;
 pub mod workers;

@@ -1,4 +1,4 @@
-//! The command that starts a node. Game days, the load tool and the tests of processes all use it.
+//! The command that starts a node.
 //!
 //! It gives the settings as variables of the environment, so that a caller can replace each of them with another variable or a flag.
 
@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::Path, process::Command};
 
 /// How a node gets into its cluster.
 #[derive(Clone, Debug)]
-pub enum Entrance {
+pub(crate) enum Entrance {
     /// It is one of the first nodes, which make the cluster together.
     First {
         /// The number of this node.
@@ -21,7 +21,7 @@ pub enum Entrance {
 }
 
 /// Makes a command of `quorusd` start a node.
-pub fn serve(quorusd: &mut Command, entrance: &Entrance, grpc: SocketAddr, http: SocketAddr, data: &Path) {
+pub(crate) fn serve(quorusd: &mut Command, entrance: &Entrance, grpc: SocketAddr, http: SocketAddr, data: &Path) {
     quorusd.arg("serve").env("QUORUS_DATA_DIR", data).env("QUORUS_LISTEN", grpc.to_string()).env("QUORUS_HTTP_LISTEN", http.to_string());
     match entrance {
         Entrance::First { id, peers } => {

@@ -126,7 +126,7 @@ async fn a_place_that_can_not_be_used_is_refused() {
     let client = cluster.client();
     let refused = async |request| client.start_backup(request).await.unwrap_err().reason().to_owned();
     assert_eq!(refused(start_request(Path::new("/no/such/folder"))).await, "BACKUP_UNUSABLE");
-    assert_eq!(refused(start_request(cluster.data(1))).await, "BACKUP_UNUSABLE", "it is the node's data folder");
+    assert_eq!(refused(start_request(&cluster.data(1))).await, "BACKUP_UNUSABLE", "it is the node's data folder");
     assert!(!cluster.data(1).join("cluster.json").exists());
     let other = tempfile::tempdir().unwrap();
     let cluster_file = r#"{"cluster_id":"another","format":3,"shards":16,"began":1}"#;

@@ -34,7 +34,7 @@ async fn an_old_copy_of_a_data_folder_is_noticed_before_it_loses_anything() {
     assert_eq!(cluster.ended(3), Some(2), "nobody should start it again");
     let log = cluster.log(3);
     assert!(log.contains("not the latest one of this node: node 2 knows of a later start"), "{log}");
-    assert_eq!(inspect(cluster.data(3)), inspect(old.path()), "it has neither voted nor written to a log");
+    assert_eq!(inspect(&cluster.data(3)), inspect(old.path()), "it has neither voted nor written to a log");
 
     // Node 3 now starts with a copy of its latest data folder. It waits for node 1, the only node
     // that may know of a later start, until `accept-copy` confirms the folder. No run is lost.
@@ -63,7 +63,7 @@ async fn a_data_folder_or_its_copy_is_not_used_by_two_processes() {
     let log = cluster.start_twice(3, copy.path()).await;
     assert!(log.contains("another process with this data folder, or with a copy of it, answers as node 3"), "{log}");
     // With the same folder, the second process does not get that far.
-    let log = cluster.start_twice(3, cluster.data(3)).await;
+    let log = cluster.start_twice(3, &cluster.data(3)).await;
     assert!(log.contains("another process uses it"), "{log}");
     apply(&cluster.client_of(3), &chain("chain", 1)).await;
 }

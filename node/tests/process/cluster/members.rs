@@ -202,7 +202,7 @@ async fn a_node_that_replaces_a_drained_one_causes_no_split() {
 /// and that each of them votes.
 fn groups_match_the_record(cluster: &mut Cluster, nodes: &[u64]) {
     nodes.iter().for_each(|node| cluster.kill(*node));
-    let found: Vec<Inspection> = nodes.iter().map(|node| inspect(cluster.data(*node))).collect();
+    let found: Vec<Inspection> = nodes.iter().map(|node| inspect(&cluster.data(*node))).collect();
     let latest =
         |group: u32| found.iter().filter(|found| found.groups.contains_key(&group)).max_by_key(|found| found.groups[&group].end.last);
     for (shard, recorded) in &latest(0).unwrap().placements {

@@ -10,7 +10,7 @@ use tokio::{
     sync::Notify,
 };
 
-use super::{Begins, Cluster, reserved_port};
+use super::Cluster;
 
 /// A port that works like a host name: each new connection goes to the current target, and open ones stay where they are.
 pub struct Name {
@@ -47,7 +47,7 @@ impl Name {
     }
 
     pub fn lead_to(&self, cluster: &Cluster, id: u64) {
-        self.target.store(cluster.nodes.iter().find(|node| node.id == id).unwrap().grpc, Ordering::Relaxed);
+        self.target.store(cluster.nodes.address_of(id).port(), Ordering::Relaxed);
     }
 
     pub fn lead_nowhere(&self) {
@@ -66,11 +66,9 @@ impl Cluster {
     pub async fn start_named() -> (Self, [Name; 3]) {
         let names = [Name::new().await, Name::new().await, Name::new().await];
         let peers: Vec<_> = (1..).zip(&names).map(|(id, name): (u64, _)| format!("{id}={}", name.address)).collect();
-        let mut cluster = Self::start(0).await;
-        cluster.set("QUORUS_PEERS", &peers.join(","));
-        cluster.set("QUORUS_BOOTSTRAP_EXPECT", "3");
+        let mut cluster = Self::plan(tempfile::tempdir().unwrap(), 3, &[("QUORUS_PEERS", &peers.join(","))]);
         for (id, name) in (1..).zip(&names) {
-            cluster.add(id, Begins::WithPeers);
+            cluster.restart(id);
             name.lead_to(&cluster, id);
         }
         cluster.ready().await;
@@ -79,13 +77,12 @@ impl Cluster {
 
     /// Kills all nodes. Each starts again on a new port, with the new addresses of the others in `join`.
     pub fn move_all(&mut self) {
-        let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
+        let ids = self.nodes.ids();
+        self.nodes.expect(None);
         self.settings.clear();
         for id in &ids {
             self.kill(*id);
-            let node = self.node(*id);
-            node.begins = Begins::Joins;
-            node.grpc = reserved_port();
+            self.nodes.relocate(*id).unwrap();
         }
         for id in ids {
             self.restart(id);

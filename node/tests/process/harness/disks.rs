@@ -8,21 +8,22 @@ use std::{
 use super::Cluster;
 
 impl Cluster {
-    /// Deletes the data folder of a node that is down.
+    /// Deletes the data folder and the log of a node that is down.
     pub fn wipe(&mut self, id: u64) {
-        std::fs::remove_dir_all(&self.node(id).data).unwrap();
+        std::fs::remove_dir_all(self.data(id)).unwrap();
+        std::fs::remove_file(self.nodes.log_of(id)).unwrap();
     }
 
     /// Copies the database of a node that is down into a new data folder.
     pub fn copy(&self, id: u64) -> tempfile::TempDir {
         let copy = tempfile::tempdir().unwrap();
-        copy_database(&self.nodes.iter().find(|node| node.id == id).unwrap().data, copy.path());
+        copy_database(&self.data(id), copy.path());
         copy
     }
 
     /// Replaces the database of a node that is down by a copy.
     pub fn put_back(&mut self, id: u64, copy: &Path) {
-        let data = &self.node(id).data;
+        let data = &self.data(id);
         std::fs::remove_dir_all(data.join("db")).unwrap();
         copy_database(copy, data);
     }
@@ -31,12 +32,12 @@ impl Cluster {
     /// The node must be down.
     pub fn accept_copy(&mut self, id: u64) {
         let mut program = Command::new(env!("CARGO_BIN_EXE_quorusd"));
-        assert!(program.args(["accept-copy", "--data-dir"]).arg(&self.node(id).data).status().unwrap().success());
+        assert!(program.args(["accept-copy", "--data-dir"]).arg(self.data(id)).status().unwrap().success());
     }
 
     /// The data folder of a node.
-    pub fn data(&self, id: u64) -> &Path {
-        &self.nodes.iter().find(|node| node.id == id).unwrap().data
+    pub fn data(&self, id: u64) -> PathBuf {
+        self.nodes.data_of(id)
     }
 
     /// All files that the nodes have written, including their logs. The large file that only reserves space is left out.
@@ -51,7 +52,7 @@ impl Cluster {
             }
         }
         let mut files = Vec::new();
-        self.nodes.iter().for_each(|node| read(node.data.clone(), &mut files));
+        read(self.dir.path().to_owned(), &mut files);
         files
     }
 }

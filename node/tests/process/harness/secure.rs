@@ -5,16 +5,14 @@ use std::process::{Command, Stdio};
 use quorus_client::Client;
 use quorus_proto::v1;
 
-use super::{Begins, Cluster, eventually, key};
+use super::{Cluster, eventually, key};
 
 impl Cluster {
     /// Starts a cluster of nodes that accept only encrypted connections from those whom they know, and waits until
     /// every node is ready. Returns the token with which the nodes have joined.
     pub async fn start_secure(count: usize) -> (Self, String) {
         // Each node leads a group, so that requests also pass the encrypted connections between nodes.
-        let settings = vec![("QUORUS_SECURE".to_owned(), "true".to_owned()), ("QUORUS_GROUPS".to_owned(), count.to_string())];
-        let mut cluster = Self { nodes: Vec::new(), settings, key: None, _dir: tempfile::tempdir().unwrap() };
-        cluster.add(1, Begins::Init(count));
+        let mut cluster = Self::init(count, &[("QUORUS_SECURE", "true"), ("QUORUS_GROUPS", &count.to_string())]);
         let token = eventually("the first node prints a token", || async {
             cluster.log(1).split_whitespace().find(|word| word.starts_with("quorus-join-")).map(str::to_owned)
         })
@@ -24,7 +22,7 @@ impl Cluster {
         cluster.set("QUORUS_JOIN_TOKEN", &token);
         cluster.make_key(&cluster.local_admin()).await;
         for id in 2..=count as u64 {
-            cluster.add(id, Begins::Joins);
+            cluster.begin_to_join(id);
             let first = cluster.secure_client();
             eventually("the node has joined", || async {
                 let status = first.cluster_status().await.ok()?;
@@ -67,7 +65,7 @@ impl Cluster {
 
     /// Trusts the root of the cluster, which the first node has made.
     pub fn tls(&self) -> quorus_client::Tls {
-        quorus_client::Tls { ca_file: Some(self.nodes[0].data.join("trust/ca.pem")), ..Default::default() }
+        quorus_client::Tls { ca_file: Some(self.data(self.nodes.ids()[0]).join("trust/ca.pem")), ..Default::default() }
     }
 
     /// A client of all nodes, with encrypted connections. It may do everything but execute tasks.

@@ -108,12 +108,12 @@ async fn no_step_is_attempted_twice_while_a_cluster_becomes_secure() {
     let load = Load::start(client.clone(), revision);
     load.goes_on().await;
 
-    adopt(cluster.data(1), None);
+    adopt(&cluster.data(1), None);
     certified(&client, 1).await;
     let request = v1::CreateJoinTokenRequest { uses: 2, ..Default::default() };
     let token = cluster.client_of(1).create_join_token(request).await.unwrap().token;
     for node in [2, 3] {
-        adopt(cluster.data(node), Some(&token));
+        adopt(&cluster.data(node), Some(&token));
     }
     certified(&client, 3).await;
     let set = |security: Security| v1::SetSecurityRequest { security: security.into(), principal: None };

@@ -184,13 +184,13 @@ async fn an_open_cluster_becomes_secure_without_a_stop() {
     let client = cluster.client_of(1);
     cluster.make_key(&client).await;
     let set = |security: Security| v1::SetSecurityRequest { security: security.into(), principal: None };
-    adopt(cluster.data(1), None);
+    adopt(&cluster.data(1), None);
     certified(&client, 1).await;
     let refused = client.set_security(set(Security::Mixed)).await.unwrap_err();
     assert_eq!(refused.reason(), "NODES_WITHOUT_CERTIFICATE", "{refused}");
 
     let token = client.create_join_token(v1::CreateJoinTokenRequest::default()).await.unwrap().token;
-    adopt(cluster.data(2), Some(&token));
+    adopt(&cluster.data(2), Some(&token));
     certified(&client, 2).await;
     assert!(client.set_security(set(Security::Mixed)).await.unwrap().changed);
     assert!(cluster.secure_client().cluster_status().await.is_ok(), "both work");
