@@ -84,8 +84,9 @@ build() {
     rm -rf "$new" "$copy.old" "$copy.now"
 
     # Without --locked: cargo writes the versions and dependencies of the copy into the Cargo.lock
-    # of the copy. All other packages keep their versions.
-    scripts/cargo build --manifest-path "$copy/Cargo.toml" --workspace --features quorus-sim/planted --bin quorus-planted
+    # of the copy. All other packages keep their versions. The copy has the same path for each checkout, so even CI
+    # gains from incremental compilation.
+    CARGO_INCREMENTAL=1 scripts/cargo build --manifest-path "$copy/Cargo.toml" --workspace --features quorus-sim/planted --bin quorus-planted
 }
 
 edit() {

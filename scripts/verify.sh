@@ -21,7 +21,7 @@ gate format cargo fmt --all --check
 # benches/peer is a workspace of its own, because the other crates must not depend on what it needs.
 gate format-peer cargo fmt --manifest-path benches/peer/Cargo.toml --check
 gate house-rules scripts/tidy.sh
-gate lints scripts/cargo clippy --workspace --locked --all-targets -- -D warnings
+gate lints scripts/cargo clippy --workspace --locked --all-targets -- -Dwarnings
 if [[ ${1:-} != --quick ]]; then
     gate shell-scripts scripts/shell.sh
     gate python scripts/python.sh lint
@@ -31,8 +31,9 @@ if [[ ${1:-} != --quick ]]; then
     gate licences scripts/licences.sh
     gate api-lint scripts/buf.sh
     # Private items get documentation, too, because the list of files in a module comment may link to
-    # them.
-    RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
+    # them. With the two variables that `cargo clippy` sets, the crates that it has checked are not checked again.
+    RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ \
+        RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
 fi
 
 if ((${#failed[@]})); then
