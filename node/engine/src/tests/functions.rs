@@ -199,6 +199,58 @@ fn days_are_those_of_the_zone() {
 }
 
 #[test]
+fn parse_time_gives_the_true_time() {
+    let date = "%a %b %e %T %Z %Y";
+    for (text, pattern, zone, time) in [
+        ("Fri Jan 15 09:00:00 CET 2027\n", date, "UTC", "2027-01-15 08:00:00.000"),
+        ("Fri Jan 15 09:00:00 UTC 2027", date, "Asia/Tokyo", "2027-01-15 09:00:00.000"),
+        ("Fri Jan 15 09:00:00 -03 2027", date, "UTC", "2027-01-15 12:00:00.000"),
+        ("Fri Jan 15 09:00:00 CST 2027", date, "America/Chicago", "2027-01-15 15:00:00.000"),
+        ("Fri Jan 15 09:00:00 CST 2027", date, "Asia/Shanghai", "2027-01-15 01:00:00.000"),
+        ("2027-10-31 02:30 CET", "%F %R %Z", "Europe/Berlin", "2027-10-31 01:30:00.000"),
+        ("2027-07-15 09:00 [Europe/Berlin]", "%F %R [%Z]", "UTC", "2027-07-15 07:00:00.000"),
+        ("2027-01-15 09:00:00 +0800 CST", "%F %T %z %Z", "UTC", "2027-01-15 01:00:00.000"),
+        ("2027-01-15 09:00:00,25", "%F %T,%f", "UTC", "2027-01-15 09:00:00.250"),
+        ("2027-01-15T09:00:00.123456Z", "%FT%T.%f%z", "UTC", "2027-01-15 09:00:00.123"),
+        ("2027-01-15 09:00:00+01", "%F %T%z", "UTC", "2027-01-15 08:00:00.000"),
+        ("15/Jan/2027:09:00:00 +0100", "%d/%b/%Y:%T %z", "UTC", "2027-01-15 08:00:00.000"),
+        ("1/5/2027 3\u{202f}PM", "%m/%d/%Y %I %p", "UTC", "2027-01-05 15:00:00.000"),
+        ("\u{feff}Friday, 15 January 27\r\n", "%a, %d %b %y", "UTC", "2027-01-15 00:00:00.000"),
+        ("2027011509", "%Y%m%d%H", "UTC", "2027-01-15 09:00:00.000"),
+        ("2027-03", "%Y-%m", "UTC", "2027-03-01 00:00:00.000"),
+        ("2027-W12", "%G-W%V", "UTC", "2027-03-22 00:00:00.000"),
+        ("2027-Q2", "%Y-Q%q", "UTC", "2027-04-01 00:00:00.000"),
+        ("2027-087", "%Y-%j", "UTC", "2027-03-28 00:00:00.000"),
+        ("86400.5", "%s.%f", "Asia/Tokyo", "1970-01-02 00:00:00.500"),
+    ] {
+        let input = json!({"text": text, "pattern": pattern, "zone": zone});
+        assert_values(&input, &[("input.text.parseTime(input.pattern, input.zone).format('%F %T%.3f', 'UTC')", json!(time))]);
+    }
+    assert_values(&json!({}), &[("'82800'.parseTime('%s', 'Asia/Tokyo').format('%F')", json!("1970-01-02"))]);
+}
+
+#[test]
+fn parse_time_guesses_nothing() {
+    assert_errors(
+        &json!({}),
+        &[
+            ("'2027-01-15 09:00 CST'.parseTime('%F %R %Z')", "several meanings"),
+            ("'2027-01-15 09:00 CST'.parseTime('%F %R %Z', 'Europe/Berlin')", "several meanings"),
+            ("'2027-01-15 09:00 XYZ'.parseTime('%F %R %Z')", "usual abbreviation"),
+            ("'2027-01-15 09:00 Mars/Base'.parseTime('%F %R %Z')", "usual abbreviation"),
+            ("'15.01.27'.parseTime('%d.%m.%Y')", "four digits"),
+            ("'2027-01-15 130'.parseTime('%F %H%M')", "leading zeros"),
+            ("'2027115'.parseTime('%Y%m%d')", "leading zeros"),
+            ("'2027-01-15 AM'.parseTime('%F %p')", "not enough"),
+            ("'2027-01-15 03:00'.parseTime('%F %I:%M')", "not enough"),
+            ("'Jan 15 09:00:00'.parseTime('%b %e %T')", "not enough"),
+            ("'Mon 2027-01-15'.parseTime('%a %F')", "no possible date"),
+            ("'2027-01-15 09:00'.parseTime('%F')", "trailing input"),
+        ],
+    );
+}
+
+#[test]
 fn bad_arguments_are_explained() {
     assert_errors(
         &json!({"text": "hunter2!"}),

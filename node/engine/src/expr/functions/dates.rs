@@ -9,9 +9,10 @@ use cel::common::functions::Function;
 use cel::common::types::{CelInt, CelString, CelTimestamp, INT_TYPE, STRING_TYPE, TIMESTAMP_TYPE};
 use cel::common::value::CowVal;
 use cel::{DeclarationError, Env, ExecutionError};
-use chrono::format::{Parsed, StrftimeItems};
+
 use chrono::{DateTime, Datelike, FixedOffset, Months, NaiveDateTime, NaiveTime, TimeDelta};
 
+use super::time_text::{self, Stated};
 use super::{Outcome, argument, text};
 use crate::Timestamp;
 use crate::expr::time::offset;
@@ -79,20 +80,25 @@ fn moved<'b, 'v>(
 }
 
 fn parse_time<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
-    let unfit = |error| ExecutionError::function_error("parseTime", format!("the text is no date in this pattern: {error}"));
-    let mut parsed = Parsed::new();
-    chrono::format::parse(&mut parsed, text(&args, 0)?, StrftimeItems::new(text(&args, 1)?)).map_err(unfit)?;
-    if parsed.timestamp().is_some() {
-        parsed.set_offset(parsed.offset().map_or(0, i64::from)).map_err(unfit)?;
-    } else if parsed.hour_mod_12().is_none() && parsed.minute().is_none() {
-        parsed.set_hour(0).and_then(|()| parsed.set_minute(0)).map_err(unfit)?;
-    }
-    let local = parsed.to_naive_datetime_with_offset(parsed.offset().unwrap_or(0)).map_err(unfit)?;
-    let zone = text(&args, 2).unwrap_or_default();
-    from_local("parseTime", Some(local), |at| match parsed.offset() {
-        Some(_) => parsed.to_fixed_offset().map_err(unfit),
-        None => offset(zone, at),
-    })
+    let unfit = |why: &str| ExecutionError::function_error("parseTime", format!("the text is no date in this pattern: {why}"));
+    let (local, stated) = time_text::read(text(&args, 0)?, text(&args, 1)?).map_err(|why| unfit(&why))?;
+    let zone = text(&args, 2).ok();
+    let offset_in_text = |at| match stated {
+        Stated::Nothing => offset(zone.unwrap_or_default(), at),
+        Stated::Offset(offset) => Ok(offset),
+        Stated::Zone(name) => offset(name, at).map_err(|_| unfit(time_text::UNKNOWN_ZONE)),
+        Stated::OneOf(minutes) => {
+            let around = local.and_utc().timestamp_millis();
+            let offsets = zone.map(|zone| [offset(zone, Timestamp(around - DAY_MS)), offset(zone, Timestamp(around + DAY_MS))]);
+            let offsets = offsets.into_iter().flatten().collect::<Result<Vec<_>, _>>()?;
+            let meant = offsets.into_iter().find(|offset| minutes.contains(&(offset.local_minus_utc() / 60)));
+            meant.ok_or_else(|| {
+                unfit("the abbreviation of its zone has several meanings; give a zone that uses it, such as 'America/Chicago'")
+            })
+        }
+    };
+    let time = [from_local("parseTime", Some(local), offset_in_text)?];
+    Ok(CowVal::owned(CelTimestamp::from(time_in(&time, zone)?)))
 }
 
 /// The time at which clocks show `local`. If they show it twice, this is the first time. If they skip it, it is later by the skipped

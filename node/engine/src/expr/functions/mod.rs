@@ -12,6 +12,7 @@ mod dates;
 mod diff;
 pub(super) mod extra_cost;
 pub(crate) mod table;
+mod time_text;
 mod values;
 
 use cel::common::types::CelString;
