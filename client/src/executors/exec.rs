@@ -49,7 +49,7 @@ use tokio::{
 use super::{
     capture::{Capture, Lines},
     checkpoint::CheckpointFile,
-    output::Streams,
+    output::{Streams, encrypt_copies},
     process::Process,
     usage::UsageFile,
 };
@@ -123,6 +123,7 @@ pub async fn exec(context: TaskContext, settings: Exec) -> Result<Output, TaskEr
 /// Like [`exec`], with a storage for the files of steps, and for logs that were cut.
 pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Option<Storage>) -> Result<Output, TaskError> {
     let input: Input = context.input()?;
+    encrypt_copies(&context, false);
     let (mut command, program) = prepare(&input, &context)?;
     let folder = fetch_inputs(&context, &input.files, storage.as_ref()).await?;
     if let Some(folder) = &folder {
@@ -371,8 +372,8 @@ pub(super) fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, 
         (Some(code), _) => ("ExitCode", format!("exit code {code}")),
         (None, signal) => ("Signal", format!("killed by signal {}", signal.unwrap_or_default())),
     };
-    let text = context.without_secrets(&err.text(), err.truncated().then_some(Cut::Start));
-    let message = match text.lines().rev().find(|line| !line.trim().is_empty()) {
+    let text = context.without_decrypted(context.without_secrets(&err.text(), err.truncated().then_some(Cut::Start)));
+    let message = match text.lines().rev().find(|line| !line.trim().is_empty()).filter(|_| !context.encrypts("stderr")) {
         Some(line) => format!("{what}: {}", quorus_spec::text::cut(line.trim(), MESSAGE_LINE_MAX)),
         None => what,
     };

@@ -19,6 +19,25 @@ const END_BYTES: usize = 8 * 1024;
 /// Room in an output for all but the streams and `json`, in bytes.
 const OTHER_BYTES: usize = 1024;
 
+/// Encrypts the members of the output that repeat an encrypted one, and says which streams the log lacks. `is_joined` says that
+/// stdout has both streams.
+pub(super) fn encrypt_copies(context: &TaskContext, is_joined: bool) {
+    let [stdout, stderr, json] = ["stdout", "stderr", "json"].map(|member| context.encrypts(member));
+    if stdout || json || (is_joined && stderr) {
+        context.encrypt_too("stdout");
+        // With `json.card`, the other members of `json` stay readable.
+        if !json {
+            context.encrypt_too("json");
+        }
+        if is_joined {
+            context.encrypt_too("stderr");
+        }
+    }
+    for stream in ["stdout", "stderr"].into_iter().filter(|stream| context.encrypts(stream)) {
+        context.log(format!("{stream} is encrypted, so this log does not have it"));
+    }
+}
+
 /// What is kept of the streams of a command.
 #[derive(Debug)]
 pub(super) struct Streams {

@@ -85,6 +85,9 @@ async fn store(storage: &Storage, context: &TaskContext, file: NamedTempFile) ->
 
 impl Spool {
     fn push(&mut self, stream: &'static str, data: &[u8]) {
+        if self.context.encrypts(stream) {
+            return;
+        }
         let mut line = self.lines.remove(stream).unwrap_or_default();
         for part in data.split_inclusive(|byte| *byte == b'\n') {
             line.extend_from_slice(part);
@@ -118,7 +121,7 @@ impl Spool {
     fn masked(&self, line: &[u8]) -> Vec<u8> {
         let mut masked = Vec::with_capacity(line.len());
         for chunk in line.utf8_chunks() {
-            masked.extend_from_slice(self.context.without_secrets(chunk.valid(), None).as_bytes());
+            masked.extend_from_slice(self.context.without_decrypted(self.context.without_secrets(chunk.valid(), None)).as_bytes());
             masked.extend_from_slice(chunk.invalid());
         }
         masked

@@ -18,7 +18,7 @@ mod tests;
 #[cfg(test)]
 mod vectors;
 
-use std::{path::Path, sync::Arc};
+use std::{cmp::Reverse, collections::VecDeque, path::Path, sync::Arc};
 
 use quorus_proto::v1::Payload;
 use quorus_rules::{ENCRYPTED_MARKER, PayloadFault};
@@ -29,6 +29,10 @@ use self::keys::{Keys, MARKER_END};
 
 /// Begin of the encoding of an encrypted payload that is not JSON. The rest is its own encoding.
 const OPAQUE: &str = "quorus-encrypted+";
+/// How many decrypted texts of an input are masked in logs and messages. Each line is searched for each of them.
+const MASKED_MAX: usize = 100;
+/// Shorter texts are not masked, because they occur in lines by chance.
+const MASKED_BYTES_MIN: usize = 4;
 
 /// Why a value can't be encrypted or decrypted. Never contains the value or a key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -141,6 +145,43 @@ impl Encryption {
     /// Like [`Encryption::encrypt`], for an output. Each call gives another result.
     pub(crate) fn encrypt_output(&self, payload: Payload) -> Result<Payload, EncryptionError> {
         self.encrypt(payload, &random_salt())
+    }
+
+    /// True if this field of outputs, or a part of it, is encrypted.
+    pub(crate) fn covers(&self, field: &str) -> bool {
+        self.paths.iter().any(|path| path.first().is_none_or(|first| first == field))
+    }
+
+    /// Encrypts one more field.
+    pub(crate) fn add_field(&mut self, field: &str) {
+        Arc::make_mut(&mut self.paths).push(vec![field.to_owned()]);
+    }
+
+    /// The texts and numbers that are encrypted in a payload, the longest first.
+    pub(crate) fn plain_texts(&self, payload: &Payload) -> Vec<String> {
+        let encrypted = std::str::from_utf8(&payload.data).unwrap_or_default().split(ENCRYPTED_MARKER).skip(1);
+        let plain = |text: &str| parse(&self.keys.decrypt(text.split_once(MARKER_END)?.0).ok()?).ok();
+        let (mut values, mut texts): (VecDeque<Value>, Vec<String>) = (encrypted.filter_map(plain).collect(), Vec::new());
+        while let Some(value) = values.pop_front().filter(|_| texts.len() < MASKED_MAX) {
+            let text = match value {
+                Value::String(text) => text,
+                Value::Number(number) => number.to_string(),
+                Value::Array(elements) => {
+                    values.extend(elements);
+                    continue;
+                }
+                Value::Object(members) => {
+                    values.extend(members.into_values());
+                    continue;
+                }
+                Value::Null | Value::Bool(_) => continue,
+            };
+            // A log has single lines.
+            texts.extend(text.lines().map(str::trim).filter(|line| line.len() >= MASKED_BYTES_MIN).map(str::to_owned));
+        }
+        texts.truncate(MASKED_MAX);
+        texts.sort_by_key(|text| Reverse(text.len()));
+        texts
     }
 
     /// Encrypts a checkpoint as a whole, unless values are only decrypted.

@@ -91,7 +91,7 @@ async fn attempt(shared: &Shared, mut context: TaskContext) -> Ending {
     info!(target: LOG, run = task.run_id, step = task.step, attempt = task.attempt, r#type = task.r#type, "attempt begins");
     let add_usage = |unit: &str, amount: f64| context.add_usage(unit, amount);
     let ending = charged(&shared.prices, f64::from(slots) / f64::from(shared.slots), add_usage, run(function, &context)).await;
-    let ending = encrypted(shared, masked(&context.secrets, ending));
+    let ending = encrypted(&context, masked(&context.secrets, ending));
     let lost = context.cancellation().is_some_and(|cancellation| cancellation.reason == CancelReason::LeaseLost);
     let outcome = if lost { "lost" } else { name(&ending) };
     info!(target: LOG, run = task.run_id, step = task.step, attempt = task.attempt, outcome, ms = started.elapsed().as_millis() as u64, "attempt ended");
@@ -123,6 +123,7 @@ async fn put_secrets_in(shared: &Shared, context: &mut TaskContext) -> Result<()
 /// otherwise an encrypted value could refer to a secret, which only the definition may do.
 fn decrypt(context: &mut TaskContext) -> Result<(), EncryptionError> {
     let Some(encryption) = &context.encryption else { return Ok(()) };
+    context.reported.decrypted.get_or_init(|| context.task.input.iter().flat_map(|input| encryption.plain_texts(input)).collect());
     let mut task = Task::clone(&context.task);
     for payload in [&mut task.input, &mut task.checkpoint] {
         *payload = payload.take().map(|payload| encryption.decrypt(payload)).transpose()?;
@@ -132,11 +133,12 @@ fn decrypt(context: &mut TaskContext) -> Result<(), EncryptionError> {
 }
 
 /// Encrypts the output or the details of a failure, as far as the worker's options say.
-fn encrypted(shared: &Shared, ending: Ending) -> Ending {
-    let Some(encryption) = &shared.encryption else { return ending };
+fn encrypted(context: &TaskContext, ending: Ending) -> Ending {
+    let Some(encryption) = context.output_encryption() else { return ending };
     let result = match ending {
         Ending::Succeeded(output) => encryption.encrypt_output(output).map(|output| succeeded(Output(output))),
         Ending::Failed(mut failure) => {
+            failure.message = context.without_decrypted(failure.message);
             let details = failure.details.take().map(|details| encryption.encrypt_output(details)).transpose();
             details.map(|details| failed(TaskError::Failed(Failure { details, ..failure })))
         }

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -169,6 +169,10 @@ pub(super) struct Reported {
     pub(super) checkpoint: Mutex<Option<Payload>>,
     /// Total usage, by unit.
     pub(super) usage: Mutex<BTreeMap<String, f64>>,
+    /// Replaces the worker's encryption for the output, if the function has added fields.
+    pub(super) encryption: Mutex<Option<Encryption>>,
+    /// The texts that were encrypted in the input.
+    pub(super) decrypted: OnceLock<Vec<String>>,
 }
 
 /// The attempt that a function executes.
@@ -320,14 +324,20 @@ impl TaskContext {
     /// Writes a line to the step's log, which `quorus runs logs` shows. Nodes keep the first and the
     /// last 128 KiB of each attempt, and 4 KiB of a line.
     pub fn log(&self, line: impl AsRef<str>) {
-        self.log_from("worker", line.as_ref(), false);
+        self.write_line("worker", line.as_ref(), false);
     }
 
     /// Writes a line of one of the attempt's output streams. `is_cut` says that the end of the line
-    /// is missing.
+    /// is missing. The line is left out if the output's field for this stream is encrypted.
     #[doc(hidden)]
     pub fn log_from(&self, stream: &str, line: &str, is_cut: bool) {
-        let mut text = self.without_secrets(line, is_cut.then_some(Cut::End));
+        if !self.encrypts(stream) {
+            self.write_line(stream, line, is_cut);
+        }
+    }
+
+    fn write_line(&self, stream: &str, line: &str, is_cut: bool) {
+        let mut text = self.without_decrypted(self.without_secrets(line, is_cut.then_some(Cut::End)));
         if is_cut {
             text.push_str(CUT_MARK);
         }
@@ -348,6 +358,32 @@ impl TaskContext {
             Some(cut) => self.secrets.mask_cut_text(text, cut),
             None => self.secrets.mask_text(text).into_owned(),
         }
+    }
+
+    /// Masks the values that were encrypted in the input.
+    #[doc(hidden)]
+    pub fn without_decrypted(&self, text: String) -> String {
+        let decrypted = self.reported.decrypted.get().into_iter().flatten();
+        decrypted.fold(text, |text, plain| if text.contains(plain) { text.replace(plain, "***") } else { text })
+    }
+
+    /// True if this field of the output, or a part of it, will be encrypted.
+    #[doc(hidden)]
+    pub fn encrypts(&self, field: &str) -> bool {
+        self.output_encryption().is_some_and(|encryption| encryption.covers(field))
+    }
+
+    /// Encrypts one more field of the output, if the worker has keys.
+    #[doc(hidden)]
+    pub fn encrypt_too(&self, field: &str) {
+        let mut encryption = self.output_encryption();
+        encryption.iter_mut().for_each(|encryption| encryption.add_field(field));
+        *self.reported.encryption.lock() = encryption;
+    }
+
+    pub(super) fn output_encryption(&self) -> Option<Encryption> {
+        let of_worker = self.encryption.as_ref()?;
+        Some(self.reported.encryption.lock().as_ref().unwrap_or(of_worker).clone())
     }
 
     /// Waits until the attempt is asked to stop.

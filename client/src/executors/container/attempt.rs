@@ -18,7 +18,11 @@ use super::{
     phase::{Begin, End, Exit, Phase, Trouble},
     runtime::Runtime,
 };
-use crate::{CancelReason, Output, TaskContext, TaskError, executors::exec::with_progress, files::Storage};
+use crate::{
+    CancelReason, Output, TaskContext, TaskError,
+    executors::{exec::with_progress, output::encrypt_copies},
+    files::Storage,
+};
 
 /// Shortest pause between two looks at a container. It doubles while nothing changes.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -96,6 +100,7 @@ impl Attempt {
             .map_err(|error| unusable(format!("{}: {error}", settings.state.display())))?;
         // After a restart, the lines of the attempt are numbered from 1 again, and nodes show equal lines of one number once.
         // So all lines are written again, and each gets the number that it had.
+        encrypt_copies(&context, matches!(shared.runtime, Runtime::Pods(_)));
         let notes = folder.notes();
         notes.lines().for_each(|line| context.log(line));
         let last_note = Mutex::new(notes.lines().last().unwrap_or_default().to_owned());

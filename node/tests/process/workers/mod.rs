@@ -2,6 +2,7 @@
 
 mod budgets;
 mod containers;
+mod encrypted;
 mod files;
 pub mod flow;
 pub mod foreign_worker;
