@@ -22,24 +22,26 @@ impl ConcurrencyService for Api {
         if namespace.is_empty() {
             namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
         }
+        // A token has the last key. For a caller who may not see keys, it has their number.
+        let skipped = page_token.parse::<u32>().unwrap_or(0) as usize;
         let after = match page_token.split_once('\n') {
             Some((workflow, key)) => Some(SlotKey { namespace: namespace.clone(), workflow: workflow.to_owned(), key: key.to_owned() }),
-            None if page_token.is_empty() => None,
+            None if page_token.is_empty() || skipped > 0 => None,
             None => return Err(errors::invalid(vec![("page_token".into(), "is not one that a list returned".into())])),
         };
         let limit = limits::page_size(page_size);
         let system = &self.context.system;
         let internal = |error: quorus_node_state::store::StoreError| errors::internal(&error);
-        let used = system.slot_keys(&namespace, &workflow, after.as_ref(), limit).map_err(internal)?;
-        let is_full = used.len() == limit;
+        let used = system.slot_keys(&namespace, &workflow, after.as_ref(), skipped + limit).map_err(internal)?;
+        let is_full = used.len() == skipped + limit;
         let mut keys = Vec::with_capacity(used.len());
-        for used in used {
+        for used in used.into_iter().skip(skipped) {
             let holders = system.slot_holders(&used.key, SHOWN_MAX).map_err(internal)?;
             let waiters = system.slot_waiters(&used.key, SHOWN_MAX).map_err(internal)?;
             keys.push(v1::ConcurrencyKey {
                 namespace: used.key.namespace,
                 workflow: used.key.workflow,
-                key: used.key.key,
+                key: to_proto::key(&used.key.key),
                 limit: used.limit,
                 held: used.held,
                 waiting: used.waiting,
@@ -48,7 +50,10 @@ impl ConcurrencyService for Api {
             });
         }
         let is_cut = size_limit.cut(&mut keys) > 0;
-        let next = keys.last().filter(|_| is_full || is_cut).map(|last| format!("{}\n{}", last.workflow, last.key));
+        let token = |last: &v1::ConcurrencyKey| {
+            if to_proto::hides_data() { (skipped + keys.len()).to_string() } else { format!("{}\n{}", last.workflow, last.key) }
+        };
+        let next = keys.last().filter(|_| is_full || is_cut).map(token);
         Ok(Response::new(v1::ListConcurrencyResponse { keys, next_page_token: next.unwrap_or_default() }))
     }
 }

@@ -14,7 +14,7 @@ pub(super) fn reason(context: &ServiceContext, limits: &[LimitRef]) -> String {
 }
 
 fn name(limit: &LimitRef) -> String {
-    if limit.key.is_empty() { limit.limit.clone() } else { format!("{} of {}", limit.limit, limit.key) }
+    if limit.key.is_empty() { limit.limit.clone() } else { format!("{} of {}", limit.limit, to_proto::key(&limit.key)) }
 }
 
 /// `None` if the limit has no budget that is known to be used up.

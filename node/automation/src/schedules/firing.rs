@@ -157,7 +157,7 @@ fn request(key: &ScheduleKey, definition: &Definition, state: &StoredSchedule, f
         min_revision: 0,
         traceparent: String::new(),
         tracestate: String::new(),
-        principal: from_proto::principal(starter(state, firing)),
+        principal: from_proto::principal_of_node(starter(state, firing).unwrap_or_default()),
         expected_by: expected_by(definition, firing),
         dry_run: false,
     })
@@ -217,7 +217,7 @@ pub(crate) async fn stop(context: &Arc<ServiceContext>, key: &ScheduleKey, state
     } else {
         Change::Cancel { reason, compensate: true }
     };
-    let principal = from_proto::principal(starter(state, firing));
+    let principal = from_proto::principal_of_node(starter(state, firing).unwrap_or_default());
     let mut request = ChangeRun { namespace: key.namespace.clone(), run_id: run_id.to_owned(), principal, change };
     // Boxed, because the compiler limits how deep futures are nested.
     match change_run(context, &RequestContext::within(ANSWER_WITHIN), &mut request).boxed().await {

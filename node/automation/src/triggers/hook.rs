@@ -368,9 +368,15 @@ async fn start(context: &Arc<ServiceContext>, mapped: Mapped, traceparent: &str,
     }
 }
 
+/// The principal is the stored owner of the trigger, and not the claim of a caller. So it stays verified.
+fn as_owner(start: StartRunRequest) -> StartRun {
+    let principal = from_proto::principal_of_node(start.principal.clone().unwrap_or_default());
+    StartRun { principal, ..start.into() }
+}
+
 async fn start_one(context: &Arc<ServiceContext>, start: StartRunRequest, within: Duration) -> Result<EventEffect, Status> {
     let run_id = start.run_id.clone();
-    let mut start = StartRun::from(start);
+    let mut start = as_owner(start);
     // Boxed, because the compiler limits how deep futures are nested.
     let existing = match start_run(context, &RequestContext::within(within), &mut start).boxed().await? {
         Answered::Here(started) => started.existing,
@@ -395,11 +401,12 @@ async fn signal_one(
     match start {
         None => {
             let change = Change::Signal(signal);
-            let mut request = ChangeRun { namespace, run_id, principal: from_proto::principal(principal), change };
+            let mut request =
+                ChangeRun { namespace, run_id, principal: from_proto::principal_of_node(principal.unwrap_or_default()), change };
             change_run(context, &request_context, &mut request).boxed().await?;
         }
         Some(start) => {
-            let mut request = SignalWithStart { start: start.into(), signal };
+            let mut request = SignalWithStart { start: as_owner(start), signal };
             signal_with_start(context, &request_context, &mut request).boxed().await?;
         }
     }

@@ -147,7 +147,7 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
         | EventKind::ChildEnded { .. } => child_into(wire, kind),
         EventKind::SlotRequested { key, deadline, .. } => {
             wire.r#type = EventType::SlotRequested.into();
-            wire.key = key.clone();
+            wire.key = super::to_proto::key(key);
             wire.due_at = deadline.map(time);
             wire.run_status = v1::RunStatus::Queued.into();
         }

@@ -21,9 +21,19 @@ pub fn time(time: Timestamp) -> WireTime {
     WireTime { seconds: time.0.div_euclid(1000), nanos }
 }
 
+/// True if the caller may not see data of runs.
+pub fn hides_data() -> bool {
+    caller::serving(|serving| serving.hides_data) == Some(true)
+}
+
+/// The key of a concurrency slot or of a limit, as the caller may see it. Keys are computed from data of runs.
+pub fn key(key: &str) -> String {
+    if !key.is_empty() && hides_data() { "[redacted]" } else { key }.to_owned()
+}
+
 /// Converts a payload without copying its data. A caller who may not see data of runs gets [`HIDDEN`].
 pub fn payload(payload: &Payload) -> v1::Payload {
-    if caller::serving(|serving| serving.hides_data) == Some(true) {
+    if hides_data() {
         return v1::Payload { data: HIDDEN.into(), encoding: String::new() };
     }
     v1::Payload { data: payload.data.clone(), encoding: payload.encoding.clone() }

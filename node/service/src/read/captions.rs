@@ -34,7 +34,7 @@ pub fn of_stored<T>(store: &ShardStore, plans: &PlanCache, uid: RunUid, read: im
 }
 
 fn audience(plan: &Plan, info: &RunInfo) -> Audience {
-    let hides_names = caller::serving(|serving| serving.hides_data) == Some(true);
+    let hides_names = quorus_node_request::wire::to_proto::hides_data();
     let may_approve = || caller::serving(|serving| decide(&serving.caller, Permission::Approve, Where::Namespace(&info.namespace)).is_ok());
     let redacted_input = plan.input_schema.as_ref().filter(|schema| quorus_spec::has_write_only(schema)).map(|schema| {
         let mut input = serde_json::from_slice(&info.input.data).unwrap_or_default();

@@ -145,3 +145,43 @@ async fn roles_from_the_claims_of_a_login_do_not_count_for_schedules() {
     define("eve", v1::AccessSpec { grants: vec![grant], issuer: None }).await;
     assert!(eve.apply_schedule(beat()).await.unwrap().changed);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_of_a_verified_owner_are_verified_and_viewers_see_no_concurrency_keys() {
+    let (cluster, _) = Cluster::start_secure(1).await;
+    let (admin, owner) = (cluster.local_admin(), cluster.secure_client());
+    let policy = "api_version: quorus/v1\nkind: Policy\nmetadata: {name: known}\nspec: {at: start, mode: enforce, require: caller.verified, message: who}";
+    let policy = quorus_spec::read_resource(policy, "policy.yaml", "Policy").unwrap();
+    owner.apply_policy(v1::ApplyPolicyRequest { policy: Some(policy), ..Default::default() }).await.unwrap();
+    apply(&owner, QUICK).await;
+    owner.apply_schedule(beat()).await.unwrap();
+    fires(&owner, FiringStatus::Started).await;
+    let trigger = quorus_spec::read_resource(POSTS, "posts.yaml", "Trigger").unwrap();
+    owner.apply_trigger(v1::ApplyTriggerRequest { trigger: Some(trigger), ..Default::default() }).await.unwrap();
+    assert_eq!(ask(&cluster, "POST /hooks/shop/posts", cluster.key.as_deref(), "{}").await.0, 202);
+
+    let keyed = QUICK.replace("quick", "keyed").replace("set: {done: true}}]", r#"wait: {for: 1h}}], concurrency: {key: "${input}"}"#);
+    let min_revision = apply(&owner, &keyed).await;
+    for (run_id, key) in [("a", "hunter1"), ("b", "hunter2"), ("c", "hunter2")] {
+        let input = Some(v1::Payload { data: format!("{key:?}").into(), encoding: String::new() });
+        let (namespace, workflow) = ("shop".into(), "keyed".into());
+        let request = v1::StartRunRequest { namespace, workflow, run_id: run_id.into(), input, min_revision, ..Default::default() };
+        owner.start_run(request).await.unwrap();
+    }
+    let list = |page_size, page_token| v1::ListConcurrencyRequest { namespace: "shop".into(), page_size, page_token, ..Default::default() };
+    let waiter = eventually("a run waits for its key", || async {
+        let keys = owner.list_concurrency(list(0, String::new())).await.ok()?.keys;
+        keys.get(1).filter(|key| key.key == "hunter2")?.waiters.first().map(|run| run.run_id.clone())
+    })
+    .await;
+    let viewer = with_role(&cluster, &admin, "00000000000000e6", "viewer").await;
+    let first = viewer.list_concurrency(list(1, String::new())).await.unwrap();
+    let second = viewer.list_concurrency(list(1, first.next_page_token.clone())).await.unwrap();
+    assert_eq!((first.keys[0].waiting, second.keys[0].waiting), (0, 1));
+    let (namespace, run_id) = ("shop".to_owned(), waiter);
+    let history = v1::GetRunHistoryRequest { namespace: namespace.clone(), run_id: run_id.clone(), ..Default::default() };
+    let history = viewer.run_history(history).await.unwrap();
+    let why = viewer.explain_run(v1::ExplainRunRequest { namespace, run_id, ..Default::default() }).await.unwrap();
+    let shown = format!("{first:?} {second:?} {history:?} {why:?}");
+    assert!(!shown.contains("hunter"), "{shown}");
+}

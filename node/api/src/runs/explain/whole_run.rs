@@ -1,6 +1,7 @@
 //! Explains a run as a whole: why it has failed or was stopped, and what holds it back.
 
 use quorus_engine::{Plan, RunInfo, RunStatus, SlotState, StepId, StepState, StepStatus, UNBOUNDED_KEY, failed_step};
+use quorus_node_request::wire::to_proto;
 use quorus_node_request::wire::{errors, history_event::attention_cause};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::{
@@ -163,7 +164,7 @@ fn for_slot(context: &ServiceContext, run: &LoadedRun, slot: &SlotState) -> Resu
             with_reason(format!("its workflow is paused by {} since {since}", by.subject), reason)
         }
         _ if slot.key == UNBOUNDED_KEY => "waits for group 0 to confirm that nothing holds it back".to_owned(),
-        _ => format!("waits for a slot of the concurrency key {:?}, which {limit} may hold at a time", slot.key),
+        _ => format!("waits for a slot of the concurrency key {:?}, which {limit} may hold at a time", to_proto::key(&slot.key)),
     }))
 }
 
