@@ -18,8 +18,8 @@
 //! If a stream does not fit into a value, the output has `stdout_bytes` or `stderr_bytes`, and `incomplete` lists the
 //! members that expressions must not read. `stdout_not_utf8` and `stderr_not_utf8` say that bytes were replaced.
 //!
-//! With `files`, the step has a temporary folder with `in/` and `out/`, which `QUORUS_IN` and `QUORUS_OUT` name. The output of
-//! a command that succeeded then has `files`. If the worker has a storage and the step's log was cut, the output has `log`.
+//! With `files`, the step has a temporary folder with `in/` and `out/`, which `QUORUS_IN` and `QUORUS_OUT` name. The output, or
+//! the details of a failure, then have `files`. If the worker has a storage and the step's log was cut, the output has `log`.
 //!
 //! When the attempt is told to stop, the whole process group gets SIGTERM, and SIGKILL after the
 //! grace period. When the command has ended, processes that it left in its group are killed.
@@ -55,7 +55,7 @@ use super::{
 };
 use crate::{
     Output, PAYLOAD_BYTES_MAX, TaskContext, TaskError,
-    files::{FileError, Files, IN, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog},
+    files::{FileError, Files, IN, OUT, Origin, StepFolder, Storage, StoredFile, WholeLog, make_folders},
 };
 
 /// Type of the tasks that this executor handles.
@@ -104,8 +104,7 @@ struct Input {
     stop_on_error: bool,
     #[serde(default)]
     allow_truncated: bool,
-    #[serde(default)]
-    files: Files,
+    files: Option<Files>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -125,7 +124,7 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
     let input: Input = context.input()?;
     encrypt_copies(&context, false);
     let (mut command, program) = prepare(&input, &context)?;
-    let folder = fetch_inputs(&context, &input.files, storage.as_ref()).await?;
+    let folder = fetch_inputs(&context, input.files.as_ref(), storage.as_ref()).await?;
     if let Some(folder) = &folder {
         command.env("QUORUS_IN", folder.path().join(IN)).env("QUORUS_OUT", folder.path().join(OUT));
         if input.workdir.is_none() {
@@ -181,9 +180,14 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
     checkpoints.finish(&context).await;
     let status = status.map_err(|error| TaskError::failed("ProcessLost", error.to_string()))?;
     let (duration, is_cancelled) = (began.elapsed(), !status.success() && context.cancellation().is_some());
-    let stored = match storage.as_ref().zip(folder.as_ref()).filter(|_| status.success()) {
-        Some((storage, folder)) => store_outputs(&context, &input.files, storage, folder).await.map(Some),
-        None => Ok(None),
+    let stored = match (&storage, &input.files, &folder) {
+        (Some(storage), Some(files), Some(folder)) if status.success() => {
+            store_outputs(&context, files, storage, folder, false).await.map(Some)
+        }
+        (Some(storage), Some(files), Some(folder)) if !is_cancelled => {
+            Ok(kept_after_failure(&context, store_outputs(&context, files, storage, folder, true).await.map_err(TaskError::from)))
+        }
+        _ => Ok(None),
     };
     let log = with_progress(&context, whole_log.keep()).await;
     if is_cancelled {
@@ -204,12 +208,16 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
 }
 
 /// Makes the step's folder with its inputs. `None` for a step without files.
-async fn fetch_inputs(context: &TaskContext, files: &Files, storage: Option<&Storage>) -> Result<Option<StepFolder>, TaskError> {
+async fn fetch_inputs(context: &TaskContext, files: Option<&Files>, storage: Option<&Storage>) -> Result<Option<StepFolder>, TaskError> {
+    let Some(files) = files else { return Ok(None) };
     let namespace = &context.task().namespace;
     let fetched = async {
-        let Some(storage) = files.check(namespace, storage)? else { return Ok(None) };
+        let storage = files.check(namespace, storage)?;
         let folder = StepFolder::create()?;
-        with_progress(context, storage.fetch_inputs(namespace, files, folder.path())).await?;
+        match storage {
+            Some(storage) => with_progress(context, storage.fetch_inputs(namespace, files, folder.path())).await?,
+            None => make_folders(folder.path())?,
+        }
         Ok::<_, FileError>(Some(folder))
     };
     tokio::select! {
@@ -225,9 +233,19 @@ async fn store_outputs(
     files: &Files,
     storage: &Storage,
     folder: &StepFolder,
+    has_failed: bool,
 ) -> Result<BTreeMap<String, StoredFile>, FileError> {
     let (origin, on_retry) = (Origin::of(context), |error: &FileError| context.log(format!("{error}; trying again")));
-    with_progress(context, storage.store_outputs_with(&origin, files, folder.path(), &on_retry)).await
+    with_progress(context, storage.store_outputs_with(&origin, files, folder.path(), has_failed, &on_retry)).await
+}
+
+/// The files that a command has left before it failed. An error is only logged, because it must not hide that failure.
+pub(super) fn kept_after_failure(
+    context: &TaskContext,
+    stored: Result<BTreeMap<String, StoredFile>, TaskError>,
+) -> Option<BTreeMap<String, StoredFile>> {
+    let stored = stored.inspect_err(|error| context.log(format!("the files of the failed command are not kept: {error}")));
+    stored.ok().filter(|files| !files.is_empty())
 }
 
 /// Reports progress during a transfer, so that it does not count against the step's `heartbeat_timeout`.

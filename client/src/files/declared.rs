@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
+use glob::Pattern;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::{FileError, FileErrorKind, IN, OUT, Storage};
@@ -18,12 +19,17 @@ const KEY_PARTS: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Files {
-    /// What the step needs, by name. A value is a [`StoredFile`]. A list or a mapping of values becomes a folder.
-    #[serde(default, rename = "in")]
+    /// What the step needs, by name. A value is a [`StoredFile`]. A list or a mapping of values becomes a folder, and
+    /// null is no file. With the name `parts/*`, the files of a list get numbers of equal length.
+    #[serde(default, rename = "in", deserialize_with = "or_empty")]
     pub inputs: BTreeMap<String, Value>,
-    /// Names of the files and folders that the step makes.
-    #[serde(default, rename = "out")]
+    /// Names of the files and folders that the step makes, or patterns such as `*.csv`.
+    #[serde(default, rename = "out", deserialize_with = "or_empty")]
     pub outputs: Vec<String>,
+}
+
+fn or_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(value: D) -> Result<T, D::Error> {
+    Option::deserialize(value).map(Option::unwrap_or_default)
 }
 
 /// A file or a folder in a storage, as the output of a step names it.
@@ -65,7 +71,7 @@ pub(super) type Input = (String, Option<StoredFile>);
 impl Files {
     /// True if the step neither needs nor makes files.
     pub fn is_empty(&self) -> bool {
-        self.inputs.is_empty() && self.outputs.is_empty()
+        self.inputs.values().all(Value::is_null) && self.outputs.is_empty()
     }
 
     /// Checks all that can be known before the step begins. Returns the storage if the step has files.
@@ -96,20 +102,47 @@ impl Files {
 
     /// All entries below `in/`, each folder before its content. Fails if one is no file of this namespace.
     pub(super) fn inputs_of(&self, namespace: &str) -> Result<Vec<Input>, FileError> {
-        let mut found = Vec::new();
+        let (mut found, mut names) = (Vec::new(), BTreeSet::new());
         for (name, value) in &self.inputs {
+            let (folder, each) = name.split_once('/').filter(|(_, each)| each.matches('*').count() == 1).unzip();
+            let name = folder.unwrap_or(name);
             check_name(IN, name)?;
-            collect(name.clone(), value, namespace, &mut found)?;
+            if !names.insert(name) {
+                return Err(FileError::new(FileErrorKind::InvalidInput, format!("`files.in` has `{name}` twice")));
+            }
+            collect(name.to_owned(), each, value, namespace, &mut found)?;
         }
         Ok(found)
     }
+
+    /// The names of the outputs, with each pattern replaced by the entries of `out/` that it matches.
+    pub(super) fn outputs_among(&self, entries: &BTreeSet<String>) -> Result<Vec<String>, FileError> {
+        let options = glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
+        let mut names = BTreeSet::new();
+        for name in &self.outputs {
+            match Pattern::new(name).ok().filter(|_| name.contains(['*', '?']) && !entries.contains(name)) {
+                Some(pattern) => names.extend(entries.iter().filter(|entry| pattern.matches_with(entry, options))),
+                None => drop(names.insert(name)),
+            }
+        }
+        let found = Self { outputs: names.into_iter().cloned().collect(), ..Self::default() };
+        found.check_outputs().map(|()| found.outputs)
+    }
 }
 
-fn collect(path: String, value: &Value, namespace: &str, found: &mut Vec<Input>) -> Result<(), FileError> {
+/// `each` is the name of each member of a folder, with a `*` for its number or its key.
+fn collect(path: String, each: Option<&str>, value: &Value, namespace: &str, found: &mut Vec<Input>) -> Result<(), FileError> {
     let members: Vec<(String, &Value)> = match value {
-        Value::Array(items) => items.iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect(),
+        Value::Null => return Ok(()),
+        Value::Array(items) => {
+            let digits = each.map_or(0, |_| items.len().saturating_sub(1).to_string().len());
+            items.iter().enumerate().map(|(index, item)| (format!("{index:0digits$}"), item)).collect()
+        }
         Value::Object(members) if !members.get("url").is_some_and(Value::is_string) => {
             members.iter().map(|(name, member)| (name.clone(), member)).collect()
+        }
+        _ if each.is_some() => {
+            return Err(FileError::new(FileErrorKind::InvalidInput, "a name with `*` takes a list or a mapping of files").about(IN, &path));
         }
         _ => {
             let file = file_of(value, namespace).map_err(|error| error.about(IN, &path))?;
@@ -119,8 +152,9 @@ fn collect(path: String, value: &Value, namespace: &str, found: &mut Vec<Input>)
     };
     found.push((path.clone(), None));
     for (name, member) in members {
+        let name = each.unwrap_or("*").replace('*', &name);
         check_name(IN, &name)?;
-        collect(format!("{path}/{name}"), member, namespace, found)?;
+        collect(format!("{path}/{name}"), None, member, namespace, found)?;
     }
     Ok(())
 }

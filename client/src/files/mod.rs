@@ -32,6 +32,7 @@ pub use error::{FileError, FileErrorKind};
 pub use runs::{Origin, RunFiles, StoredRun};
 pub(crate) use step_folder::StepFolder;
 pub use storage::Storage;
+pub(crate) use storage::make_folders;
 pub use whole_log::WholeLog;
 
 /// The subfolder of a step's folder that has its inputs.

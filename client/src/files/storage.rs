@@ -1,9 +1,9 @@
 //! A storage, and the way of a step's files to it and from it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -67,14 +67,12 @@ impl Storage {
     /// Makes `in/` with the verified inputs, and an empty `out/`, in the folder of a step.
     pub async fn fetch_inputs(&self, namespace: &str, files: &Files, folder: &Path) -> Result<(), FileError> {
         let inputs = files.inputs_of(namespace)?;
-        let make = |path: PathBuf| fs::create_dir_all(&path).map_err(|error| FileError::local("make", &path, &error));
-        make(folder.join(IN))?;
-        make(folder.join(OUT))?;
+        make_folders(folder)?;
         for (name, file) in inputs {
             let path = folder.join(IN).join(&name);
             match file {
                 Some(file) => self.fetch(&file, &path).await.map_err(|error| error.about(IN, &name))?,
-                None => make(path)?,
+                None => make(&path)?,
             }
         }
         Ok(())
@@ -101,33 +99,34 @@ impl Storage {
     /// Stores the outputs that a step has left in `out/` of its folder. If one is missing or refused, none is stored.
     /// While the storage is unavailable, this tries again for a minute.
     pub async fn store_outputs(&self, origin: &Origin, files: &Files, folder: &Path) -> Result<BTreeMap<String, StoredFile>, FileError> {
-        self.store_outputs_with(origin, files, folder, &|error| tracing::warn!(%error, "an output is sent again")).await
+        self.store_outputs_with(origin, files, folder, false, &|error| tracing::warn!(%error, "an output is sent again")).await
     }
 
-    /// Like [`Storage::store_outputs`]. `on_retry` gets each error after which it tries again.
+    /// Like [`Storage::store_outputs`]. If the command `has_failed`, outputs may be missing. `on_retry` gets each error after
+    /// which it tries again.
     pub(crate) async fn store_outputs_with(
         &self,
         origin: &Origin,
         files: &Files,
         folder: &Path,
+        has_failed: bool,
         on_retry: &(dyn Fn(&FileError) + Sync),
     ) -> Result<BTreeMap<String, StoredFile>, FileError> {
         files.check_outputs()?;
-        let (names, out) = (files.outputs.clone(), folder.join(OUT));
-        let sources: Vec<Source> = blocking(move || names.iter().map(|name| output(&out, name)).collect()).await?;
+        let (files, out) = (files.clone(), folder.join(OUT));
         let mut stored = BTreeMap::new();
-        for (name, source) in files.outputs.iter().zip(sources) {
+        for (name, source) in blocking(move || outputs(&files, &out, has_failed)).await? {
             let (source, mut pauses) = (Arc::new(source), PAUSES.into_iter());
             let file = loop {
-                let error = match self.store_file(origin, name, Arc::clone(&source)).await {
+                let error = match self.store_file(origin, &name, Arc::clone(&source)).await {
                     Ok(file) => break file,
-                    Err(error) => error.about(OUT, name),
+                    Err(error) => error.about(OUT, &name),
                 };
                 let Some(pause) = pauses.next().filter(|_| error.kind == FileErrorKind::StorageUnavailable) else { return Err(error) };
                 on_retry(&error);
                 tokio::time::sleep(Duration::from_secs(pause)).await;
             };
-            stored.insert(name.clone(), file);
+            stored.insert(name, file);
         }
         Ok(stored)
     }
@@ -154,17 +153,35 @@ impl Storage {
     }
 }
 
-fn output(out: &Path, name: &str) -> Result<Source, FileError> {
+fn outputs(files: &Files, out: &Path, has_failed: bool) -> Result<Vec<(String, Source)>, FileError> {
+    if files.outputs.is_empty() {
+        return Ok(Vec::new());
+    }
     if out.is_symlink() {
         return Err(FileError::new(FileErrorKind::FileRefused, format!("the step has replaced its folder {OUT}/ by a link")));
     }
-    let path = out.join(name);
-    if fs::symlink_metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-        let entries = fs::read_dir(out).into_iter().flatten().flatten().take(ENTRIES_SHOWN);
-        let mut found: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-        found.sort();
-        let found = if found.is_empty() { "is empty".to_owned() } else { format!("has {}", found.join(", ")) };
-        return Err(FileError::new(FileErrorKind::OutputMissing, format!("the step did not make {OUT}/{name}; {OUT}/ {found}")));
-    }
-    Source::read(&path).map_err(|error| error.about(OUT, name))
+    let entries = match fs::read_dir(out) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
+        entries => entries.and_then(|entries| entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()),
+    };
+    let entries = entries.map_err(|error| FileError::local("read", out, &error))?;
+    let output = |name: String| {
+        if !entries.contains(&name) {
+            let found: Vec<&str> = entries.iter().take(ENTRIES_SHOWN).map(String::as_str).collect();
+            let found = if found.is_empty() { "is empty".to_owned() } else { format!("has {}", found.join(", ")) };
+            return Err(FileError::new(FileErrorKind::OutputMissing, format!("the step did not make {OUT}/{name}; {OUT}/ {found}")));
+        }
+        let source = Source::read(&out.join(&name)).map_err(|error| error.about(OUT, &name))?;
+        Ok((name, source))
+    };
+    files.outputs_among(&entries)?.into_iter().filter(|name| !has_failed || entries.contains(name)).map(output).collect()
+}
+
+/// Makes `in/` and `out/` in the folder of a step.
+pub(crate) fn make_folders(folder: &Path) -> Result<(), FileError> {
+    [IN, OUT].into_iter().try_for_each(|name| make(&folder.join(name)))
+}
+
+fn make(path: &Path) -> Result<(), FileError> {
+    fs::create_dir_all(path).map_err(|error| FileError::local("make", path, &error))
 }

@@ -192,16 +192,12 @@ impl Name {
     pub(crate) async fn of_set(client: &Client, namespace: Option<&str>, set: &str) -> Result<Vec<Self>, Error> {
         let mut found = Vec::new();
         for kind in KINDS.iter().filter(|kind| kind.is_shared == namespace.is_none()) {
-            let mut page = None;
-            while let Some(call) = kind.list(namespace.unwrap_or_default(), page.as_ref()) {
-                let answer = match send(client, call).await {
-                    // The cluster does not know the kind, or the caller may not use it. So there is nothing to delete.
-                    Err(error) if !kind.is_workflow() && has_code(&error, &[Code::Unimplemented, Code::PermissionDenied]) => break,
-                    answer => page.insert(answer?),
-                };
-                let members = kind.stored(answer).into_iter().filter(|stored| stored.definition.set() == Some(set));
-                found.extend(members.map(|stored| Self::of(kind, stored.definition.metadata)));
-            }
+            let all = match list(client, kind, namespace.unwrap_or_default()).await {
+                // The cluster does not know the kind, or the caller may not use it. So there is nothing to delete.
+                Err(error) if !kind.is_workflow() && has_code(&error, &[Code::Unimplemented, Code::PermissionDenied]) => continue,
+                all => all?,
+            };
+            found.extend(all.into_iter().filter(|one| one.set() == Some(set)).map(|one| Self::of(kind, one.metadata)));
         }
         Ok(found)
     }
@@ -229,6 +225,15 @@ impl Name {
     fn namespace_for<'a>(&'a self, client: &'a Client) -> &'a str {
         if self.namespace.is_empty() { &client.options().namespace } else { &self.namespace }
     }
+}
+
+/// All definitions of a kind in a namespace. Of a workflow, this is the latest version.
+pub(crate) async fn list(client: &Client, kind: &'static Kind, namespace: &str) -> Result<Vec<Definition>, Error> {
+    let (mut found, mut page) = (Vec::new(), None);
+    while let Some(call) = kind.list(namespace, page.as_ref()) {
+        found.extend(kind.stored(page.insert(send(client, call).await?)).into_iter().map(|stored| stored.definition));
+    }
+    Ok(found)
 }
 
 /// Applies a definition of any kind. Without a dry run for its kind, a dry run sends nothing.

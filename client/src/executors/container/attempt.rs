@@ -20,7 +20,10 @@ use super::{
 };
 use crate::{
     CancelReason, Output, TaskContext, TaskError,
-    executors::{exec::with_progress, output::encrypt_copies},
+    executors::{
+        exec::{kept_after_failure, with_progress},
+        output::encrypt_copies,
+    },
     files::Storage,
 };
 
@@ -91,8 +94,9 @@ pub(super) async fn execute(shared: Arc<Shared>, context: TaskContext, result: o
 impl Attempt {
     fn new(shared: Arc<Shared>, context: TaskContext) -> Result<Self, TaskError> {
         let (task, settings) = (context.task(), &shared.settings);
-        let job = Job::new(task, context.input()?, &settings.rules, &|text| context.without_secrets(text, None) != text)?;
+        let mut job = Job::new(task, context.input()?, &settings.rules, &|text| context.without_secrets(text, None) != text)?;
         job.files.check(&task.namespace, settings.storage.as_ref())?;
+        job.has_folder &= settings.storage.is_some();
         let unusable = |why: String| TaskError::failed("ContainerNotStarted", format!("the state of the worker can't be used: {why}"));
         let lease = context.lease().ok_or_else(|| unusable("the worker was built without one".to_owned()))?;
         let folder = Folder::open(&settings.state, &job.attempt_name())
@@ -113,7 +117,7 @@ impl Attempt {
 
     /// The storage, if the step has files.
     pub(super) fn storage(&self) -> Option<&Storage> {
-        self.settings().storage.as_ref().filter(|_| !self.job.files.is_empty())
+        self.settings().storage.as_ref().filter(|_| self.job.has_folder)
     }
 
     /// Writes a line to the step's log, unless it was the last one.
@@ -329,10 +333,15 @@ impl Attempt {
                 sleep(PAUSE_MAX).await;
             }
         }
-        let files = match failure {
-            Some(error) => Err(error),
-            None if has_succeeded && !job.files.outputs.is_empty() => runtime.outputs(self).await.map(Some),
-            None => Ok(None),
+        let files = match (failure, runtime) {
+            (Some(error), _) => Err(error),
+            _ if job.files.outputs.is_empty() => Ok(None),
+            _ if has_succeeded => runtime.outputs(self).await.map(Some),
+            // A pod ends with its step, before it can store anything.
+            (_, Runtime::Engine(engine)) if self.context.cancellation().is_none() => {
+                Ok(kept_after_failure(&self.context, engine.outputs(self, true).await).map(|files| serde_json::json!(files)))
+            }
+            _ => Ok(None),
         };
         let result = match exit {
             Some(exit) => logs.result(exit, is_read, files, job.allows_cut).await,

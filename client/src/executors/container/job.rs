@@ -49,8 +49,7 @@ pub(super) struct Input {
     workdir: Option<String>,
     cpu: Option<Value>,
     memory: Option<Value>,
-    #[serde(default)]
-    files: Files,
+    files: Option<Files>,
     #[serde(default)]
     stop_on_error: bool,
     #[serde(default)]
@@ -77,6 +76,8 @@ pub(super) struct Job {
     /// In bytes.
     pub(super) memory: Option<u64>,
     pub(super) files: Files,
+    /// True if the container gets `in/` and `out/`, even if they stay empty.
+    pub(super) has_folder: bool,
     pub(super) allows_cut: bool,
 }
 
@@ -122,7 +123,8 @@ impl Job {
             workdir: input.workdir,
             cpu: within("cpu", cpu, rules.cpu_max, cores)?,
             memory: within("memory", memory, rules.memory_max, mebibytes)?,
-            files: input.files,
+            has_folder: input.files.is_some(),
+            files: input.files.unwrap_or_default(),
             allows_cut: input.allow_truncated,
         })
     }
@@ -216,7 +218,7 @@ fn words(member: &str, list: &[Value], has_secret: &dyn Fn(&str) -> bool) -> Res
 }
 
 fn environment(task: &Task, input: &Input) -> Result<BTreeMap<String, String>, TaskError> {
-    let folder = |name: &str| if input.files.is_empty() { String::new() } else { format!("{FOLDER}/{name}") };
+    let folder = |name: &str| if input.files.is_none() { String::new() } else { format!("{FOLDER}/{name}") };
     let of_task = [
         ("QUORUS_RUN_ID", task.run_id.clone()),
         ("QUORUS_STEP", task.step.clone()),

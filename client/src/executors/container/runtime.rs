@@ -71,7 +71,7 @@ impl Runtime {
     /// After the command has succeeded: the member `files` of the output.
     pub(super) async fn outputs(&self, attempt: &Attempt) -> Result<Value, TaskError> {
         match self {
-            Self::Engine(engine) => engine.outputs(attempt).await,
+            Self::Engine(engine) => engine.outputs(attempt, false).await.map(|files| serde_json::json!(files)),
             Self::Pods(pods) => pods.outputs(&attempt.job).await,
         }
     }

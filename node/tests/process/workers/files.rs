@@ -231,3 +231,43 @@ fn step_files_need_no_setting_in_a_trial() {
     assert_eq!(fs::read(dir.path().join("kept/make/data")).unwrap(), [0; 3]);
     assert_eq!(fs::read_dir(dir.path().join("tmp")).unwrap().count(), 0, "nothing else stays behind");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn step_files_may_be_absent_matched_by_patterns_or_left_by_a_failure() {
+    let setup = Setup::with_folder().await;
+    let output = async |id, command: &str, files: Value| {
+        output_of_step(&setup, &setup.run("any", id, json!({"command": command, "files": files}), RunStatus::Succeeded).await)
+    };
+    let made = output("many", "for n in $(seq 0 11); do echo $n >out/$n.csv; done; : >out/other", json!({"out": ["*.csv", "*.xml"]})).await;
+    assert_eq!(made["files"].as_object().unwrap().len(), 12);
+    let parts: Vec<_> = (0..12).map(|n| if n == 3 { Value::Null } else { made["files"][format!("{n}.csv")].clone() }).collect();
+    let files = json!({"in": {"sorted/*.csv": parts, "plain": parts, "skipped": null}, "out": null});
+    let read = output("read", "echo $(ls in) $(cat in/sorted/*) $(cat in/sorted/04.csv in/plain/4)", files).await;
+    assert_eq!(read["stdout"], "plain sorted 0 1 2 4 5 6 7 8 9 10 11 4 4\n");
+    for (id, none) in [("empty", json!({})), ("null", Value::Null)] {
+        assert_eq!(output(id, "ls", json!({"in": none})).await["stdout"], "in\nout\n");
+    }
+
+    let tests = json!({"command": "echo broken >out/report; exit 1", "files": {"out": ["report", "coverage"]}});
+    assert_eq!(failure_of(&setup.run("any", "tests", tests, RunStatus::Failed).await), "ExitCode");
+    stdout(&mut setup.quorus(&["runs", "files", "tests", "--to", "."]));
+    assert_eq!(fs::read_to_string(setup.path("only/report")).unwrap(), "broken\n");
+}
+
+fn output_of_step(setup: &Setup, run: &v1::Run) -> Value {
+    serde_json::from_str(&stdout(&mut setup.quorus(&["runs", "output", &run.run_id, "only"]))).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn step_files_that_a_definition_names_are_not_pruned() {
+    let setup = Setup::with_folder().await;
+    let mut files = Vec::new();
+    for id in ["for-schedule", "for-old-version", "unused"] {
+        files.push(output_of(&setup.run("pass", id, json!({"bytes": 1}), RunStatus::Succeeded).await)["files"].to_string());
+        setup.purge(id);
+    }
+    stdout(&mut setup.quorus(&["schedules", "create", "later", "--cron", "0 3 1 1 *", "--workflow", "any", "--input", &files[0]]));
+    apply(&setup.cluster.client(), &ANY.replace("spec:", &format!("spec:\n  constants: {}", files[1]))).await;
+    apply(&setup.cluster.client(), ANY).await;
+    assert_eq!(setup.prune(&[]), ["unused"]);
+}

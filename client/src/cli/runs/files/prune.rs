@@ -1,7 +1,7 @@
 //! `quorus files prune`: deletes the files of removed runs.
 //!
 //! Invariant: files are deleted only if the cluster that wrote them says, confirmed by a quorum, that it does not have their
-//! run, and no other run of the namespace names one of them. Any other answer keeps them.
+//! run, and no other run or definition of the namespace names one of them. Any other answer keeps them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,12 +12,14 @@ use quorus_client::{
     files::{RunFiles, Storage},
     v1,
 };
+use quorus_spec::applying::{Definition, KINDS};
 use serde::Serialize;
 use serde_json::json;
 
 use super::{StorageArgs, each_value};
 use crate::cli::{
     base::{Failure, Globals, args::duration, client},
+    definitions::definition,
     output::{table::table, term, text::plural},
     runs::select::Pages,
 };
@@ -26,7 +28,7 @@ use crate::cli::{
 const AT_ONCE: usize = 16;
 
 pub(super) const EXAMPLES: &str = "\
-Files stay while another run names them, such as the parent of a child run. Files of other clusters stay, too.
+Files stay while a definition or another run names them, such as the parent of a child run. Files of other clusters stay, too.
 
 Examples:
   quorus files prune --files s3://data/quorus --dry-run
@@ -114,6 +116,13 @@ impl Pruner<'_> {
                 Verdict::Kept(reason) => *kept.entry(reason).or_default() += 1,
             }
         }
+        if !removed.is_empty() {
+            for uid in self.named_by_definitions(&removed).await? {
+                if removed.remove(&uid).is_some() {
+                    *kept.entry("that definitions refer to".to_owned()).or_default() += 1;
+                }
+            }
+        }
         let mut pages = Pages::new(String::new(), usize::MAX).max_staleness(Some(prost_types::Duration::default()));
         while !removed.is_empty()
             && let Some(page) = pages.next(&self.client).await?
@@ -155,15 +164,30 @@ impl Pruner<'_> {
         Ok(Verdict::Removed(Removed { namespace, run_id, run_uid, files: count, bytes }))
     }
 
+    /// The uids of the removed runs that occur in a path, in a definition or in any version of a workflow.
+    async fn named_by_definitions(&self, removed: &BTreeMap<String, Removed>) -> Result<Vec<String>, Failure> {
+        let mut named = Vec::new();
+        let mut search = |definition: &Definition| named.extend(uids_in(&definition.value().to_string(), removed));
+        for kind in KINDS.iter().filter(|kind| !kind.is_shared) {
+            for definition in definition::list(&self.client, kind, self.namespace).await? {
+                search(&definition);
+                let first = v1::ListWorkflowVersionsRequest { name: definition.metadata.name, ..Default::default() };
+                let mut next = kind.is_workflow().then_some(first);
+                while let Some(request) = next {
+                    let page = self.client.list_workflow_versions(request.clone()).await?;
+                    page.versions.iter().flat_map(|version| &version.workflow).for_each(|workflow| search(&Definition::of(workflow)));
+                    let page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
+                    next = page_token.map(|page_token| v1::ListWorkflowVersionsRequest { page_token, ..request });
+                }
+            }
+        }
+        Ok(named)
+    }
+
     /// The uids of the removed runs that occur in a path, in any value of this run.
     async fn named_by(&self, run: &v1::Run, removed: &BTreeMap<String, Removed>) -> Result<Vec<String>, Failure> {
         let mut named = Vec::new();
-        let read = each_value(&self.client, run, |_, value| {
-            // JSON may have a backslash before each slash.
-            let text = String::from_utf8_lossy(value);
-            named.extend(text.split(['/', '\\']).filter(|part| removed.contains_key(*part)).map(str::to_owned));
-        })
-        .await;
+        let read = each_value(&self.client, run, |_, value| named.extend(uids_in(&String::from_utf8_lossy(value), removed))).await;
         match read {
             Err(error) if error.reason() != "RUN_NOT_FOUND" => Err(error.into()),
             _ => Ok(named),
@@ -176,4 +200,9 @@ impl Pruner<'_> {
         }
         Ok(run)
     }
+}
+
+fn uids_in(json: &str, removed: &BTreeMap<String, Removed>) -> Vec<String> {
+    // JSON may have a backslash before each slash.
+    json.split(['/', '\\']).filter(|part| removed.contains_key(*part)).map(str::to_owned).collect()
 }

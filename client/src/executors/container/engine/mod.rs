@@ -6,6 +6,7 @@
 mod format;
 mod guard;
 
+use std::collections::BTreeMap;
 use std::{
     fs,
     io::Write,
@@ -28,7 +29,7 @@ use super::{
 };
 use crate::{
     TaskError,
-    files::{FileError, OUT, Origin, StepFolder, Storage},
+    files::{FileError, OUT, Origin, StepFolder, Storage, StoredFile},
 };
 use format::Variables;
 
@@ -171,14 +172,14 @@ impl Engine {
         self.program.command(["logs", &format!("--follow={follows}"), &job.attempt_name()])
     }
 
-    pub(super) async fn outputs(&self, attempt: &Attempt) -> Result<Value, TaskError> {
-        let Some(storage) = attempt.storage() else { return Ok(json!({})) };
+    pub(super) async fn outputs(&self, attempt: &Attempt, has_failed: bool) -> Result<BTreeMap<String, StoredFile>, TaskError> {
+        let Some(storage) = attempt.storage() else { return Ok(BTreeMap::new()) };
         let folder = StepFolder::create()?;
         let out = folder.path().join(OUT);
         fs::create_dir(&out).map_err(|error| FileError::local("make", &out, &error))?;
         self.copy(&format!("{}:{FOLDER}/{OUT}/.", attempt.job.attempt_name()), &out.display().to_string()).await?;
         let (origin, on_retry) = (Origin::of(&attempt.context), |error: &FileError| attempt.context.log(format!("{error}; trying again")));
-        Ok(json!(storage.store_outputs_with(&origin, &attempt.job.files, folder.path(), &on_retry).await?))
+        Ok(storage.store_outputs_with(&origin, &attempt.job.files, folder.path(), has_failed, &on_retry).await?)
     }
 
     pub(super) async fn terminate(&self, job: &Job) -> Result<(), String> {

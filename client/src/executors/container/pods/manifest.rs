@@ -106,7 +106,7 @@ impl Common {
         }});
         merge(&mut pod, Value::Object(self.template.pod.clone()));
         let mut containers = vec![self.step(job, secret)];
-        if !job.files.is_empty() {
+        if job.has_folder {
             containers.insert(0, self.copier(FETCH));
             containers.extend((!job.files.outputs.is_empty()).then(|| self.copier(STORE)));
             let transfer = json!({"secretName": secret, "items": [{"key": TRANSFER_KEY, "path": "transfer.json"}]});
@@ -139,7 +139,7 @@ impl Common {
             "workingDir": job.workdir,
             "env": job.env.keys().map(variable).collect::<Vec<_>>(),
             "resources": {"requests": resources, "limits": resources},
-            "volumeMounts": (!job.files.is_empty()).then(|| json!([{"name": FILES_VOLUME, "mountPath": FOLDER}])),
+            "volumeMounts": job.has_folder.then(|| json!([{"name": FILES_VOLUME, "mountPath": FOLDER}])),
         });
         merge(&mut container, of_job);
         container

@@ -135,7 +135,8 @@ impl Pods {
     async fn check_template(&self, settings: &Settings) -> Result<(), String> {
         let outputs = settings.storage.iter().map(|_| "sample".to_owned()).collect();
         let (name, image, files) = ("quorus-sample".to_owned(), "sample".to_owned(), Files { outputs, ..Files::default() });
-        let job = Job { name, image, files, cpu: settings.rules.cpu_max, memory: settings.rules.memory_max, ..Job::default() };
+        let (cpu, memory) = (settings.rules.cpu_max, settings.rules.memory_max);
+        let job = Job { name, image, has_folder: !files.is_empty(), files, cpu, memory, ..Job::default() };
         let command = self.kubectl.command(["create", "--dry-run=server", "--filename=-"]);
         match self.kubectl.finish(command, Some(self.common.pod(&job, "quorus-sample", "").to_string())).await {
             Ok(_) => Ok(()),

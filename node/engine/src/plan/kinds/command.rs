@@ -58,6 +58,7 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
     }
     if let Some(Value::Object(files)) = members.get("files") {
         problems.extend(files.iter().filter_map(|(name, value)| check_files(&format!("{path}.files.{name}"), name, value)));
+        problems.extend(unsorted_parts(&path, members));
     }
     match members.get("command") {
         // An unknown member is probably the misspelt `command`.
@@ -72,13 +73,25 @@ pub(super) fn check(step: &str, with: Option<&Value>) -> Vec<Problem> {
     problems
 }
 
+/// Finds a command that lets the shell sort the files of a loop by their names.
+fn unsorted_parts(path: &str, with: &serde_json::Map<String, Value>) -> Option<Problem> {
+    let (command, inputs) = (with.get("command")?.as_str()?, with.get("files")?.get("in")?.as_object()?);
+    let is_of_loop = |value: &Value| value.as_str().is_some_and(|text| text.ends_with(".output.items}"));
+    let (name, _) = inputs.iter().find(|(name, value)| is_of_loop(value) && command.contains(&format!("in/{name}/*")))?;
+    let problem = warning(&format!("{path}.files.in.{name}"), "unsorted-parts", format!("`in/{name}/*` has item 10 before item 2"));
+    Some(problem.with_hint(format!("write the name as \"{name}/*\"; then all numbers have the same length")))
+}
+
 /// Checks a member of `files`.
 fn check_files(path: &str, member: &str, value: &Value) -> Option<Problem> {
     let wrong = |what: &str| Some(warning(path, "wrong-type", format!("{what}, so the step will fail")));
     let names: Vec<&str> = match (member, value) {
-        ("in" | "out", _) if is_computed(value) => return None,
-        ("in", Value::Object(files)) if files.values().all(|file| is_computed(file) || file.is_object() || file.is_array()) => {
-            files.keys().map(String::as_str).collect()
+        ("in" | "out", _) if is_computed(value) || value.is_null() => return None,
+        ("in", Value::Object(files))
+            if files.values().all(|file| is_computed(file) || file.is_object() || file.is_array() || file.is_null()) =>
+        {
+            let has_star = |(_, each): &(&str, &str)| each.matches('*').count() == 1 && !each.contains('/');
+            files.keys().map(|name| name.split_once('/').filter(has_star).map_or(name.as_str(), |(folder, _)| folder)).collect()
         }
         ("in", _) => return wrong("`in` takes a mapping from names to files of other steps, such as `${steps.build.output.files.app}`"),
         ("out", Value::Array(names)) if names.iter().all(Value::is_string) => names.iter().filter_map(Value::as_str).collect(),
@@ -114,7 +127,7 @@ fn fits(name: &str, value: &Value) -> bool {
         ("command", Value::Array(words)) => !words.is_empty() && words.iter().all(|word| is_scalar(word) && !word.is_null()),
         ("env", Value::Object(variables)) => variables.values().all(is_scalar),
         ("command" | "workdir", Value::String(_)) | ("workdir", Value::Null) | ("stdin", _) => true,
-        ("stop_on_error" | "allow_truncated", Value::Bool(_)) | ("files", Value::Object(_)) => true,
+        ("stop_on_error" | "allow_truncated", Value::Bool(_)) | ("files", Value::Object(_) | Value::Null) => true,
         _ => false,
     }
 }
@@ -143,6 +156,7 @@ mod tests {
             (json!({"command": "a", "files": {"outputs": ["a"]}}), "s.with.files.outputs unknown-field"),
             (json!({"command": "a", "files": {"out": "a"}}), "s.with.files.out wrong-type"),
             (json!({"command": "a", "files": {"out": ["../a"]}}), "s.with.files.out wrong-type"),
+            (json!({"command": "cat in/a/*", "files": {"in": {"a": "${steps.e.output.items}"}}}), "s.with.files.in.a unsorted-parts"),
             (json!({"command": "a", "files": {"in": {"a": "/data/a.csv"}}}), "s.with.files.in wrong-type"),
             (json!({"command": ["bash", "-c", "a; b"], "stop_on_error": true}), "s.with.stop_on_error no-effect"),
         ] {
@@ -155,7 +169,7 @@ mod tests {
     #[test]
     fn what_may_work_is_left_alone() {
         let full = json!({"command": "a", "env": {"A": 1, "B": null}, "stdin": [1], "workdir": "/", "stop_on_error": true});
-        let files = json!({"command": "a", "files": {"in": {"a": "${input.a}", "b": ["${input.b}"]}, "out": ["a.csv", "${input.n / 2}"]}});
+        let files = json!({"command": "a", "files": {"in": {"a": "${input.a}", "b/*.csv": ["${input.b}"], "c": null}, "out": ["a.csv", "${input.n / 2}"]}});
         for with in
             [full, files, json!("${input.with}"), json!({"command": ["a", 1], "env": "${input.env}", "allow_truncated": "${input.all}"})]
         {
