@@ -161,7 +161,13 @@ fn failed_step(run: &Run, cause: NoticeCause) -> Option<StepId> {
     // A container fails because of a step inside of it, so only steps without a body are causes.
     let is_reason = |id: &StepId| run.is_current(id) && run.planned(id).is_some_and(|planned| planned.body.is_empty());
     let failed = run.steps().iter().filter(|(id, state)| state.status == StepStatus::Failed && !state.handled && is_reason(id));
-    failed.min_by_key(|(_, state)| state.ended_at).map(|(id, _)| id.clone())
+    // Other steps may have failed earlier, in items whose loop tolerates that.
+    let named = run.head().failure.as_ref().and_then(|failure| quorus_engine::failed_step(&failure.message)).map(|(step, _)| step);
+    let is_in_named = |id: &StepId| {
+        let rest = named.as_ref().and_then(|named| id.as_str().strip_prefix(named.as_str()));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['[', '.']))
+    };
+    failed.min_by_key(|(id, state)| (!is_in_named(id), state.ended_at)).map(|(id, _)| id.clone())
 }
 
 #[cfg(test)]

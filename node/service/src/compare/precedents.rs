@@ -5,7 +5,7 @@ mod tests;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorus_engine::{FailureKey, Millis, StepId, Timestamp, failed_step};
+use quorus_engine::{FailureKey, Millis, StepId, Timestamp, failed_step, failure_type};
 use quorus_node_request::wire::from_proto;
 use quorus_proto::v1::{self, RunStatus};
 use quorus_spec::text::{namespace_option, shell_word};
@@ -55,6 +55,10 @@ fn remedies<'a>(runs: impl Iterator<Item = &'a v1::Run>, key: &FailureKey) -> Ve
             let Some(helped) = has_helped(run, position, key).filter(|_| continues && addresses(repair, key)) else { continue };
             let after_migration = run.repairs[..position].last().is_some_and(|before| before.repair == "migrate" && addresses(before, key));
             let step = StepId::from(repair.step.as_str()).planned().to_owned();
+            // A policy judges the same step in the same way. If a repetition passed, an override or a changed policy has helped.
+            if key.kind == failure_type::POLICY_DENIED && repair.repair == "retry" && !after_migration {
+                continue;
+            }
             let remedy = by_kind.entry((repair.repair.clone(), step.clone(), after_migration)).or_insert_with(|| v1::Remedy {
                 repair: repair.repair.clone(),
                 step,

@@ -93,3 +93,12 @@ fn a_retry_after_a_migration_is_a_remedy_of_its_own() {
     assert_eq!(told(&precedents(&own, &others, true)), expected);
     assert_eq!(told(&precedents(&own, &others, false))[0], "retry 1/1 r1: ", "the run has the latest version");
 }
+
+#[test]
+fn a_retry_is_no_remedy_against_a_policy() {
+    let own = v1::Run { failure: Some(failure(failure_type::POLICY_DENIED, "push")), ..run(0, RunStatus::Failed, &[]) };
+    let mut overridden = run(5, RunStatus::Succeeded, &[("retry", "")]);
+    overridden.repairs[0].failure_type = failure_type::POLICY_DENIED.to_owned();
+    let found = precedents(&own, &[overridden], false);
+    assert_eq!((found.other_runs, found.remedies.len()), (1, 0));
+}
