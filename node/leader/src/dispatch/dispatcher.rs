@@ -202,7 +202,7 @@ impl Dispatcher {
         if tables.waiting.len(sub_queue) > 0 || tables.is_paused(&sub_queue.queue) {
             return None;
         }
-        tables.take_credit(sub_queue)
+        tables.take_credit(sub_queue).inspect(|credit| tables.sessions.serve(credit.session, namespace))
     }
 
     /// Returns a credit that a decision did not spend, and offers it to waiting tasks.

@@ -84,12 +84,14 @@ impl Dispatcher {
         self.serve(|tables| {
             let session = tables.sessions.get(key).filter(|session| session.credits > 0)?;
             let can_take = |sub_queue: &SubQueue| !tables.is_paused(&sub_queue.queue) && session.can_take(sub_queue);
-            let sub_queue = tables.waiting.first_sub_queue(&session.queues, can_take)?;
-            let credit = tables.sessions.take_from(key, sub_queue.slots)?;
-            let Some(task) = tables.waiting.pop(&sub_queue) else {
+            let next = tables.waiting.next_for(&session.queues, tables.sessions.last_served(key), can_take)?;
+            let (uid, step) = (next.uid, next.step.clone());
+            let credit = tables.sessions.take_from(key, next.slots)?;
+            let Some(task) = tables.waiting.remove(uid, &step) else {
                 tables.sessions.release(credit);
                 return None;
             };
+            tables.sessions.serve(key, &task.key.namespace);
             Some((task, credit))
         });
     }

@@ -73,6 +73,8 @@ const SHARING_MAX: usize = 16 * 1024;
 pub struct Sessions {
     sessions: BTreeMap<SessionKey, Session>,
     by_queue: BTreeMap<String, VecDeque<SessionKey>>,
+    /// The namespace of the last task of each session.
+    served: BTreeMap<SessionKey, String>,
     /// The workers of streams that still bring messages, although their process has a newer session.
     superseded: BTreeMap<SessionKey, WorkerId>,
     /// Incarnations that had a session while another process with the same worker name had one,
@@ -115,6 +117,7 @@ impl Sessions {
     /// Forgets a worker's session and its credits.
     pub fn close(&mut self, key: SessionKey) -> Option<Session> {
         self.superseded.remove(&key);
+        self.served.remove(&key);
         let session = self.sessions.remove(&key)?;
         self.unlist(&session.queues, key);
         Some(session)
@@ -129,6 +132,16 @@ impl Sessions {
         }
         self.superseded.retain(|key, _| key.link != link);
         keys
+    }
+
+    /// Records that an open session gets a task of this namespace.
+    pub fn serve(&mut self, key: SessionKey, namespace: &str) {
+        namespace.clone_into(self.served.entry(key).or_default());
+    }
+
+    /// The namespace of the last task of a session. Empty if it has had none.
+    pub fn last_served(&self, key: SessionKey) -> &str {
+        self.served.get(&key).map_or("", String::as_str)
     }
 
     /// The worker's session with this key. `None` if it is closed or unknown.

@@ -81,6 +81,7 @@ impl Tables {
             self.sessions.release(credit);
             return None;
         };
+        self.sessions.serve(credit.session, &task.key.namespace);
         Some((task, credit))
     }
 

@@ -11,6 +11,9 @@
 //! would queue behind the first steps of all newer runs, and during an overload hardly a run would end. Later tasks
 //! get no such head start, so a long loop can't keep new runs out.
 //!
+//! **Namespaces take turns.** Each namespace has a first task. The one with the lowest rank sets the priority. Of the namespaces
+//! whose first task has at least that priority, a worker serves the one whose name follows that which it served last.
+//!
 //! This state is only in memory. A new leader rebuilds it from the `open` index of its shard.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +98,8 @@ enum WaitingFor {
 pub struct Waiting {
     next: u64,
     sub_queues: BTreeMap<SubQueue, BTreeMap<QueuePosition, WaitingTask>>,
+    /// The positions by namespace, for each sub-queue that has had tasks of several namespaces since it was empty.
+    mixed: BTreeMap<SubQueue, BTreeMap<String, BTreeSet<QueuePosition>>>,
     /// The keys of `sub_queues` whose tasks take several slots.
     large: BTreeSet<SubQueue>,
     awaiting_permits: BTreeMap<LimitRefs, BTreeMap<QueuePosition, WaitingTask>>,
@@ -145,6 +150,13 @@ impl Waiting {
         if sub_queue.slots > 1 {
             self.large.insert(sub_queue.clone());
         }
+        if let Some((_, first)) = self.sub_queues.get(&sub_queue).and_then(BTreeMap::first_key_value)
+            && (first.key.namespace != task.key.namespace || self.mixed.contains_key(&sub_queue))
+        {
+            let so_far = || [(first.key.namespace.to_string(), self.sub_queues[&sub_queue].keys().copied().collect())].into();
+            let positions = self.mixed.entry(sub_queue.clone()).or_insert_with(so_far);
+            positions.entry(task.key.namespace.to_string()).or_default().insert(position);
+        }
         let tasks = self.sub_queues.entry(sub_queue).or_default();
         tasks.insert(position, task);
         tasks.len() == 1
@@ -182,17 +194,22 @@ impl Waiting {
         self.remove(uid, &step)
     }
 
-    /// Finds the sub-queue with the first task that a worker can take, if it serves these queues.
-    /// Skips sub-queues for which `can_take` is false.
-    pub fn first_sub_queue(&self, queues: &[String], can_take: impl Fn(&SubQueue) -> bool) -> Option<SubQueue> {
+    /// Finds the next task for a worker that serves these queues, and has served the namespace `last` before. Skips sub-queues
+    /// for which `can_take` is false.
+    pub fn next_for<'a>(&'a self, queues: &'a [String], last: &str, can_take: impl Fn(&SubQueue) -> bool) -> Option<&'a WaitingTask> {
         if self.sub_queues.is_empty() {
             return None;
         }
-        let sub_queues = queues.iter().flat_map(|queue| self.sub_queues_of(queue));
-        let firsts = sub_queues
-            .filter(|(sub_queue, _)| can_take(sub_queue))
-            .filter_map(|(sub_queue, tasks)| Some((*tasks.first_key_value()?.0, sub_queue)));
-        firsts.min_by_key(|(position, _)| *position).map(|(_, sub_queue)| sub_queue.clone())
+        let firsts = || {
+            let sub_queues = queues.iter().flat_map(|queue| self.sub_queues_of(queue)).filter(|(sub_queue, _)| can_take(sub_queue));
+            sub_queues.flat_map(|(sub_queue, tasks)| {
+                let by_namespace = self.mixed.get(sub_queue).into_iter().flat_map(BTreeMap::values);
+                tasks.first_key_value().into_iter().chain(by_namespace.filter_map(|positions| tasks.get_key_value(positions.first()?)))
+            })
+        };
+        let (_, oldest) = firsts().min_by_key(|(position, _)| **position)?;
+        let due = firsts().filter(|(_, task)| task.priority <= oldest.priority);
+        due.min_by_key(|&(position, task)| (*task.key.namespace <= *last, &task.key.namespace, *position)).map(|(_, task)| task)
     }
 
     /// The sub-queues of tasks with several slots whose first task comes before that of `sub_queue`. All of them if no
@@ -226,6 +243,13 @@ impl Waiting {
                 if tasks.is_empty() {
                     self.sub_queues.remove(&sub_queue);
                     self.large.remove(&sub_queue);
+                    self.mixed.remove(&sub_queue);
+                } else if let Some(by_namespace) = self.mixed.get_mut(&sub_queue)
+                    && let Some(positions) = by_namespace.get_mut(&*task.key.namespace)
+                    && positions.remove(&position)
+                    && positions.is_empty()
+                {
+                    by_namespace.remove(&*task.key.namespace);
                 }
                 self.changed.insert(sub_queue);
                 task

@@ -86,12 +86,12 @@ fn a_worker_gets_the_first_task_of_the_sub_queues_that_it_fits() {
     let queues = ["q".to_owned()];
     let first = |labels: &[(&str, &str)]| {
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        waiting.first_sub_queue(&queues, |sub_queue| sub_queue.fits(&labels)).map(|sub_queue| !sub_queue.selectors.is_empty())
+        waiting.next_for(&queues, "", |sub_queue| sub_queue.fits(&labels)).map(|task| !task.selectors.is_empty())
     };
     assert_eq!(first(&[("gpu", "yes"), ("zone", "a")]), Some(true));
     assert_eq!(first(&[("gpu", "no")]), Some(false));
     assert_eq!(first(&[]), Some(false));
-    assert_eq!(waiting.first_sub_queue(&queues, |_| false), None, "the queue is paused");
+    assert_eq!(waiting.next_for(&queues, "", |_| false), None, "the queue is paused");
 }
 
 #[test]
@@ -168,4 +168,42 @@ fn the_next_step_of_a_run_comes_before_newer_runs_but_not_before_a_better_priori
     waiting.push(queued("urgent", 2, 100_000, 100_000));
     let order: Vec<_> = std::iter::from_fn(|| waiting.pop(&plain())).map(|task| task.step.to_string()).collect();
     assert_eq!(order, ["urgent", "of-oldest-run", "of-older-run", "of-new-run"]);
+}
+
+/// The namespaces of the next tasks of one worker, which has served `last` before.
+fn turns(waiting: &mut Waiting, last: &str, count: usize) -> String {
+    let mut served = vec![last.to_owned()];
+    for _ in 0..count {
+        let next = waiting.next_for(&["q".to_owned()], served.last().unwrap(), |_| true).unwrap().clone();
+        served.push(waiting.remove(next.uid, &next.step).unwrap().key.namespace.to_string());
+    }
+    served[1..].concat()
+}
+
+fn of(namespace: &str, number: usize, priority: u8, since: i64) -> WaitingTask {
+    WaitingTask { key: RunKey::new(namespace, "r"), since: Timestamp(since), ..task(&format!("{namespace}{number}"), priority, None) }
+}
+
+#[test]
+fn namespaces_take_turns_however_long_one_has_waited() {
+    for task_type in ["", "other"] {
+        let mut waiting = Waiting::default();
+        (0..10_000).for_each(|number| drop(waiting.push(of("b", number, 3, 0))));
+        for (namespace, number) in [("a", 0), ("c", 0), ("c", 1)] {
+            waiting.push(WaitingTask { task_type: task_type.into(), ..of(namespace, number, 3, 60 * AGE) });
+        }
+        assert_eq!(turns(&mut waiting, "b", 7), "cabcbbb");
+        waiting.remove_shard(1);
+        assert!(waiting.mixed.is_empty());
+    }
+}
+
+#[test]
+fn a_namespace_with_a_later_priority_gets_no_turn_until_it_has_aged() {
+    let mut waiting = Waiting::default();
+    for (number, since) in [0, 1, 3 * AGE].into_iter().enumerate() {
+        waiting.push(of("a", number, 1, since));
+    }
+    waiting.push(of("b", 0, 3, 0));
+    assert_eq!(turns(&mut waiting, "a", 4), "aaba");
 }
