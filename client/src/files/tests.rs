@@ -236,7 +236,7 @@ async fn an_output_waits_for_a_storage_that_is_down() {
     assert_eq!(fixture.store(&["a"]).await.unwrap_err().kind, StorageUnavailable);
 
     let mount = |_: &FileError| fs::rename(fixture.path("unmounted"), fixture.path("storage")).unwrap();
-    let files = fixture.storage.store_outputs_with(&origin(), &outputs(&["a"]), &fixture.path("make"), &mount).await.unwrap();
+    let files = fixture.storage.store_outputs_with(&origin(), &outputs(&["a"]), &fixture.path("make"), false, &mount).await.unwrap();
     assert_eq!(fs::read(in_storage(&files["a"])).unwrap(), b"1");
 }
 

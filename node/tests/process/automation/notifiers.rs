@@ -248,3 +248,24 @@ async fn a_spent_budget_is_reported_until_it_has_recovered() {
     let told = receivers.taken.lock().iter().filter(|got| is_burn(false)(&got.body)).count();
     assert_eq!(told, 1, "once, although the budget stayed spent");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_notice_names_the_step_that_failed_the_run_and_no_tolerated_item() {
+    let receivers = Receivers::default();
+    let base = receivers.start().await;
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    apply_notifier(&client, &format!("{{on: [failed], to: [{{http: {{url: '{base}/events'}}}}]}}")).await;
+    let workflow = "api_version: quorus/v1
+kind: Workflow
+metadata: {name: two}
+spec:
+  steps:
+    - {id: each, for_each: {in: [1], max_failures: 1, steps: [{id: tolerated, fail: {}}]}}
+    - {id: pause, needs: [each], wait: {for: 10ms}}
+    - {id: last, needs: [pause], fail: {}}
+";
+    start(&client, "two", "r", apply(&client, workflow).await).await;
+    let notice = receivers.took("events", "that the run has failed", |event| event["type"] == "quorus.run.failed").await;
+    assert_eq!(notice.body["data"]["step"], "last", "{}", notice.body);
+}

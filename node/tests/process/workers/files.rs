@@ -255,7 +255,7 @@ async fn step_files_may_be_absent_matched_by_patterns_or_left_by_a_failure() {
 }
 
 fn output_of_step(setup: &Setup, run: &v1::Run) -> Value {
-    serde_json::from_str(&stdout(&mut setup.quorus(&["runs", "output", &run.run_id, "only"]))).unwrap()
+    serde_json::from_str(&stdout(&mut setup.quorus(&["runs", "output", &run.run_id, "--step", "only"]))).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -188,7 +188,9 @@ fn of(namespace: &str, number: usize, priority: u8, since: i64) -> WaitingTask {
 fn namespaces_take_turns_however_long_one_has_waited() {
     for task_type in ["", "other"] {
         let mut waiting = Waiting::default();
-        (0..10_000).for_each(|number| drop(waiting.push(of("b", number, 3, 0))));
+        for number in 0..10_000 {
+            waiting.push(of("b", number, 3, 0));
+        }
         for (namespace, number) in [("a", 0), ("c", 0), ("c", 1)] {
             waiting.push(WaitingTask { task_type: task_type.into(), ..of(namespace, number, 3, 60 * AGE) });
         }
