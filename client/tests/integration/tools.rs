@@ -257,3 +257,11 @@ spec: {steps: [{id: hosts, for_each: {in: [web-1, db-1], steps: [{id: reboot, ta
     let (code, _, stderr) = quorus(&["test", "."], folder.path());
     assert!(code == 1 && stderr.contains("hosts[1].reboot (db-1) "), "{stderr}");
 }
+
+#[test]
+fn make_passes_the_profile_on_to_scripts() {
+    let mut make = Command::new("make");
+    make.args(["--silent", "--eval", "profile: ; @printenv PROFILE", "profile"]).env("PROFILE", "measure").env_remove("MAKEFLAGS");
+    let output = make.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "measure\n");
+}

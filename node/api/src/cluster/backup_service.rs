@@ -9,7 +9,7 @@ use quorus_node_request::wire::{RequestContext, errors, errors::reason, from_pro
 use quorus_node_state::{
     archive::{
         ArchiveError, ClusterFile,
-        layout::{by_group, shown},
+        layout::{CopyName, by_group, shown},
     },
     codec,
     formats::Format,
@@ -131,19 +131,15 @@ impl BackupService for Api {
         archive.check_unmixed(&cluster).await.map_err(unusable)?;
         let groups = by_group(cluster.shards, &archive.list("", None).await.map_err(unusable)?);
         let ranges = shown(&groups);
-        let mut copies = Vec::new();
-        for (group, copy) in groups.iter().flat_map(|(group, files)| files.copies.iter().map(move |copy| (*group, copy))) {
-            copies
-                .extend(copy.shards(group).take_while(|shard| *shard <= cluster.shards).map(|shard| (copy.mark, group, copy.index, shard)));
-        }
-        // The shards of a copy stay together. Around a split, two groups have copies of a shard with the same mark.
-        copies.sort_unstable();
         Ok(Response::new(v1::ListBackupsResponse {
             url: archive.url().to_owned(),
             cluster_id: cluster.cluster_id,
             began: Some(to_proto::time(Timestamp(cluster.began))),
             restorable: ranges.iter().map(|range| v1::TimeRange { first: time(range.first), last: time(range.last) }).collect(),
-            copies: copies.into_iter().map(|(mark, _, index, shard)| v1::BackupCopy { shard, time: time(mark), index }).collect(),
+            copies: copies_of_shards(
+                groups.iter().flat_map(|(group, files)| files.copies.iter().map(|copy| (*group, *copy))),
+                cluster.shards,
+            ),
         }))
     }
 }
@@ -168,6 +164,18 @@ impl Api {
 fn duration(given: Option<prost_types::Duration>, default: Duration, field: &str) -> Result<Duration, Status> {
     let Some(given) = given else { return Ok(default) };
     Duration::try_from(given).map_err(|_| errors::invalid(vec![(field.to_owned(), "is negative".into())]))
+}
+
+/// An entry for each shard of each copy. The shards of a copy stay together, although around a split two groups have copies of a
+/// shard with the same mark.
+fn copies_of_shards(copies: impl Iterator<Item = (u32, CopyName)>, shards: u32) -> Vec<v1::BackupCopy> {
+    let mut copies: Vec<_> = copies.collect();
+    copies.sort_unstable_by_key(|(group, copy)| (copy.mark, *group, copy.index));
+    let of_copy = |(group, copy): (u32, CopyName)| {
+        let own = copy.shards(group).take_while(move |shard| *shard <= shards);
+        own.map(move |shard| v1::BackupCopy { shard, time: time(copy.mark), index: copy.index })
+    };
+    copies.into_iter().flat_map(of_copy).collect()
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -234,5 +242,12 @@ mod tests {
         assert_eq!(seconds(status(Backup::default(), vec![one.clone(), with_gap], Vec::new(), 2, now).restorable_until), Some(3));
         let incomplete = status(Backup::default(), vec![one], vec![2], 2, now);
         assert_eq!((incomplete.restorable_since, incomplete.restorable_until), (None, None));
+    }
+
+    #[test]
+    fn the_shards_of_a_copy_stay_together_around_a_split() {
+        let copies = [(1, CopyName { index: 7, mark: 1, shard_count: 4 }), (3, CopyName { index: 2, mark: 1, shard_count: 2 })];
+        let shards: Vec<_> = copies_of_shards(copies.into_iter(), 4).into_iter().map(|copy| copy.shard).collect();
+        assert_eq!(shards, [1, 2, 3, 4, 3, 4]);
     }
 }
