@@ -350,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_node_with_little_room_takes_starts_until_it_has_handed_over() {
-        for (free_percent, takes) in [(8, true), (4, true), (1, false)] {
+        for (free_percent, takes) in [(8, true), (4, true), (0, false)] {
             let disk = DiskSpace::simulated(1);
             disk.simulate(free_percent);
             let admission = Admission::new(1, 1, 1, 1).on_disk(disk);

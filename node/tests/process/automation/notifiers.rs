@@ -267,5 +267,5 @@ spec:
 ";
     start(&client, "two", "r", apply(&client, workflow).await).await;
     let notice = receivers.took("events", "that the run has failed", |event| event["type"] == "quorus.run.failed").await;
-    assert_eq!(notice.body["data"]["step"], "last", "{}", notice.body);
+    assert_eq!(notice.body["data"]["facts"]["step"], "last", "{}", notice.body);
 }

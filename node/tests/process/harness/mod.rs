@@ -101,6 +101,11 @@ impl Cluster {
 
     /// Starts a new node that joins the cluster, and does not wait for it.
     pub fn begin_to_join(&mut self, id: u64) {
+        // A restored cluster skips the numbers of the nodes of its backup.
+        while self.nodes.next_number() < id {
+            let skipped = self.nodes.add().unwrap();
+            self.nodes.forget(skipped);
+        }
         assert_eq!(self.nodes.add().unwrap(), id);
         self.restart(id);
     }

@@ -291,7 +291,7 @@ async fn a_secret_is_used_and_is_nowhere() {
     assert!(said.contains("***"), "what was said about them is masked");
     let mut all = cluster.disks();
     all.push(("history, run and metrics".into(), said.into_bytes()));
-    assert!(all.iter().any(|(path, _)| path.ends_with("log")) && all.len() > 10);
+    assert!(all.iter().any(|(path, _)| path.ends_with("node-1.log")) && all.len() > 10);
     for (path, bytes) in all {
         for secret in [TOKEN, PASSWORD] {
             assert!(!bytes.windows(secret.len()).any(|window| window == secret.as_bytes()), "{secret} is in {}", path.display());
