@@ -33,7 +33,7 @@ if [[ ${1:-} != --quick ]]; then
     # Private items get documentation, too, because the list of files in a module comment may link to
     # them. With the two variables that `cargo clippy` sets, the crates that it has checked are not checked again.
     RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver CLIPPY_ARGS=-Dwarnings__CLIPPY_HACKERY__ \
-        RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
+        RUSTDOC=$PWD/scripts/rustdoc.sh RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" gate docs scripts/cargo doc --workspace --locked --no-deps --document-private-items --quiet
 fi
 
 if ((${#failed[@]})); then

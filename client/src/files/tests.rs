@@ -154,7 +154,9 @@ fn paths_in_place_of_names_are_refused_before_the_step_begins() {
         }
     }
     let many: Vec<_> = (0..=OUTPUTS_MAX).map(|number| number.to_string()).collect();
-    for files in [json!({"out": ["a", "a"]}), json!({"out": many}), json!({"in": {"a": [], "a/*": []}}), json!({"in": {"a": "/etc/passwd"}})] {
+    for files in
+        [json!({"out": ["a", "a"]}), json!({"out": many}), json!({"in": {"a": [], "a/*": []}}), json!({"in": {"a": "/etc/passwd"}})]
+    {
         assert_eq!(kind(files), InvalidInput);
     }
     assert!(outputs(&["a"]).check("shop", None).unwrap_err().message.contains("--files"));
