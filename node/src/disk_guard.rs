@@ -121,8 +121,7 @@ async fn watch_delay(context: &ServiceContext, space: &DiskSpace, check: &Check)
 async fn step_aside(context: &ServiceContext, space: &DiskSpace, balancer: &Balancer) {
     let mut low_since = None;
     loop {
-        let with_room = balancer.better_leaders(|_, seen| !seen.disk.is_low).len();
-        context.admission.set_can_hand_over(with_room == balancer.led().len());
+        context.admission.set_room_elsewhere(balancer.has_room_elsewhere());
         let level = space.level();
         low_since = low_since.or(Some(Instant::now())).filter(|_| level >= Level::Low);
         if level >= Level::VeryLow || low_since.is_some_and(|since| since.elapsed() >= LOW_FOR) {

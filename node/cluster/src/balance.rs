@@ -112,6 +112,12 @@ impl Balancer {
         self.led().into_iter().filter_map(with_better).collect()
     }
 
+    /// True if each group that this node leads has a replica on another node that is up, and whose disk is not low.
+    pub fn has_room_elsewhere(&self) -> bool {
+        let has_room = |node: NodeId| node != self.me && self.liveness.seen(node).is_some_and(|seen| !seen.disk.is_low);
+        self.led().iter().all(|group| group.status().replicas.iter().any(|replica| has_room(replica.node)))
+    }
+
     /// Transfers leaderships. `why` is for the log.
     pub async fn hand_over(&self, moves: Vec<(Group, NodeId)>, why: &str) {
         let transfer = |(group, node): (Group, NodeId)| async move {

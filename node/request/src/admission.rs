@@ -59,8 +59,8 @@ pub struct Admission {
     disk: DiskSpace,
     /// Says that the disk is slow, while it is.
     slow_disk: Arc<Mutex<Option<String>>>,
-    /// True if nodes with enough room can take all leaderships of this one.
-    can_hand_over: Arc<AtomicBool>,
+    /// True if each group that this node leads has a replica with enough room on another node.
+    has_room_elsewhere: Arc<AtomicBool>,
     /// True while this node tells that it can't serve requests.
     is_unready: Arc<AtomicBool>,
     /// How many runs each namespace may start in a second. 0 for any number.
@@ -156,7 +156,7 @@ impl Admission {
             exports: Pool::new(EXPORTS),
             disk: DiskSpace::unlimited(),
             slow_disk: Arc::default(),
-            can_hand_over: Arc::default(),
+            has_room_elsewhere: Arc::default(),
             is_unready: Arc::default(),
             starts: 0,
             started: Arc::default(),
@@ -187,10 +187,10 @@ impl Admission {
         *self.slow_disk.lock() = slowness;
     }
 
-    /// Records whether nodes with enough room can take all leaderships of this one. If so, a low disk refuses no start in
-    /// the moment before they do.
-    pub fn set_can_hand_over(&self, can: bool) {
-        self.can_hand_over.store(can, Ordering::Relaxed);
+    /// Records whether each group that this node leads has a replica with enough room on another node. If so, a low disk
+    /// refuses no start until that node takes over, which it may not do at once after a fault of its own.
+    pub fn set_room_elsewhere(&self, has_room: bool) {
+        self.has_room_elsewhere.store(has_room, Ordering::Relaxed);
     }
 
     /// Records whether this node can serve requests.
@@ -247,7 +247,7 @@ impl Admission {
     /// Takes a permit for the start of a run, from the pool for changes.
     pub fn start(&self) -> Result<Permit, Status> {
         // A start takes the same room on this disk if another node leads.
-        let is_excused = || self.disk.level() < Level::Exhausted && self.can_hand_over.load(Ordering::Relaxed);
+        let is_excused = || self.disk.level() < Level::Exhausted && self.has_room_elsewhere.load(Ordering::Relaxed);
         match self.disk.refusal().filter(|_| !is_excused()) {
             Some(refusal) => Err(errors::disk_full(refusal)),
             None => self.change(),
@@ -355,7 +355,7 @@ mod tests {
             disk.simulate(free_percent);
             let admission = Admission::new(1, 1, 1, 1).on_disk(disk);
             assert!(admission.start().is_err());
-            admission.set_can_hand_over(true);
+            admission.set_room_elsewhere(true);
             assert_eq!(admission.start().is_ok(), takes, "{free_percent} %");
         }
     }
