@@ -197,7 +197,7 @@ fn pruning_deletes_only_what_the_set_had() {
     assert_eq!((code, stdout.as_str()), (0, "workflow kept would be unchanged (1)\nworkflow dropped would be deleted\n"));
     let (code, _, stderr) = quorus(&["apply", "-f", path, "--set", "shop", "--prune"], &node.endpoint);
     assert_eq!(code, 2);
-    assert!(stderr.contains("dropped") && stderr.contains("nobody is there to ask"), "{stderr}");
+    assert!(stderr.contains("dropped") && stderr.contains("no terminal to confirm it"), "{stderr}");
     assert_eq!(names(&stored), ["dropped", "foreign", "kept"]);
 
     let (code, stdout, stderr) = quorus(&["apply", "-f", path, "--set", "shop", "--prune", "--yes"], &node.endpoint);

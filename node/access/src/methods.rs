@@ -176,7 +176,7 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
         "quorus.v1.RunService",
         &[
             ("CancelRun", needs(Repair, Field)),
-            ("CheckRun", needs(Work, All)),
+            ("CheckRun", needs(Work, Field)),
             ("GetPayload", needs(Data, Reference)),
             ("GetRun", needs(Read, Field)),
             ("GetRunHistory", needs(Read, Field)),
@@ -361,8 +361,7 @@ mod tests {
                     }
                     Needs::Permission(permission, Place::All) => {
                         assert!(permission.is_of_cluster(), "{name}");
-                        // No role gives `work` for one namespace. The method itself checks the namespaces of a worker's key.
-                        assert!(field != "namespace" || name.ends_with("/CheckRun"), "{name} is about one namespace");
+                        assert_ne!(field, "namespace", "{name} is about one namespace");
                     }
                     _ => {}
                 }

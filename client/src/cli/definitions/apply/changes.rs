@@ -84,7 +84,7 @@ fn confirm(args: &Args, globals: &Globals, changes: &[(Name, Change, u64)]) -> R
     });
     term::note(&table::table_with(["CHANGE", "KIND", "NAME", "VERSION", "IN"], &["IN"], rows));
     if !person {
-        let message = format!("{} would be deleted, and nobody is there to ask", plural(deletions, "definition"));
+        let message = format!("{} would be deleted, and there is no terminal to confirm it", plural(deletions, "definition"));
         return Err(Failure::usage(message).hint("say --yes if that is right"));
     }
     term::note(&format!("{} to make. Go on? [y/N] ", plural(deletions + others, "change")));

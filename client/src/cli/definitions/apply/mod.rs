@@ -44,7 +44,7 @@ pub(crate) struct Args {
     /// Name of the set that these definitions form, recorded with each as a label
     #[arg(long, value_name = "NAME")]
     set: Option<String>,
-    /// Delete what the set had before and has no longer
+    /// Delete the members of the set that are not in the files
     #[arg(long, requires = "set")]
     prune: bool,
     /// Change nothing if more definitions than this would be deleted

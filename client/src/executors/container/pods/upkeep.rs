@@ -1,4 +1,4 @@
-//! What a worker does beside its attempts: it follows all pods, renews its claims, and deletes the pods that nobody needs.
+//! What a worker does beside its attempts: it follows all pods, renews its claims, and deletes pods whose attempts have ended.
 
 use std::{convert::Infallible, path::Path, time::Duration};
 
