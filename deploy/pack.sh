@@ -47,6 +47,7 @@ stage() {
     local program share=$root/share
     mkdir -p "$root/bin" "$share"/{doc/quorus,man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
     strip --remove-section=.comment -o "$root/bin/quorus-kube" "$programs/quorus-kube"
+    python3 "$deploy/manual.py" "$root/bin/quorus-kube" "$share/man/man1"
     for program in quorusd quorus; do
         strip --remove-section=.comment -o "$root/bin/$program" "$programs/$program"
         "$root/bin/$program" completions bash >"$share/bash-completion/completions/$program"
