@@ -28,7 +28,7 @@ use self::{
     automation::{calendars, notifiers, schedules, triggers},
     base::{Failure, Globals, failure, help, slips},
     cluster::{backup, nodes, restore},
-    definitions::{apply, diff, import, init, plan, schema, validate, workflows},
+    definitions::{apply, diff, import, init, plan, schema, templates, validate, workflows},
     flow::{concurrency, limits, queues, workers},
     objectives::{maintenance, report, slo},
     output::term,
@@ -73,6 +73,9 @@ enum Command {
     /// List, show, pause and delete workflow definitions
     #[command(subcommand, visible_alias = "workflow")]
     Workflows(workflows::Command),
+    /// List, show and delete templates: steps that workflows share
+    #[command(subcommand, visible_alias = "template", after_help = templates::EXAMPLE)]
+    Templates(templates::Command),
     /// Start a run of a workflow
     #[command(visible_alias = "run")]
     Start(start::Args),
@@ -282,6 +285,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Diff(args) => diff::run(&args, globals).await,
         Command::Apply(args) => apply::run(args, globals).await,
         Command::Workflows(command) => workflows::run(command, globals).await,
+        Command::Templates(command) => templates::run(command, globals).await,
         Command::Start(args) => start::run(args, globals).await,
         Command::Runs(command) => runs::run(command, globals).await,
         Command::Files(command) => files::run(command, globals).await,

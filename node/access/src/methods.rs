@@ -224,6 +224,10 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
         ],
     ),
     (
+        "quorus.v1.TemplateService",
+        &[("ApplyTemplate", needs(Define, Definition)), ("DeleteTemplate", needs(Define, Field)), ("ListTemplates", needs(Read, Field))],
+    ),
+    (
         "quorus.v1.TriggerService",
         &[
             ("ApplyTrigger", needs(Define, Definition)),

@@ -48,9 +48,9 @@ pub(super) fn of(place: Place, message: &[u8]) -> Result<Target, DecodeError> {
         }
         Place::Workflow => match v1::ApplyWorkflowRequest::decode(message)?.definition {
             Some(Definition::Workflow(workflow)) => workflow.metadata.unwrap_or_default().namespace,
-            // The service refuses a text with mistakes, so its namespace does not matter.
+            // The text is only read: whether it is valid depends on the templates of the cluster.
             Some(Definition::Source(source)) => {
-                quorus_spec::load(&source.text, &source.name).ok().and_then(|loaded| loaded.workflow.metadata).unwrap_or_default().namespace
+                quorus_spec::read(&source.text, &source.name).workflow.and_then(|workflow| workflow.metadata).unwrap_or_default().namespace
             }
             None => String::new(),
         },

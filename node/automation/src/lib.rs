@@ -1,7 +1,7 @@
 //! What a node does without a request of the API. [`start`] starts it.
 //!
 //! - [`schedules`]: runs by the clock.
-//! - [`triggers`]: runs and signals by posted events.
+//! - [`triggers`]: runs and signals for events.
 //! - [`notifiers`]: messages to people when something needs them.
 //! - [`audit_hashes`]: records the hashes of the audit logs in group 0.
 
@@ -21,7 +21,7 @@ use quorus_node_service::ServiceContext;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Starts schedules, notifiers and the recording of audit hashes. They run until `stop` is cancelled.
+/// Starts schedules, triggers, notifiers and the recording of audit hashes. They run until `stop` is cancelled.
 pub fn start(
     context: &Arc<ServiceContext>,
     config: &Config,
@@ -31,6 +31,7 @@ pub fn start(
     if let Ok(group) = context.system_group() {
         schedules::start(context.clone(), group, clock_doubt, stop.clone());
     }
+    triggers::start(context, stop);
     audit_hashes::start(context.clone(), stop.clone());
     notifiers::start(context.clone(), config.attention_url.clone(), stop.clone());
 }

@@ -128,6 +128,8 @@ pub mod failure_type {
     pub const NOT_A_LIST: &str = "QuorusNotAList";
     /// A `repeat` reached its maximum number of iterations before its condition held.
     pub const ITERATION_LIMIT: &str = "QuorusIterationLimit";
+    /// All steps of a race have ended, and none has succeeded.
+    pub const NO_WINNER: &str = "QuorusNoWinner";
     /// A child run did not succeed.
     pub const CHILD_FAILED: &str = "QuorusChildFailed";
     /// A child run could not be started.

@@ -16,12 +16,14 @@ pub const SCHEDULE: &str = "quorus.schedule";
 pub const BACKFILL: &str = "quorus.backfill";
 /// The label with the name of the trigger that started a run.
 pub const TRIGGER: &str = "quorus.trigger";
+/// The label with the name of the trigger for which a run fetches events.
+pub const POLL: &str = "quorus.poll";
 /// The label with the begin of the alert that started a run.
 pub const ALERT: &str = "quorus.alert_started_at";
 
 /// True if only nodes may set the label with this name.
 fn is_reserved(name: &str) -> bool {
-    [SCHEDULE, BACKFILL, TRIGGER, ALERT].contains(&name)
+    [SCHEDULE, BACKFILL, TRIGGER, POLL, ALERT].contains(&name)
 }
 
 /// The labels of a workflow that its runs get.

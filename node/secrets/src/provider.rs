@@ -207,7 +207,7 @@ mod tests {
     #[tokio::test]
     async fn a_place_in_vault_needs_its_settings() {
         let place = secret_place::Place::Vault("shop/db#password".to_owned());
-        let places = vec![quorus_proto::v1::SecretPlace { name: "db".to_owned(), place: Some(place) }];
+        let places = vec![quorus_proto::v1::SecretPlace { name: "db".to_owned(), place: Some(place), hosts: Vec::new() }];
         let task = Task { secrets: vec!["db".to_owned()], secret_places: places, ..Task::default() };
         let error = Secrets::default().resolve(&task).await.unwrap_err();
         assert!(error.to_string().contains("set QUORUS_VAULT_ADDR"), "{error}");

@@ -17,6 +17,14 @@ impl Resolved {
         Self { values, mask }
     }
 
+    /// The same secrets, and further values to mask, such as a token that was fetched with them.
+    #[must_use]
+    pub fn masking(&self, further: Vec<String>) -> Self {
+        // No marker has such a name.
+        let further = further.into_iter().enumerate().map(|(number, value)| (format!(" {number}"), value));
+        Self::new(self.values.clone().into_iter().chain(further).collect())
+    }
+
     /// True if the attempt has no secrets.
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()

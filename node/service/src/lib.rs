@@ -42,7 +42,7 @@ pub use internal::builtin_worker::start_builtin_worker;
 pub use read::{
     approvals::waiting_approvals,
     captions,
-    fresh::{apply_known, has_ended, oldest, read_barrier, read_fresh, read_fresh_shards, uid_of},
+    fresh::{apply_known, has_ended, oldest, read_barrier, read_fresh, read_fresh_shards, read_run, uid_of},
     list_runs::list_runs,
 };
 pub(crate) use route::run_request::ask_run;

@@ -29,6 +29,7 @@
 //! | `document` | parses YAML and JSON to a tree with positions |
 //! | `reader` | converts that tree to a protobuf message |
 //! | `workflow` | checks a workflow, and converts it to a plan |
+//! | `templates` | copies templates into workflows, and expands their uses |
 //! | `resources` | checks the other kinds of definitions, such as limits and calendars |
 //! | [`applying`] | has the rules for applying a text with several definitions |
 //! | `values` | reads durations, sizes and `${...}`, and applies JSON Schemas to values |
@@ -36,6 +37,7 @@
 //! | `language` | describes the fields of definitions, for the reader, for people and for editors |
 //! | `output` | prints definitions, and has [`render`], [`export`], [`report`] and [`text`] for messages of the API |
 //! | [`json`] | reads and writes requests and answers of the API as JSON, and describes them in OpenAPI |
+//! | [`argo`] | imports the definitions of Argo Workflows |
 //! | [`wfformat`] | imports recorded scientific workflows |
 //! | `tests` | compares the lists of the manual with the source code |
 //!
@@ -46,6 +48,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod applying;
+pub mod argo;
 mod diagnostics;
 mod document;
 pub mod json;
@@ -54,6 +57,7 @@ mod output;
 
 mod reader;
 mod resources;
+mod templates;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -68,6 +72,7 @@ pub use document::{parse::TEXT_BYTES_MAX, source_map::SourceMap};
 pub use language::{
     explain::{ExplainError, Explanation, Member, about, explain, members, messages},
     json_schema::json_schema,
+    schema::kind_name,
 };
 pub use output::{
     counts::EventCounter,
@@ -90,6 +95,11 @@ pub use resources::{
     run_match::{compile_match, matched_run},
     slo::{Objective, slo_problems},
 };
+pub use templates::{
+    TEMPLATE_KIND,
+    library::{Library, canonical_template, copy_digest, copy_of},
+    shipped::{SHIPPED, SHIPPED_NAMESPACE, shipped_templates},
+};
 pub use values::{
     duration::{format_duration, parse_duration},
     redact::{has_write_only, redact},
@@ -99,7 +109,7 @@ pub use values::{
 pub use workflow::{
     canonical::canonical,
     check::check,
-    compile::{DEFAULT_NAMESPACE, compile},
+    compile::{DEFAULT_NAMESPACE, compile, expanded},
     engine::{Plan, Problem},
     format::{NeededFormat, needed_format},
     header::{API_VERSION, KIND},

@@ -34,4 +34,4 @@ macro_rules! definitions {
     )* };
 }
 
-definitions!(schedule: Schedule, trigger: Trigger, slo: Slo, maintenance: Maintenance);
+definitions!(schedule: Schedule, trigger: Trigger, slo: Slo, maintenance: Maintenance, template: StepTemplate);

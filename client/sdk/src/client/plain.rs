@@ -205,6 +205,16 @@ calls! {
         list_secrets(ListSecretsRequest) -> ListSecretsResponse;
     }
 
+    template_service_client::TemplateServiceClient {
+        /// Creates or changes a shared template. Safe to repeat.
+        apply_template(ApplyTemplateRequest, template, principal) -> ApplyTemplateResponse;
+        /// Deletes a template. If the answer to a try was lost, the repetition may return "not found"
+        /// although the first try deleted it.
+        delete_template(DeleteTemplateRequest, namespace, principal) -> DeleteTemplateResponse;
+        /// Lists templates, or returns one that the namespace may use.
+        list_templates(ListTemplatesRequest, namespace) -> ListTemplatesResponse;
+    }
+
     slo_service_client::SloServiceClient {
         /// Creates or changes an objective. Safe to repeat.
         apply_slo(ApplySloRequest, slo, principal) -> ApplySloResponse;

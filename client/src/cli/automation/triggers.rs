@@ -1,9 +1,10 @@
-//! `quorus triggers`: manages triggers, which start runs when an event is posted.
+//! `quorus triggers`: manages triggers, which start runs for events.
 
 use std::io::Read;
 
 use clap::Subcommand;
 use quorus_client::v1;
+use quorus_spec::text::{plural, trigger_source};
 use serde_json::json;
 
 use crate::cli::{
@@ -32,7 +33,11 @@ Example of a definition:
       workflow: incident
       run_id: \"incident-${event.alert.fingerprint}\"
       input: {alert: \"${event.alert.labels.alertname}\"}
-Events are posted to http://NODE:8401/hooks/default/alerts";
+Events are posted to http://NODE:8401/hooks/default/alerts
+
+In place of `format` and `auth`:
+  after: {workflows: [extract]}                # the end of each successful run is an event
+  poll: {workflow: new-objects, every: 30s}    # the workflow fetches events; needs `event_id`";
 
 const TEST_EXAMPLES: &str = "\
 Examples:
@@ -62,7 +67,7 @@ pub(crate) enum Command {
         #[arg(value_name = "TRIGGER")]
         name: String,
     },
-    /// Refuse events until the trigger is resumed; senders can repeat them later
+    /// Take no events until the trigger is resumed; senders can repeat them later, and ends of runs wait
     Pause {
         /// Name of the trigger
         #[arg(value_name = "TRIGGER")]
@@ -93,7 +98,7 @@ pub(crate) enum Command {
         /// File with a definition, which need not be applied
         #[arg(long, short, value_name = "PATH")]
         file: Option<String>,
-        /// What would be posted: JSON, @FILE, or - for stdin
+        /// What would be posted, the end of a run, or the output of a poll: JSON, @FILE, or - for stdin
         #[arg(long, short, value_name = "JSON")]
         event: String,
         /// With this header; may be repeated
@@ -137,7 +142,8 @@ async fn apply(globals: &Globals, files: &[String], dry_run: bool) -> Result<(),
         if globals.output == Format::Table && !globals.quiet {
             let state = answer.trigger.clone().unwrap_or_default();
             let what = resource::effect(answer.changed, dry_run);
-            term::print(&format!("trigger {} {what}, takes POST {}\n", name(&state), state.path))?;
+            let events = trigger_source(&spec(&state)).unwrap_or_else(|| format!("takes POST {}", state.path));
+            term::print(&format!("trigger {} {what}, {events}\n", name(&state)))?;
         }
         answers.push(render::value(&answer));
     }
@@ -154,7 +160,13 @@ async fn list(globals: &Globals) -> Result<(), Failure> {
     let value = || json!({"triggers": triggers.iter().map(render::value).collect::<Vec<_>>()});
     let row = |state: &v1::TriggerState| {
         let spec = spec(state);
-        let state_of = if state.pause.is_some() { "paused" } else { "open" };
+        let state_of = if state.pause.is_some() {
+            "paused"
+        } else if state.failure.is_some() {
+            "failing"
+        } else {
+            "open"
+        };
         let workflow = trigger_start(&spec).workflow;
         [
             name(state),
@@ -178,7 +190,7 @@ fn warn(globals: &Globals, state: &v1::TriggerState) {
 fn describe(state: &v1::TriggerState) -> String {
     let spec = spec(state);
     let start = trigger_start(&spec);
-    let signal = spec.signal.clone().unwrap_or_default();
+    let (signal, poll) = (spec.signal.clone().unwrap_or_default(), state.poll.clone().unwrap_or_default());
     let metadata = state.trigger.clone().and_then(|trigger| trigger.metadata).unwrap_or_default();
     let who = |principal: &Option<v1::Principal>| principal.as_ref().map(|who| who.subject.clone()).unwrap_or_default();
     let pause =
@@ -188,7 +200,23 @@ fn describe(state: &v1::TriggerState) -> String {
         ("Trigger", name(state)),
         ("Namespace", metadata.namespace),
         ("Description", metadata.description),
-        ("Takes", format!("POST {} on every node's HTTP port", state.path)),
+        ("Takes", if state.path.is_empty() { String::new() } else { format!("POST {} on every node's HTTP port", state.path) }),
+        ("Events", trigger_source(&spec).unwrap_or_default()),
+        (
+            "Last poll",
+            poll.polled_at
+                .map(|at| format!("{}, {}, run {}", time(Some(&at)), plural(poll.events as usize, "event"), poll.run_id))
+                .unwrap_or_default(),
+        ),
+        ("Cursor", cut(&poll.cursor, 200)),
+        (
+            "Fails",
+            state
+                .failure
+                .as_ref()
+                .map(|failure| format!("since {}: {}", time(failure.since.as_ref()), failure.message))
+                .unwrap_or_default(),
+        ),
         ("Format", trigger_format(&spec)),
         ("One run per", per),
         ("Auth", trigger_auth(&spec).to_owned()),

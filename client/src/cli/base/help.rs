@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 /// The commands, by what they are for.
 const GROUPS: &[(&str, &[&str])] = &[
     ("to write workflows", &["init", "try", "validate", "plan", "test", "stub", "explain", "schema", "import"]),
-    ("to apply definitions", &["diff", "apply", "workflows", "schedules", "calendars", "triggers"]),
+    ("to apply definitions", &["diff", "apply", "workflows", "templates", "schedules", "calendars", "triggers"]),
     ("for runs", &["start", "runs", "approvals", "deadletters", "concurrency", "files"]),
     ("for workers", &["worker", "workers", "queues", "limits", "breakers"]),
     ("to observe", &["report", "slo", "maintenance", "notifiers", "audit", "mcp"]),

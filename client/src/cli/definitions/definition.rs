@@ -6,6 +6,7 @@ use quorus_client::{
     v1::{self, apply_workflow_request},
 };
 use quorus_secrets::secret_problems;
+use quorus_spec::Library;
 use quorus_spec::{
     DEFAULT_NAMESPACE, Diagnostic, Loaded, ReadResource,
     applying::{self, Call, Definition, KINDS, Kind, SET_LABEL, Stored},
@@ -51,8 +52,9 @@ pub(crate) struct Name {
 
 impl Resource {
     /// Reads all definitions of a text. The result is empty if the text has none.
-    pub(crate) fn load(source: &Source) -> Vec<Read> {
-        let other = |read: ReadResource| Some(Self::other(source, Kind::named(&read.kind).filter(|kind| !kind.is_workflow())?, read));
+    pub(crate) fn load(source: &Source, library: &Library) -> Vec<Read> {
+        let other =
+            |read: ReadResource| Some(Self::other(source, Kind::named(&read.kind).filter(|kind| !kind.is_workflow())?, read, library));
         let others: Vec<_> = quorus_spec::read_resources(&source.text, &source.name).into_iter().filter_map(other).collect();
         if !others.is_empty() {
             return others;
@@ -62,16 +64,17 @@ impl Resource {
             let warnings = std::mem::take(&mut loaded.warnings);
             (Self::Workflow { source: source.name.clone(), loaded: Box::new(loaded) }, warnings)
         };
-        quorus_spec::load_all(&source.text, &source.name).into_iter().map(|result| result.map(of)).collect()
+        library.load_all(&source.text, &source.name).into_iter().map(|result| result.map(of)).collect()
     }
 
-    fn other(source: &Source, kind: &Kind, read: ReadResource) -> Read {
+    fn other(source: &Source, kind: &Kind, read: ReadResource, library: &Library) -> Read {
         let Some(definition) = Definition::read(&read) else { return Err(read.diagnostics) };
-        let problems = kind.problems(&read, secret_problems);
-        if !problems.is_empty() {
-            return Err(quorus_spec::place(&source.text, &source.name, kind.name, &problems));
+        let problems = kind.problems(&read, secret_problems, library);
+        let found = if problems.is_empty() { Vec::new() } else { quorus_spec::place(&source.text, &source.name, kind.name, &problems) };
+        if found.iter().any(Diagnostic::is_error) {
+            return Err(found);
         }
-        Ok((Self::Other { source: source.name.clone(), definition: Box::new(definition) }, read.diagnostics))
+        Ok((Self::Other { source: source.name.clone(), definition: Box::new(definition) }, [read.diagnostics, found].concat()))
     }
 
     /// Name of the file that the definition came from.

@@ -6,6 +6,7 @@ use quorus_spec::Severity;
 use serde_json::{Value, json};
 use similar::TextDiff;
 
+use super::templates;
 use super::{
     definition::{Latest, Name, Resource},
     set, source,
@@ -36,7 +37,8 @@ pub(crate) struct Args {
 /// mistakes or the cluster returns an error without an exit code of its own.
 pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     let sources = source::read_all(&args.file).map_err(|failure| failure.with_code(exit_code::USAGE))?;
-    let checked = source::check(&sources, Severity::Warning, globals);
+    let library = templates::with_cluster(&sources, globals).await.map_err(|failure| failure.or_code(exit_code::USAGE))?;
+    let checked = source::check_with(&sources, &library, Severity::Warning, globals);
     checked.report().map_err(|_| Failure::silent(exit_code::USAGE))?;
     let client = client::connect(globals)?;
     let (mut text, mut values) = (String::new(), Vec::new());
@@ -50,6 +52,7 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
         set::join(&mut resources, name, globals);
         stale = set::stale(&client, &resources, name, globals).await.map_err(failed)?;
     }
+    let named: Vec<Name> = resources.iter().map(|resource| resource.name().in_namespace(globals)).collect();
     for resource in &mut resources {
         let latest = resource.name().latest(&client).await.map_err(failed)?;
         let diff = compare(resource, latest.as_ref());
@@ -59,8 +62,15 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
             (Some(_), true) => "unchanged",
             (Some(_), false) => "update",
         };
-        values.push(json!({"kind": kind.noun, "name": name, "change": change, "diff": diff}));
+        let mut value = json!({"kind": kind.noun, "name": name, "change": change, "diff": diff});
         text.push_str(&coloured(&diff));
+        if let Some(behind) = templates::behind(&client, resource, &named).await.map_err(failed)? {
+            text.extend(
+                behind.iter().map(|workflow| format!("# workflow {workflow} is behind: it has an older copy of template {name}\n")),
+            );
+            value["behind"] = json!(behind);
+        }
+        values.push(value);
     }
     for name in stale {
         // Somebody may have deleted it since it was listed.

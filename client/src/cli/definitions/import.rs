@@ -13,6 +13,9 @@ use crate::cli::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Definitions of Argo Workflows: Workflow, WorkflowTemplate, ClusterWorkflowTemplate and CronWorkflow
+    #[command(after_help = super::import_argo::EXAMPLES)]
+    Argo(super::import_argo::Args),
     /// A recorded scientific workflow (WfFormat 1.5, wfcommons.org); its programs become tasks of type `replay`
     Wfformat {
         /// File, or - for stdin
@@ -21,7 +24,10 @@ pub(crate) enum Command {
 }
 
 pub(crate) fn run(command: &Command, globals: &Globals) -> Result<(), Failure> {
-    let Command::Wfformat { file } = command;
+    let file = match command {
+        Command::Argo(args) => return super::import_argo::run(args, globals),
+        Command::Wfformat { file } => file,
+    };
     let text = read::argument(file)?;
     let imported = wfformat::import(&text).map_err(|error| {
         let cause = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();

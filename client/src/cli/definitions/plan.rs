@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     let (name, plan) = if args.server {
         of_server(args, globals).await?
     } else {
-        let loaded = source::load_one(&args.file, globals)?;
+        let loaded = source::load_one(&args.file, false, globals).await?;
         check_input(args, &loaded)?;
         of_this_program(&loaded)
     };
@@ -75,7 +75,18 @@ fn check_input(args: &Args, loaded: &Loaded) -> Result<(), Failure> {
 /// Gets the plan from the cluster. It is an error if the cluster finds mistakes.
 async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkflowResponse), Failure> {
     let source = source::read_one(&args.file)?;
-    let definition = Some(Definition::Source(v1::Source { text: source.text.clone(), name: source.name.clone() }));
+    // The cluster takes a text with one definition, and looks for templates in the namespace that this text names.
+    let uses_templates = quorus_spec::read_all(&source.text, "")
+        .into_iter()
+        .filter_map(|read| read.workflow)
+        .any(|mut workflow| !quorus_spec::Library::default().complete(&mut workflow).is_empty());
+    let (definition, in_namespace) = if uses_templates {
+        let workflow = source::only_workflow(&args.file, std::slice::from_ref(&source), true, globals).await?.workflow;
+        (Some(Definition::Workflow(workflow.clone())), Some(workflow))
+    } else {
+        let workflow = quorus_spec::load(&source.text, &source.name).ok().map(|loaded| loaded.workflow);
+        (Some(Definition::Source(v1::Source { text: source.text.clone(), name: source.name.clone() })), workflow)
+    };
     let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?;
     let input = input.map(|text| v1::Payload { data: text.into(), encoding: "json".to_owned() });
     let client = client::connect(globals)?;
@@ -88,7 +99,7 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
         return Err(Failure::silent(quorus_client::exit_code::ERROR));
     }
     // The `match` of a limit can read the namespace. The text had to be sent, too, because only its problems have lines.
-    if let Some(workflow) = in_other_namespace(&source, globals) {
+    if let Some(workflow) = in_namespace.and_then(|workflow| in_other_namespace(workflow, globals)) {
         let request = v1::PlanWorkflowRequest { definition: Some(Definition::Workflow(workflow)), input: None };
         let there = client.plan_workflow(request).await?;
         for (step, there) in plan.steps.iter_mut().zip(there.steps) {
@@ -99,9 +110,9 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
 }
 
 /// The workflow in the namespace of `-n`. `None` if its text has the same namespace, or names one itself.
-fn in_other_namespace(source: &source::Source, globals: &Globals) -> Option<v1::Workflow> {
+fn in_other_namespace(mut workflow: v1::Workflow, globals: &Globals) -> Option<v1::Workflow> {
     let namespace = globals.namespace.as_ref().filter(|namespace| *namespace != quorus_spec::DEFAULT_NAMESPACE)?;
-    let mut workflow = quorus_spec::load(&source.text, &source.name).ok()?.workflow;
+
     workflow.metadata.as_mut().filter(|metadata| metadata.namespace.is_empty())?.namespace.clone_from(namespace);
     Some(workflow)
 }

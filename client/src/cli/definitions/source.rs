@@ -8,9 +8,11 @@ use std::{
 
 use quorus_client::{exit_code, v1};
 use quorus_spec::{Diagnostic, Loaded, Severity, render_all};
+use quorus_spec::{Library, TEMPLATE_KIND};
 use serde_json::Value;
 
 use super::definition::{Name, Resource};
+use super::templates;
 use crate::cli::{
     base::{Failure, Globals, read},
     output::term,
@@ -161,6 +163,11 @@ impl Checked {
 /// the severity if two files define the same name. Such files can't be applied together, but may be
 /// meant for two clusters.
 pub(crate) fn check(sources: &[Source], across_files: Severity, globals: &Globals) -> Checked {
+    check_with(sources, &templates::of_files(sources, globals), across_files, globals)
+}
+
+/// Like [`check`], with the templates of a library.
+pub(crate) fn check_with(sources: &[Source], library: &Library, across_files: Severity, globals: &Globals) -> Checked {
     let documents: Vec<Source> = sources.iter().flat_map(documents).collect();
     let mut checked = Checked::default();
     let mut first: HashMap<Name, &Source> = HashMap::new();
@@ -170,7 +177,7 @@ pub(crate) fn check(sources: &[Source], across_files: Severity, globals: &Global
             continue;
         }
         let mut found = Vec::new();
-        for result in Resource::load(document) {
+        for result in Resource::load(document, library) {
             match result {
                 Ok((resource, warnings)) => {
                     found.extend(warnings);
@@ -197,10 +204,18 @@ pub(crate) fn check(sources: &[Source], across_files: Severity, globals: &Global
     checked
 }
 
-/// Reads and checks a file that must have exactly one definition, which must be a workflow.
-pub(crate) fn load_one(argument: &str, globals: &Globals) -> Result<Loaded, Failure> {
-    let checked = check(&read_definitions(argument)?, Severity::Error, globals);
+/// Reads and checks a file that must have exactly one workflow, and may have templates. With `asks_cluster`, other templates come
+/// from there.
+pub(crate) async fn load_one(argument: &str, asks_cluster: bool, globals: &Globals) -> Result<Loaded, Failure> {
+    only_workflow(argument, &read_definitions(argument)?, asks_cluster, globals).await
+}
+
+/// Like [`load_one`], for an argument that was read.
+pub(crate) async fn only_workflow(argument: &str, sources: &[Source], asks_cluster: bool, globals: &Globals) -> Result<Loaded, Failure> {
+    let library = if asks_cluster { templates::with_cluster(sources, globals).await? } else { templates::of_files(sources, globals) };
+    let mut checked = check_with(sources, &library, Severity::Error, globals);
     checked.report()?;
+    checked.resources.retain(|resource| resource.name().kind.name != TEMPLATE_KIND);
     let count = checked.resources.len();
     match checked.resources.into_iter().next() {
         Some(Resource::Workflow { loaded, .. }) if count == 1 => Ok(*loaded),

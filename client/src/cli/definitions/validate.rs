@@ -18,7 +18,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
-    let checked = source::check(&source::read_all(&args.file)?, Severity::Warning, globals);
+    let sources = source::read_all(&args.file)?;
+    let checked = source::check_with(&sources, &super::templates::of_files(&sources, globals).partial(), Severity::Warning, globals);
     if globals.output != Format::Table {
         let problems = checked.diagnostics.iter().map(|diagnostic| {
             let mut value = render::value(&Problem::from(diagnostic));

@@ -90,7 +90,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     }
     // Check all arguments before anything is changed.
     let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?;
-    let loaded = args.file.as_deref().map(|file| source::load_one(file, globals)).transpose()?;
+    let loaded = match &args.file {
+        Some(file) => Some(source::load_one(file, true, globals).await?),
+        None => None,
+    };
     if let Some(text) = args.traceparent.as_deref().filter(|text| !text.is_empty() && !is_trace_context(text)) {
         // Programs must ignore a context that they can't read, so this is no error.
         let note = format!("the trace context {text:?} is not of the form 00-TRACE-SPAN-FLAGS, so the run begins a trace of its own");

@@ -35,6 +35,9 @@ pub(crate) struct TestFile {
     /// Path of the workflow, relative to the folder of the test file.
     #[serde(default)]
     pub(crate) workflow: Option<Spanned<String>>,
+    /// Files and folders with the templates that the workflow uses, relative to the same folder.
+    #[serde(default)]
+    pub(crate) templates: Vec<Spanned<String>>,
     /// Path of a file or folder with the policies that judge all tests, relative to the folder of the test file.
     #[serde(default)]
     pub(crate) policies: Option<Spanned<String>>,

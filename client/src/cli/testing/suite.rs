@@ -23,6 +23,7 @@ use super::{
     world::World,
 };
 use crate::cli::base::{Failure, read};
+use crate::cli::definitions::source;
 
 /// Maximum number of lines of a run's history that a report shows.
 const LINES_MAX: usize = 60;
@@ -140,7 +141,7 @@ impl Suite {
             let named = case.workflow.as_ref().or(file.workflow.as_ref());
             let workflow = match workflows.entry(named.map(|named| named.value.as_str())) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(load_workflow(&text, named, path, folder)?),
+                Entry::Vacant(new) => new.insert(load_workflow(&text, named, &file.templates, path)?),
             };
             results.push(play(&text, case, workflow, policies.of(case), folder)?);
         }
@@ -187,7 +188,8 @@ fn load_policies(text: &Text<'_>, file: &TestFile, folder: &Path) -> Result<Test
 
 /// Loads the workflow that the test or its file names. Otherwise loads `x.yaml` for a test file
 /// `x.test.yaml`, or else `workflow.yaml`.
-fn load_workflow(text: &Text<'_>, named: Option<&Spanned<String>>, path: &Path, folder: &Path) -> Result<Loaded, String> {
+fn load_workflow(text: &Text<'_>, named: Option<&Spanned<String>>, templates: &[Spanned<String>], path: &Path) -> Result<Loaded, String> {
+    let folder = path.parent().unwrap_or(Path::new(""));
     let stem = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let namesake = stem.split(".test.").next().map(|stem| folder.join(format!("{stem}.yaml")));
     let workflow = match named {
@@ -199,7 +201,25 @@ fn load_workflow(text: &Text<'_>, named: Option<&Spanned<String>>, path: &Path, 
         let at = named.map(|named| named.referenced);
         text.render(&[text.diagnostic("no-workflow", at, failure.text(), "")])
     })?;
-    quorus_spec::load(&definition, &shown).map_err(|diagnostics| render_all(&diagnostics, &definition, true) + "\n")
+    let mut library = quorus_spec::Library::default();
+    library.add_text(&definition, &shown);
+    for place in templates {
+        let sources = source::read(&folder.join(&place.value).to_string_lossy());
+        let sources =
+            sources.map_err(|failure| text.render(&[text.diagnostic("no-templates", Some(place.referenced), failure.text(), "")]))?;
+        sources.iter().for_each(|source| library.add_text(&source.text, &source.name));
+    }
+    // Beside its workflow, a file may have templates, triggers and other definitions.
+    let documents = quorus_spec::applying::documents(&definition);
+    let is_kind = |document: &&String, kind: &str| quorus_spec::read_resources(document, "").iter().any(|read| read.kind == kind);
+    let workflows: Vec<_> = documents.iter().filter(|document| is_kind(document, quorus_spec::KIND)).collect();
+    let only = if let [only] = workflows.as_slice() { only } else { &definition };
+    library.load(only, &shown).map_err(|mut diagnostics| {
+        for unknown in diagnostics.iter_mut().filter(|found| found.code == "unknown-template" && !found.hint.starts_with("did you mean")) {
+            unknown.hint = "name its file or folder in the test file: `templates: [PATH]`".to_owned();
+        }
+        render_all(&diagnostics, &definition, true) + "\n"
+    })
 }
 
 fn play(text: &Text<'_>, case: &Case, workflow: &Loaded, policies: &Policies, folder: &Path) -> Result<TestResult, String> {

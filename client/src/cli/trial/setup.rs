@@ -42,8 +42,9 @@ impl Setup {
         let (resources, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|resource| APPLIED.contains(&resource.name().kind.noun));
         let workflows: Vec<&Resource> = resources.iter().filter(|resource| resource.name().kind.is_workflow()).collect();
         let first = choose(&workflows, wanted)?;
-        let mut remarks: Vec<String> =
-            others.iter().map(Resource::name).map(|other| format!("{} {} is left out of this try", other.kind, other.name)).collect();
+        // The workflows have copies of their templates.
+        let others = others.iter().map(Resource::name).filter(|other| other.kind.name != quorus_spec::TEMPLATE_KIND);
+        let mut remarks: Vec<String> = others.map(|other| format!("{} {} is left out of this try", other.kind, other.name)).collect();
         let (mut workers, mut container_workers) = (Workers::new(), Workers::new());
         let mut slots = 1;
         let (mut waiting, mut reached) = (vec![first], BTreeSet::from([first.name().name]));

@@ -90,7 +90,7 @@ pub(crate) async fn apply<K: Kind, R>(
 /// Refuses a definition that has mistakes, or that needs a newer format.
 pub(crate) async fn check<K: Kind>(context: &ServiceContext, definition: &K) -> Result<(), Status> {
     definition.check(context).await?;
-    require_format(context, K::SINCE, &format!("a definition of the kind {} can be stored", K::NAME)).await
+    require_format(context, K::SINCE, &format!("a definition of the kind {} can be stored", quorus_spec::kind_name(K::NAME))).await
 }
 
 /// Returns whether a command has changed something, and the revision.

@@ -8,5 +8,6 @@ pub(crate) mod policy_service;
 pub(crate) mod schedule_service;
 pub(crate) mod secret_service;
 pub(crate) mod slo_service;
+mod template_service;
 pub(crate) mod trigger_service;
 pub(crate) mod workflow_service;

@@ -3,6 +3,7 @@
 
 use prost::Message;
 use quorus_engine::Timestamp;
+use quorus_node_automation::triggers::poll::{self, Fetched};
 use quorus_node_automation::triggers::secret;
 use quorus_node_automation::triggers::{
     auth,
@@ -11,15 +12,18 @@ use quorus_node_automation::triggers::{
     map::{Owner, map},
     post::Post,
 };
+use quorus_node_request::definitions::trigger::Source;
 use quorus_node_request::{
     definitions::{resource, trigger, trigger::Definition},
     wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, errors::reason, from_proto, limits, to_proto},
 };
+use quorus_node_service::system::{change::require_format, policies, recursion};
 use quorus_node_service::{
     LeaderCall,
     system::change::{check_extension, named, propose, refused},
 };
 use quorus_node_service::{ServiceContext, quotas, system::STRICT_RULES};
+use quorus_node_state::formats::Format;
 use quorus_node_state::system::{Draft, SecretBook};
 use quorus_node_state::{
     codec,
@@ -54,6 +58,7 @@ impl TriggerService for Api {
         let checked = Checked::of(&self.context, message.trigger.clone().unwrap_or_default(), principal(message.principal.clone())).await?;
         self.context.port.read_barrier().await?;
         let warnings = checked.judge(&self.context, &self.context.draft(&[])?)?;
+        let follows_runs = matches!(checked.definition.source, Source::Ends(_));
         let ApplyTrigger { namespace, name, definition: bytes, digest, .. } = checked.apply.clone();
         let command = SystemCommand::ApplyTrigger(checked.apply);
         quotas::check_command(&self.context, &namespace, &command)?;
@@ -66,9 +71,14 @@ impl TriggerService for Api {
         }
         let group = self.context.system_group()?;
         let here = || async {
-            Some(self.ask_trigger(&group, &namespace, &name, &command).await?.and_then(|answer| {
+            let answer = self.ask_trigger(&group, &namespace, &name, &command).await?;
+            let mut warnings = warnings.clone();
+            if let Some(state) = answer.as_ref().ok().and_then(|answer| answer.state.as_ref()).filter(|_| follows_runs) {
+                warnings.extend(policies::confirm(&self.context, &request_context, state.revision).await.unwrap_or_default());
+            }
+            Some(answer.and_then(|answer| {
                 let trigger = self.view_trigger(&namespace, &name, &answer.state.unwrap_or_default())?;
-                Ok(v1::ApplyTriggerResponse { trigger: Some(trigger), changed: answer.changed, warnings: warnings.clone() })
+                Ok(v1::ApplyTriggerResponse { trigger: Some(trigger), changed: answer.changed, warnings })
             }))
         };
         LeaderCall::new(&self.context, &request_context, &message)
@@ -175,7 +185,11 @@ impl TriggerService for Api {
         let owner = Owner { namespace: &namespace, name: &name, principal: principal.as_ref() };
         let mut post = Post::new(headers, body);
         auth::forget_proofs(&definition.auth, &mut post);
-        let found = events(definition.format, definition.per, &post);
+        let found: Result<Box<dyn Iterator<Item = Result<Event, String>>>, String> = match &definition.source {
+            Source::Posts => events(definition.format, definition.per, &post).map(|found| Box::new(found) as _),
+            Source::Ends(_) => post.json().map(|body| Box::new([Ok(Event::of_end(body))].into_iter()) as _),
+            Source::Polls(_) => post.json().and_then(Fetched::of).map(|fetched| Box::new(fetched.events.into_iter().map(Ok)) as _),
+        };
         let found = found.map_err(|message| errors::status(Code::InvalidArgument, reason::INVALID_EVENT, message))?;
         let mut documents = SHOWN_BYTES_MAX;
         let mut shown = |event: &Event| {
@@ -272,7 +286,22 @@ impl Api {
             applied_by: state.applied_by.clone().map(to_proto::stored_principal),
             applied_at: exists.then(|| to_proto::time(Timestamp(state.applied_at_ms))),
             pause,
-            path: format!("/hooks/{namespace}/{name}"),
+            path: if matches!(definition.source, Source::Posts) { format!("/hooks/{namespace}/{name}") } else { String::new() },
+            poll: matches!(definition.source, Source::Polls(_)).then(|| {
+                let log::StoredPoll { polls, cursor, polled_at_ms, events, .. } = state.poll.clone().unwrap_or_default();
+                v1::PollState {
+                    cursor,
+                    polls,
+                    polled_at: (polls > 0).then(|| to_proto::time(Timestamp(polled_at_ms))),
+                    events,
+                    run_id: poll::run_id(name),
+                }
+            }),
+            failure: state
+                .failure
+                .clone()
+                .filter(|_| !matches!(definition.source, Source::Posts))
+                .map(|failure| v1::TriggerFailure { since: Some(to_proto::time(Timestamp(failure.since_ms))), message: failure.message }),
             warnings: warning.into_iter().chain(of_secret.map(quorus_spec::Problem::as_warning)).map(resource::wire).collect(),
         })
     }
@@ -298,6 +327,9 @@ impl Checked {
     pub(super) async fn of(context: &ServiceContext, mut trigger: v1::Trigger, principal: log::Principal) -> Result<Self, Status> {
         let definition = trigger::compile(&trigger).map_err(|problems| refused(&problems))?;
         check_extension(context, definition.extension).await?;
+        if !matches!(definition.source, Source::Posts) {
+            require_format(context, Format::V5, "a trigger can have `after` or `poll`").await?;
+        }
         let metadata = trigger.metadata.get_or_insert_default();
         named(&mut metadata.namespace, &metadata.name)?;
         let (namespace, name) = (metadata.namespace.clone(), metadata.name.clone());
@@ -320,6 +352,18 @@ impl Checked {
             let message = format!("workflow `{}` is not applied yet; events are refused until it is", start.workflow);
             warnings.push(quorus_spec::Problem::error(path, "unknown-workflow", message));
         }
+        let others = match &definition.source {
+            Source::Posts => &[],
+            Source::Ends(workflows) => workflows.as_slice(),
+            Source::Polls(polls) => std::slice::from_ref(&polls.workflow),
+        };
+        for workflow in others {
+            if state.workflow(namespace, workflow, 0).map_err(|error| errors::internal(&error))?.is_none() {
+                let message = format!("workflow `{workflow}` is not applied yet, so the trigger gets no events from it");
+                warnings.push(quorus_spec::Problem::error("spec", "unknown-workflow", message));
+            }
+        }
+        warnings.extend(recursion::trigger_cycle(context, state, (namespace, &self.apply.name), definition)?);
         if definition.auth.unsigned && !context.access.is_secure() {
             let message = "whoever reaches the HTTP port can start or signal runs";
             warnings.push(quorus_spec::Problem::error("spec.auth.unsigned", "unsigned", message));

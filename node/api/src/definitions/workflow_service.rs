@@ -28,6 +28,7 @@ use quorus_node_state::{
 };
 use quorus_proto::v1::{self, Workflow, workflow_service_client::WorkflowServiceClient, workflow_service_server::WorkflowService};
 use quorus_raft::Group;
+use quorus_spec::Library;
 use tonic::{Request, Response, Status, transport::Channel};
 
 use crate::{Api, flow::queue_service::switched};
@@ -80,13 +81,17 @@ impl WorkflowService for Api {
     async fn apply_workflow(&self, request: Request<v1::ApplyWorkflowRequest>) -> Result<Response<v1::ApplyWorkflowResponse>, Status> {
         let request_context = RequestContext::of(&request);
         let size_limit = request_context.size_limit()?;
-        let message = request.into_inner();
+        let mut message = request.into_inner();
         let _permit = self.context.admission.change()?;
         let definition = message.definition.clone().map(|definition| match definition {
             v1::apply_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
             v1::apply_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
         });
-        let mut checked = check(definition).map_err(|problems| errors::invalid_workflow(&problems))?;
+        let mut checked = check_with_templates(&self.context, definition).await?.map_err(|problems| errors::invalid_workflow(&problems))?;
+        // The leader must not look for templates again: it may have others by then, and would not know the caller.
+        if checked.workflow.spec.as_ref().is_some_and(|spec| !spec.templates.is_empty()) {
+            message.definition = Some(v1::apply_workflow_request::Definition::Workflow(checked.workflow.clone()));
+        }
         // If the definition is sent as text, the audit log can't read its namespace and name from the
         // message.
         let (namespace, name) = names(Some(&checked.workflow));
@@ -227,7 +232,7 @@ impl WorkflowService for Api {
             v1::plan_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
             v1::plan_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
         });
-        let Checked { workflow, plan, warnings } = match check(definition) {
+        let Checked { workflow, plan, warnings } = match check_with_templates(&self.context, definition).await? {
             Ok(checked) => checked,
             Err(mut problems) => {
                 size_limit.problems(&mut problems);
@@ -237,7 +242,8 @@ impl WorkflowService for Api {
         if let Some(input) = message.input {
             schemas::check_input(&plan, Some(&from_proto::payload(input)))?;
         }
-        let (rules, hosts) = (self.context.dispatcher.rules(), hosts_by_step(&quorus_spec::to_json_value(&workflow)));
+        let (rules, hosts) =
+            (self.context.dispatcher.rules(), hosts_by_step(&quorus_spec::to_json_value(&quorus_spec::expanded(&workflow))));
         let (namespace, name) = names(Some(&workflow));
         let run = RunInfo { namespace, workflow: name, labels: plan.labels.clone(), ..RunInfo::default() };
         let step = |step| v1::PlannedStep {
@@ -355,8 +361,28 @@ pub(super) enum DefinitionSource {
     Text(v1::Source),
 }
 
+/// Like [`check`], with the latest templates of the cluster.
+async fn check_with_templates(
+    context: &ServiceContext,
+    definition: Option<DefinitionSource>,
+) -> Result<Result<Checked, Vec<v1::Problem>>, Status> {
+    let mut library = Library::default();
+    let workflow = match &definition {
+        Some(DefinitionSource::Message(workflow)) => Some(Workflow::clone(workflow)),
+        Some(DefinitionSource::Text(source)) if source.text.contains("use") => quorus_spec::read(&source.text, &source.name).workflow,
+        _ => None,
+    };
+    if let Some(mut workflow) = workflow
+        && !library.complete(&mut workflow).is_empty()
+    {
+        context.port.read_barrier().await?;
+        super::template_service::complete(&mut library, &context.draft(&[])?, &mut workflow)?;
+    }
+    Ok(check(definition, &library))
+}
+
 /// Checks a definition. If it is invalid, returns all errors and warnings.
-pub(super) fn check(definition: Option<DefinitionSource>) -> Result<Checked, Vec<v1::Problem>> {
+pub(super) fn check(definition: Option<DefinitionSource>, library: &Library) -> Result<Checked, Vec<v1::Problem>> {
     match definition {
         None => Err(vec![v1::Problem {
             path: "definition".to_owned(),
@@ -364,7 +390,7 @@ pub(super) fn check(definition: Option<DefinitionSource>) -> Result<Checked, Vec
             message: "neither `workflow` nor `source` is set".to_owned(),
             ..v1::Problem::default()
         }]),
-        Some(DefinitionSource::Text(source)) => match quorus_spec::load(&source.text, &source.name) {
+        Some(DefinitionSource::Text(source)) => match library.load(&source.text, &source.name) {
             Ok(loaded) => Ok(Checked {
                 workflow: loaded.workflow,
                 plan: loaded.plan,
@@ -372,7 +398,8 @@ pub(super) fn check(definition: Option<DefinitionSource>) -> Result<Checked, Vec
             }),
             Err(diagnostics) => Err(diagnostics.iter().map(v1::Problem::from).collect()),
         },
-        Some(DefinitionSource::Message(workflow)) => {
+        Some(DefinitionSource::Message(mut workflow)) => {
+            library.complete(&mut workflow);
             let (plan, problems) = quorus_spec::check(&workflow);
             let warnings = problems.into_iter().map(resource::wire).collect();
             match plan {

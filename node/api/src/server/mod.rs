@@ -49,7 +49,7 @@ const METADATA_BYTES_MAX: u32 = 2 * TOKEN_BYTES_MAX as u32;
 /// How long open calls may take after the server was told to stop.
 const STOP_WITHIN: Duration = Duration::from_millis(500);
 /// The services whose health is reported. The empty name stands for the whole node.
-const SERVICES: [&str; 24] = [
+const SERVICES: [&str; 25] = [
     "",
     "quorus.v1.AccessService",
     "quorus.v1.AuditLogService",
@@ -69,6 +69,7 @@ const SERVICES: [&str; 24] = [
     "quorus.v1.ScheduleService",
     "quorus.v1.SecretService",
     "quorus.v1.SloService",
+    "quorus.v1.TemplateService",
     "quorus.v1.TriggerService",
     "quorus.v1.TrustService",
     "quorus.v1.WorkerAdminService",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_node_service::ServiceContext;
 use quorus_proto::v1::definition_service_server::DefinitionServiceServer;
+use quorus_proto::v1::template_service_server::TemplateServiceServer;
 use quorus_proto::{
     peer::courier_service_server::CourierServiceServer,
     v1::{
@@ -51,6 +52,7 @@ pub(super) fn of_api(context: &Arc<ServiceContext>, draining: &CancellationToken
         .add_service(LimitServiceServer::new(api()))
         .add_service(SecretServiceServer::new(api()))
         .add_service(SloServiceServer::new(api()))
+        .add_service(TemplateServiceServer::new(api()))
         .add_service(ConcurrencyServiceServer::new(api()))
         .add_service(RestoreServiceServer::new(api()))
         .add_service(TrustServiceServer::new(api()))

@@ -1,4 +1,4 @@
-//! Alarms: messages to receivers of notifiers that are not about a run, but about a schedule or an objective.
+//! Alarms: messages to receivers of notifiers that are not about a run, but about a schedule, a trigger or an objective.
 
 use std::sync::Arc;
 
@@ -66,6 +66,7 @@ fn notices(book: &ResourceBook, alarm: &Alarm) -> Vec<Notice> {
                 over: alarm.over,
                 time_ms: alarm.time.0,
                 subject: Some(alarm.subject.clone()),
+                trigger_uid: 0,
             });
         }
     }

@@ -146,7 +146,7 @@ async fn look(api: &Arc<ServiceContext>, sender: &Sender, pace: &Pace, lanes: &m
 }
 
 /// True if this node leads group 0, as far as it knows.
-pub(super) fn leads_system(api: &ServiceContext) -> bool {
+pub(crate) fn leads_system(api: &ServiceContext) -> bool {
     api.host.group(SYSTEM_GROUP).is_some_and(|group| group.leadership().borrow().here)
 }
 
@@ -181,7 +181,7 @@ impl Found {
             let part = store.notices_after(after, PART)?;
             let is_last = part.len() < PART;
             after = part.last().map(|(key, _)| *key);
-            for (key, notice) in part {
+            for (key, notice) in part.into_iter().filter(|(_, notice)| notice.cause() != NoticeCause::Ended) {
                 self.add(lanes, Some(led), Entry::Shard(key), notice);
             }
             if is_last {

@@ -157,7 +157,9 @@ fn words(notice: &Notice, run: &RunSummary, item: &str, description: &str) -> (S
             (format!("Step {} of run {name} waits for an approval", named(&notice.step, item)), reason)
         }
         // Notices with these causes are not about runs.
-        NoticeCause::Unspecified | NoticeCause::Missing | NoticeCause::SloBurns => (format!("Run {name}"), String::new()),
+        NoticeCause::Unspecified | NoticeCause::Ended | NoticeCause::Missing | NoticeCause::SloBurns => {
+            (format!("Run {name}"), String::new())
+        }
     }
 }
 

@@ -32,6 +32,7 @@ pub mod sender;
 use std::sync::Arc;
 
 pub(crate) use alarm::{Alarm, raise};
+pub(crate) use lanes::leads_system;
 pub(crate) use message::known_facts;
 use quorus_node_service::ServiceContext;
 use reqwest::Url;

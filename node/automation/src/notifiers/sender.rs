@@ -81,7 +81,7 @@ impl Sender {
     }
 
     async fn resolve(&self, rules: &SecretBook, secrets: Vec<String>) -> Result<Resolved, NotSent> {
-        let secret_places = secret_places(rules, &secrets);
+        let secret_places = secret_places(rules, &secrets, false);
         let wanted = Task { secrets, secret_places, ..Task::default() };
         self.secrets.resolve(&wanted).await.map_err(|error| NotSent::for_all(error.to_string()))
     }

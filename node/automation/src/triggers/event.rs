@@ -87,6 +87,21 @@ pub fn events(format: EventFormat, per: AlertUnit, post: &Post) -> Result<Events
     }
 }
 
+impl Event {
+    /// An event that no request has brought.
+    pub fn found(id: Option<String>, body: Value) -> Self {
+        let document = object([("id", id.clone().into()), ("body", body.clone()), ("headers", Map::new().into())]);
+        Self { id, document: Arc::new(document), input: body }
+    }
+
+    /// The event for the end of a run. A run that is repaired may end again, and fires once for each status.
+    pub fn of_end(body: Value) -> Self {
+        let text = |member: &str| body[member].as_str().unwrap_or_default();
+        let id = format!("{} {}", text("run_uid"), text("status"));
+        Self::found(Some(id), body)
+    }
+}
+
 impl Events {
     fn one(event: Event) -> Self {
         Self::One(Some(event).into_iter())

@@ -40,24 +40,20 @@ use quorus_node_access::{Permission, Where, decide};
 use quorus_node_base::{net::charset, observe::names};
 use quorus_node_request::{
     definitions::{trigger, trigger::Definition},
-    wire::{RequestContext, errors::reason, from_proto, to_proto},
+    wire::{errors::reason, to_proto},
 };
-use quorus_node_service::{
-    Answered, Change, ChangeRun, Owned, ServiceContext, Signal, SignalWithStart, StartRun, change_run, signal_with_start, start_run,
-};
-use quorus_proto::{
-    log::{Principal, StoredTrigger},
-    v1::{SignalRunRequest, StartRunRequest},
-};
+use quorus_node_service::{Owned, ServiceContext};
+use quorus_proto::log::{Principal, StoredTrigger};
 use tokio::{sync::Semaphore, time::Instant};
-use tonic::{Code, Status};
+use tonic::Code;
 
+use super::deliver::start;
 use super::{
-    answer::{Answer, EventEffect, HookError, Outcome, answer},
+    answer::{Answer, HookError, Outcome, answer},
     auth::{self, AuthError},
     body,
     event::{Event, Events, events},
-    map::{Mapped, Owner, map},
+    map::{Owner, map},
     post::Post,
     refresh::Refresh,
 };
@@ -222,6 +218,11 @@ async fn take_event(hooks: &Hooks, namespace: &str, name: &str, head: &Parts, bo
         tracing::error!(namespace, trigger = name, error, "a trigger's definition can't be read");
         HookError::new(StatusCode::INTERNAL_SERVER_ERROR, reason::INTERNAL, "the trigger can't be read; the node's log says more")
     })?;
+    if !matches!(definition.source, trigger::Source::Posts) {
+        body::read(&head.headers, body, &hooks.room, &mut room).await?;
+        let message = format!("trigger {name:?} takes no posted events: it has `after` or `poll`");
+        return Err(HookError::new(StatusCode::NOT_FOUND, reason::TRIGGER_NOT_FOUND, message));
+    }
     let sender = if definition.auth.unsigned { check_sender(context, namespace, head).await } else { Ok(None) };
     let body = body::read(&head.headers, body, &hooks.room, &mut room).await?;
     let sender = sender?;
@@ -368,60 +369,6 @@ async fn carry_out(
 
 fn too_late() -> HookError {
     HookError::new(StatusCode::SERVICE_UNAVAILABLE, reason::OVERLOADED, "the time for the post was over before this event was begun")
-}
-
-async fn start(context: &Arc<ServiceContext>, mapped: Mapped, traceparent: &str, within: Duration) -> Result<EventEffect, Status> {
-    let start = mapped.start.map(|request| StartRunRequest { traceparent: traceparent.to_owned(), ..request });
-    match (start, mapped.signal) {
-        (None, None) => Ok(EventEffect::Ignored),
-        (Some(request), None) => start_one(context, request, within).await,
-        (start, Some(signal)) => signal_one(context, start, signal, within).await,
-    }
-}
-
-/// The principal is the stored owner of the trigger, and not the claim of a caller. So it stays verified.
-fn as_owner(start: StartRunRequest) -> StartRun {
-    let principal = from_proto::principal_of_node(start.principal.clone().unwrap_or_default());
-    StartRun { principal, ..start.into() }
-}
-
-async fn start_one(context: &Arc<ServiceContext>, start: StartRunRequest, within: Duration) -> Result<EventEffect, Status> {
-    let run_id = start.run_id.clone();
-    let mut start = as_owner(start);
-    // Boxed, because the compiler limits how deep futures are nested.
-    let existing = match start_run(context, &RequestContext::within(within), &mut start).boxed().await? {
-        Answered::Here(started) => started.existing,
-        Answered::Elsewhere(answer) => answer.existing,
-    };
-    Ok(EventEffect::Run { run_id, existing })
-}
-
-/// Sends a signal with the id of its event. The run takes a signal once, even if the event is
-/// repeated.
-async fn signal_one(
-    context: &Arc<ServiceContext>,
-    start: Option<StartRunRequest>,
-    signal: SignalRunRequest,
-    within: Duration,
-) -> Result<EventEffect, Status> {
-    let SignalRunRequest { namespace, run_id, name, signal_id, payload, principal } = signal;
-    let signalled = EventEffect::Signalled { run_id: run_id.clone(), signal: name.clone() };
-    let signal = Signal { name, id: signal_id, payload: payload.map(from_proto::payload) };
-    let request_context = RequestContext::within(within);
-    // Boxed, because the compiler limits how deep futures are nested.
-    match start {
-        None => {
-            let change = Change::Signal(signal);
-            let mut request =
-                ChangeRun { namespace, run_id, principal: from_proto::principal_of_node(principal.unwrap_or_default()), change };
-            change_run(context, &request_context, &mut request).boxed().await?;
-        }
-        Some(start) => {
-            let mut request = SignalWithStart { start: as_owner(start), signal };
-            signal_with_start(context, &request_context, &mut request).boxed().await?;
-        }
-    }
-    Ok(signalled)
 }
 
 #[cfg(test)]

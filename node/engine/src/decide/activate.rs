@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Decider, End, permanent, task::schedule::GenerationStart};
+use crate::Millis;
 use crate::{
     EvaluationError, EventKind, Failure, Payload, Phase, PlannedFail, PlannedKind, PlannedTask, PlannedTemplate, PlannedWait, RunOn,
     SkipCause, StepStatus, Timestamp,
@@ -30,7 +31,7 @@ impl<'d> Decider<'_, 'd, '_> {
         if let Verdict::Skip(cause) = self.verdict(instance) {
             return self.end(instance, End { skip: Some(cause), ..End::of(StepStatus::Skipped) });
         }
-        if self.is_only_observed(instance) {
+        if self.is_only_observed(instance) || self.has_lost(instance) || self.is_too_late(instance) {
             return self.end(instance, End::of(StepStatus::Cancelled));
         }
         match step.condition.as_ref().map(|condition| condition.evaluate_bool(&self.draft.view(instance))) {
@@ -38,7 +39,10 @@ impl<'d> Decider<'_, 'd, '_> {
             Some(Err(error)) => return self.fail_step(instance, error.into_failure("if")),
             Some(Ok(true)) | None => {}
         }
-        self.execute(instance);
+        match self.planned_timeout(instance) {
+            Ok(_) => self.execute(instance),
+            Err(failure) => self.fail_step(instance, failure),
+        }
     }
 
     fn execute(&mut self, instance: &Instance<'d>) {
@@ -124,6 +128,18 @@ impl<'d> Decider<'_, 'd, '_> {
     pub(super) fn step_deadline(&self, instance: &Instance<'d>) -> Option<Timestamp> {
         let ready_at = self.draft.current(instance).and_then(|state| state.ready_at).unwrap_or(self.context.now);
         self.step_timeout(instance).map(|timeout| ready_at.plus(timeout))
+    }
+
+    /// The `timeout` of a step. A computed one is the same in each try.
+    pub(super) fn planned_timeout(&self, instance: &Instance<'d>) -> Result<Option<Millis>, Failure> {
+        let Some(expression) = instance.step.computed_timeout.as_ref().filter(|_| instance.item.is_none()) else {
+            return Ok(instance.step.timeout);
+        };
+        let value = expression.evaluate(&self.draft.view_when_ready(instance)).map_err(|error| error.into_failure("timeout"))?;
+        let timeout = value.as_str().and_then(parse_millis).filter(|timeout| timeout.0 > 0);
+        timeout
+            .map(Some)
+            .ok_or_else(|| permanent(failure_type::EXPRESSION, "timeout: the value is not a duration above zero, such as \"90s\""))
     }
 
     /// Renders a template to a value that becomes an output.

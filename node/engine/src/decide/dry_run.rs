@@ -53,7 +53,9 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// The time limit of a step in this run.
     pub(super) fn step_timeout(&self, instance: &Instance<'d>) -> Option<Millis> {
-        instance.step.timeout.map(|timeout| if self.is_dry_run() && is_gate(instance) { timeout.min(DRY_RUN_GATE) } else { timeout })
+        self.planned_timeout(instance)
+            .ok()?
+            .map(|timeout| if self.is_dry_run() && is_gate(instance) { timeout.min(DRY_RUN_GATE) } else { timeout })
     }
 
     /// Returns what a task of a dry run is scheduled with. `None` if the task was skipped instead.

@@ -55,7 +55,9 @@ impl<'d> Decider<'_, 'd, '_> {
         if instance.scope.is_none() && !matches!(instance.step.role, Role::Body) {
             return;
         }
-        self.fail_scope(&instance.scope, failure.of_step(&instance.id));
+        if !self.has_lost(instance) && !self.defers_failure(instance) {
+            self.fail_scope(&instance.scope, failure.of_step(&instance.id));
+        }
     }
 
     /// True if a compensation may have to undo this step: the step did its work, or may have done

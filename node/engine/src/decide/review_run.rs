@@ -20,7 +20,9 @@ impl Decider<'_, '_, '_> {
         let is_still = !self.draft.index.has_open(&None);
         // Also true if the run was cancelled after the failure.
         let has_failed = head.failure.is_some();
-        match head.phase() {
+        let phase = head.phase();
+        match phase {
+            Phase::Forward if self.fails_late(&None) => {}
             Phase::Forward => self.review_run_forward(),
             // The run was reopened after its end, but was denied a slot. So it ends again without
             // doing anything.

@@ -15,7 +15,15 @@ impl<'d> Decider<'_, 'd, '_> {
                 Ok((list, total)) => (Some(list), total),
                 Err(failure) => return self.fail_step(instance, failure),
             },
-            PlannedKind::Repeat(repeat) => (None, repeat.max_iterations),
+            PlannedKind::Repeat(repeat) => {
+                match repeat.initial.as_ref().map(|initial| self.render(instance, initial, "repeat.initial")).transpose() {
+                    Ok(initial) => (initial, repeat.max_iterations),
+                    Err(failure) => return self.fail_step(instance, failure),
+                }
+            }
+            PlannedKind::Group(_) if let Err(error) = self.draft.parameters(instance) => {
+                return self.fail_step(instance, error.into_failure("with"));
+            }
             _ => (None, 0),
         };
         let step_deadline = self.step_deadline(instance);

@@ -24,7 +24,7 @@ pub(crate) trait Steps {
     fn ids(&self) -> Vec<&str>;
     /// JSON Schema of a step's output, if it has one.
     fn schema(&self, step: &StepReference) -> Option<&serde_json::Value>;
-    /// JSON Schema of the run's input, if it has one.
+    /// JSON Schema of `input`, if it has one.
     fn input_schema(&self) -> Option<&serde_json::Value>;
     /// Notes that an expression reads this flag of an output, and so allows the cut that the flag tells of.
     fn allow_cut(&self, _output: Root, _flag: &'static str) {}
@@ -95,7 +95,7 @@ pub(super) struct Checker<'a> {
     pub(super) output_guarded: bool,
     /// Variables of the comprehensions around the current node.
     pub(super) variables: Vec<String>,
-    /// The first extension of CEL that the expression calls.
+    /// The newest extension of CEL that the expression calls.
     pub(super) extension: Option<&'static str>,
     /// The part for the next variable.
     pub(super) part: Option<(Vec<Segment>, bool)>,
@@ -315,7 +315,7 @@ impl Checker<'_> {
 
     fn schema_of(&self, root: Root) -> Option<&'_ serde_json::Value> {
         match root {
-            Root::Input => self.steps.input_schema(),
+            Root::Input | Root::Parameters(_) => self.steps.input_schema(),
             Root::Output(index) => self.steps.schema(&StepReference { index, offset: None }),
             _ => None,
         }

@@ -31,6 +31,14 @@ impl EvaluationError {
         Self::Expression { source_text, reason: reason.into() }
     }
 
+    /// Why a document is missing that this field should have computed.
+    pub(crate) fn reason_in(self, field: &str) -> String {
+        match self {
+            Self::Expression { reason, .. } if reason == NOT_IN_DRY_RUN => reason,
+            other => format!("{field}: {other}"),
+        }
+    }
+
     /// Converts the error to the failure of a step or run. It is not retried, because the inputs of
     /// an evaluation are recorded and don't change.
     pub(crate) fn into_failure(self, what: &str) -> Failure {

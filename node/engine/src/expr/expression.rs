@@ -61,7 +61,7 @@ pub(crate) struct Expression {
     source: String,
     node: IdedExpr,
     bindings: Vec<Binding>,
-    /// The first extension of CEL that the expression calls. If there is one, the expression is metered.
+    /// The newest extension of CEL that the expression calls. If there is one, the expression is metered.
     extension: Option<&'static str>,
 }
 
@@ -127,7 +127,7 @@ impl Expression {
         &self.source
     }
 
-    /// The first function that the expression calls and that is not one of CEL's standard functions.
+    /// The newest function that the expression calls and that is not one of CEL's standard functions.
     pub(crate) fn extension(&self) -> Option<&'static str> {
         self.extension
     }

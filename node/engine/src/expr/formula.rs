@@ -41,7 +41,7 @@ impl Formula {
         compile(source, &NoSteps(None), &Reading { named: &named, ..Reading::default() }).map(Self)
     }
 
-    /// The first function that it calls and that is not one of CEL's standard functions.
+    /// The newest function that it calls and that is not one of CEL's standard functions.
     pub fn extension(&self) -> Option<&'static str> {
         self.0.extension()
     }
@@ -98,7 +98,7 @@ impl FormulaTemplate {
         Err(found.flaws.into_iter().map(|Located { path, what }| what.into_problem(path)).collect())
     }
 
-    /// The first function that it calls and that is not one of CEL's standard functions.
+    /// The newest function that it calls and that is not one of CEL's standard functions.
     pub fn extension(&self) -> Option<&'static str> {
         self.extension
     }
@@ -160,7 +160,8 @@ impl GateCondition {
         for (path, presence) in condition.paths() {
             match path.root {
                 Root::Named(_) | Root::Constant => continue,
-                Root::Input | Root::Output(_) | Root::Status(_) | Root::Error(_) | Root::Item(_) | Root::Index(_) => {}
+                Root::Input | Root::Parameters(_) | Root::Output(_) | Root::Status(_) | Root::Error(_) => {}
+                Root::Item(_) | Root::Index(_) | Root::Carried(_) | Root::CarriedOut(_) => {}
                 Root::Now => return Err("now"),
                 Root::Run | Root::RunStatus | Root::RunError => return Err("run"),
                 Root::This => return Err("self"),
@@ -217,7 +218,7 @@ impl ResponseValue {
         compile(source, &NoSteps(None), &reading).map(Self)
     }
 
-    /// The first function that it calls and that is not one of CEL's standard functions.
+    /// The newest function that it calls and that is not one of CEL's standard functions.
     pub(crate) fn extension(&self) -> Option<&'static str> {
         self.0.extension()
     }

@@ -57,6 +57,7 @@ pub(crate) use expression::{Expression, Scope};
 pub use formula::{Formula, FormulaTemplate, GateCondition, ResponseValue};
 #[cfg(test)]
 pub(crate) use functions::table;
+pub use functions::{format_of_extension, newer_extension};
 pub use incomplete::INCOMPLETE_MEMBER;
 pub(crate) use path::Root;
 pub(crate) use placed::Syntax;

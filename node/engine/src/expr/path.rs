@@ -11,6 +11,12 @@ use super::encrypted::{holds_encrypted, is_encrypted};
 pub(crate) enum Root {
     /// The input of the run.
     Input,
+    /// The parameters of the template that the group with this index uses. Its steps read them as `input`.
+    Parameters(usize),
+    /// The value that the `repeat` with this index has carried into the current iteration.
+    Carried(usize),
+    /// The value that the `repeat` with this index carries out of the current iteration, which has ended.
+    CarriedOut(usize),
     /// A constant of the workflow. The expression has its value, so no scope is asked for it.
     Constant,
     /// The output of a step. Null unless the step succeeded.

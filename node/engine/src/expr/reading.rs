@@ -13,14 +13,15 @@ const IN_A_WORKFLOW: &str = "only in a workflow, and not in the `value` of a gat
 /// All roots of the language. The text says where a root that is not available everywhere can be
 /// used.
 const ROOTS: &[(&str, &str)] = &[
-    ("constants", IN_A_WORKFLOW),
+    ("carried", "only inside of a `repeat` that has `next`"),
+    ("constants", "only in a workflow, and neither in a template nor in the `value` of a gate's `http` query"),
     ("index", "only inside of `for_each` and `repeat`"),
     ("input", IN_A_WORKFLOW),
     ("item", "only inside of `for_each`"),
     ("now", IN_A_WORKFLOW),
     ("response", "only in the `value` of a gate's `http` query"),
     ("run", IN_A_WORKFLOW),
-    ("secrets", "only in `with` of a task, in headers, and in `body` and `form` of `http`"),
+    ("secrets", "only in `with` of a task, in headers, in the addresses of `emit`, and in all of `http`"),
     ("self", "only in `compensate`"),
     ("signal", "only in the `match` of a `signal` step"),
     ("steps", "only in a workflow, and neither in `concurrency.key` nor in the `value` of a gate's `http` query"),
@@ -39,6 +40,10 @@ pub(crate) struct Reading<'a> {
     pub(crate) item: Option<usize>,
     /// Index of the container whose item number is available as `index`.
     pub(crate) index: Option<usize>,
+    /// The root that is available as `carried`.
+    pub(crate) carried: Option<Root>,
+    /// Index of the group that uses the template in which the expression stands.
+    pub(crate) template: Option<usize>,
     /// Whether `signal` is available.
     pub(crate) signal: bool,
     /// The available members of `self`. If empty, `self` is not available.
@@ -53,8 +58,19 @@ pub(crate) struct Reading<'a> {
 
 impl Reading<'_> {
     /// The names that every expression of a run may read.
-    pub(crate) const RUN: Self =
-        Self { base: true, steps: true, item: None, index: None, signal: false, this: &[], run_end: false, secrets: false, named: &[] };
+    pub(crate) const RUN: Self = Self {
+        base: true,
+        steps: true,
+        item: None,
+        index: None,
+        carried: None,
+        template: None,
+        signal: false,
+        this: &[],
+        run_end: false,
+        secrets: false,
+        named: &[],
+    };
 
     /// Position of a document that the caller provides.
     pub(super) fn document(&self, name: &str) -> Option<usize> {
@@ -68,6 +84,7 @@ impl Reading<'_> {
             "steps" => self.steps,
             "item" => self.item.is_some(),
             "index" => self.index.is_some(),
+            "carried" => self.carried.is_some(),
             "signal" => self.signal,
             "self" => !self.this.is_empty(),
             _ => false,
@@ -101,7 +118,8 @@ impl Reading<'_> {
             return Some(Root::Named(document));
         }
         match name {
-            "input" => Some(Root::Input),
+            "input" => Some(self.template.map_or(Root::Input, Root::Parameters)),
+            "carried" => self.carried,
             "item" => self.item.map(Root::Item),
             "index" => self.index.map(Root::Index),
             "signal" => Some(Root::Signal),

@@ -11,6 +11,7 @@ use super::command::{self, Command};
 use super::encrypted::mentions;
 use super::error::EvaluationError;
 use super::expression::{Expression, Scope};
+use super::newer_extension;
 use super::placed::{self, Syntax};
 use super::reading::Reading;
 use super::secret::{Secret, SecretReferences, is_secret_name, secret, secret_marker};
@@ -71,7 +72,7 @@ pub(crate) struct Found {
     /// Positions that read `self.output` without checking whether it exists.
     pub(crate) unguarded_outputs: Vec<Located<Option<usize>>>,
     pub(crate) secrets: SecretReferences,
-    /// The first extension of CEL that an expression calls.
+    /// The newest extension of CEL that an expression calls.
     pub(crate) extension: Option<&'static str>,
 }
 
@@ -396,7 +397,7 @@ impl Compiler<'_> {
     fn expression(&mut self, source: &str, start: usize) -> Option<Expression> {
         match Expression::compile(source, self.steps, self.reading) {
             Ok((expression, noted)) => {
-                self.found.extension = self.found.extension.or(expression.extension());
+                self.found.extension = newer_extension(self.found.extension, expression.extension());
                 for reference in noted.references {
                     let what = StepReference { offset: reference.offset.map(|offset| start + offset), ..reference };
                     self.found.references.push(Located { path: self.path.clone(), what });

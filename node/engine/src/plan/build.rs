@@ -10,10 +10,11 @@ use super::reads::{self, Reader};
 use super::task::RetryPolicy;
 use super::types::{PlannedConcurrency, PlannedNeed, PlannedTemplate, Role};
 use super::{BuiltIn, Plan, PlannedKind, PlannedStep, Problem, check_approvals, check_constants, check_fields, check_names, recursion};
+use crate::expr::Root;
 use crate::expr::{Expression, Reading, SELF_FIELDS, SecretReferences};
 use crate::{Definition, ErrorMatch, Expect, Kind, Millis, RunOn, StepId};
 
-/// Time limit of a guard. It must exceed that of any group, which may have none.
+/// Time limit of a guard, and of the attempts of a gate whose `timeout` is computed. It must exceed that of any step.
 const GUARD: Millis = Millis(365 * 24 * 60 * 60 * 1_000);
 
 /// Checks a definition and builds its plan. On failure, returns all errors and warnings in the
@@ -37,7 +38,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     let concurrency = compiler.concurrency();
     let allowed_cuts = compiler.allowed_cuts();
     let since_format_4 = compiler.since_format_4();
-    let Compiler { mut problems, reads, extension, .. } = compiler;
+    let Compiler { mut problems, reads, extension, since_format_5, .. } = compiler;
     // In a cycle no step precedes another, so this check would only repeat the error.
     if graph.order.len() == edges.len() {
         reads::check(&flat, reads, &mut Ancestors::new(&edges, &graph.order), &mut problems);
@@ -58,7 +59,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         // Without errors, every step has a kind.
         let Some(kind) = compiled.kind else { continue };
         let step = assemble(index, vertex, compiled.condition, kind, Edges { needs, dependents, level });
-        steps.push(PlannedStep { description: descriptions.take(vertex), ..step });
+        steps.push(PlannedStep { description: descriptions.take(vertex), computed_timeout: compiled.timeout, ..step });
     }
     problems.extend(recursion::own_successors(&definition.name, &steps));
     Ok(Plan {
@@ -69,6 +70,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         compensation_timeout: definition.compensation_timeout,
         retention: definition.retention,
         on_failure: definition.on_failure,
+        on_step_failure: definition.on_step_failure,
         concurrency,
         budget: definition.budget.clone(),
         expect: definition.expect.as_ref().and_then(|expect| Expect::new(expect).ok()),
@@ -81,6 +83,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         warnings: problems,
         extension,
         since_format_4,
+        since_format_5,
         output,
         allowed_cuts,
         by_id: ids,
@@ -90,6 +93,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
 /// The compiled parts of a step, a compensation or a guard.
 struct Compiled {
     condition: Option<Expression>,
+    timeout: Option<Expression>,
     kind: Option<PlannedKind>,
 }
 
@@ -102,15 +106,16 @@ impl Compiler<'_> {
         match vertex.source {
             Source::Step(step) => {
                 let condition = step.condition.as_ref().and_then(|source| self.expression(&at, ".if", source));
+                let timeout = step.timeout_expression.as_ref().and_then(|source| self.expression(&at, ".timeout", source));
                 let around = AttemptFields {
                     with: step.with.as_ref(),
                     retry: step.retry.as_ref().map(flatten::retry).unwrap_or_default(),
-                    timeout: step.timeout,
+                    timeout: step.timeout.or(step.timeout_expression.as_ref().map(|_| GUARD)),
                     attempt_timeout: step.attempt_timeout,
                     schedule_timeout: step.schedule_timeout,
                     heartbeat_timeout: step.heartbeat_timeout,
                 };
-                Compiled { condition, kind: step.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)) }
+                Compiled { condition, timeout, kind: step.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)) }
             }
             Source::Compensation(undo, _) => {
                 if let Role::Compensation { of } = vertex.role {
@@ -126,7 +131,7 @@ impl Compiler<'_> {
                     schedule_timeout: undo.schedule_timeout,
                     heartbeat_timeout: undo.heartbeat_timeout,
                 };
-                Compiled { condition, kind: undo.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)) }
+                Compiled { condition, timeout: None, kind: undo.kind.as_ref().and_then(|kind| self.kind(&at, index, kind, &around)) }
             }
             Source::Guard(guard) => {
                 if let Role::Guard { of } = vertex.role {
@@ -135,11 +140,15 @@ impl Compiler<'_> {
                 let Some(gate) = &guard.gate else {
                     let message = "the guard has no gate";
                     self.error(at.path, "missing-gate", message, "give it `gate: {prometheus: ..., condition: ...}`");
-                    return Compiled { condition: None, kind: None };
+                    return Compiled { condition: None, timeout: None, kind: None };
                 };
                 let with = self.gate(&at, "gate", gate, Some(guard.breach_for));
                 let around = AttemptFields { timeout: Some(GUARD), ..AttemptFields::default() };
-                Compiled { condition: None, kind: Some(PlannedKind::Task(Box::new(self.builtin(BuiltIn::Gate, with, &around)))) }
+                Compiled {
+                    condition: None,
+                    timeout: None,
+                    kind: Some(PlannedKind::Task(Box::new(self.builtin(BuiltIn::Gate, with, &around)))),
+                }
             }
         }
     }
@@ -164,10 +173,16 @@ pub(super) fn reading(flat: &Flat<'_>, index: usize) -> Reading<'static> {
         Role::Guard { of } | Role::Compensation { of } => flat.vertices[of].role,
         role => role,
     };
+    let template = flat.template_around(index);
+    // A template reads nothing of the workflow around it.
+    let around = || flat.containers(index).take_while(|container| Some(*container) != template);
+    let carries = |container: &usize| matches!(flat.vertices[*container].kind(), Some(Kind::Repeat(repeat)) if repeat.next.is_some());
     Reading {
-        item: flat.containers(index).find(|&container| is(container, true)),
-        index: flat.containers(index).find(|&container| is(container, false)),
-        run_end: matches!(role, Role::Finally | Role::OnAttention),
+        item: around().find(|&container| is(container, true)),
+        index: around().find(|&container| is(container, false)),
+        carried: around().find(carries).map(Root::Carried),
+        template,
+        run_end: template.is_none() && matches!(role, Role::Finally | Role::OnAttention),
         ..Reading::RUN
     }
 }
@@ -186,7 +201,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, mu
     if let PlannedKind::Task(task) = &mut kind {
         task.only_reads |= read_only;
     }
-    let default = vertex.kind().and_then(default_timeout);
+    let default = vertex.kind().and_then(default_timeout).filter(|_| step.is_none_or(|step| step.timeout_expression.is_none()));
     let labels = match vertex.source {
         Source::Step(step) => &step.labels,
         Source::Compensation(undo, step) if undo.labels.is_empty() => &step.labels,
@@ -219,6 +234,7 @@ fn assemble(index: usize, vertex: &Vertex<'_>, condition: Option<Expression>, mu
         limits: step.map(|step| &step.limits).or(undo.map(|undo| &undo.limits)).cloned().unwrap_or_default(),
         labels: labels.clone(),
         condition,
+        computed_timeout: None,
         description: None,
     }
 }

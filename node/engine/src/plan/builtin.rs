@@ -12,9 +12,10 @@
 //! ```text
 //! {
 //!   method: "POST",                  upper case
-//!   url: "https://...",
+//!   url: "https://...",              secrets
+//!   auth?: {basic | oauth2 | aws: {field: value}},     secrets; the fields of the definition
 //!   headers: {name: text},           secrets
-//!   query?: {name: value},           added to the query of the URL
+//!   query?: {name: value},           secrets; added to the query of the URL
 //!   body?: any JSON,                 secrets; a text is sent as it is, everything else as JSON or as the form that the headers announce
 //!   form?: {name: value},            secrets
 //!   answer_encoding?: "base64",      or a charset
@@ -62,7 +63,7 @@
 //! {
 //!   type, source, subject,           attributes of the event
 //!   data?: any JSON,
-//!   sinks: [{http: url, headers: {name: text}, allow_private}],     secrets in headers
+//!   sinks: [{http: url, headers: {name: text}, allow_private}],     secrets
 //!   signal?: {run_id, name, start: false, workflow?, input?},
 //! }
 //! ```

@@ -93,6 +93,9 @@ fn check_step(vertex: &Vertex<'_>, step: &StepDefinition, problems: &mut Vec<Pro
         }
         Some(kind) => {
             let name = kind_name(kind);
+            if step.timeout.is_some() && step.timeout_expression.is_some() {
+                problems.push(Problem::error(format!("{path}.timeout"), "more-than-one", "give either `timeout` or `timeout_expression`"));
+            }
             for (field, kinds) in FIELDS {
                 if is_present(step, field) && !kinds.contains(&name) {
                     not_allowed(path, field, name, kinds, problems);
@@ -130,7 +133,7 @@ fn check_step(vertex: &Vertex<'_>, step: &StepDefinition, problems: &mut Vec<Pro
         check_retry(&format!("{path}.retry"), retry, problems);
     }
     check_limits(path, &step.limits, problems);
-    if let Some(Kind::Task(task)) = &step.kind {
+    if let Some(Kind::Task(task)) = step.kind.as_ref().filter(|_| step.timeout_expression.is_none()) {
         check_pools(path, &task.pools, step.timeout, problems);
     }
 }
@@ -155,7 +158,7 @@ fn is_present(step: &StepDefinition, field: &str) -> bool {
     match field {
         "with" => step.with.is_some(),
         "retry" => step.retry.is_some(),
-        "timeout" => step.timeout.is_some(),
+        "timeout" => step.timeout.is_some() || step.timeout_expression.is_some(),
         "attempt_timeout" => step.attempt_timeout.is_some(),
         "schedule_timeout" => step.schedule_timeout.is_some(),
         "heartbeat_timeout" => step.heartbeat_timeout.is_some(),

@@ -31,10 +31,10 @@ pub(super) fn check(definition: &Definition, flat: &Flat<'_>, problems: &mut Vec
     for (index, vertex) in flat.vertices.iter().enumerate() {
         let Some(step) = vertex.step() else { continue };
         let path = || format!("{}.id", vertex.path);
-        if !is_step_id(&step.id) {
-            problems.push(bad_step_id(path(), &step.id));
+        if !is_step_id(flat.written_id(index)) {
+            problems.push(bad_step_id(path(), flat.written_id(index)));
         } else if let Some(first) = flat.by_id.get(step.id.as_str()).filter(|first| **first != index) {
-            let message = format!("the id `{}` is taken by {}", step.id, flat.vertices[*first].path);
+            let message = format!("the id `{}` is taken by {}", flat.written_id(index), flat.vertices[*first].path);
             problems.push(Problem::error(path(), "duplicate-id", message).with_hint("each step of the workflow needs an id of its own"));
         }
     }

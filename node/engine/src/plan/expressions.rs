@@ -13,6 +13,7 @@ use super::outputs;
 use super::reads::{Read, Reader};
 use crate::expr::{Constants, Expression, Flaw, Found, Located, Reading, Root, SecretReferences, StepReference, Steps, Template, shared};
 use crate::{Definition, Kind};
+use crate::{TEMPLATE_SEPARATOR, newer_extension};
 
 /// Finds steps by id for the expression compiler. Offers ids for hints only a limited number of
 /// times.
@@ -20,6 +21,8 @@ struct Ids<'d> {
     definition: &'d Definition,
     flat: &'d Flat<'d>,
     constants: Constants,
+    /// The group that uses the template in which the current expression stands.
+    template: Cell<Option<usize>>,
     hinted: Cell<usize>,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
     since_format_4: OnceCell<String>,
@@ -27,12 +30,17 @@ struct Ids<'d> {
 
 impl Steps for Ids<'_> {
     fn index(&self, id: &str) -> Option<usize> {
-        self.flat.by_id.get(id).copied()
+        match self.template.get() {
+            _ if id.contains(TEMPLATE_SEPARATOR) => None,
+            None => self.flat.by_id.get(id).copied(),
+            Some(group) => self.flat.by_id.get(format!("{}{TEMPLATE_SEPARATOR}{id}", self.flat.vertices[group].id).as_str()).copied(),
+        }
     }
 
     fn ids(&self) -> Vec<&str> {
         self.hinted.set(self.hinted.get() + 1);
-        if self.hinted.get() > HINTED_MAX { Vec::new() } else { self.flat.by_id.keys().copied().collect() }
+        let visible = self.flat.by_id.values().filter(|step| self.flat.template_around(**step) == self.template.get());
+        if self.hinted.get() > HINTED_MAX { Vec::new() } else { visible.map(|step| self.flat.written_id(*step)).collect() }
     }
 
     fn schema(&self, reference: &StepReference) -> Option<&Value> {
@@ -45,7 +53,10 @@ impl Steps for Ids<'_> {
     }
 
     fn input_schema(&self) -> Option<&Value> {
-        self.definition.input_schema.as_ref()
+        match self.template.get() {
+            Some(group) => self.flat.vertices[group].used()?.input_schema.as_ref(),
+            None => self.definition.input_schema.as_ref(),
+        }
     }
 
     fn allow_cut(&self, output: Root, flag: &'static str) {
@@ -66,7 +77,7 @@ impl Steps for Ids<'_> {
     }
 
     fn constants(&self) -> Option<&Constants> {
-        Some(&self.constants)
+        self.template.get().is_none().then_some(&self.constants)
     }
 }
 
@@ -99,8 +110,10 @@ pub(super) struct Compiler<'d> {
     pub(super) secrets: SecretReferences,
     /// True if the condition of the current compensation checks whether `self.output` exists.
     pub(super) output_guarded: bool,
-    /// The first extension of CEL that an expression calls.
+    /// The newest extension of CEL that an expression calls.
     pub(super) extension: Option<&'static str>,
+    /// The first thing that was a mistake before format 5.
+    pub(super) since_format_5: Option<String>,
     ids: Ids<'d>,
 }
 
@@ -110,6 +123,7 @@ impl<'d> Compiler<'d> {
             definition,
             flat,
             constants: shared(&definition.constants),
+            template: Cell::new(None),
             hinted: Cell::new(0),
             allowed_cuts: RefCell::default(),
             since_format_4: OnceCell::new(),
@@ -122,8 +136,14 @@ impl<'d> Compiler<'d> {
             secrets: SecretReferences::default(),
             output_guarded: false,
             extension: None,
+            since_format_5: None,
             ids,
         }
+    }
+
+    fn ids_at(&self, at: &ExpressionPosition) -> &Ids<'d> {
+        self.ids.template.set(at.reading.template);
+        &self.ids
     }
 
     /// The outputs whose cut the compiled expressions allow, each with the flag that they read.
@@ -155,7 +175,7 @@ impl<'d> Compiler<'d> {
         named: &[(&str, Option<&[&str]>)],
     ) -> Option<Expression> {
         let path = format!("{}{below}", at.path);
-        match Expression::compile(source, &self.ids, &Reading { named, ..at.reading }) {
+        match Expression::compile(source, self.ids_at(at), &Reading { named, ..at.reading }) {
             Ok((expression, noted)) => {
                 self.reads.extend(noted.references.into_iter().map(|what| Read { reader: at.reader, what, path: path.clone() }));
                 self.problems.extend(noted.warnings.into_iter().map(|flaw| flaw.into_problem(path.clone())));
@@ -163,7 +183,7 @@ impl<'d> Compiler<'d> {
                     self.unguarded(path, offset);
                 }
                 self.output_guarded |= noted.output_guarded;
-                self.extension = self.extension.or(expression.extension());
+                self.extension = newer_extension(self.extension, expression.extension());
                 Some(expression)
             }
             Err(flaws) => {
@@ -175,18 +195,18 @@ impl<'d> Compiler<'d> {
 
     /// Compiles a template. `below` is its path relative to `at`, such as `.with`.
     pub(super) fn template(&mut self, at: &ExpressionPosition, below: &str, value: &Value) -> Template {
-        let compiled = Template::compile(value, &self.ids, &at.reading);
+        let compiled = Template::compile(value, self.ids_at(at), &at.reading);
         self.noted(at, below, value, compiled)
     }
 
     /// Compiles a template whose paths were checked and noted as parts of other expressions.
     pub(super) fn checked_template(&self, at: &ExpressionPosition, value: &Value) -> Template {
-        Template::compile(value, &self.ids, &at.reading).0
+        Template::compile(value, self.ids_at(at), &at.reading).0
     }
 
     /// Compiles the input of a task that runs a command. `below` is its path relative to `at`.
     pub(super) fn command(&mut self, at: &ExpressionPosition, below: &str, value: &Value) -> Template {
-        let compiled = Template::compile_command(value, &self.ids, &at.reading);
+        let compiled = Template::compile_command(value, self.ids_at(at), &at.reading);
         self.noted(at, below, value, compiled)
     }
 
@@ -201,7 +221,7 @@ impl<'d> Compiler<'d> {
             self.unguarded(format!("{path}{inner}"), what);
         }
         self.secrets.extend(found.secrets);
-        self.extension = self.extension.or(found.extension);
+        self.extension = newer_extension(self.extension, found.extension);
         template
     }
 

@@ -43,6 +43,11 @@ impl<'d> Vertex<'d> {
         }
     }
 
+    /// The template that the step uses.
+    pub(super) fn used(&self) -> Option<&'d crate::UsedTemplate> {
+        if let Some(Kind::Group(group)) = self.kind() { group.used.as_ref() } else { None }
+    }
+
     /// The definition of the compensation, if this is one.
     pub(super) fn undo(&self) -> Option<&'d CompensationDefinition> {
         match self.source {
@@ -148,6 +153,17 @@ impl<'d> Flat<'d> {
     fn add(&mut self, id: String, path: String, parent: Option<usize>, role: Role, source: Source<'d>) -> usize {
         self.vertices.push(Vertex { id, path, parent, role, source, body: Vec::new(), compensation: None, guard: None });
         self.vertices.len() - 1
+    }
+
+    /// The group that uses the template in which a step is written.
+    pub(super) fn template_around(&self, vertex: usize) -> Option<usize> {
+        self.containers(vertex).find(|container| self.vertices[*container].used().is_some())
+    }
+
+    /// The id of a step as it is written.
+    pub(super) fn written_id(&self, vertex: usize) -> &str {
+        let prefix = self.template_around(vertex).map_or(0, |group| self.vertices[group].id.len() + 1);
+        self.vertices[vertex].id.get(prefix..).unwrap_or_default()
     }
 
     /// The containers around a step, innermost first.

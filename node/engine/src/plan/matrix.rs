@@ -3,18 +3,18 @@
 use crate::Kind;
 
 /// The names of all kinds of steps in definitions.
-pub const KINDS: [&str; 13] =
-    ["task", "http", "wait", "signal", "approval", "gate", "group", "for_each", "repeat", "workflow", "set", "emit", "fail"];
+pub const KINDS: [&str; 14] =
+    ["task", "http", "wait", "signal", "approval", "gate", "group", "for_each", "repeat", "workflow", "set", "emit", "fail", "use"];
 
 const EXECUTED: &[&str] = &["task", "http", "gate", "emit"];
-const RETRIED: &[&str] = &["task", "http", "gate", "emit", "group", "for_each", "repeat", "workflow"];
-const UNDONE: &[&str] = &["task", "http", "emit", "group", "for_each", "repeat", "workflow"];
-const TIMED: &[&str] = &["task", "http", "wait", "signal", "approval", "gate", "group", "for_each", "repeat", "workflow", "emit"];
+const RETRIED: &[&str] = &["task", "http", "gate", "emit", "group", "for_each", "repeat", "workflow", "use"];
+const UNDONE: &[&str] = &["task", "http", "emit", "group", "for_each", "repeat", "workflow", "use"];
+const TIMED: &[&str] = &["task", "http", "wait", "signal", "approval", "gate", "group", "for_each", "repeat", "workflow", "emit", "use"];
 
 /// The fields that only some kinds allow, each with these kinds. All kinds allow the other fields:
 /// `id`, `needs`, `if`, `run_on`, `continue_on_error`, `description` and `labels`.
 pub const FIELDS: [(&str, &[&str]); 11] = [
-    ("with", &["task", "workflow"]),
+    ("with", &["task", "workflow", "use"]),
     ("retry", RETRIED),
     ("timeout", TIMED),
     ("attempt_timeout", EXECUTED),
@@ -37,6 +37,7 @@ pub(super) fn kind_name(kind: &Kind) -> &'static str {
         Kind::Signal(_) => "signal",
         Kind::Approval(_) => "approval",
         Kind::Gate(_) => "gate",
+        Kind::Group(group) if group.used.is_some() => "use",
         Kind::Group(_) => "group",
         Kind::ForEach(_) => "for_each",
         Kind::Repeat(_) => "repeat",

@@ -30,6 +30,8 @@ pub struct Plan {
     pub retention: Option<Millis>,
     /// What happens after a failure that nothing handles.
     pub on_failure: OnFailure,
+    /// What becomes of the steps beside one that fails.
+    pub on_step_failure: crate::OnStepFailure,
     /// Limits how many runs with the same key are active.
     pub concurrency: Option<PlannedConcurrency>,
     /// Limits what all attempts together may use.
@@ -51,10 +53,12 @@ pub struct Plan {
     pub on_attention: Vec<usize>,
     /// Warnings about the definition.
     pub warnings: Vec<Problem>,
-    /// The first function that an expression calls and that is not one of CEL's standard functions.
+    /// The newest function that an expression calls and that is not one of CEL's standard functions.
     pub extension: Option<&'static str>,
     /// The first thing in an expression that was a mistake before format 4, such as "a secret in `body`".
     pub since_format_4: Option<String>,
+    /// The same for format 5.
+    pub since_format_5: Option<String>,
     pub(crate) output: Option<Template>,
     /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.
     pub(crate) allowed_cuts: BTreeSet<(Root, &'static str)>,
@@ -135,6 +139,8 @@ pub struct PlannedStep {
     /// Free labels of the step, which the worker receives.
     pub labels: BTreeMap<String, String>,
     pub(crate) condition: Option<Expression>,
+    /// Computes the time limit, in place of `timeout`.
+    pub(crate) computed_timeout: Option<Expression>,
     pub(crate) description: Option<Box<PlannedDescription>>,
 }
 
@@ -151,6 +157,16 @@ impl PlannedStep {
     /// The CEL source of the step's `if`.
     pub fn condition(&self) -> Option<&str> {
         self.condition.as_ref().map(Expression::source)
+    }
+
+    /// The parameters, if the step uses a template.
+    pub fn parameters(&self) -> Option<&PlannedParameters> {
+        if let PlannedKind::Group(group) = &self.kind { group.parameters.as_deref() } else { None }
+    }
+
+    /// True for a group whose first successful step wins.
+    pub fn is_race(&self) -> bool {
+        matches!(&self.kind, PlannedKind::Group(group) if group.race)
     }
 
     /// True if both steps have the same `if`, with the same values of the constants in it.
@@ -245,7 +261,7 @@ pub enum PlannedKind {
     /// Executes its steps for each item of a list.
     ForEach(Box<PlannedForEach>),
     /// Repeats its steps until a condition holds.
-    Repeat(PlannedRepeat),
+    Repeat(Box<PlannedRepeat>),
     /// Starts a child run and waits for it.
     Workflow(PlannedChild),
     /// Fails with a type and message from the definition.
@@ -337,6 +353,26 @@ pub struct PlannedGroup {
     pub output: Option<PlannedTemplate>,
     /// Index of the guard, if the group has one.
     pub guard: Option<usize>,
+    /// True if the first step that succeeds ends the group.
+    pub race: bool,
+    /// Set if the steps are those of a template.
+    pub parameters: Option<Box<PlannedParameters>>,
+}
+
+/// The parameters of a template. They are not recorded: they follow from what had ended when the group started.
+#[derive(Debug)]
+pub struct PlannedParameters {
+    pub(crate) with: Template,
+    pub(crate) check: Option<crate::ParameterCheck>,
+}
+
+impl PlannedParameters {
+    /// Evaluates the parameters for the group that `scope` belongs to.
+    pub(crate) fn evaluate(&self, scope: &dyn crate::expr::Scope) -> Result<serde_json::Value, crate::EvaluationError> {
+        let with = self.with.render(scope)?;
+        let Some(check) = &self.check else { return Ok(with) };
+        (check.0)(with).map_err(|why| crate::EvaluationError::new("input_schema", why))
+    }
 }
 
 /// A step that executes its steps for each item of a list.
@@ -394,6 +430,10 @@ pub struct PlannedRepeat {
     /// Template of the output. It is evaluated after the last iteration and can read the steps
     /// inside.
     pub output: Option<PlannedTemplate>,
+    /// Template of the value that the first iteration reads as `carried`. It is recorded as the input of the step.
+    pub initial: Option<PlannedTemplate>,
+    /// Template of `carried` after an iteration. It is recorded as the output of that iteration.
+    pub next: Option<PlannedTemplate>,
 }
 
 /// A step that starts a child run.

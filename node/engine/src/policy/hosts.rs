@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use url::Url;
 
+use crate::expr::with_secrets_named;
+
 /// The host of a URL in the form that rules use: lower case, without port, without a dot at the end, and without the
 /// brackets of an IPv6 address.
 pub fn host_of(url: &Url) -> String {
@@ -36,7 +38,7 @@ fn collect(value: &Value, host: &dyn Fn(&str) -> Option<String>, hosts: &mut BTr
         Value::Object(members) => {
             for (name, member) in members {
                 match (name.as_str(), member) {
-                    ("url" | "http", Value::String(url)) => hosts.extend(host(url)),
+                    ("url" | "http" | "token_url", Value::String(url)) => hosts.extend(host(url)),
                     // The `Host` header chooses one of several sites that share an address. So its
                     // host counts, too.
                     ("headers", Value::Object(headers)) => {
@@ -48,7 +50,7 @@ fn collect(value: &Value, host: &dyn Fn(&str) -> Option<String>, hosts: &mut BTr
                     ("queries", Value::Object(queries)) => queries.values().for_each(|query| collect(query, host, hosts)),
                     // Skip the fields with data of the workflow's author, which may look like a
                     // request.
-                    ("body" | "data" | "form" | "query" | "signal", _) => {}
+                    ("body" | "data" | "form" | "parameters" | "query" | "signal", _) => {}
                     _ => collect(member, host, hosts),
                 }
             }
@@ -58,13 +60,31 @@ fn collect(value: &Value, host: &dyn Fn(&str) -> Option<String>, hosts: &mut BTr
     }
 }
 
+/// How rules name a host that only a secret has. The name of the secret follows. No real host has a `:`.
+pub const HOST_OF_SECRET: &str = "secret:";
+
+/// The name of the first secret that has a part of the URL before its path.
+pub fn secret_with_host(url: &str) -> Option<String> {
+    let named = with_secrets_named(url);
+    let (before, rest) = named.split_once("${secrets.")?;
+    // The parser of URLs takes any number of slashes and backslashes before the host.
+    let authority = before.split_once(':').map_or("", |(_, rest)| rest.trim_start_matches(|c: char| "/\\".contains(c) || c.is_control()));
+    (!authority.contains(['/', '\\', '?', '#'])).then(|| rest.split('}').next().unwrap_or_default().to_owned())
+}
+
 fn called_host(url: &str) -> Option<String> {
+    if let Some(secret) = secret_with_host(url) {
+        return Some(format!("{HOST_OF_SECRET}{secret}"));
+    }
     Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host()).map(|url| host_of(&url))
 }
 
 /// The host of a URL in a definition. `None` if it depends on an expression.
 fn foreseen_host(url: &str, constants: &Value) -> Option<String> {
     let constant = |source: &str| {
+        if let Some(name) = source.trim().strip_prefix("secrets.") {
+            return Some(format!("${{secrets.{name}}}"));
+        }
         let path = source.trim().strip_prefix("constants")?.replace(['[', ']', '\'', '"'], ".");
         let member = |value: &Value, part: &str| value.get(part).or_else(|| value.get(part.parse::<usize>().ok()?)).cloned();
         let value = path.split('.').filter(|part| !part.is_empty()).try_fold(constants.clone(), |value, part| member(&value, part))?;

@@ -161,6 +161,21 @@ impl Scope for Reader<'_, '_> {
         };
         match root {
             Root::Input => audience.redacted_input.clone().map_or_else(|| cached.input(info), Ok),
+            Root::Parameters(group) => {
+                let id = step(group);
+                let now = entry(&id).and_then(|state| state.started_at).unwrap_or(self.now);
+                let (parameters, reader) = (plan.steps[group].parameters(), Reader { captions: self.captions, within: id.within(), now });
+                // Without write-only values, the parameters may not fit their schema.
+                let evaluated = parameters.map(|parameters| parameters.evaluate(&reader).or_else(|_| parameters.with.render(&reader)));
+                value(evaluated.transpose().map_err(|error| error.reason_in("with"))?.unwrap_or_default())
+            }
+            Root::Carried(_) | Root::CarriedOut(_) if audience.redacted_input.is_some() => value(REDACTED.into()),
+            Root::Carried(repeat) | Root::CarriedOut(repeat) => {
+                match item(repeat).map(|(id, position)| documents::carrier(id, position))? {
+                    (id, documents::Part::Output) => self.captions.output(id),
+                    (id, documents::Part::Items) => documents::items(&entry(&id).unwrap_or_default()),
+                }
+            }
             Root::Run => cached.run(info, head.started_at),
             Root::RunStatus => value(documents::run_status(head).into()),
             Root::RunError => value(documents::run_error(head)),

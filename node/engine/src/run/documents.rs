@@ -17,7 +17,7 @@ pub(crate) type Document = Result<Arc<Value>, String>;
 pub(crate) enum Part {
     /// The output that the step returned.
     Output,
-    /// The list of items of a `for_each`.
+    /// The list of items of a `for_each`, the first carried value of a `repeat`, or the parameters of a template.
     Items,
 }
 
@@ -110,6 +110,11 @@ pub(super) fn output(state: &StepState) -> Document {
 /// The evaluated list of a `for_each`, which is stored as the input of its step.
 pub(super) fn items(state: &StepState) -> Document {
     state.input.as_ref().map_or_else(|| Ok(Arc::new(Value::Null)), |payload| parse(payload, "the list of items"))
+}
+
+/// Where the value is that a `repeat` carries into the iteration with this number.
+pub(super) fn carrier(repeat: StepId, iteration: u32) -> (StepId, Part) {
+    iteration.checked_sub(1).map_or_else(|| (repeat.clone(), Part::Items), |before| (repeat.item(before), Part::Output))
 }
 
 /// The value of `steps.<id>.error`. Null unless the step failed.

@@ -14,6 +14,7 @@ use super::index::{EntryKey, EntrySummary, Index};
 use super::instance::{Instance, ScopeId};
 use super::states::States;
 use super::{Run, View};
+use crate::EvaluationError;
 use crate::expr::{BYTES_PER_ROUND, ROUNDS_MAX};
 use crate::{Event, EventKind, Plan, RunHead, SignalKey, SignalState, StateMut, StepEntries, StepId, StepState, Timestamp, fold};
 
@@ -175,13 +176,13 @@ impl<'a> Draft<'a> {
     /// What the expressions of this step can read.
     pub(crate) fn view(&self, instance: &Instance<'_>) -> View<'_, 'a> {
         let within = if instance.item.is_some() { Some(instance.id.clone()) } else { instance.within() };
-        View { draft: self, within, undoes: instance.id.undoes(), given: None }
+        View { draft: self, within, undoes: instance.id.undoes(), given: None, now: self.now }
     }
 
     /// What the expressions of the workflow itself can read, such as `output` and
     /// `concurrency.key`.
     pub(crate) fn view_of_run(&self) -> View<'_, 'a> {
-        View { draft: self, within: None, undoes: None, given: None }
+        View { draft: self, within: None, undoes: None, given: None, now: self.now }
     }
 
     /// The next step that may start. Steps of inner scopes come first, and within a scope the plan
@@ -270,6 +271,29 @@ impl<'a> Draft<'a> {
         }
         self.parsed.borrow_mut().insert(key, document.clone());
         document
+    }
+
+    /// What the expressions of a step can read, with the time at which it became ready as `now`.
+    pub(crate) fn view_when_ready(&self, instance: &Instance<'_>) -> View<'_, 'a> {
+        View { now: self.current(instance).and_then(|state| state.ready_at).unwrap_or(self.now), ..self.view(instance) }
+    }
+
+    /// The parameters of a group that uses a template. They are the same each time, because they read only what had ended
+    /// when the group started, and have that time as `now`.
+    pub(crate) fn parameters(&self, group: &Instance<'_>) -> Result<Arc<Value>, EvaluationError> {
+        let Some(parameters) = group.step.parameters() else { return Ok(Arc::default()) };
+        let (key, started_at) = ((group.id.clone(), Part::Items), self.current(group).and_then(|state| state.started_at));
+        let is_recorded = started_at.is_some() && !self.changed.steps.contains_key(&group.id);
+        let known = self.run.documents.known(&group.id, Part::Items).filter(|_| is_recorded);
+        if let Some(Ok(known)) = known.or_else(|| self.parsed.borrow().get(&key).cloned()).filter(|_| started_at.is_some()) {
+            return Ok(known);
+        }
+        let value = Arc::new(parameters.evaluate(&View { now: started_at.unwrap_or(self.now), ..self.view(group) })?);
+        if is_recorded {
+            self.run.documents.keep(&group.id, Part::Items, &Ok(value.clone()));
+        }
+        self.parsed.borrow_mut().insert(key, Ok(value.clone()));
+        Ok(value)
     }
 
     /// Parses a JSON payload that came with a command.

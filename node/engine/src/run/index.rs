@@ -38,6 +38,8 @@ pub(crate) struct Tally {
     /// a failure already counts as failed.
     pub(crate) succeeded: u32,
     pub(crate) failed: u32,
+    /// Steps of the body and items that failed, and whose failure nothing has handled.
+    pub(crate) unhandled: u32,
 }
 
 /// Derived state of a run. The module comment explains how it is kept.
@@ -80,6 +82,7 @@ pub(crate) struct EntrySummary {
     ended: Option<StepStatus>,
     /// The scope has failed, but is still undoing its work, so that its end is not recorded yet.
     failing: bool,
+    is_unhandled: bool,
     undo: u64,
     awaits: Option<String>,
     /// Also set for an entry from an earlier generation.
@@ -104,6 +107,7 @@ impl EntrySummary {
             sleeping: state.status == StepStatus::Waiting,
             runs_scope: state.status == StepStatus::Running && state.scope.is_some(),
             ended: is_final.then_some(state.status),
+            is_unhandled: state.status == StepStatus::Failed && !state.handled,
             failing: !is_final && matches!(phase, Some(crate::Phase::Compensating | crate::Phase::Compensated)),
             undo: if (is_final || pends) && state.end_seq > 0 && !states.is_undone(&instance.id, state) { state.end_seq } else { 0 },
             awaits: match &instance.step.kind {
@@ -473,6 +477,9 @@ fn count(mut tally: Tally, instance: &Instance<'_>, before: &EntrySummary, after
         change(&mut tally.failed, failed(before), failed(after));
     } else if instance.is_body() {
         change(&mut tally.ended, before.ended.is_some(), after.ended.is_some());
+    }
+    if instance.item.is_some() || instance.is_body() {
+        change(&mut tally.unhandled, before.is_unhandled, after.is_unhandled);
     }
     tally
 }

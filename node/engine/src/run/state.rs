@@ -133,6 +133,13 @@ impl Run {
         &self.info
     }
 
+    /// The parameters of the template in which a step is written. `None` outside of templates, and if they can't be evaluated.
+    pub fn parameters_around(&self, id: &StepId) -> Option<Arc<serde_json::Value>> {
+        let group = super::instance::ancestors(&self.plan, self.plan.planned(id)?).find(|group| group.parameters().is_some())?;
+        let instance = Instance::of(&self.plan, &super::instance::seen_from(&self.plan, id.within().as_ref(), group))?;
+        super::Draft::new(self).parameters(&instance).ok()
+    }
+
     /// The input of the run as JSON, or why it is none.
     pub(crate) fn parsed_input(&self) -> super::documents::Document {
         self.documents.input(&self.info)

@@ -22,6 +22,8 @@ pub(crate) struct View<'v, 'd> {
     /// A document that exists only for this evaluation: the signal that is being matched, or the
     /// output of a child run.
     pub(crate) given: Option<Arc<Value>>,
+    /// The value of `now`. What is evaluated again later has the time of its first evaluation.
+    pub(crate) now: Timestamp,
 }
 
 impl View<'_, '_> {
@@ -66,6 +68,25 @@ impl View<'_, '_> {
         Ok(Arc::new(items.get(position as usize).cloned().unwrap_or_default()))
     }
 
+    fn parameters(&self, group: usize) -> Document {
+        let plan = self.draft.run.plan();
+        let group = Instance::of(plan, &instance::seen_from(plan, self.within.as_ref(), &plan.steps[group]));
+        let group = group.ok_or("there is no template here")?;
+        self.draft.parameters(&group).map_err(|error| error.reason_in("with"))
+    }
+
+    /// The value that a `repeat` has carried into the reader's iteration, or out of it.
+    fn carried(&self, repeat: usize, is_out: bool) -> Document {
+        let plan = self.draft.run.plan();
+        let (id, position) = instance::item_around(plan, self.within.as_ref(), &plan.steps[repeat]).ok_or("there is no iteration here")?;
+        let (id, part) = documents::carrier(id, position + u32::from(is_out));
+        match self.draft.entry(&id) {
+            Some(state) if state.skip == Some(SkipCause::DryRun) => Err(NOT_IN_DRY_RUN.to_owned()),
+            Some(state) => self.draft.document(&id, part, state),
+            None => Ok(Arc::new(Value::Null)),
+        }
+    }
+
     fn undone(&self) -> Document {
         if let Some(given) = &self.given {
             return Ok(given.clone());
@@ -78,7 +99,11 @@ impl View<'_, '_> {
             instance::ancestors(plan, instance.step).find(|container| instance::has_items(container)).map(|container| container.index)
         });
         self.draft.spend_parsing(state)?;
-        documents::undone(state, around.map_or_else(|| Ok(Arc::new(Value::Null)), |container| self.item(container)))
+        let mut undone = documents::undone(state, around.map_or_else(|| Ok(Arc::new(Value::Null)), |container| self.item(container)))?;
+        if let Some(step) = plan.planned(id).filter(|step| step.parameters().is_some()) {
+            Arc::make_mut(&mut undone)["with"] = Value::clone(&*self.parameters(step.index)?);
+        }
+        Ok(undone)
     }
 }
 
@@ -91,10 +116,13 @@ impl Scope for View<'_, '_> {
             Root::Run => self.draft.run.documents.run(self.draft.run.info(), self.started_at()),
             Root::RunStatus => value(documents::run_status(self.draft.head()).into()),
             Root::RunError => value(documents::run_error(self.draft.head())),
-            Root::Now => value(format_timestamp(self.draft.now).into()),
+            Root::Now => value(format_timestamp(self.now).into()),
             Root::Output(index) => self.output(index),
             Root::Status(index) => self.status(index),
             Root::Error(index) => value(self.step(index).map_or(Value::Null, |(_, state)| documents::error(state))),
+            Root::Parameters(group) => self.parameters(group),
+            Root::Carried(repeat) => self.carried(repeat, false),
+            Root::CarriedOut(repeat) => self.carried(repeat, true),
             Root::Item(container) => self.item(container),
             Root::Index(container) => {
                 let item = instance::item_around(plan, self.within.as_ref(), &plan.steps[container]);
@@ -108,7 +136,7 @@ impl Scope for View<'_, '_> {
     }
 
     fn now(&self) -> Timestamp {
-        self.draft.now
+        self.now
     }
 
     fn started_at(&self) -> Timestamp {
@@ -135,5 +163,8 @@ impl Scope for View<'_, '_> {
 /// Offset for item numbers. It is 0, except in a run that repeats a single item of its parent: that item keeps its
 /// original number.
 pub(super) fn first_index(info: &RunInfo, container: &PlannedStep) -> u32 {
-    info.redrives().filter(|(of, _)| of.planned() == container.id.as_str()).map_or(0, |(_, position)| position)
+    // The new run has the steps of a template with the ids that they have in it.
+    info.redrives()
+        .filter(|(of, _)| of.planned().rsplit(crate::TEMPLATE_SEPARATOR).next() == Some(container.id.as_str()))
+        .map_or(0, |(_, position)| position)
 }

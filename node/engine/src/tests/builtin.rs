@@ -138,6 +138,8 @@ fn a_gate_becomes_a_request_and_so_does_a_guard() {
         ..GateDefinition::default()
     };
     let guarded = Kind::Group(GroupDefinition {
+        race: false,
+        used: None,
         steps: vec![StepDefinition { id: "b".to_owned(), kind: Some(Kind::Set(json!(1))), ..StepDefinition::default() }],
         output: None,
         guard: Some(GuardDefinition {

@@ -38,6 +38,7 @@ fn step(args: &Args) -> StepDefinition {
         kind: args.positional.get(1).map(|kind| self::kind(kind, args)),
         retry: retry(args, ""),
         timeout: args.get("timeout").map(duration),
+        timeout_expression: args.get("timeout_expression").map(plain),
         attempt_timeout: args.get("attempt_timeout").map(duration),
         schedule_timeout: args.get("schedule_timeout").map(duration),
         heartbeat_timeout: args.get("heartbeat_timeout").map(duration),
@@ -128,6 +129,8 @@ fn kind(word: &str, args: &Args) -> Kind {
             steps: Vec::new(),
             output: args.get("output").map(json),
             guard: args.get("guard").map(|condition| GuardDefinition { gate: Some(gate(condition)), breach_for: None }),
+            race: args.flag("race"),
+            used: None,
         }),
         "for_each" => Kind::ForEach(ForEachDefinition {
             items: args.get("in").map(json),
@@ -146,6 +149,8 @@ fn kind(word: &str, args: &Args) -> Kind {
             until: args.get("until").map(plain).unwrap_or_default(),
             interval: args.get("pause").map(duration),
             max_iterations: number("max"),
+            initial: args.get("initial").map(json),
+            next: args.get("next").map(json),
             output: args.get("output").map(json),
         }),
         "workflow" => Kind::Workflow(ChildDefinition {

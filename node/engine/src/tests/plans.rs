@@ -145,6 +145,8 @@ fn step(shape: &Shape, id: String, needs: Vec<String>, count: &mut usize) -> Ste
         }),
         5 if shape.number < 40 => Kind::Fail(FailDefinition { failure_type: "Policy".to_owned(), message: "no".to_owned() }),
         10 | 11 => Kind::Group(GroupDefinition {
+            race: false,
+            used: None,
             steps: steps(&shape.inside, count),
             output: None,
             guard: shape.reads.then(|| GuardDefinition { gate: Some(gate()), breach_for: None }),
@@ -160,6 +162,8 @@ fn step(shape: &Shape, id: String, needs: Vec<String>, count: &mut usize) -> Ste
             ..ForEachDefinition::default()
         }),
         13 => Kind::Repeat(RepeatDefinition {
+            initial: None,
+            next: None,
             steps: steps(&shape.inside, count),
             until: format!("index >= {}", shape.number % 3),
             interval: shape.reads.then_some(Millis(5_000)),

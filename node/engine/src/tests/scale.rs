@@ -448,7 +448,7 @@ fn a_loop_of_small_items_fails_when_they_fill_the_run() {
 #[test]
 fn a_repeat_fails_when_its_iterations_fill_the_run() {
     let steps = vec![step("work".to_owned(), vec![], task())];
-    let again = crate::RepeatDefinition { steps, until: "false".to_owned(), interval: None, max_iterations: 1_000, output: None };
+    let again = crate::RepeatDefinition { steps, until: "false".to_owned(), max_iterations: 1_000, ..Default::default() };
     let mut world = World::of(&workflow(vec![step("again".to_owned(), vec![], Kind::Repeat(again))]), &json!({}));
     world.run_bytes_max = 2_000;
     world.start();

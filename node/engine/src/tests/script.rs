@@ -185,6 +185,12 @@ impl Script {
         if let Some(name) = args.get("name") {
             definition.name = name.to_owned();
         }
+        definition.on_step_failure = match args.get("on_step_failure") {
+            None => crate::OnStepFailure::Cancel,
+            Some("finish") => crate::OnStepFailure::Finish,
+            Some("continue") => crate::OnStepFailure::Continue,
+            Some(other) => panic!("no on_step_failure {other}"),
+        };
         if args.flag("hold") {
             definition.on_failure = OnFailure::Hold;
         }

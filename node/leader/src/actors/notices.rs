@@ -2,13 +2,18 @@
 //! there is a notice. The notices are replicated in the same record as the decision: either both are applied, or
 //! neither. So no notice is lost with a leader, and there is none for a decision that was not applied.
 //!
+//! A trigger that follows a run learns of its end in the same way.
+//!
 //! If a run fails or becomes late during maintenance, there is no notice, and none when that is over.
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use quorus_engine::RunInfo;
 use quorus_engine::{Event, EventKind, PlannedKind, Run, RunStatus, StepId, StepStatus, Timestamp};
 use quorus_node_base::observe::names;
 use quorus_node_request::definitions::notifier::event_of;
+use quorus_node_request::{labels, wire::to_proto};
+use quorus_node_state::system::{Follower, SystemStore};
 use quorus_node_state::system::{ResourceBook, SloBook};
 use quorus_proto::{
     log::{self, NoticeCause},
@@ -89,7 +94,7 @@ impl Told {
                         step: step.clone(),
                         over,
                         time_ms,
-                        subject: None,
+                        ..log::Notice::default()
                     });
                 }
             }
@@ -103,8 +108,10 @@ impl Standing {
         let head = run.head();
         let is_open = !head.status.is_final();
         Self {
-            // The failure of a child run is not reported, because its parent decides whether it is a problem.
-            failed: (head.status == RunStatus::Failed && run.info().parent.is_none()).then(|| head.ended_at.unwrap_or_default()),
+            // The failure of a child run is not reported, because its parent decides whether it is a problem. Polls that fail are
+            // reported once, by their trigger.
+            failed: (head.status == RunStatus::Failed && run.info().parent.is_none() && !run.info().labels.contains_key(labels::POLL))
+                .then(|| head.ended_at.unwrap_or_default()),
             late: head.late_since.filter(|_| is_open),
             attention: if head.status == RunStatus::NeedsAttention { head.attentions } else { 0 },
             waiting: approvals.iter().filter(|step| is_open && run.step_status(step) == StepStatus::Awaiting).cloned().collect(),
@@ -136,6 +143,27 @@ impl Standing {
         changes.extend(after.waiting.difference(&self.waiting).map(|step| (NoticeCause::ApprovalWaits, Some(step.clone()), false)));
         changes
     }
+}
+
+/// A notice for each trigger that follows an end among these events. A dry run has none, and neither has a run that repeats one item.
+pub(super) fn for_triggers(system: &SystemStore, info: &RunInfo, events: &[Event]) -> Vec<log::Notice> {
+    let mut ends = events
+        .iter()
+        .filter_map(|event| if let EventKind::RunEnded { status, .. } = event.kind { Some((status, event.time)) } else { None });
+    let Some((status, time)) = ends.next_back().filter(|_| !info.dry_run) else { return Vec::new() };
+    let book = system.triggers();
+    let followers = book.following(&info.namespace, &info.workflow).iter();
+    let notice = |follower: &Follower| log::Notice {
+        notifier: follower.name.clone(),
+        trigger_uid: follower.uid,
+        cause: NoticeCause::Ended.into(),
+        time_ms: time.0,
+        ..log::Notice::default()
+    };
+    followers
+        .filter(|follower| info.redrives().is_none() && follower.statuses.contains(&to_proto::run_status(status)))
+        .map(notice)
+        .collect()
 }
 
 /// The approval steps that may begin or stop waiting because of these events.

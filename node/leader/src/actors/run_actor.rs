@@ -344,6 +344,7 @@ impl RunState {
             batch
                 .notices
                 .extend(told.map(|told| told.notices(run, &decision.events, &self.with.context.system.objectives())).unwrap_or_default());
+            batch.notices.extend(super::notices::for_triggers(&self.with.context.system, run.info(), &decision.events));
             for event in &decision.events {
                 let encoded = codec::encode_event(event);
                 turn.bytes += encoded.len();

@@ -1,6 +1,7 @@
 //! Rules for secrets: which task may use which secret, and where the worker finds it. The leader
 //! checks them each time it hands out a task, so they hold for workers of every version.
 
+use quorus_engine::HOST_OF_SECRET;
 use quorus_engine::{Failure, Plan, RunInfo, StepId, StepState, failure_type};
 use quorus_node_base::net::http_url::named_host;
 use quorus_node_state::{limits::hosts, system::SecretBook};
@@ -39,7 +40,8 @@ pub(crate) fn refusal(
         }
         if task.builtin.is_some() {
             let allowed: Vec<_> = spec.hosts.iter().map(|host| named_host(host)).collect();
-            let host = hosts(state.input.as_ref()).into_iter().find(|host| !allows(&allowed, host))?;
+            // Only the node that executes the step learns a host that is in a secret, so it checks that one.
+            let host = hosts(state.input.as_ref()).into_iter().find(|host| !host.starts_with(HOST_OF_SECRET) && !allows(&allowed, host))?;
             return Some(format!("secret `{name}` is not for steps that call `{host}`"));
         }
         let queue = if state.queue.is_empty() { &task.queue } else { &state.queue };
@@ -55,16 +57,18 @@ pub(crate) fn refusal(
     })
 }
 
-/// Returns the place of each secret whose rule names one. A worker finds the other
-/// secrets by their names.
-pub fn places(book: &SecretBook, names: &[String]) -> Vec<SecretPlace> {
+/// Returns the place of each secret whose rule names one. A worker finds the other secrets by their names. A task that a node
+/// executes also gets the `hosts` of each rule.
+pub fn places(book: &SecretBook, names: &[String], is_builtin: bool) -> Vec<SecretPlace> {
     let place = |name: &String| {
-        let place = match spec(book, name)?.source.clone()? {
+        let spec = spec(book, name)?;
+        let place = spec.source.clone().map(|source| match source {
             Source::Env(variable) => Place::Env(variable),
             Source::File(file) => Place::File(file),
             Source::Vault(entry) => Place::Vault(entry),
-        };
-        Some(SecretPlace { name: name.clone(), place: Some(place) })
+        });
+        let hosts = if is_builtin { spec.hosts.clone() } else { Vec::new() };
+        (place.is_some() || !hosts.is_empty()).then(|| SecretPlace { name: name.clone(), place, hosts })
     };
     if book.is_empty() { Vec::new() } else { names.iter().filter_map(place).collect() }
 }

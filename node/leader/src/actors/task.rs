@@ -50,7 +50,7 @@ pub(crate) fn task(
         labels: planned.labels.clone(),
         shard: name.shard,
         slots: lease.slots,
-        secret_places: secrets::places(secrets, &names),
+        secret_places: secrets::places(secrets, &names, task.builtin.is_some()),
         secrets: names,
         starter: task.builtin.is_some().then(|| to_proto::principal(info.starter())),
         // A restarted step may still be in doubt because of its earlier generation. Its idempotency key is new, so

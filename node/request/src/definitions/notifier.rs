@@ -75,7 +75,7 @@ impl Notifier {
 /// The event in definitions for the cause of a notice.
 pub fn event_of(cause: NoticeCause) -> NotifierEvent {
     match cause {
-        NoticeCause::Unspecified => NotifierEvent::Unspecified,
+        NoticeCause::Unspecified | NoticeCause::Ended => NotifierEvent::Unspecified,
         NoticeCause::Failed => NotifierEvent::Failed,
         NoticeCause::Late => NotifierEvent::Late,
         NoticeCause::NeedsAttention => NotifierEvent::NeedsAttention,

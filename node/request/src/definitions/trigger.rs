@@ -1,11 +1,15 @@
 //! The definition of a trigger: checks it, and compiles its expressions.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message;
+use quorus_engine::newer_extension;
 use quorus_engine::{Formula, FormulaTemplate};
 use quorus_proto::v1::{
     AlertUnit, ConflictPolicy, EventFormat, EventRun, EventSignal, ReusePolicy, SecretSource, Template, Trigger, TriggerAuth, TriggerSpec,
 };
+use quorus_proto::v1::{JsonValue, Poll, RunEnds, RunStatus};
 use quorus_spec::Problem;
 use serde_json::Value;
 
@@ -15,20 +19,49 @@ use super::resource::{self, missing};
 pub const KIND: &str = "Trigger";
 /// The variables that expressions of a trigger can read.
 const ROOTS: &[&str] = &["event"];
+const POLL_SECONDS_MAX: u64 = 365 * 24 * 60 * 60;
 
 /// A trigger's definition with compiled expressions.
 #[derive(Debug)]
 pub struct Definition {
     pub format: EventFormat,
     pub per: AlertUnit,
+    pub source: Source,
+    /// Empty unless events are posted.
     pub auth: TriggerAuth,
     pub filter: Option<Formula>,
     pub event_id: Option<FormulaTemplate>,
     /// The run that an event starts. With a signal: the run to start if there is none to signal.
     pub start: Option<Start>,
     pub signal: Option<Signal>,
-    /// The first function that an expression calls and that is not one of CEL's standard functions.
+    /// The newest function that an expression calls and that is not one of CEL's standard functions.
     pub extension: Option<&'static str>,
+}
+
+/// Where the events of a trigger come from.
+#[derive(Debug)]
+pub enum Source {
+    /// Programs post them.
+    Posts,
+    /// Each is the end of a run of one of these workflows.
+    Ends(Vec<String>),
+    /// A workflow fetches them.
+    Polls(Polls),
+}
+
+/// How a trigger polls, with defaults filled in.
+#[derive(Debug)]
+pub struct Polls {
+    pub workflow: String,
+    pub every: Duration,
+    pub timeout: Duration,
+    /// The input of the first poll.
+    pub input: serde_json::Map<String, Value>,
+}
+
+/// The ends that a trigger follows.
+pub fn followed_statuses(after: &RunEnds) -> Vec<RunStatus> {
+    if after.status.is_empty() { vec![RunStatus::Succeeded] } else { after.status().collect() }
 }
 
 /// How to start a run.
@@ -52,6 +85,11 @@ impl Definition {
     /// The workflow of the runs that the trigger starts. `None` if it starts none.
     pub fn workflow(&self) -> Option<&str> {
         self.start.as_ref().map(|start| start.run.workflow.as_str())
+    }
+
+    /// The workflows of all runs that the trigger starts, those of its polls included.
+    pub fn workflows(&self) -> impl Iterator<Item = &str> {
+        self.workflow().into_iter().chain(if let Source::Polls(polls) = &self.source { Some(polls.workflow.as_str()) } else { None })
     }
 
     /// True if an event of the trigger can end a run that something else has started.
@@ -95,7 +133,8 @@ pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
     };
     let mut compiler = Compiler { problems, extension: None };
     let (format, per) = compiler.format(spec);
-    let auth = compiler.auth(spec.auth.as_ref());
+    let source = compiler.source(spec);
+    let auth = if matches!(source, Source::Posts) { compiler.auth(spec.auth.as_ref()) } else { TriggerAuth::default() };
     let filter = compiler.condition("spec.filter", &spec.filter);
     let event_id = compiler.text("spec.event_id", &spec.event_id);
     let (start, signal) = match (&spec.start, &spec.signal) {
@@ -120,7 +159,7 @@ pub fn compile(trigger: &Trigger) -> Result<Definition, Vec<Problem>> {
         }
     };
     if compiler.problems.is_empty() {
-        Ok(Definition { format, per, auth, filter, event_id, start, signal, extension: compiler.extension })
+        Ok(Definition { format, per, source, auth, filter, event_id, start, signal, extension: compiler.extension })
     } else {
         Err(compiler.problems)
     }
@@ -149,6 +188,78 @@ impl Compiler {
             self.error("spec.per", "unused-field", "`per` is only for `format: alertmanager`", "remove it");
         }
         (format, per)
+    }
+
+    fn source(&mut self, spec: &TriggerSpec) -> Source {
+        let (field, source) = match (&spec.after, &spec.poll) {
+            (None, None) => return Source::Posts,
+            (Some(after), None) => ("after", self.ends(after)),
+            (None, Some(poll)) => ("poll", self.polls(poll, spec)),
+            (Some(after), Some(_)) => {
+                self.error("spec.poll", "more-than-one", "a trigger has either `after` or `poll`", "write two triggers");
+                ("after", self.ends(after))
+            }
+        };
+        for unused in [("auth", spec.auth.is_some()), ("format", spec.format != 0)].into_iter().filter(|(_, is_set)| *is_set) {
+            let message = format!("no events are posted to a trigger with `{field}`, so it has no `{}`", unused.0);
+            self.error(&format!("spec.{}", unused.0), "unused-field", message, "remove it");
+        }
+        source
+    }
+
+    fn ends(&mut self, after: &RunEnds) -> Source {
+        if after.workflows.is_empty() || after.workflows.iter().any(String::is_empty) {
+            self.problems.push(missing("spec.after.workflows", "name the workflows whose runs the trigger follows"));
+        }
+        for (index, workflow) in after.workflows.iter().enumerate().filter(|(_, workflow)| workflow.contains(['/', '*', '$', ' '])) {
+            let hint = "a trigger follows workflows of its own namespace, by their names";
+            self.error(&format!("spec.after.workflows[{index}]"), "invalid-name", format!("`{workflow}` is no name of a workflow"), hint);
+        }
+        let ends = [RunStatus::Succeeded, RunStatus::Failed, RunStatus::Cancelled, RunStatus::Terminated].map(i32::from);
+        if let Some(index) = after.status.iter().position(|status| !ends.contains(status)) {
+            let hint = "one of: `succeeded`, `failed`, `cancelled`, `terminated`";
+            self.error(&format!("spec.after.status[{index}]"), "unknown-value", "no run ends with this status", hint);
+        }
+        Source::Ends(after.workflows.clone())
+    }
+
+    fn polls(&mut self, poll: &Poll, spec: &TriggerSpec) -> Source {
+        if poll.workflow.is_empty() {
+            self.problems.push(missing("spec.poll.workflow", "name the workflow that fetches events"));
+        }
+        if spec.event_id.is_empty() {
+            let hint = "a poll may fetch an event again, so say what identifies it: `event_id: \"${event.body.id}\"`";
+            self.problems.push(missing("spec.event_id", hint));
+        }
+        let mut duration = |field: &str, written: Option<prost_types::Duration>, default: u64| {
+            let duration = written.map_or(Ok(Duration::from_secs(default)), Duration::try_from).ok();
+            duration.filter(|duration| (1..=POLL_SECONDS_MAX).contains(&duration.as_secs())).unwrap_or_else(|| {
+                self.error(
+                    &format!("spec.poll.{field}"),
+                    "bad-duration",
+                    format!("`{field}` must be from 1 second to 365 days"),
+                    "for example 30s",
+                );
+                Duration::ZERO
+            })
+        };
+        let (every, timeout) = (duration("every", poll.every, 60), duration("timeout", poll.timeout, 10 * 60));
+        let json = |value: &JsonValue| serde_json::from_str::<Value>(&value.json).ok();
+        let mut input = match poll.input.as_ref().map(json) {
+            None => serde_json::Map::new(),
+            Some(Some(Value::Object(input))) if !input.contains_key("cursor") => input,
+            Some(_) => {
+                self.error(
+                    "spec.poll.input",
+                    "wrong-type",
+                    "`input` must be a mapping without `cursor`",
+                    "the first cursor is `first_cursor`",
+                );
+                serde_json::Map::new()
+            }
+        };
+        input.extend(poll.first_cursor.as_ref().and_then(json).map(|cursor| ("cursor".to_owned(), cursor)));
+        Source::Polls(Polls { workflow: poll.workflow.clone(), every, timeout, input })
     }
 
     fn auth(&mut self, auth: Option<&TriggerAuth>) -> TriggerAuth {
@@ -265,7 +376,7 @@ impl Compiler {
             return None;
         }
         let formula = Formula::compile(source, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
-        self.extension = self.extension.or(formula.extension());
+        self.extension = newer_extension(self.extension, formula.extension());
         Some(formula)
     }
 
@@ -275,7 +386,7 @@ impl Compiler {
 
     fn template(&mut self, path: &str, value: &Value) -> Option<FormulaTemplate> {
         let template = FormulaTemplate::compile(value, ROOTS).map_err(|problems| self.at(path, problems)).ok()?;
-        self.extension = self.extension.or(template.extension());
+        self.extension = newer_extension(self.extension, template.extension());
         Some(template)
     }
 

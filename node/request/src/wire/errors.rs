@@ -77,6 +77,8 @@ pub mod reason {
     pub const SLO_NOT_FOUND: &str = "SLO_NOT_FOUND";
     /// The maintenance does not exist.
     pub const MAINTENANCE_NOT_FOUND: &str = "MAINTENANCE_NOT_FOUND";
+    /// The template does not exist, or the namespace may not use it.
+    pub const TEMPLATE_NOT_FOUND: &str = "TEMPLATE_NOT_FOUND";
     /// The run has ended.
     pub const RUN_ENDED: &str = "RUN_ENDED";
     /// The run is active. Only a run that has ended or needs attention can be retried, restarted or

@@ -24,6 +24,11 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
     if !run.status.is_final() {
         return Err(errors::run_not_ended(run_id));
     }
+    if store.is_followed(uid).map_err(|error| errors::internal(&error))? {
+        let why =
+            format!("a trigger has not handled the end of run {run_id:?} yet; `quorus triggers list` shows those that are paused or fail");
+        return Err(errors::status(tonic::Code::FailedPrecondition, errors::reason::RUN_NOT_ENDED, why));
+    }
     let retention = &context.retention;
     let purge = retention.prepare(&store, uid).await.map_err(|error| not_removed(&error, led.shard))?;
     let answers = retention.remove(led, Vec::from_iter(purge)).await.map_err(|error| not_removed(&error, led.shard))?;

@@ -128,7 +128,9 @@ impl ItemRun {
         let workflow =
             definition.and_then(|definition| v1::Workflow::decode(definition).ok()).ok_or_else(|| refuse("its workflow is not kept"))?;
         let (container, position) = item.as_item().ok_or_else(|| refuse("it is no item"))?;
-        let alone = quorus_spec::item_workflow(&workflow, container.planned()).ok_or_else(|| refuse("it belongs to the end of its run"))?;
+        let key = run.head().slot.as_ref().map_or("", |slot| slot.key.as_str());
+        let alone =
+            quorus_spec::item_workflow(&workflow, container.planned(), key).ok_or_else(|| refuse("it belongs to the end of its run"))?;
         let value = value_of(run, &container, position).ok_or_else(|| refuse("the list that it is from is not kept"))?;
         let (definition, digest) = quorus_spec::canonical(&alone.workflow);
         let plan = context.plans.compile(&digest, definition.clone()).map_err(|error| refuse(&error.to_string()))?;
@@ -138,7 +140,17 @@ impl ItemRun {
             &alone.list.as_str().into(),
             Some(&StepState { status: StepStatus::Succeeded, output: Some(list), ..StepState::default() }),
         )];
-        ended.extend(alone.reads.iter().map(|step| StepId::from(step.as_str())).map(|step| end(&step, run.seen_by_item(item, &step))));
+        ended.extend(
+            alone
+                .reads
+                .iter()
+                .map(|step| end(&step.as_str().into(), run.seen_by_item(item, &format!("{}{step}", alone.prefix).as_str().into()))),
+        );
+        let input = match run.parameters_around(&container) {
+            Some(parameters) => Payload::json(&parameters),
+            None if alone.prefix.is_empty() => run.info().input.clone(),
+            None => return Err(refuse("the parameters of its template can't be evaluated")),
+        };
 
         let of = run.info();
         let uid = uid_of_redriven(of.uid, item, generation);
@@ -147,6 +159,7 @@ impl ItemRun {
             uid,
             version: run.head().migrated.as_ref().map_or(of.version, |migrated| migrated.version),
             digest,
+            input,
             principal,
             request_id: uid.to_string(),
             deadline: None,

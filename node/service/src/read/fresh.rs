@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorus_engine::{Millis, RunUid};
+use quorus_node_request::wire::limits;
 use quorus_node_request::wire::{RequestContext, errors, to_proto};
 use quorus_node_state::store::ShardStore;
 use quorus_proto::v1;
@@ -56,17 +57,27 @@ pub(crate) async fn find_run(
     (namespace, run_id): (&str, &str),
     run_uid: &str,
 ) -> Result<Option<(String, bool)>, Status> {
+    Ok(read_run(context, request_context, (namespace, run_id), run_uid).await?.map(|run| (run.run_uid, run.ended_at.is_some())))
+}
+
+/// The uid, the status, the times, the output and the failure of a run. Without a uid, this is about the current run with the id.
+pub async fn read_run(
+    context: &ServiceContext,
+    request_context: &RequestContext,
+    (namespace, run_id): (&str, &str),
+    run_uid: &str,
+) -> Result<Option<v1::Run>, Status> {
     let missing = |status: Status| if status.code() == Code::NotFound { Ok(None) } else { Err(status) };
     let _permit = context.admission.read()?;
     let (shard, group) = context.shard_of(namespace, run_id)?;
     let Some(group) = group else {
         let (namespace, run_id, run_uid) = (namespace.to_owned(), run_id.to_owned(), run_uid.to_owned());
         let message = v1::GetRunRequest { namespace, run_id, run_uid, ..v1::GetRunRequest::default() };
-        let ask = |channel, request| async { other_nodes::runs(channel).get_run(request).await };
-        return match context.relay(shard, request_context, &message, ask).await {
-            Ok(answer) => Ok(answer.into_inner().run.map(|run| (run.run_uid, run.ended_at.is_some()))),
-            Err(status) => missing(status),
+        let ask = |channel, mut request: tonic::Request<_>| async {
+            request.metadata_mut().insert(quorus_proto::MAX_MESSAGE_METADATA, limits::MESSAGE_BYTES_MAX.into());
+            other_nodes::runs(channel).get_run(request).await
         };
+        return context.relay(shard, request_context, &message, ask).await.map(|answer| answer.into_inner().run).or_else(missing);
     };
     read_barrier(&group, request_context).await?;
     let store = context.store(shard);
@@ -74,8 +85,15 @@ pub(crate) async fn find_run(
         Ok(uid) => uid,
         Err(status) => return missing(status),
     };
-    let head = store.run_head(uid).map_err(|error| errors::internal(&error))?;
-    Ok(head.map(|head| (uid.to_string(), head.ended_at.is_some())))
+    Ok(store.run_head(uid).map_err(|error| errors::internal(&error))?.map(|head| v1::Run {
+        run_uid: uid.to_string(),
+        status: to_proto::run_status(head.status).into(),
+        started_at: Some(to_proto::time(head.started_at)),
+        ended_at: head.ended_at.map(to_proto::time),
+        output: head.output.as_ref().map(to_proto::payload),
+        failure: head.failure.as_ref().map(to_proto::failure),
+        ..v1::Run::default()
+    }))
 }
 
 /// The uid of the run that a request means: the given uid, or else that of the newest run with this

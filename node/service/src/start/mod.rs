@@ -47,6 +47,9 @@ use crate::{
 /// header, and a schedule may have been changed since its firing was recorded.
 const OF_NODES: [&str; 2] = ["trigger:", "schedule:"];
 
+/// How long the run of a poll is kept, unless its workflow has a `retention`.
+const POLL_KEPT: quorus_engine::Millis = quorus_engine::Millis(60 * 60 * 1_000);
+
 /// The run that a request started or found. This node leads its shard.
 pub struct StartedRun {
     pub shard: GroupId,
@@ -161,7 +164,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         tracestate: start.tracestate.clone(),
         steps_total: u32::try_from(plan.steps.len()).unwrap_or(u32::MAX),
         deadline: plan.timeout.map(|timeout| now.plus(timeout)),
-        retention: plan.retention,
+        retention: plan.retention.or(start.labels.contains_key(labels::POLL).then_some(POLL_KEPT)),
         parent: None,
         root_principal: None,
         ancestry: None,

@@ -96,7 +96,8 @@ fn named_by(StoredDefinition { key, encoded }: &StoredDefinition) -> BTreeSet<De
             named.insert(workflow(&schedule.run.workflow));
             named.extend(schedule.not_on.iter().map(String::as_str).map(of(Kind::of::<v1::Calendar>())));
         }
-        "trigger" => named.extend(trigger::decode(encoded.clone()).ok().and_then(|(_, trigger)| trigger.workflow().map(workflow))),
+        "trigger" => trigger::decode(encoded.clone()).iter().for_each(|(_, trigger)| named.extend(trigger.workflows().map(workflow))),
+        "template" => {}
         "slo" => named.extend(
             v1::Slo::decode(encoded.clone()).ok().and_then(|slo| slo.spec).unwrap_or_default().workflows.iter().map(|name| workflow(name)),
         ),

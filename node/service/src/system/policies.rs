@@ -63,13 +63,13 @@ pub fn warnings(context: &ServiceContext, message: &v1::Policy) -> Vec<v1::Probl
         .collect()
 }
 
-/// Waits until the leaders of all shards know the policies of this revision. Returns a warning if some don't.
+/// Waits until the leaders of all shards know the policies and triggers of this revision. Returns a warning if some don't.
 pub async fn confirm(context: &ServiceContext, request_context: &RequestContext, revision: u64) -> Result<Option<v1::Problem>, Status> {
     // A commit may have been forwarded to this node, but these questions are its own.
     let mut request_context = request_context.clone();
     (request_context.forwarded, request_context.relayed) = (false, false);
     let shards: Vec<String> = find_unconfirmed(context, &request_context, revision).await?.iter().map(ToString::to_string).collect();
-    let message = format!("the policy is stored, but the leaders of these shards have not confirmed it: {}", shards.join(", "));
+    let message = format!("the change is stored, but the leaders of these shards have not confirmed it: {}", shards.join(", "));
     let warning = Problem::error("spec", "unconfirmed-shards", message).with_hint("see `quorus cluster status`, and apply it again");
     Ok((!shards.is_empty()).then(|| resource::wire(warning.as_warning())))
 }

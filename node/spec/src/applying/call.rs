@@ -171,7 +171,12 @@ impl Kind {
 
     /// The field of a message that has a definition of this kind.
     fn field_in(&self, message: &MessageDescriptor) -> Option<FieldDescriptor> {
-        message.fields().find(|field| field.kind().as_message().is_some_and(|inner| inner.name() == self.name))
+        message.fields().find(|field| {
+            field
+                .kind()
+                .as_message()
+                .is_some_and(|inner| crate::kind_name(inner.name()) == self.name && inner.get_field_by_name("spec").is_some())
+        })
     }
 }
 

@@ -35,7 +35,7 @@ impl Definition {
     pub fn of_any(any: &v1::AnyDefinition) -> Option<Self> {
         let any = render::dynamic(any);
         let message = any.fields().next()?.1.as_message()?;
-        Some(Self::new(Kind::named(message.descriptor().name())?, message.clone()))
+        Some(Self::new(Kind::named(crate::kind_name(message.descriptor().name()))?, message.clone()))
     }
 
     /// The definition as a part of a commit.
@@ -72,6 +72,9 @@ impl Definition {
         let mut message = self.message();
         if message.descriptor().name() == <v1::Limit as prost::Name>::NAME {
             message = render::dynamic(&stored_limit(message.transcode_to().unwrap_or_default()));
+        }
+        if let Some(template) = message.transcode_to::<v1::StepTemplate>().ok().filter(|_| self.kind.name == crate::TEMPLATE_KIND) {
+            return crate::to_json_value(&crate::workflow::canonical::sorted(&template).unwrap_or(template));
         }
         render::object(&message)
     }

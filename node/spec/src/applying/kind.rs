@@ -26,12 +26,13 @@ pub struct Kind {
 }
 
 /// All kinds, in an order in which they can be deleted: a definition comes before those that it may use.
-pub static KINDS: [Kind; 11] = [
+pub static KINDS: [Kind; 12] = [
     Kind { name: "Schedule", noun: "schedule", is_shared: false, check: None },
     Kind { name: "Trigger", noun: "trigger", is_shared: false, check: None },
     Kind { name: "Slo", noun: "slo", is_shared: false, check: Some(|read, _| fields(read, slo_problems)) },
     Kind { name: "Maintenance", noun: "maintenance", is_shared: false, check: None },
     Kind { name: crate::KIND, noun: "workflow", is_shared: false, check: None },
+    Kind { name: crate::TEMPLATE_KIND, noun: "template", is_shared: false, check: None },
     Kind { name: "Limit", noun: "limit", is_shared: true, check: Some(|read, _| fields(read, limit_problems)) },
     Kind { name: "Secret", noun: "secret", is_shared: true, check: Some(fields) },
     Kind { name: "Access", noun: "access", is_shared: true, check: Some(|read, _| fields(read, access_problems)) },
@@ -56,7 +57,7 @@ impl Kind {
     /// # Panics
     /// If the message is no definition.
     pub fn of<M: prost::Name>() -> &'static Self {
-        Self::named(M::NAME).unwrap_or_else(|| panic!("{} has no row in `KINDS`", M::NAME))
+        Self::named(crate::kind_name(M::NAME)).unwrap_or_else(|| panic!("{} has no row in `KINDS`", M::NAME))
     }
 
     /// True for the kind of workflows.
@@ -66,19 +67,26 @@ impl Kind {
 
     /// True if only a node finds all mistakes in a definition of this kind.
     pub fn is_checked_by_cluster(&self) -> bool {
-        self.check.is_none() && !self.is_workflow()
+        self.check.is_none() && !self.is_workflow() && self.name != crate::TEMPLATE_KIND
     }
 
     /// Mistakes of a definition that a node would report although each field is valid by itself. Workflows have
     /// [`fn@crate::load`]. For secrets, `of_secret` names the wrong fields.
-    pub fn problems(&self, read: &ReadResource, of_secret: SecretCheck) -> Vec<Problem> {
-        self.check.map(|check| check(read, of_secret)).unwrap_or_default()
+    pub fn problems(&self, read: &ReadResource, of_secret: SecretCheck, library: &crate::Library) -> Vec<Problem> {
+        let of_template = || Some(library.problems(&read.decode().ok()?));
+        self.check.map(|check| check(read, of_secret)).or_else(of_template).unwrap_or_default()
     }
 
     /// The position in the order in which definitions are applied: lower ranks come first. Workflows refer to what the cluster
-    /// shares, and the other kinds refer to workflows.
+    /// shares and to templates, and the other kinds refer to workflows.
     pub fn rank(&self) -> u8 {
-        if self.is_shared { 0 } else { 1 + u8::from(!self.is_workflow()) }
+        if self.is_shared {
+            0
+        } else if self.name == crate::TEMPLATE_KIND {
+            1
+        } else {
+            2 + u8::from(!self.is_workflow())
+        }
     }
 }
 

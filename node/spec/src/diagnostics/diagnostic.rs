@@ -56,6 +56,8 @@ pub struct Related {
     pub column: u32,
     /// The underlined bytes of the text.
     pub span: Span,
+    /// The name and the content of the text, if the position is in another one.
+    pub elsewhere: Option<(String, std::sync::Arc<str>)>,
 }
 
 impl Diagnostic {
@@ -98,14 +100,15 @@ impl Diagnostic {
     pub fn render(&self, text: &str, color: bool) -> String {
         let level = if self.is_error() { Level::ERROR } else { Level::WARNING };
         let mut group = Group::with_title(level.primary_title(&self.message).id(&self.code));
-        let shown;
+        let (shown, shown_elsewhere);
+        let near = self.related.as_ref().filter(|related| related.elsewhere.is_none());
         if self.line == 0 {
             let place = if self.path.is_empty() { self.source.clone() } else { format!("{}: {}", self.source, self.path) };
             group = group.element(Origin::path(place));
         } else {
             // Pass only the relevant lines to the renderer, because it goes through all lines for
             // each diagnostic.
-            let related = self.related.as_ref().map_or(self.span, |related| related.span);
+            let related = near.map_or(self.span, |related| related.span);
             let (lines, first) =
                 Lines::of(text).around(text, self.span.start.min(related.start), self.span.end.max(related.end).max(self.span.start));
             shown = text[lines.range()].replace(['\t', '\r'], " ");
@@ -114,10 +117,17 @@ impl Diagnostic {
                 .path(&self.source)
                 .line_start(first as usize)
                 .annotation(AnnotationKind::Primary.span(within(self.span)).label((!self.label.is_empty()).then_some(self.label.as_str())));
-            if let Some(related) = &self.related {
+            if let Some(related) = near {
                 snippet = snippet.annotation(AnnotationKind::Context.span(within(related.span)).label(related.message.as_str()));
             }
             group = group.element(snippet);
+        }
+        if let Some(Related { message, span, elsewhere: Some((name, text)), .. }) = &self.related {
+            let (lines, first) = Lines::of(text).around(text, span.start, span.end.max(span.start));
+            shown_elsewhere = text[lines.range()].replace(['\t', '\r'], " ");
+            let within = |at: usize| (at - lines.start).min(shown_elsewhere.len());
+            let mark = AnnotationKind::Context.span(within(span.start)..within(span.end)).label(message.as_str());
+            group = group.element(Snippet::source(&shown_elsewhere).path(name).line_start(first as usize).annotation(mark));
         }
         if !self.hint.is_empty() {
             group = group.element(Level::HELP.message(&self.hint));

@@ -90,7 +90,7 @@ impl Finding {
             related: self.related.map(|(span, message)| {
                 let span = span.first_line(&source.text);
                 let (line, column) = source.lines.position(&source.text, span.start);
-                Related { message, line, column, span }
+                Related { message, line, column, span, elsewhere: None }
             }),
         }
     }

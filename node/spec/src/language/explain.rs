@@ -84,7 +84,8 @@ pub fn explain(path: &str) -> Result<Explanation, ExplainError> {
 }
 
 fn roots() -> Vec<(String, MessageDescriptor)> {
-    let mut roots: Vec<_> = schema::resources().into_iter().map(|message| (message.name().to_lowercase(), message)).collect();
+    let mut roots: Vec<_> =
+        schema::resources().into_iter().map(|message| (schema::kind_name(message.name()).to_lowercase(), message)).collect();
     let parts = [("spec", "WorkflowSpec"), ("metadata", "Metadata"), ("step", "Step")];
     roots.extend(parts.into_iter().filter_map(|(name, message)| Some((name.to_owned(), schema::message(message)?))));
     roots

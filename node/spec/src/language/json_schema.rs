@@ -14,7 +14,7 @@ use crate::{
 const DURATION_PATTERN: &str =
     r"^([0-9]+(\.[0-9]+)?d)? ?([0-9]+(\.[0-9]+)?h)? ?([0-9]+(\.[0-9]+)?m)? ?([0-9]+(\.[0-9]+)?s)? ?([0-9]+(\.[0-9]+)?ms)?$";
 /// Names of the oneofs in which one field must be set.
-const REQUIRED: [&str; 4] = ["kind", "when", "source", "receiver"];
+const REQUIRED: [&str; 5] = ["kind", "when", "source", "receiver", "method"];
 
 /// Builds a JSON Schema (draft 2020-12) of all resources that people write, from the protobuf
 /// descriptors and their comments. A definition that matches it can still have mistakes that only
@@ -29,12 +29,12 @@ pub fn json_schema() -> Value {
         .iter()
         .map(|resource| {
             json!({
-                "if": {"properties": {"kind": {"const": resource.name()}}},
+                "if": {"properties": {"kind": {"const": schema::kind_name(resource.name())}}},
                 "then": {"$ref": reference(resource)},
             })
         })
         .collect();
-    let kinds: Vec<&str> = resources.iter().map(MessageDescriptor::name).collect();
+    let kinds: Vec<&str> = resources.iter().map(|resource| schema::kind_name(resource.name())).collect();
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "$id": "https://quorus.dev/schema/quorus.v1.json",
@@ -111,6 +111,7 @@ fn single(field: &FieldDescriptor, definitions: &mut BTreeMap<String, Value>) ->
             }
             schema::DURATION => json!({"type": "string", "pattern": DURATION_PATTERN}),
             schema::TEMPLATE => json!({}),
+            schema::JSON_VALUE if schema::has_constants(field) => json!({}),
             schema::JSON_VALUE => json!({"type": ["object", "boolean"]}),
             schema::ERROR_MATCH => {
                 define(message, definitions);

@@ -17,7 +17,7 @@ pub(crate) const JSON_VALUE: &str = "quorus.v1.JsonValue";
 pub(crate) const ERROR_MATCH: &str = "quorus.v1.ErrorMatch";
 
 /// Messages that can be written as a single text, and the field that gets this text.
-const SHORTHANDS: [(&str, &str); 1] = [("quorus.v1.Need", "step")];
+const SHORTHANDS: [(&str, &str); 2] = [("quorus.v1.Need", "step"), ("quorus.v1.UseStep", "name")];
 /// Text fields that often contain numbers, which then need no quotes.
 const NUMERIC_TEXTS: [&str; 2] = ["quorus.v1.HttpStep.expect", "quorus.v1.WorkflowStep.version"];
 /// Suffix of integer fields that can be written as sizes.
@@ -52,9 +52,9 @@ pub(crate) fn is_numeric_text(field: &FieldDescriptor) -> bool {
     NUMERIC_TEXTS.contains(&field.full_name())
 }
 
-/// True for the field whose JSON values are not schemas.
+/// True for the fields whose JSON values are not schemas.
 pub(crate) fn has_constants(field: &FieldDescriptor) -> bool {
-    field.full_name() == "quorus.v1.WorkflowSpec.constants"
+    matches!(field.full_name(), "quorus.v1.WorkflowSpec.constants" | "quorus.v1.Poll.input" | "quorus.v1.Poll.first_cursor")
 }
 
 /// True for an integer field that can be written as a size, such as `1MiB`.
@@ -75,8 +75,18 @@ pub(crate) fn resources() -> Vec<MessageDescriptor> {
     };
     let mut resources: Vec<MessageDescriptor> =
         files().iter().flat_map(|file| file.messages().collect::<Vec<_>>()).filter(is_resource).collect();
-    resources.sort_by_key(|message| (message.name() != "Workflow", message.name().to_owned()));
+    resources.sort_by_key(|message| (message.name() != "Workflow", kind_name(message.name()).to_owned()));
     resources
+}
+
+/// The `kind` that people write for a message. It is the name of the message, unless a value type has taken that name.
+pub fn kind_name(message: &str) -> &str {
+    if message == "StepTemplate" { crate::TEMPLATE_KIND } else { message }
+}
+
+/// The message of a `kind`.
+pub(crate) fn of_kind(kind: &str) -> Option<MessageDescriptor> {
+    resources().into_iter().find(|resource| kind_name(resource.name()) == kind)
 }
 
 /// Finds a message by its name in the package of definitions.
@@ -125,11 +135,15 @@ pub(crate) fn short_name(of: &EnumDescriptor, name: &str) -> Option<String> {
 
 /// The candidate that was probably meant, if one is similar enough.
 pub(crate) fn suggestion<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let given = snake_case(given);
-    let allowed = (given.chars().count() / 3).max(1);
+    closest(&snake_case(given), candidates)
+}
+
+/// Like [`suggestion`], for names that keep their spelling.
+pub(crate) fn closest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let allowed = (given.rsplit('/').next().unwrap_or(given).chars().count() / 3).max(1);
     candidates
         .into_iter()
-        .map(|candidate| (strsim::osa_distance(&given, candidate), candidate))
+        .map(|candidate| (strsim::osa_distance(given, candidate), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)

@@ -15,14 +15,8 @@ mod yaml;
 /// as names, templates as values. Fields that are not set are left out.
 ///
 /// A template that is not JSON becomes a text. Only a program can create such a template.
-pub fn to_json_value(workflow: &Workflow) -> Value {
-    let mut message = DynamicMessage::new(schema::workflow());
-    match message.transcode_from(workflow) {
-        Ok(()) => Value::Object(fields(&message)),
-        // This can't happen: both sides use the same descriptors, and the message was decoded
-        // before.
-        Err(_) => Value::Object(Map::new()),
-    }
+pub fn to_json_value<M: prost::Message + prost::Name>(definition: &M) -> Value {
+    Value::Object(fields(&crate::render::dynamic(definition)))
 }
 
 /// Converts a definition to YAML, which reads back as the same message.

@@ -160,15 +160,25 @@ impl Read {
     /// Adds problems, except those that an earlier diagnostic already explains. Then sorts all
     /// diagnostics.
     pub(crate) fn add(&mut self, problems: &[Problem]) {
+        self.add_placed(problems.iter().map(|problem| (problem, None)));
+    }
+
+    /// The whole text.
+    pub(crate) fn text(&self) -> &str {
+        &self.source.text
+    }
+
+    /// Like [`Self::add`]. Some of the problems have their diagnostic already.
+    pub(crate) fn add_placed<'p>(&mut self, problems: impl IntoIterator<Item = (&'p Problem, Option<Diagnostic>)>) {
         let known = self.diagnostics.len();
         let place = |diagnostic: &Diagnostic| (diagnostic.span, diagnostic.code.clone(), diagnostic.message.clone());
         let mut seen: BTreeSet<_> = self.diagnostics.iter().map(place).collect();
-        for problem in problems {
+        for (problem, placed) in problems {
             if self.diagnostics.len() > PLACED_MAX {
                 self.left_out += 1;
                 continue;
             }
-            let diagnostic = self.locate(problem);
+            let diagnostic = placed.unwrap_or_else(|| self.locate(problem));
             if !explained(&self.diagnostics[..known], &self.incomplete, problem) && seen.insert(place(&diagnostic)) {
                 self.diagnostics.push(diagnostic);
             }

@@ -64,7 +64,7 @@ fn read(document: Document, source: &Source) -> ReadResource {
     let kind = text_at(&document.root, "kind").unwrap_or_default().to_owned();
     let mut walk = Walk { noun: kind.to_lowercase(), findings: document.findings, ..Walk::default() };
     let resources = schema::resources();
-    let descriptor = resources.iter().find(|resource| resource.name() == kind);
+    let descriptor = resources.iter().find(|resource| schema::kind_name(resource.name()) == kind);
     let message = match descriptor {
         Some(descriptor) => walk.message(descriptor, &document.root, ""),
         // Of a text that is no YAML, nothing was read.
@@ -85,7 +85,7 @@ fn read(document: Document, source: &Source) -> ReadResource {
 }
 
 fn unknown_kind(root: &Node, kind: &str, resources: &[MessageDescriptor]) -> Finding {
-    let names: Vec<&str> = resources.iter().map(MessageDescriptor::name).collect();
+    let names: Vec<&str> = resources.iter().map(|resource| schema::kind_name(resource.name())).collect();
     let one_of = format!("one of: {}", names.join(", "));
     match value_at(root, "kind") {
         None => Finding::error("missing-field", "kind", root.span, "`kind` is missing").hint(one_of),
@@ -103,9 +103,9 @@ fn unknown_kind(root: &Node, kind: &str, resources: &[MessageDescriptor]) -> Fin
 
 /// The kind that a text names, or that was probably meant.
 fn meant_kind<'r>(kind: &str, resources: &'r [MessageDescriptor]) -> Option<&'r str> {
-    let lower: Vec<String> = resources.iter().map(|resource| resource.name().to_lowercase()).collect();
+    let lower: Vec<String> = resources.iter().map(|resource| schema::kind_name(resource.name()).to_lowercase()).collect();
     let meant = schema::suggestion(kind, lower.iter().map(String::as_str))?;
-    resources.iter().map(MessageDescriptor::name).find(|name| name.eq_ignore_ascii_case(meant))
+    resources.iter().map(|resource| schema::kind_name(resource.name())).find(|name| name.eq_ignore_ascii_case(meant))
 }
 
 /// The mistake of a document that is read as a workflow, but whose `kind` says that it is none.

@@ -33,7 +33,7 @@ pub fn read_resource<M: Message + Name + Default>(text: &str, name: &str, kind: 
 /// Finds the positions of problems that were found elsewhere, for example by a node, in the text of
 /// the definition.
 pub fn place(text: &str, name: &str, kind: &str, problems: &[Problem]) -> Vec<Diagnostic> {
-    let Some(descriptor) = schema::message(kind) else { return Vec::new() };
+    let Some(descriptor) = schema::of_kind(kind).or_else(|| schema::message(kind)) else { return Vec::new() };
     let (_, read): (_, Read) = read_message(text, name, &descriptor, kind);
     problems.iter().map(|problem| read.locate(problem)).collect()
 }

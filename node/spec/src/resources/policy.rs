@@ -6,7 +6,6 @@ use quorus_proto::v1;
 use crate::{
     output::print::to_json_value,
     resources::{calendar::calendar_day, limit::is_name},
-    workflow::defaults,
 };
 
 /// Maximum number of exceptions of a policy.
@@ -67,11 +66,7 @@ pub fn stored_policy(message: &v1::Policy) -> Policy {
 
 /// A valid workflow with its plan, in the form that policies at `apply` judge.
 pub fn applied_workflow<'p>(workflow: &v1::Workflow, plan: &'p Plan) -> AppliedWorkflow<'p> {
-    let mut workflow = workflow.clone();
-    if let Some(spec) = &mut workflow.spec {
-        defaults::apply(spec, &mut Vec::new());
-    }
-    AppliedWorkflow { plan, written: to_json_value(&workflow) }
+    AppliedWorkflow { plan, written: to_json_value(&crate::expanded(workflow)) }
 }
 
 /// The first moment after an exception whose `until` is this day or time.

@@ -31,9 +31,9 @@ pub fn canonical(workflow: &Workflow) -> (Bytes, [u8; 32]) {
 
 /// Sorts the keys of all JSON values in the message. `None` only if the value is not a valid
 /// message.
-fn sorted(workflow: &Workflow) -> Option<Workflow> {
-    let mut message = DynamicMessage::new(schema::workflow());
-    message.transcode_from(workflow).ok()?;
+pub(crate) fn sorted<M: prost::Message + prost::Name + Default>(definition: &M) -> Option<M> {
+    let mut message = DynamicMessage::new(schema::by_full_name(&M::full_name())?);
+    message.transcode_from(definition).ok()?;
     sort_message(&mut message);
     message.transcode_to().ok()
 }

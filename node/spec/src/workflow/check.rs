@@ -4,11 +4,14 @@ use quorus_engine::{Definition, Kind, StepDefinition};
 use quorus_proto::v1::Workflow;
 use serde_json::Value;
 
+use crate::templates::{
+    expand::UNKNOWN_TEMPLATE,
+    origins::{Origins, Traced},
+};
 use crate::{
     values::{schema_defaults, validate::Schema},
     workflow::{
         compile,
-        defaults::Inherited,
         engine::{self, Plan, Problem},
         header,
     },
@@ -17,15 +20,18 @@ use crate::{
 /// Checks a message and plans it. There is a plan exactly if no problem is an error. The problems
 /// may include warnings.
 pub fn check(workflow: &Workflow) -> (Option<Plan>, Vec<Problem>) {
-    let (plan, problems, _) = check_with_origins(workflow);
-    (plan, problems)
+    let (plan, problems, ..) = check_traced(workflow, false);
+    (plan, problems.into_iter().map(Traced::told).collect())
 }
 
-/// Like [`check`]. Also returns which fields of steps come from `defaults`.
-pub(crate) fn check_with_origins(workflow: &Workflow) -> (Option<Plan>, Vec<Problem>, Inherited) {
+/// Like [`check`]. Also returns where the problems and the parts of steps come from, and the definition. With `is_partial`, a missing
+/// template is only a warning.
+pub(crate) fn check_traced(workflow: &Workflow, is_partial: bool) -> (Option<Plan>, Vec<Traced>, Origins, Definition) {
     let mut problems = header::check(workflow);
-    let (mut definition, mut found, inherited) = compile::lenient(workflow);
+    let (mut definition, mut found, origins) = compile::lenient(workflow);
+    found.iter_mut().filter(|problem| problem.code == UNKNOWN_TEMPLATE).for_each(|problem| problem.warning = is_partial);
     problems.append(&mut found);
+    let written_schema = definition.input_schema.clone();
     schemas(&definition, &mut problems);
     if let Some(schema) = &mut definition.input_schema {
         schema_defaults::remove_unfit("spec.input_schema", schema, &mut problems);
@@ -36,7 +42,7 @@ pub(crate) fn check_with_origins(workflow: &Workflow) -> (Option<Plan>, Vec<Prob
         found.into_iter().filter(|new| !problems.iter().any(|known| !known.warning && covers(&known.path, &new.path))).collect();
     problems.extend(new);
     let broken = problems.iter().any(|problem| !problem.warning);
-    (plan.filter(|_| !broken), inherited.trace(problems), inherited)
+    (plan.filter(|_| !broken), origins.trace(problems), origins, Definition { input_schema: written_schema, ..definition })
 }
 
 /// True if the path `inner` is `outer` or a part of it.

@@ -3,13 +3,15 @@
 //! This module reports only mistakes that a text can't contain but a program can send: a template
 //! that is not JSON, a duration out of range, an unknown enum value. The planner finds all others.
 
+use quorus_engine::OnStepFailure;
 use quorus_engine::{Budget, BudgetPer, ConcurrencyDefinition, Definition, ExpectDefinition, OnConflict, OnFailure};
 use quorus_proto::v1::{self, Workflow};
 
-use crate::workflow::{
-    defaults::{self, Inherited},
-    engine::Problem,
+use crate::templates::{
+    expand,
+    origins::{Origins, Traced},
 };
+use crate::workflow::engine::Problem;
 
 mod kind;
 mod step;
@@ -23,17 +25,25 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 /// # Errors
 /// Returns every part of the message that can't be converted.
 pub fn compile(workflow: &Workflow) -> Result<Definition, Vec<Problem>> {
-    let (definition, problems, inherited) = lenient(workflow);
-    if problems.iter().all(|problem| problem.warning) { Ok(definition) } else { Err(inherited.trace(problems)) }
+    let (definition, problems, origins) = lenient(workflow);
+    let is_valid = problems.iter().all(|problem| problem.warning);
+    if is_valid { Ok(definition) } else { Err(origins.trace(problems).into_iter().map(Traced::told).collect()) }
+}
+
+/// The workflow as it is planned: each `use` is a group, and the steps have their defaults.
+pub fn expanded(workflow: &Workflow) -> Workflow {
+    let mut workflow = workflow.clone();
+    workflow.spec.iter_mut().for_each(|spec| drop(expand::resolve(spec, &mut Vec::new())));
+    workflow
 }
 
 /// Converts a message and leaves out parts that can't be converted, so that the planner can find
-/// further mistakes. Also returns which fields of steps come from `defaults`.
-pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Inherited) {
+/// further mistakes. Also returns which parts come from `defaults` and from templates.
+pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Origins) {
     let mut compiler = Compiler::default();
     let metadata = workflow.metadata.clone().unwrap_or_default();
     let mut spec = workflow.spec.clone().unwrap_or_default();
-    let inherited = defaults::apply(&mut spec, &mut compiler.problems);
+    compiler.origins = expand::resolve(&mut spec, &mut compiler.problems);
     let definition = Definition {
         namespace: if metadata.namespace.is_empty() { DEFAULT_NAMESPACE.into() } else { metadata.namespace },
         name: metadata.name,
@@ -44,6 +54,11 @@ pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Inherit
         on_failure: match compiler.choice("spec.on_failure", spec.on_failure) {
             v1::OnFailure::Hold => OnFailure::Hold,
             v1::OnFailure::Unspecified | v1::OnFailure::Compensate => OnFailure::Compensate,
+        },
+        on_step_failure: match compiler.choice("spec.on_step_failure", spec.on_step_failure) {
+            v1::OnStepFailure::Unspecified | v1::OnStepFailure::Cancel => OnStepFailure::Cancel,
+            v1::OnStepFailure::Finish => OnStepFailure::Finish,
+            v1::OnStepFailure::Continue => OnStepFailure::Continue,
         },
         concurrency: spec.concurrency.as_ref().map(|concurrency| compiler.concurrency(concurrency)),
         budget: spec.budget.as_ref().map(|budget| compiler.budget("spec.budget", budget)),
@@ -64,12 +79,13 @@ pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Inherit
         on_attention: compiler.steps("spec.on_attention", &spec.on_attention),
         output: compiler.template("spec.output", spec.output.as_ref()),
     };
-    (definition, compiler.problems, inherited)
+    (definition, compiler.problems, compiler.origins)
 }
 
 #[derive(Default)]
 struct Compiler {
     problems: Vec<Problem>,
+    origins: Origins,
 }
 
 impl Compiler {

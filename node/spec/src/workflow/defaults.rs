@@ -1,83 +1,52 @@
-//! Copies `spec.defaults` into the steps, before the workflow is converted and planned. So the engine knows no defaults of
+//! Copies `spec.defaults`, and those of a `use`, into the steps before the workflow is converted and planned. So the engine knows no defaults of
 //! workflows, and the stored definition stays as it was written.
-
-use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 use quorus_proto::v1::{
-    Compensation, EmitStep, GateStep, HttpStep, Step, StepDefaults, TaskStep, Template, WorkflowSpec, compensation, gate_step,
-    metric_query, step,
+    Compensation, EmitStep, GateStep, HttpStep, Step, StepDefaults, TaskStep, Template, compensation, gate_step, metric_query, step,
 };
 use serde_json::Value;
 
-use crate::{document::source_map::SourceMap, workflow::engine::Problem};
+use crate::templates::origins::Origins;
+use crate::workflow::engine::Problem;
 
-const DEFAULTS: &str = "spec.defaults";
 /// Maximum size of the defaults, counted once for each step and compensation that gets them.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The fields of steps that come from the defaults: for the path of each, its path in the defaults.
-#[derive(Debug, Default)]
-pub(crate) struct Inherited(BTreeMap<String, String>);
-
-impl Inherited {
-    /// Moves the problems of inherited fields to the defaults, where they are reported once.
-    pub(crate) fn trace(&self, problems: Vec<Problem>) -> Vec<Problem> {
-        let mut seen = BTreeSet::new();
-        let traced = |problem: Problem| match self.origin(&problem.path) {
-            None => Some(problem),
-            // A default need not have an effect in each step.
-            Some(_) if matches!(problem.code, "useless-timeout" | "no-effect") => None,
-            Some(path) => seen.insert((path.clone(), problem.code, problem.offset)).then_some(Problem { path, ..problem }),
-        };
-        problems.into_iter().filter_map(traced).collect()
-    }
-
-    /// Reports each `allow_private: false` that the defaults overrule. Only the text shows it: in the message, `false` is
-    /// the same as nothing.
-    pub(crate) fn overruled(&self, written: &SourceMap) -> Vec<Problem> {
-        let allowed = self.0.iter().filter(|(_, origin)| origin.strip_prefix(DEFAULTS) == Some(".allow_private"));
-        let problem = |(path, _): (&String, _)| {
-            Problem::error(path, "overruled", "`defaults` allows private addresses, and a step can't turn that off")
-                .with_hint("remove `allow_private` from `defaults`, and write it at the steps that need it")
-        };
-        allowed.filter(|(path, _)| written.key(path).is_some()).map(problem).collect()
-    }
-
-    fn origin(&self, path: &str) -> Option<String> {
-        let mut ends = path.match_indices(['.', '[']).map(|(end, _)| end).chain([path.len()]);
-        ends.find_map(|end| Some(format!("{}{}", self.0.get(&path[..end])?, &path[end..])))
-    }
-}
-
-/// Gives all steps and compensations the defaults of their workflow.
-pub(crate) fn apply(spec: &mut WorkflowSpec, problems: &mut Vec<Problem>) -> Inherited {
-    let Some(defaults) = spec.defaults.take() else { return Inherited::default() };
+/// Gives the steps and compensations in these lists the defaults that are written at the path `origin`.
+pub(crate) fn apply(
+    (origin, defaults): (&str, StepDefaults),
+    lists: &mut [(&str, &mut Vec<Step>)],
+    origins: &mut Origins,
+    problems: &mut Vec<Problem>,
+) {
     let exec = defaults.exec.as_ref().map(|exec| serde_json::from_str(&exec.json).unwrap_or(Value::Null));
     if exec.as_ref().is_some_and(|exec| !exec.is_object()) {
-        let problem = Problem::error(format!("{DEFAULTS}.exec"), "wrong-type", "`exec` must be a mapping");
+        let problem = Problem::error(format!("{origin}.exec"), "wrong-type", "`exec` must be a mapping");
         problems.push(problem.with_hint("write what would stand in each `with`, for example `exec: {workdir: /srv/app}`"));
     }
-    let exec = exec.filter(Value::is_object);
-    let mut copier = Copier { bytes: defaults.encoded_len(), copied: 0, defaults: &defaults, exec, inherited: BTreeMap::new(), problems };
-    for (field, steps) in [("steps", &mut spec.steps), ("finally", &mut spec.finally), ("on_attention", &mut spec.on_attention)] {
-        copier.steps(&format!("spec.{field}"), steps);
+    let (exec, bytes) = (exec.filter(Value::is_object), defaults.encoded_len());
+    let mut copier = Copier { origin, bytes, copied: 0, defaults: &defaults, exec, is_in_template: false, origins, problems };
+    for (path, steps) in lists {
+        copier.steps(path, steps);
     }
     if copier.copied > COPIED_BYTES_MAX {
         let message = format!("the defaults have {} bytes, which for all steps together is more than 16 MiB", copier.bytes);
-        copier.problems.push(Problem::error(DEFAULTS, "too-large", message).with_hint("put large values into `constants`"));
+        copier.problems.push(Problem::error(origin, "too-large", message).with_hint("put large values into `constants`"));
     }
-    Inherited(copier.inherited)
 }
 
 struct Copier<'d> {
+    origin: &'d str,
     defaults: &'d StepDefaults,
     exec: Option<Value>,
     /// Size of the defaults.
     bytes: usize,
     /// Size of all copies so far.
     copied: usize,
-    inherited: BTreeMap<String, String>,
+    /// True in the steps of a template. They don't get `exec` and `headers`, whose expressions would mean something else there.
+    is_in_template: bool,
+    origins: &'d mut Origins,
     problems: &'d mut Vec<Problem>,
 }
 
@@ -119,13 +88,20 @@ impl Copier<'_> {
                 if let Some(gate) = group.guard.as_mut().and_then(|guard| guard.gate.as_mut()) {
                     self.gate(&format!("{path}.group.guard.gate"), gate);
                 }
-                return self.steps(&format!("{path}.group.steps"), &mut group.steps);
+                let outside = self.is_in_template;
+                self.is_in_template |= self.origins.uses.contains_key(path);
+                self.steps(&format!("{path}.group.steps"), &mut group.steps);
+                self.is_in_template = outside;
+                return;
             }
             Some(step::Kind::ForEach(each)) => return self.steps(&format!("{path}.for_each.steps"), &mut each.steps),
             Some(step::Kind::Repeat(repeat)) => return self.steps(&format!("{path}.repeat.steps"), &mut repeat.steps),
             _ => return,
         }
-        inherit!(self, path, step: retry, timeout, attempt_timeout, schedule_timeout);
+        inherit!(self, path, step: retry, attempt_timeout, schedule_timeout);
+        if step.timeout_expression.is_empty() {
+            inherit!(self, path, step: timeout);
+        }
     }
 
     fn compensation(&mut self, path: &str, undo: &mut Compensation) {
@@ -177,7 +153,7 @@ impl Copier<'_> {
             }
             fields.iter().for_each(|field| self.note(path, field, field));
         }
-        if task.r#type == "exec" {
+        if task.r#type == "exec" && !self.is_in_template {
             self.command(path, with);
         }
     }
@@ -220,7 +196,8 @@ impl Copier<'_> {
     fn http(&mut self, path: &str, http: &mut HttpStep) {
         let defaults = self.defaults;
         for (name, value) in &defaults.headers {
-            if !http.headers.keys().any(|own| own.eq_ignore_ascii_case(name)) {
+            let is_own = http.auth.is_some() && name.eq_ignore_ascii_case("authorization");
+            if !self.is_in_template && !is_own && !http.headers.keys().any(|own| own.eq_ignore_ascii_case(name)) {
                 http.headers.insert(name.clone(), value.clone());
                 self.note(path, &format!("http.headers.{name}"), &format!("headers.{name}"));
             }
@@ -260,6 +237,6 @@ impl Copier<'_> {
 
     /// Notes that `field` below `path` is a copy of `default` below the defaults.
     fn note(&mut self, path: &str, field: &str, default: &str) {
-        self.inherited.insert(format!("{path}.{field}"), format!("{DEFAULTS}.{default}"));
+        self.origins.inherited.insert(format!("{path}.{field}"), format!("{}.{default}", self.origin));
     }
 }

@@ -21,6 +21,14 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.HttpStep.keep_credentials", 4),
     ("quorus.v1.ForEachStep.item_name", 4),
     ("quorus.v1.WorkflowStep.max_depth", 4),
+    ("quorus.v1.WorkflowSpec.templates", 5),
+    ("quorus.v1.WorkflowSpec.on_step_failure", 5),
+    ("quorus.v1.Step.use", 5),
+    ("quorus.v1.Step.timeout_expression", 5),
+    ("quorus.v1.HttpStep.auth", 5),
+    ("quorus.v1.GroupStep.race", 5),
+    ("quorus.v1.RepeatStep.initial", 5),
+    ("quorus.v1.RepeatStep.next", 5),
 ];
 
 /// The format that a workflow needs, and the reason.
@@ -35,7 +43,7 @@ pub struct NeededFormat {
 impl NeededFormat {
     /// The format that a definition needs if it calls this extension of CEL.
     pub fn of_extension(function: &str) -> Self {
-        Self { format: 4, feature: format!("the function `{function}`") }
+        Self { format: quorus_engine::format_of_extension(function), feature: format!("the function `{function}`") }
     }
 }
 
@@ -45,7 +53,8 @@ pub fn needed_format(workflow: &Workflow) -> Option<NeededFormat> {
     message.transcode_from(workflow).ok()?;
     let plan = check(workflow).0;
     let extension = plan.as_ref().and_then(|plan| plan.extension).map(NeededFormat::of_extension);
-    let in_expression = plan.and_then(|plan| plan.since_format_4.clone()).map(|feature| NeededFormat { format: 4, feature });
+    let since = |format, feature: Option<String>| feature.map(|feature| NeededFormat { format, feature });
+    let in_expression = plan.and_then(|plan| since(5, plan.since_format_5).or(since(4, plan.since_format_4)));
     in_message(&message).max(extension).max(in_expression)
 }
 

@@ -4,9 +4,14 @@
 //! `for_each` with that one item. It contains no values of a run, so all items of a container share
 //! one definition.
 
+use std::collections::BTreeMap;
+
+use quorus_engine::TEMPLATE_SEPARATOR;
 use quorus_proto::v1::{Concurrency, FailStep, ForEachStep, Need, OnConflict, RunOn, Step, Template, Workflow, WorkflowSpec, step::Kind};
+use quorus_proto::v1::{JsonValue, TemplateSpec, UseStep};
 
 use crate::output::render;
+use crate::templates::{expand, inner_steps, origins::Origins};
 
 /// Id of the step whose output is the list with the item. It is made longer if the workflow already
 /// has a step with this id.
@@ -21,11 +26,48 @@ pub struct ItemWorkflow {
     pub list: String,
     /// Ids of the other steps that must be recorded as ended, because the item may read them.
     pub reads: Vec<String>,
+    /// What the ids of these steps begin with in the first run. If it is not empty, the container is in a template, whose parameters are
+    /// the input of the new run.
+    pub prefix: String,
 }
 
 /// Builds the workflow that repeats an item of a container. `None` if the workflow's steps have no
-/// such `for_each`.
-pub fn item_workflow(workflow: &Workflow, container: &str) -> Option<ItemWorkflow> {
+/// such `for_each`. `key` is the concurrency key of the first run.
+pub fn item_workflow(workflow: &Workflow, container: &str, key: &str) -> Option<ItemWorkflow> {
+    let Some((group, container)) = container.rsplit_once(TEMPLATE_SEPARATOR) else { return alone(workflow, container) };
+    let mut spec = workflow.spec.clone()?;
+    let origins = expand::resolve(&mut spec, &mut Vec::new());
+    let mut templates = BTreeMap::new();
+    unexpand("spec.steps", &mut spec.steps, 0, &origins, &mut templates);
+    // The steps of the template take the place of the workflow's, and don't have its input.
+    let concurrency = spec.concurrency.map(|concurrency| Concurrency { key: key.replace("${", "$${"), ..concurrency });
+    let spec = WorkflowSpec { steps: templates.remove(group)?.steps, templates, concurrency, input_schema: None, ..spec };
+    let alone = alone(&Workflow { spec: Some(spec), ..workflow.clone() }, container)?;
+    Some(ItemWorkflow { prefix: format!("{group}{TEMPLATE_SEPARATOR}"), ..alone })
+}
+
+/// Gives each expanded use a template of its own, named like the group. Its steps keep their defaults and known parameters.
+/// `prefix` is the length of what the ids in `steps` begin with.
+fn unexpand(path: &str, steps: &mut [Step], prefix: usize, origins: &Origins, templates: &mut BTreeMap<String, TemplateSpec>) {
+    for (index, step) in steps.iter_mut().enumerate() {
+        let path = format!("{path}[{index}]");
+        let used = origins.uses.get(&path);
+        if let Some((kind, inner)) = inner_steps(step) {
+            unexpand(&format!("{path}.{kind}.steps"), inner, used.map_or(prefix, |used| used.id.len() + 1), origins, templates);
+        }
+        if let (Some(found), Some(Kind::Group(group))) = (used, step.kind.take_if(|_| used.is_some())) {
+            let input_schema = found.used.input_schema.as_ref().map(|schema| JsonValue { json: schema.to_string() });
+            templates.insert(
+                found.id.clone(),
+                TemplateSpec { input_schema, steps: group.steps, output: group.output, ..TemplateSpec::default() },
+            );
+            step.kind = Some(Kind::Use(UseStep { name: found.id.clone(), defaults: None }));
+        }
+        std::iter::once(&mut step.id).chain(step.needs.iter_mut().map(|need| &mut need.step)).for_each(|id| drop(id.drain(..prefix)));
+    }
+}
+
+fn alone(workflow: &Workflow, container: &str) -> Option<ItemWorkflow> {
     let spec = workflow.spec.as_ref()?;
     let mut all = Vec::new();
     flatten(&spec.steps, &mut all);
@@ -70,7 +112,7 @@ pub fn item_workflow(workflow: &Workflow, container: &str) -> Option<ItemWorkflo
         on_failure: 0,
         ..spec.clone()
     };
-    Some(ItemWorkflow { workflow: Workflow { spec: Some(spec), ..workflow.clone() }, list, reads })
+    Some(ItemWorkflow { workflow: Workflow { spec: Some(spec), ..workflow.clone() }, list, reads, prefix: String::new() })
 }
 
 /// A placeholder for a step that has ended when the run starts. If somebody restarts the run from
@@ -137,21 +179,21 @@ spec:
     #[test]
     fn an_item_is_a_workflow_with_what_it_reads() {
         let scan = read(SCAN, "scan.yaml").workflow.unwrap();
-        let item = item_workflow(&scan, "hosts").unwrap();
+        let item = item_workflow(&scan, "hosts", "").unwrap();
         assert_eq!((item.list.as_str(), item.reads.as_slice()), ("redriven", ["rules".to_owned(), "token".to_owned()].as_slice()));
         let (plan, problems) = check(&item.workflow);
         let plan = plan.unwrap_or_else(|| panic!("{problems:?}"));
         let ids: Vec<_> = plan.body.iter().map(|&index| plan.steps[index].id.as_str()).collect();
         assert_eq!(ids, ["rules", "token", "redriven", "hosts"]);
         assert!(plan.finally.is_empty());
-        assert_eq!(item_workflow(&scan, "rules"), None);
-        assert_eq!(item_workflow(&scan, "goodbye"), None);
+        assert_eq!(item_workflow(&scan, "rules", ""), None);
+        assert_eq!(item_workflow(&scan, "goodbye", ""), None);
     }
 
     #[test]
     fn a_name_that_is_taken_is_made_longer() {
         let scan = read(&SCAN.replace("unrelated", "redriven"), "scan.yaml").workflow.unwrap();
-        let item = item_workflow(&scan, "hosts").unwrap();
+        let item = item_workflow(&scan, "hosts", "").unwrap();
         assert_eq!(item.list, "redriven_");
         assert!(check(&item.workflow).0.is_some());
     }

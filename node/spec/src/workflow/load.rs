@@ -6,10 +6,17 @@ use quorus_engine::Definition;
 use quorus_proto::v1::Workflow;
 
 use crate::{
+    Library, Problem, Related,
+    templates::{
+        expand::UNKNOWN_TEMPLATE,
+        origins::{Traced, Within},
+    },
+};
+use crate::{
     diagnostics::{diagnostic::Diagnostic, finding::Source},
     document::parse::parse,
     reader::read::{Read, read, read_all},
-    workflow::{check::check_with_origins, compile::compile, engine::Plan},
+    workflow::{check::check_traced, engine::Plan},
 };
 
 /// A definition without errors, in all its forms.
@@ -51,19 +58,58 @@ pub fn syntax(text: &str, name: &str) -> Vec<Diagnostic> {
 ///
 /// # Errors
 /// Returns all errors and warnings in the order of the text.
-pub fn diagnose(mut read: Read) -> Result<Loaded, Vec<Diagnostic>> {
-    let Some(workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
-    let (plan, mut problems, inherited) = check_with_origins(&workflow);
-    problems.extend(inherited.overruled(&read.source_map));
+pub fn diagnose(read: Read) -> Result<Loaded, Vec<Diagnostic>> {
+    diagnose_with(read, &Library::default())
+}
+
+/// Like [`diagnose`], with the templates of a library.
+pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded, Vec<Diagnostic>> {
+    let Some(mut workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
+    library.complete(&mut workflow);
+    let (plan, mut problems, origins, definition) = check_traced(&workflow, library.is_partial);
+    problems.extend(origins.overruled(&read.source_map).into_iter().map(|problem| Traced { problem, within: None }));
+    for Traced { problem, .. } in problems.iter_mut().filter(|traced| traced.problem.code == UNKNOWN_TEMPLATE) {
+        let meant = library.meant(&workflow, &problem.message).map(|name| format!("did you mean `{name}`?").into());
+        problem.hint = meant.or(problem.hint.take());
+        // No cluster has a template of this namespace. And a name that is nearly that of a template here is a mistake.
+        problem.warning &=
+            !problem.hint.as_ref().is_some_and(|hint| hint.starts_with("did you mean")) && !problem.message.contains("`quorus/");
+        if problem.warning {
+            problem.message = format!("{} here, so its use is not checked", problem.message);
+            problem.hint = Some("the cluster may have it, and checks the use when the workflow is applied".into());
+        }
+    }
     if plan.is_none() || !read.is_ok() {
         // This often follows from an error, such as a misspelt `with`.
-        problems.retain(|problem| !["missing-command", "missing-image"].contains(&problem.code));
+        problems.retain(|traced| !["missing-command", "missing-image"].contains(&traced.problem.code));
     }
-    read.add(&problems);
-    match (plan, compile(&workflow)) {
-        (Some(plan), Ok(definition)) if read.is_ok() => {
-            Ok(Loaded { workflow, definition, plan: Arc::new(plan), warnings: read.diagnostics })
-        }
+    let placed: Vec<_> = problems.iter().map(|traced| (&traced.problem, in_template(&read, (&workflow, library), traced))).collect();
+    read.add_placed(placed);
+    match plan {
+        Some(plan) if read.is_ok() => Ok(Loaded { workflow, definition, plan: Arc::new(plan), warnings: read.diagnostics }),
         _ => Err(read.into_diagnostics()),
     }
+}
+
+/// Shows a problem of a template at its use, with its line in the template. `None` for other problems.
+fn in_template(read: &Read, (workflow, library): (&Workflow, &Library), Traced { problem, within }: &Traced) -> Option<Diagnostic> {
+    let Within { template, step: (path, _) } = within.as_ref()?;
+    let written = format!("spec.templates.{template}");
+    let found = if read.source_map.key(&written).is_some() {
+        Some((read.locate(problem), None))
+    } else {
+        let copy = workflow.spec.as_ref()?.templates.get(template);
+        let of_template = copy.and_then(|copy| library.entry(&copy.copied_from)?.read.as_ref());
+        let path = problem.path.replacen(&written, "spec", 1);
+        of_template.map(|other| (other.locate(&Problem { path, ..problem.clone() }), Some(other.text())))
+    };
+    let at_use = read.locate(&Problem { path: format!("{path}.use"), offset: None, ..problem.clone() });
+    let Some((inside, text)) = found else {
+        return Some(Diagnostic { message: format!("{} (in template `{template}`, at `{}`)", problem.message, problem.path), ..at_use });
+    };
+    let message = format!("{} (in template `{template}`, {}:{}:{})", problem.message, inside.source, inside.line, inside.column);
+    let label = if inside.label.is_empty() { "in the template".to_owned() } else { inside.label };
+    let elsewhere = text.map(|text| (inside.source, text.into()));
+    let related = Some(Related { message: label, line: inside.line, column: inside.column, span: inside.span, elsewhere });
+    Some(Diagnostic { message, label: "used here".to_owned(), related, ..at_use })
 }

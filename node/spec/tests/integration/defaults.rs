@@ -123,7 +123,7 @@ fn a_redriven_item_keeps_its_name_and_what_its_defaults_read() {
     - {id: login, set: abc}
     - {id: all, needs: [login], for_each: {in: [1], item_name: 'no. ${item}', steps: [{id: call, http: {url: 'http://h'}}]}}",
     );
-    let item = item_workflow(&loaded.workflow, "all").unwrap();
+    let item = item_workflow(&loaded.workflow, "all", "").unwrap();
     assert_eq!(item.reads, ["login"]);
     let steps = compile(&item.workflow).unwrap().steps;
     assert!(matches!(&steps[2].kind, Some(quorus_engine::Kind::ForEach(each)) if each.item_name.is_some()));

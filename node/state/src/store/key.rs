@@ -123,6 +123,8 @@ pub enum Family {
     Set = b'm',
     /// For each namespace, the last change of its definitions. Since format 5.
     LastChange = b'F',
+    /// Templates, in group 0.
+    Template = b'1',
 }
 
 /// Writes a key part by part.

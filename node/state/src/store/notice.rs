@@ -1,4 +1,4 @@
-//! Notices: messages about runs that must be sent to receivers of notifiers.
+//! Notices: messages about runs that must be sent to receivers of notifiers, and ends that triggers follow.
 //!
 //! `[group]'n'[uid][sequence][number]` -> `log.Notice`. A notice belongs to a decision. The sequence is that of the
 //! last event before the decision, and the number is the notice's position in the decision. So the notices of a run
@@ -49,6 +49,16 @@ pub(crate) fn key(group: GroupId, notice: NoticeKey) -> Bytes {
 
 pub(crate) fn encode(notice: &log::Notice) -> Bytes {
     notice.encode_to_vec().into()
+}
+
+/// True if a trigger has not yet had its event for an end of this run.
+pub(crate) fn is_followed(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<bool, StoreError> {
+    let mut is_followed = false;
+    reader.visit(&KeyWriter::new(group, Family::Notice, 16).uid(uid).range(), |_, value| {
+        is_followed = codec::decode::<log::Notice>("notice", Bytes::copy_from_slice(value))?.cause() == log::NoticeCause::Ended;
+        Ok(if is_followed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(is_followed)
 }
 
 /// Returns at most `limit` notices following `after`.

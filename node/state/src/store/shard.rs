@@ -187,7 +187,15 @@ impl ShardStore {
             owes = true;
             Ok(ControlFlow::Break(()))
         })?;
-        Ok(owes)
+        Ok(owes || self.is_followed(uid)?)
+    }
+
+    /// True if a trigger has not yet had its event for an end of this run.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn is_followed(&self, uid: RunUid) -> Result<bool, StoreError> {
+        notice::is_followed(self.disk(), self.group, uid)
     }
 
     /// Returns at most `limit` steps following `after` that wait for a signal or for an approval.

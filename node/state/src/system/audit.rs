@@ -88,6 +88,10 @@ impl Change {
                 command.change.as_ref().filter(|change| matches!(change, change_trigger::Change::Delete(_)))?;
                 named("DeleteTrigger", &command.namespace, &command.name, command.principal.clone().unwrap_or_default())
             }
+            SystemCommand::ChangeTemplate(command) => {
+                let what = if command.template.is_empty() { "DeleteTemplate" } else { "ApplyTemplate" };
+                named(what, &command.namespace, &command.name, command.principal.clone().unwrap_or_default())
+            }
             SystemCommand::ChangeSecret(command) => {
                 let what = if command.secret.is_some() { "ApplySecret" } else { "DeleteSecret" };
                 named(what, "", &command.name, command.principal.clone().unwrap_or_default())

@@ -109,16 +109,34 @@ impl Draft<'_> {
         workflow::get(&self.overlay, namespace, name, version)
     }
 
-    /// The bytes of all versions of a namespace's workflows.
+    /// A shared template.
+    ///
+    /// # Errors
+    /// If the disk fails, or has data that this version can't read.
+    pub fn template(&self, namespace: &str, name: &str) -> Result<Option<super::StoredTemplate>, StoreError> {
+        super::template::get(&self.overlay, namespace, name)
+    }
+
+    /// The shared templates of a namespace, or of all namespaces.
+    ///
+    /// # Errors
+    /// If the disk fails, or has data that this version can't read.
+    pub fn templates(&self, namespace: Option<&str>) -> Result<Vec<super::StoredTemplate>, StoreError> {
+        super::template::all(&self.overlay, namespace)
+    }
+
+    /// The bytes of all versions of a namespace's workflows, and of its templates.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn workflow_bytes(&self, namespace: &str) -> Result<u64, StoreError> {
         let mut bytes = 0;
-        self.overlay.visit(&KeyWriter::new(SYSTEM_GROUP, Family::WorkflowVersion, 0).text(namespace).range(), |_, value| {
-            bytes += value.len() as u64;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        for family in [Family::WorkflowVersion, Family::Template] {
+            self.overlay.visit(&KeyWriter::new(SYSTEM_GROUP, family, 0).text(namespace).range(), |_, value| {
+                bytes += value.len() as u64;
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
         Ok(bytes)
     }
 
@@ -135,7 +153,7 @@ impl Draft<'_> {
     /// # Errors
     /// If the disk fails, or has data that this version can't read.
     pub fn definitions(&self, namespace: Option<&str>) -> Result<Vec<StoredDefinition>, StoreError> {
-        self.read([Family::Workflow, Family::Schedule, Family::Trigger, Family::Objective], namespace, true)
+        self.read(&[Family::Workflow, Family::Schedule, Family::Trigger, Family::Objective, Family::Template], namespace, true)
     }
 
     /// The definitions that the whole cluster shares.
@@ -143,12 +161,12 @@ impl Draft<'_> {
     /// # Errors
     /// If the disk fails, or has data that this version can't read.
     pub fn shared_definitions(&self) -> Result<Vec<StoredDefinition>, StoreError> {
-        self.read([Family::Limit, Family::Secret, Family::Access, Family::Resource], None, false)
+        self.read(&[Family::Limit, Family::Secret, Family::Access, Family::Resource], None, false)
     }
 
-    fn read(&self, families: [Family; 4], only: Option<&str>, has_namespace: bool) -> Result<Vec<StoredDefinition>, StoreError> {
+    fn read(&self, families: &[Family], only: Option<&str>, has_namespace: bool) -> Result<Vec<StoredDefinition>, StoreError> {
         let mut found = Vec::new();
-        for family in families {
+        for &family in families {
             let prefix = only.into_iter().fold(KeyWriter::new(SYSTEM_GROUP, family, 0), KeyWriter::text);
             self.overlay.visit(&prefix.range(), |key, value| {
                 let mut key = KeyReader::new(key)?;
@@ -176,6 +194,7 @@ impl Draft<'_> {
             Family::Workflow => (("workflow", entry), self.workflow(namespace, entry, 0)?.map(|latest| latest.workflow)),
             Family::Schedule => (("schedule", entry), Some(decode::<log::StoredSchedule>("schedule", row)?.definition)),
             Family::Trigger => (("trigger", entry), Some(decode::<log::StoredTrigger>("trigger", row)?.definition)),
+            Family::Template => (("template", entry), Some(decode::<log::StoredResource>("template", row)?.resource)),
             Family::Limit => (("limit", entry), decode::<log::StoredLimit>("limit", row)?.limit),
             Family::Secret => (("secret", entry), decode::<log::StoredSecret>("secret", row)?.secret),
             Family::Objective => match decode::<log::StoredObjective>("objective", row)?.entry.and_then(|entry| entry.entry) {

@@ -21,6 +21,7 @@
 //! | `schedule` | `[0]'K'[namespace 0][name]` | `log.StoredSchedule` |
 //! | `firing` | `[0]'Y'[namespace 0][name 0][number u64]` | `log.Firing`, the latest of each schedule |
 //! | `trigger` | `[0]'J'[namespace 0][name]` | `log.StoredTrigger` |
+//! | `template` | `[0]'1'[namespace 0][name]` | `log.StoredResource` |
 //! | `secret` | `[0]'s'[name]` | `log.StoredSecret` |
 //! | `access` | `[0]'g'[name]` | `log.StoredAccess` |
 //! | `objective` | `[0]'i'[namespace 0][name]` | `log.StoredObjective` |
@@ -53,6 +54,7 @@ mod revision;
 mod schedule;
 mod secret;
 mod store;
+mod template;
 mod trigger;
 mod trust;
 mod workflow;
@@ -94,7 +96,8 @@ pub use resource::{Kept, ResourceBook, calendar_entry, calendar_override_entry, 
 pub use schedule::{FIRINGS_KEPT, ScheduleKey, SchedulePage};
 pub use secret::{SecretBook, SecretRules};
 pub use store::{SystemStore, SystemView};
-pub use trigger::TriggerPage;
+pub use template::StoredTemplate;
+pub use trigger::{Follower, TriggerBook, TriggerPage};
 pub use trust::{Certified, RootInfo, TokenInfo, TrustChange, TrustInfo};
 pub use workflow::{VersionPage, WorkflowPage, WorkflowVersion};
 

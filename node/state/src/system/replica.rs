@@ -41,6 +41,8 @@ pub(super) struct Pending {
     pub(super) secrets: bool,
     access: bool,
     objectives: bool,
+    /// True if a trigger was applied or deleted.
+    triggers: bool,
     pub(super) resources: bool,
     backup: bool,
     pub(super) flow: flow::Changes,
@@ -89,7 +91,7 @@ impl StateMachine for SystemReplica {
     }
 
     fn applied(&mut self, _index: Index) {
-        let Pending { cluster, revision, schedules, calendars, secrets, access, objectives, resources, backup, flow } =
+        let Pending { cluster, revision, schedules, calendars, secrets, access, objectives, triggers, resources, backup, flow } =
             std::mem::take(&mut self.pending);
         self.store.publish_flow(flow);
         if backup {
@@ -100,6 +102,9 @@ impl StateMachine for SystemReplica {
         }
         if access {
             self.store.publish_access();
+        }
+        if triggers {
+            self.store.publish_triggers();
         }
         if objectives {
             self.store.publish_objectives();
@@ -167,8 +172,16 @@ pub(super) fn carry_out(
             pending.schedules |= !schedule::is_decision(&command);
             SystemAnswer::Schedule(schedule::change(overlay, at, *command)?.into())
         }
-        SystemCommand::ApplyTrigger(command) => SystemAnswer::Trigger(trigger::apply(overlay, at, command)?.into()),
-        SystemCommand::ChangeTrigger(command) => SystemAnswer::Trigger(trigger::change(overlay, at, command)?.into()),
+        SystemCommand::ApplyTrigger(command) => {
+            pending.triggers = true;
+            SystemAnswer::Trigger(trigger::apply(overlay, at, command)?.into())
+        }
+        SystemCommand::ChangeTrigger(command) => {
+            let changed = trigger::change(overlay, at, command)?;
+            pending.triggers |= changed.state.is_none();
+            SystemAnswer::Trigger(changed.into())
+        }
+        SystemCommand::ChangeTemplate(command) => SystemAnswer::Resource(super::template::change(overlay, at, command)?),
         SystemCommand::Flow(command) => SystemAnswer::Flow(flow::apply(overlay, at.index, at.time, command, &mut pending.flow)?),
         SystemCommand::ChangeSecret(command) => {
             let changed = secret::change(overlay, at, command)?;

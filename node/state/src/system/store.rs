@@ -17,6 +17,7 @@ use quorus_proto::{
 use quorus_raft::{Index, disk::Disk};
 use tokio::sync::{broadcast, watch};
 
+use super::TriggerBook;
 use super::{
     AccessBook, Backup, ClusterInfo, FlowState, Marks, ResourceBook, SYSTEM_GROUP, ScheduleKey, SchedulePage, SecretBook, SloBook, SlotKey,
     SlotNews, SlotRun, SlotStanding, SlotStatus, SlotUse, TriggerPage, VersionPage, WorkflowPage, WorkflowVersion, access, backup, cluster,
@@ -44,6 +45,7 @@ pub struct SystemStore {
     access: Arc<watch::Sender<Arc<AccessBook>>>,
     objectives: Arc<watch::Sender<Arc<SloBook>>>,
     resources: Arc<watch::Sender<Arc<ResourceBook>>>,
+    triggers: Arc<watch::Sender<Arc<TriggerBook>>>,
     backup: Arc<watch::Sender<Option<Backup>>>,
     marks: Marks,
     flow: FlowFeed,
@@ -72,6 +74,7 @@ impl SystemStore {
         let access = Arc::new(watch::Sender::new(Arc::new(access::read(&*disk)?)));
         let objectives = Arc::new(watch::Sender::new(Arc::new(objectives::read(&*disk)?)));
         let resources = Arc::new(watch::Sender::new(Arc::new(resource::read(&*disk, &Arc::default())?)));
+        let triggers = Arc::new(watch::Sender::new(Arc::new(TriggerBook::read(&*disk)?)));
         let cluster = Arc::new(watch::Sender::new(view.cluster.clone()));
         let published = Arc::new(watch::Sender::new(view));
         let backup = backup::get(&*disk)?;
@@ -87,6 +90,7 @@ impl SystemStore {
             access,
             objectives,
             resources,
+            triggers,
             backup,
             marks,
             flow,
@@ -240,6 +244,25 @@ impl SystemStore {
     /// If the disk fails, or has data that this version can't read.
     pub fn list_triggers(&self, namespace: &str, after: Option<&str>, limit: usize) -> Result<TriggerPage, StoreError> {
         trigger::page(&*self.disk.view(), namespace, after, limit)
+    }
+
+    /// The triggers that follow runs or poll.
+    pub fn triggers(&self) -> Arc<TriggerBook> {
+        self.triggers.borrow().clone()
+    }
+
+    /// Watches the triggers that follow runs or poll.
+    pub fn watch_triggers(&self) -> watch::Receiver<Arc<TriggerBook>> {
+        self.triggers.subscribe()
+    }
+
+    /// Reads the triggers again after a change.
+    pub(super) fn publish_triggers(&self) {
+        match TriggerBook::read(&*self.disk) {
+            Ok(book) => drop(self.triggers.send_replace(Arc::new(book))),
+            // Only log the error: when a disk fails, the Raft host stops the node.
+            Err(error) => tracing::error!(%error, "the triggers can't be read"),
+        }
     }
 
     /// At most `limit` schedules and triggers without an owner, in the form `schedule NAMESPACE/NAME`.
@@ -540,6 +563,7 @@ impl SystemStore {
         self.secrets.send_replace(Arc::new(secret::read(&*self.disk)?));
         self.access.send_replace(Arc::new(access::read(&*self.disk)?));
         self.objectives.send_replace(Arc::new(objectives::read(&*self.disk)?));
+        self.triggers.send_replace(Arc::new(TriggerBook::read(&*self.disk)?));
         self.resources.send_replace(Arc::new(resource::read(&*self.disk, &self.policies())?));
         let backup = backup::get(&*self.disk)?;
         self.marks.restored(mark::get(&*self.disk, SYSTEM_GROUP)?, backup.is_some());

@@ -1,10 +1,13 @@
-//! Stores triggers, which start or signal runs when events arrive from outside.
+//! Stores triggers, which start or signal runs for events.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
+use quorus_node_request::definitions::trigger::followed_statuses;
 use quorus_proto::log::{ApplyTrigger, ChangeTrigger, StoredPause, StoredTrigger, TriggerChanged, change_trigger::Change};
+use quorus_proto::{log::StoredPoll, v1};
 
 use super::{SYSTEM_GROUP, overlay::Overlay, owner::is_taken_over, replica::AppliedAt};
 use crate::{
@@ -24,6 +27,53 @@ pub struct TriggerPage {
     pub triggers: Vec<(String, StoredTrigger)>,
     /// The next page begins after this name; `None` at the end.
     pub next: Option<String>,
+}
+
+/// The triggers whose events are not posted. Every node keeps this in memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TriggerBook {
+    /// The triggers with `after`, by namespace, and by the workflow that they follow.
+    pub followers: BTreeMap<String, BTreeMap<String, Vec<Follower>>>,
+    /// The namespaces and names of the triggers with `poll`.
+    pub polls: BTreeSet<(String, String)>,
+}
+
+/// A trigger that follows the runs of a workflow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Follower {
+    /// The name of the trigger.
+    pub name: String,
+    /// Its uid.
+    pub uid: u64,
+    /// The ends that count.
+    pub statuses: Vec<v1::RunStatus>,
+}
+
+impl TriggerBook {
+    /// The triggers that follow a workflow.
+    pub fn following(&self, namespace: &str, workflow: &str) -> &[Follower] {
+        self.followers.get(namespace).and_then(|workflows| workflows.get(workflow)).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn read(reader: &(impl Reader + ?Sized)) -> Result<Self, StoreError> {
+        let mut book = Self::default();
+        reader.visit(&KeyWriter::new(SYSTEM_GROUP, Family::Trigger, 0).range(), |key, row| {
+            let mut key = KeyReader::new(key)?;
+            let (namespace, name) = (key.text()?, key.last_text()?.to_owned());
+            let state: StoredTrigger = codec::decode("trigger", Bytes::copy_from_slice(row))?;
+            // A trigger that can't be read has no events.
+            let spec = v1::Trigger::decode(state.definition).ok().and_then(|trigger| trigger.spec).unwrap_or_default();
+            if let Some(after) = &spec.after {
+                let follower = Follower { name: name.clone(), uid: state.uid, statuses: followed_statuses(after) };
+                for workflow in after.workflows.iter().collect::<BTreeSet<_>>() {
+                    book.followers.entry(namespace.clone()).or_default().entry(workflow.clone()).or_default().push(follower.clone());
+                }
+            }
+            book.polls.extend(spec.poll.map(|_| (namespace, name)));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(book)
+    }
 }
 
 fn key(namespace: &str, name: &str) -> Bytes {
@@ -59,7 +109,11 @@ pub(super) fn apply(overlay: &mut Overlay<'_>, at: AppliedAt, command: ApplyTrig
     Ok(TriggerChanged { state: Some(state), existed, changed: true })
 }
 
-/// Pauses, resumes or deletes a trigger.
+fn polls(poll: Option<&StoredPoll>) -> u64 {
+    poll.map_or(0, |poll| poll.polls)
+}
+
+/// Pauses, resumes or deletes a trigger, or records how it gets on.
 pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeTrigger) -> Result<TriggerChanged, StoreError> {
     let key = key(&command.namespace, &command.name);
     let Some(mut state) = read(overlay, &key)? else { return Ok(TriggerChanged::default()) };
@@ -73,6 +127,14 @@ pub(super) fn change(overlay: &mut Overlay<'_>, at: AppliedAt, command: ChangeTr
             state.pause = Some(StoredPause { since_ms, principal: command.principal, reason: pause.reason });
         }
         Some(Change::Resume(_)) => state.pause = None,
+        // An earlier leader may still report a poll that its successor has recorded.
+        Some(Change::EndPoll(end)) if end.uid == state.uid && polls(end.poll.as_ref()) == polls(state.poll.as_ref()) + 1 => {
+            (state.poll, state.failure) = (end.poll, end.failure);
+        }
+        Some(Change::NoteFailure(note)) if note.uid == state.uid => state.failure = note.failure,
+        Some(Change::EndPoll(_) | Change::NoteFailure(_)) => {
+            return Ok(TriggerChanged { state: Some(state), existed: true, changed: false });
+        }
         // This can't happen: a command without a change is refused when it is decoded.
         None => {}
     }

@@ -55,6 +55,10 @@ pub(super) enum Stop {
 pub(super) struct Attempt {
     task: Arc<v1::Task>,
     pub(super) secrets: Arc<Resolved>,
+    /// The request as it was before its secrets were inserted. Null if it has none.
+    marked: Arc<serde_json::Value>,
+    /// Texts that are masked like secrets, such as tokens.
+    derived: Arc<parking_lot::Mutex<Vec<String>>>,
     stop: watch::Receiver<Option<Stop>>,
     reports: UnboundedSender<Report>,
     committed: watch::Receiver<u64>,
@@ -73,7 +77,16 @@ impl Attempt {
     pub(super) fn new(task: v1::Task, reports: UnboundedSender<Report>) -> (Self, AttemptHandle) {
         let handle = AttemptHandle { stop: watch::Sender::new(None), committed: watch::Sender::new(0) };
         let (stop, committed) = (handle.stop.subscribe(), handle.committed.subscribe());
-        let attempt = Self { task: Arc::new(task), secrets: Arc::default(), stop, reports, committed, numbers: Arc::default() };
+        let attempt = Self {
+            task: Arc::new(task),
+            secrets: Arc::default(),
+            marked: Arc::default(),
+            derived: Arc::default(),
+            stop,
+            reports,
+            committed,
+            numbers: Arc::default(),
+        };
         (attempt, handle)
     }
 
@@ -85,6 +98,19 @@ impl Attempt {
     /// True if the request contains secrets.
     pub(super) fn is_confidential(&self) -> bool {
         !self.secrets.is_empty()
+    }
+
+    /// A text of the request with the markers of its secrets. `None` if the request has no secrets.
+    pub(super) fn marked(&self, pointer: &str) -> Option<String> {
+        self.marked
+            .pointer(pointer)
+            .filter(|part| !part.is_null())
+            .map(|part| part.as_str().map_or_else(|| part.to_string(), str::to_owned))
+    }
+
+    /// Masks a text in the result of the attempt.
+    pub(super) fn mask_too(&self, text: &str) {
+        self.derived.lock().push(text.to_owned());
     }
 
     /// Parses the step's request.
@@ -225,7 +251,12 @@ async fn execute(services: Arc<Services>, mut attempt: Attempt) -> Ending {
     {
         return fault.ending();
     }
-    match attempt.masked_ending(services.execute(&attempt).await) {
+    let ending = services.execute(&attempt).await;
+    let derived = std::mem::take(&mut *attempt.derived.lock());
+    if !derived.is_empty() {
+        attempt.secrets = Arc::new(attempt.secrets.masking(derived));
+    }
+    match attempt.masked_ending(ending) {
         Ending::Succeeded(output) if output.data.len() > Payload::BYTES_MAX => too_large(output.data.len()).ending(),
         Ending::Failed(mut failure) => {
             if let Some(details) = failure.details.take_if(|details| details.data.len() > Payload::BYTES_MAX) {
@@ -249,6 +280,7 @@ async fn put_secrets_in(services: &Services, attempt: &mut Attempt) -> Result<()
     let mut task = v1::Task::clone(&attempt.task);
     if let Some(input) = &mut task.input {
         let text = std::str::from_utf8(&input.data).map_err(|_| Fault::invalid("the request is not text"))?;
+        attempt.marked = Arc::new(serde_json::from_str(text).unwrap_or_default());
         input.data = resolved.put_into_json(text).into();
     }
     attempt.task = Arc::new(task);

@@ -16,7 +16,7 @@ use super::{
     attempt::{Attempt, Ending, Fault, Stop, cancelled, payload, released, succeeded},
     cloud_event::{CloudEvent, Mode},
     http::{default_header, headers, refused},
-    outgoing::{self, Call},
+    outgoing::Call,
 };
 
 /// The task type of `emit` steps.
@@ -141,7 +141,7 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
         let event = event(&request, attempt);
         for (place, sink) in request.sinks.iter().enumerate() {
             if !delivered.sinks.contains(&place) {
-                deliver(services, attempt, &event, sink).await?;
+                deliver(services, attempt, &event, (place, sink)).await?;
                 delivered.sinks.push(place);
                 attempt.send_checkpoint(&delivered);
             }
@@ -184,8 +184,8 @@ fn event(request: &EmitRequest, attempt: &Attempt) -> CloudEvent {
     }
 }
 
-async fn deliver(services: &Services, attempt: &Attempt, event: &CloudEvent, sink: &Sink) -> Result<(), Fault> {
-    let url = outgoing::url(&sink.http)?;
+async fn deliver(services: &Services, attempt: &Attempt, event: &CloudEvent, (place, sink): (usize, &Sink)) -> Result<(), Fault> {
+    let url = super::auth::address(attempt, &sink.http, &format!("/sinks/{place}/http"))?.url;
     let mut headers = headers(&sink.headers, attempt)?;
     let confidential = attempt.is_confidential();
     let body = event.put_into(sink.mode, &mut headers, confidential)?;
@@ -200,6 +200,7 @@ async fn deliver(services: &Services, attempt: &Attempt, event: &CloudEvent, sin
         body_max: ANSWER_MAX,
         private: sink.allow_private,
         confidential,
+        follows_redirects: false,
         is_event: true,
     };
     let answer = services.outgoing.send(call).await.map_err(|error| error.fault())?;

@@ -9,7 +9,7 @@
 //! | another 4xx | failed | no | no |
 //! | 5xx | failed | yes, not before `Retry-After` | yes |
 //! | another status | failed | no | yes |
-//! | no connection | failed | yes | no |
+//! | no connection, or no token from the login | failed | yes | no |
 //! | the connection broke, or no answer in time | failed | yes | yes |
 //!
 //! If a 303 redirect was followed, every failure leaves the step in doubt: the request was carried
@@ -33,6 +33,7 @@ use reqwest::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::auth::{self, Address, Auth, NoAnswer};
 use super::{
     Services,
     answer::Reading,
@@ -80,6 +81,8 @@ struct HttpRequest {
     allow_private: bool,
     #[serde(default)]
     on_crash: OnCrash,
+    #[serde(default)]
+    auth: Option<Auth>,
 }
 
 fn get() -> String {
@@ -106,7 +109,7 @@ struct CallCheckpoint {
 
 /// Executes an attempt of an `http` step.
 pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
-    let (request, call) = match prepare(attempt) {
+    let (request, call, asked) = match prepare(attempt) {
         Ok(prepared) => prepared,
         Err(fault) => return fault.ending(),
     };
@@ -125,10 +128,10 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
             return cancelled(true);
         }
     }
-    let asked = call.url.clone();
+
     let answer = tokio::select! {
         biased;
-        answer = services.outgoing.send(call) => answer,
+        answer = auth::send(services, attempt, request.auth.as_ref(), call) => answer,
         stop = attempt.out_of_time() => return match stop {
             Stop::Draining { .. } if once => Fault::new("QuorusHttpInterrupted", "the node stopped in the middle of the call").non_retryable().ending(),
             // The next attempt calls again, with the same idempotency key.
@@ -141,7 +144,8 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
     }
     match answer {
         Ok(answer) => verdict(&request, &asked, &answer, attempt),
-        Err(error) => match (&error, attempt.timeout()) {
+        Err(NoAnswer::NoCredentials(fault)) => fault.ending(),
+        Err(NoAnswer::Call(error)) => match (&error, attempt.timeout()) {
             (CallError::TooLarge { .. }, _) => {
                 error.fault().remedy("raise `max_body_bytes` (up to 2MiB), or ask for less, or download it with a command")
             }
@@ -159,9 +163,11 @@ fn not_begun(stop: &Stop) -> Ending {
     }
 }
 
-fn prepare(attempt: &Attempt) -> Result<(HttpRequest, Call), Fault> {
+/// Also returns how messages name the address.
+fn prepare(attempt: &Attempt) -> Result<(HttpRequest, Call, String), Fault> {
     let request: HttpRequest = attempt.request()?;
-    let mut url = outgoing::url(&request.url)?;
+    let Address { mut url, is_secret } = auth::address(attempt, &request.url, "/url")?;
+    let asked = format!("{}{}", outgoing::host(&url), if is_secret { "" } else { url.path() });
     if let Some(query) = &request.query {
         let parts = [url.query().unwrap_or_default().to_owned(), form::encode("query", query)?];
         let query = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("&");
@@ -182,9 +188,10 @@ fn prepare(attempt: &Attempt) -> Result<(HttpRequest, Call), Fault> {
         body_max,
         private: request.allow_private,
         confidential: attempt.is_confidential(),
+        follows_redirects: !is_secret,
         is_event: false,
     };
-    Ok((request, call))
+    Ok((request, call, asked))
 }
 
 /// Encodes the body of the request, and sets its content type unless the step has one.
@@ -232,7 +239,7 @@ pub(super) fn default_header(headers: &mut HeaderMap, name: &str, value: &str) {
     }
 }
 
-fn verdict(request: &HttpRequest, asked: &reqwest::Url, answer: &Answer, attempt: &Attempt) -> Ending {
+fn verdict(request: &HttpRequest, asked: &str, answer: &Answer, attempt: &Attempt) -> Ending {
     let expected = match is_expected(&request.expect, answer.status) {
         Ok(expected) => expected,
         Err(fault) => return fault.ending(),
@@ -251,8 +258,7 @@ fn verdict(request: &HttpRequest, asked: &reqwest::Url, answer: &Answer, attempt
         true => format!("; the {method} is not repeated where that leads: `expect: [{status}]` takes it as success"),
         false => String::new(),
     };
-    let (host, unread) = (outgoing::host(asked), unread.unwrap_or_default());
-    let message = format!("{method} {host}{} answered {status}{hint}{unread}", asked.path());
+    let message = format!("{method} {asked} answered {status}{hint}{}", unread.unwrap_or_default());
     if expected {
         return Fault::new("QuorusHttpBody", message).details(&output).non_retryable().ending();
     }
@@ -263,12 +269,16 @@ fn verdict(request: &HttpRequest, asked: &reqwest::Url, answer: &Answer, attempt
 pub(super) fn refused(fault: Fault, answer: &Answer, attempt: &Attempt) -> Fault {
     let refusal = |fault: Fault| if answer.of_result { fault } else { fault.nothing_done() };
     match answer.status {
-        status if RETRY_LATER.contains(&status) => refusal(fault).retry_after(retry_after::read(&answer.headers, RETRY_AFTER_MAX)),
-        409 if attempt.task().in_doubt => fault.retry_after(retry_after::read(&answer.headers, RETRY_AFTER_MAX)),
+        status if RETRY_LATER.contains(&status) => refusal(fault).retry_after(wait_asked_for(answer)),
+        409 if attempt.task().in_doubt => fault.retry_after(wait_asked_for(answer)),
         400..=499 => refusal(fault).non_retryable(),
-        500..=599 => fault.retry_after(retry_after::read(&answer.headers, RETRY_AFTER_MAX)),
+        500..=599 => fault.retry_after(wait_asked_for(answer)),
         _ => fault.non_retryable(),
     }
+}
+
+pub(super) fn wait_asked_for(answer: &Answer) -> Option<Duration> {
+    retry_after::read(&answer.headers, RETRY_AFTER_MAX)
 }
 
 /// True if the step expects this status: by its number (`201`), or by its class (`"2xx"`).

@@ -13,6 +13,7 @@
 //! - [`attempt`]: what an executor gets and returns. Inserts secrets, and masks them in results.
 //! - [`outgoing`]: HTTP calls, to allowed addresses ([`quorus_node_base::net::addresses`]), also after a [`redirect`].
 //! - [`answer`]: headers and bodies of answers as values. [`form`]: mappings as queries and forms.
+//! - [`auth`]: the credentials of requests: secret addresses, Basic, OAuth 2 and AWS signatures.
 //! - One file for each kind of step.
 //!
 //! The request of a step is defined where plans make it: in the built-in steps of `quorus_engine`.
@@ -24,6 +25,7 @@
 
 mod answer;
 mod attempt;
+mod auth;
 mod cloud_event;
 mod emit;
 mod form;

@@ -70,6 +70,7 @@ impl OperatorClient {
             body_max: ANSWER_MAX,
             private: true,
             confidential: false,
+            follows_redirects: false,
             is_event: true,
         };
         let answer = self.0.send(call).await.map_err(|error| NotTaken::Unanswered(error.to_string()))?;

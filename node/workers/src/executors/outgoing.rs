@@ -65,8 +65,9 @@ pub(super) struct Call {
     pub(super) private: bool,
     /// True if the request contains secrets.
     pub(super) confidential: bool,
-    /// True if the call posts an event. Then it follows no redirects, and only the status of the
-    /// answer counts. For other calls, see [`redirect`].
+    /// False if a redirect is the answer. Otherwise, see [`redirect`].
+    pub(super) follows_redirects: bool,
+    /// True if the call posts an event. Then only the status of the answer counts.
     pub(super) is_event: bool,
 }
 
@@ -194,7 +195,7 @@ impl GuardedClient {
             let host = host(request.url());
             check(&self.allowed_addresses, request.url()).map_err(|refused| history.address_refused(&refused))?;
             *request.timeout_mut() = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            let sent = if call.is_event { None } else { request.try_clone() };
+            let sent = if call.follows_redirects { request.try_clone() } else { None };
             let response = client.execute(request).await.map_err(|error| history.explain(error, &host))?;
             let status = response.status().as_u16();
             let next = sent.and_then(|sent| {
@@ -394,7 +395,7 @@ mod tests {
         for status in [307, 308] {
             assert_eq!(sent(status).await, (200, vec![("POST".to_owned(), "payload".into())]));
         }
-        let event = |path: &str| Call { is_event: true, body_max: 3, ..post(&format!("{}{path}", stub.base())) };
+        let event = |path: &str| Call { follows_redirects: false, is_event: true, body_max: 3, ..post(&format!("{}{path}", stub.base())) };
         assert_eq!(loopback().send(event("/redirect?status=307&to=/echo")).await.unwrap().status, 307);
         assert_eq!(loopback().send(event("/echo")).await.unwrap().status, 200, "the length of the answer does not matter for an event");
     }

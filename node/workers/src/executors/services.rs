@@ -16,13 +16,14 @@ use super::{
 pub struct Services {
     pub(super) outgoing: Outgoing,
     pub(super) secrets: Secrets,
+    pub(super) tokens: super::auth::Tokens,
     pub(super) signals: Arc<dyn Signals>,
 }
 
 impl Services {
     /// Creates the services. Steps may call public addresses and `allowed_addresses`.
     pub fn new(allowed_addresses: AllowedAddresses, secrets: Secrets, signals: Arc<dyn Signals>) -> Self {
-        Self { outgoing: Outgoing::new(allowed_addresses), secrets, signals }
+        Self { outgoing: Outgoing::new(allowed_addresses), secrets, tokens: Default::default(), signals }
     }
 
     /// Executes an attempt with the executor for its task type.

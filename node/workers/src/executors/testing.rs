@@ -173,6 +173,7 @@ pub(super) fn get(url: &str) -> Call {
         body_max: 1024,
         private: true,
         confidential: false,
+        follows_redirects: true,
         is_event: false,
     }
 }

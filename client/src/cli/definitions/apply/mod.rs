@@ -24,6 +24,7 @@ use quorus_spec::{
     applying::{Kind, depths},
 };
 
+use super::templates;
 use super::{definition::Resource, set, source};
 use crate::cli::{
     base::{Failure, Globals, client},
@@ -68,7 +69,12 @@ enum DryRun {
 }
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
-    let checked = source::check(&source::read_all(&args.file)?, Severity::Error, globals);
+    let sources = source::read_all(&args.file)?;
+    let library = match args.dry_run {
+        Some(DryRun::Client) => templates::of_files(&sources, globals).partial(),
+        _ => templates::with_cluster(&sources, globals).await?,
+    };
+    let checked = source::check_with(&sources, &library, Severity::Error, globals);
     // Apply nothing if any definition has a mistake.
     checked.report()?;
     let mut resources = in_order(checked.resources, globals)?;

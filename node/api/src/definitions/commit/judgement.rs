@@ -19,6 +19,7 @@ use quorus_node_state::{
     system::{Commit, DefinitionKey, Draft, StoredDefinition, SystemAnswer, SystemCommand},
 };
 use quorus_proto::v1::{self, DefinitionEffect as Effect, any_definition::Definition as Typed};
+use quorus_spec::Library;
 use quorus_spec::{
     DEFAULT_NAMESPACE, Problem,
     applying::{Definition, SET_LABEL},
@@ -30,6 +31,7 @@ use super::{
     part::{self, Checked},
     set::Set,
 };
+use crate::definitions::template_service;
 
 /// Maximum number of definitions in a commit.
 const DEFINITIONS_MAX: usize = 2_000;
@@ -110,6 +112,15 @@ impl Judgement {
         let namespaces = namespaces.into_iter().map(str::to_owned).collect();
         let mut judged = Self { commit: Commit { judged_at, namespaces, ..Commit::default() }, warnings: Vec::new(), entries: Vec::new() };
 
+        // Workflows get the templates of the commit, or else those of the cluster.
+        let mut library = Library::new(&home);
+        let templates =
+            definitions.iter().filter(|(key, _)| key.kind.noun == "template").filter_map(|(_, template)| template.any().definition);
+        templates.for_each(|typed| {
+            if let Typed::Template(template) = typed {
+                library.add(template)
+            }
+        });
         let mut pending: Vec<Pending> = Vec::new();
         for (key, mut definition) in definitions.into_iter().filter(|_| purpose != Purpose::Deletions) {
             let mut entry = Entry::new(key.clone(), Effect::Unspecified);
@@ -117,7 +128,11 @@ impl Judgement {
             let checked = async {
                 part::permitted(&key, "Apply")?;
                 join(&mut definition, &key, label, set.as_ref(), commit.take_over)?;
-                let typed = definition.any().definition.ok_or_else(|| Status::internal("a definition was lost"))?;
+                let mut typed = definition.any().definition.ok_or_else(|| Status::internal("a definition was lost"))?;
+                if let Typed::Workflow(workflow) = &mut typed {
+                    // What one namespace may use, another one may not.
+                    template_service::complete(&mut library.clone(), &before, workflow)?;
+                }
                 if let Typed::Access(access) = &typed {
                     entry.issuer = access.spec.as_ref().and_then(|spec| spec.issuer.clone());
                 }
@@ -189,6 +204,8 @@ impl Judgement {
                     _ => quotas::check_definitions(context, &key.namespace, before, &after),
                 };
                 room.and_then(|()| checked.judge(context, &after, purpose == Purpose::Plan))
+            } else if key.kind.noun == "template" {
+                template_service::still_copied(&after, &part::plain(key))
             } else {
                 match in_use::check_users(context, request_context, key, users.get(key).map(Vec::as_slice).unwrap_or_default()).await {
                     Ok(warnings) if warnings.is_empty() => {
@@ -224,9 +241,10 @@ impl Judgement {
         Err(errors::status(Code::FailedPrecondition, reason::TOO_MANY_DELETIONS, message))
     }
 
-    /// True if the commit applies or deletes a policy.
-    pub(super) fn has_policy(&self) -> bool {
-        self.entries.iter().any(|entry| entry.key.kind.noun == "policy")
+    /// True if the commit has a definition that the leaders of shards must know: a policy, or a trigger while some follow runs.
+    pub(super) fn concerns_leaders(&self, context: &ServiceContext) -> bool {
+        let is_followed = |key: &DefinitionKey| context.system.triggers().followers.contains_key(&key.namespace);
+        self.entries.iter().any(|Entry { key, .. }| key.kind.noun == "policy" || (key.kind.noun == "trigger" && is_followed(key)))
     }
 
     /// Adds a warning for each issuer of tokens that does not work.

@@ -94,7 +94,7 @@ async fn apply_here(
                     Some(answer) => revision = answer.revision(),
                 }
             }
-            if judged.has_policy() {
+            if judged.concerns_leaders(context) {
                 judged.warnings.extend(policies::confirm(context, request_context, revision).await?);
             }
             judged.try_issuers(context).await;

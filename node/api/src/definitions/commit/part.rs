@@ -25,6 +25,7 @@ use quorus_proto::{
 };
 use tonic::Status;
 
+use crate::definitions::template_service;
 use crate::definitions::{
     kind::{self, Key, Kind},
     schedule_service, trigger_service,
@@ -57,6 +58,7 @@ pub(super) enum Checked {
     Workflow(Box<workflow_service::Checked>, Principal),
     Schedule(Box<schedule_service::Checked>),
     Trigger(Box<trigger_service::Checked>),
+    Template(Box<v1::StepTemplate>),
     /// The other kinds don't depend on other definitions. These are the warnings.
     Alone(Vec<v1::Problem>),
 }
@@ -71,7 +73,7 @@ impl Checked {
     ) -> Result<(Self, SystemCommand), Status> {
         match definition {
             Typed::Workflow(workflow) => {
-                let checked = workflow_service::check(Some(DefinitionSource::Message(workflow.into())));
+                let checked = workflow_service::check(Some(DefinitionSource::Message(workflow.into())), &quorus_spec::Library::default());
                 let checked = checked.map_err(|problems| errors::invalid_workflow(&problems))?;
                 check_format(context, quorus_spec::needed_format(&checked.workflow)).await?;
                 let command = checked.command(principal.clone());
@@ -86,6 +88,10 @@ impl Checked {
                 let checked = trigger_service::Checked::of(context, trigger, principal_to_proto(&principal)).await?;
                 let command = SystemCommand::ApplyTrigger(checked.apply.clone());
                 Ok((Self::Trigger(checked.into()), command))
+            }
+            Typed::Template(mut template) => {
+                template.metadata().namespace.clone_from(&key.namespace);
+                Ok((Self::Template(template.clone().into()), alone(context, key, template, &principal).await?.1))
             }
             Typed::Slo(definition) => alone(context, key, definition, &principal).await,
             Typed::Maintenance(definition) => alone(context, key, definition, &principal).await,
@@ -109,6 +115,7 @@ impl Checked {
             }
             Self::Schedule(mut checked) => checked.judge(context, after),
             Self::Trigger(checked) => checked.judge(context, after),
+            Self::Template(template) => template_service::judge(&template, after),
             Self::Alone(warnings) => Ok(warnings),
         }
     }
@@ -127,7 +134,7 @@ async fn alone<K: Kind>(
     Ok((Checked::Alone(definition.warnings(context)), K::command(&plain(key), Some(definition), principal)?))
 }
 
-fn plain(key: &DefinitionKey) -> Key {
+pub(super) fn plain(key: &DefinitionKey) -> Key {
     Key { namespace: key.namespace.clone(), name: key.name.clone() }
 }
 
@@ -144,6 +151,7 @@ pub(super) fn deletion(key: &DefinitionKey, principal: Principal) -> Result<Syst
             let change = Some(change_trigger::Change::Delete(log::DeleteTrigger {}));
             Ok(SystemCommand::ChangeTrigger(log::ChangeTrigger { namespace, name, principal: stored, change }))
         }
+        "template" => v1::StepTemplate::command(&plain(key), None, &principal),
         "slo" => v1::Slo::command(&plain(key), None, &principal),
         "maintenance" => v1::Maintenance::command(&plain(key), None, &principal),
         "limit" => v1::Limit::command(&plain(key), None, &principal),

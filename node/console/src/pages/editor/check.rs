@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorus_proto::v1;
 use quorus_secrets::secret_problems;
+use quorus_spec::Library;
 use quorus_spec::applying::{Definition, Kind};
 use quorus_spec::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applying, planned_step};
 
@@ -36,18 +37,18 @@ impl Checked {
     }
 
     /// Reads one document. Returns its definition if that has no mistakes.
-    fn read(&mut self, document: &str) -> Vec<Definition> {
+    fn read(&mut self, document: &str, library: &Library) -> Vec<Definition> {
         let with_kind = |read: quorus_spec::ReadResource| Some((Kind::named(&read.kind).filter(|kind| !kind.is_workflow())?, read));
         let others: Vec<_> = quorus_spec::read_resources(document, SOURCE).into_iter().filter_map(with_kind).collect();
         let mut definitions = Vec::new();
         for (kind, read) in &others {
-            let problems = kind.problems(read, secret_problems);
+            let problems = kind.problems(read, secret_problems, library);
             self.diagnostics.extend(read.diagnostics.iter().cloned());
             self.diagnostics.extend(quorus_spec::place(document, SOURCE, &read.kind, &problems));
-            definitions.extend(Definition::read(read).filter(|_| problems.is_empty()));
+            definitions.extend(Definition::read(read).filter(|_| problems.iter().all(|problem| problem.warning)));
         }
         // The reader of workflows also reports missing and unknown kinds.
-        for loaded in if others.is_empty() { quorus_spec::load_all(document, SOURCE) } else { Vec::new() } {
+        for loaded in if others.is_empty() { library.load_all(document, SOURCE) } else { Vec::new() } {
             match loaded {
                 Ok(loaded) => {
                     let plan = &loaded.plan;
@@ -72,9 +73,12 @@ pub(super) fn check(text: &str, namespace: &str) -> Checked {
         return checked;
     }
     let documents = applying::documents(text);
+    // The cluster adds its own templates when the text is applied.
+    let mut library = Library::new(namespace).partial();
+    library.add_text(text, SOURCE);
     let mut first = BTreeMap::new();
     for document in &documents {
-        for mut definition in checked.read(document) {
+        for mut definition in checked.read(document, &library) {
             let (kind, name) = (definition.kind.name, definition.metadata.name.clone());
             if let Err(problem) = adopt_namespace(&mut definition, namespace) {
                 checked.diagnostics.extend(quorus_spec::place(document, SOURCE, kind, &[problem]));

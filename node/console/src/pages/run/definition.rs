@@ -27,7 +27,7 @@ impl Definition {
         let redriven = run.parent.as_ref().and_then(|parent| StepId::from(parent.step.as_str()).as_item());
         let planned = move || {
             // The run of a redrive executes only the loop of its item.
-            let of_item = redriven.and_then(|(container, _)| item_workflow(&workflow, container.planned()));
+            let of_item = redriven.and_then(|(container, _)| item_workflow(&workflow, container.planned(), "any"));
             Self::of(of_item.map_or(workflow, |item| item.workflow))
         };
         // A large plan takes too long for a thread that serves requests.

@@ -5,6 +5,7 @@ use quorus_proto::v1::{self, Metadata, TriggerState};
 use quorus_spec::text;
 
 use super::{owner, state};
+use crate::parts::{Tone, badge};
 use crate::{
     offer::{Offer, Offers, chosen, in_namespace},
     params::Params,
@@ -24,11 +25,11 @@ pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Markup
         let (name, spec) = (metadata(trigger).name, spec(trigger));
         vec![
             html! { a href=(params.elsewhere().with("trigger", &name).link("schedules")) { (name) } },
-            html! { code { "POST " (trigger.path) } },
+            text::trigger_source(&spec).map_or_else(|| html! { code { "POST " (trigger.path) } }, |source| plain(&source)),
             plain(&text::trigger_format(&spec)),
             starts(&spec),
             owner(trigger.applied_by.as_ref()),
-            state(trigger.pause.is_some(), &trigger.warnings),
+            html! { (state(trigger.pause.is_some(), &trigger.warnings)) @if trigger.failure.is_some() { " " (badge(Tone::Bad, "fails")) } },
         ]
     };
     html! {
@@ -55,10 +56,22 @@ pub(super) fn detail(params: &Params, trigger: &TriggerState, why_not: Option<&s
     let (name, start) = (metadata.name.as_str(), text::trigger_start(&spec));
     let started = params.elsewhere().with("filter", &format!("label.quorus.trigger={name}")).link("runs");
     let refused = params.elsewhere().with("object", name).with("verdict", "denied").link("audit");
+    let polls = params.elsewhere().with("filter", &format!("label.quorus.poll={name}")).link("runs");
+    let poll = trigger.poll.clone().unwrap_or_default();
     let pause = trigger.pause.as_ref().map(|pause| switched(pause.since.as_ref(), pause.principal.as_ref(), &pause.reason));
     let rows = vec![
         ("Description", plain(&metadata.description)),
-        ("Takes", html! { code { "POST " (trigger.path) } " on the HTTP port of every node" }),
+        ("Takes", html! { @if !trigger.path.is_empty() { code { "POST " (trigger.path) } " on the HTTP port of every node" } }),
+        ("Events", plain(&text::trigger_source(&spec).unwrap_or_default())),
+        (
+            "Last poll",
+            html! { @if let Some(at) = &poll.polled_at { (when(Some(at))) ", " (text::plural(poll.events as usize, "event")) ", " a href=(polls) { "runs of the polls" } } },
+        ),
+        ("Cursor", html! { @if !poll.cursor.is_empty() { code { (text::cut(&poll.cursor, 200)) } } }),
+        (
+            "Fails",
+            html! { @if let Some(failure) = &trigger.failure { p class="unsure" { "since " (when(failure.since.as_ref())) ": " (failure.message) } } },
+        ),
         ("Format", plain(&text::trigger_format(&spec))),
         ("Authentication of senders", plain(text::trigger_auth(&spec))),
         ("Filter", html! { @if !spec.filter.is_empty() { code { (spec.filter) } } }),

@@ -68,7 +68,8 @@ fn triggers(params: &Params, answer: &v1::ListTriggersResponse) -> Found {
         let trigger = state.trigger.as_ref()?;
         trigger.spec.as_ref().filter(|spec| text::trigger_start(spec).workflow == params.get("name"))?;
         let (name, paused) = (&trigger.metadata.as_ref()?.name, html! { @if state.pause.is_some() { (badge(Tone::Paused, "paused")) } });
-        Some(entry(&params.elsewhere().with("trigger", name).link("schedules"), name, &paused, &html! { code { "POST " (state.path) } }))
+        let events = html! { @match trigger.spec.as_ref().and_then(text::trigger_source) { Some(source) => (source), None => code { "POST " (state.path) }, } };
+        Some(entry(&params.elsewhere().with("trigger", name).link("schedules"), name, &paused, &events))
     };
     (answer.triggers.iter().filter_map(one).collect(), !answer.next_page_token.is_empty())
 }

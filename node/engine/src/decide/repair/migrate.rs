@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::super::Decider;
 use super::Justification;
+use crate::PlannedTemplate;
 use crate::expr::Template;
 use crate::run::{Instance, States, ancestors, steps_total};
 use crate::{
@@ -171,11 +172,19 @@ fn is_answered_alike(from: &Plan, before: &PlannedStep, to: &Plan, after: &Plann
                 && before.version == after.version
                 && has_same(before.input.as_ref().map(|with| &with.0), after.input.as_ref().map(|with| &with.0))
         }
-        (PlannedKind::Group(_), PlannedKind::Group(_)) => true,
+        // The parameters of a template may decide whether it asks, and another branch of a race may win before the answer.
+        (PlannedKind::Group(one), PlannedKind::Group(two)) => {
+            has_same(before.parameters().map(|given| &given.with), after.parameters().map(|given| &given.with)) && !one.race && !two.race
+        }
         (PlannedKind::ForEach(before), PlannedKind::ForEach(after)) => {
             before.items.0.is_same_as(&after.items.0) && before.tolerance == after.tolerance
         }
-        (PlannedKind::Repeat(before), PlannedKind::Repeat(after)) => before.until.0.is_same_as(&after.until.0),
+        (PlannedKind::Repeat(before), PlannedKind::Repeat(after)) => {
+            let is_same = |one: &Option<PlannedTemplate>, two: &Option<PlannedTemplate>| {
+                has_same(one.as_ref().map(|one| &one.0), two.as_ref().map(|two| &two.0))
+            };
+            before.until.0.is_same_as(&after.until.0) && is_same(&before.initial, &after.initial) && is_same(&before.next, &after.next)
+        }
         _ => false,
     };
     is_same_kind
@@ -187,6 +196,7 @@ fn is_answered_alike(from: &Plan, before: &PlannedStep, to: &Plan, after: &Plann
         // With a shorter timeout, steps that handle the timeout could continue before anybody
         // answered.
         && after.timeout.is_none_or(|now| before.timeout.is_some_and(|was| was <= now))
+ && after.computed_timeout.as_ref().is_none_or(|now| before.computed_timeout.as_ref().is_some_and(|was| was.is_same_as(now)))
 }
 
 fn parent<'p>(plan: &'p Plan, step: &PlannedStep) -> Option<&'p StepId> {
@@ -233,7 +243,8 @@ fn difference(from: &Plan, before: &PlannedStep, to: &Plan, after: &PlannedStep)
     let ids =
         |plan: &Plan, step: &PlannedStep| -> Vec<StepId> { step.needs.iter().map(|need| plan.steps[need.index].id.clone()).collect() };
     let task_type = |step: &PlannedStep| step.kind.task().map(|task| task.task_type.clone());
-    if before.kind.name() != after.kind.name() {
+    let carries = |step: &PlannedStep| matches!(&step.kind, PlannedKind::Repeat(repeat) if repeat.next.is_some());
+    if before.kind.name() != after.kind.name() || before.is_race() != after.is_race() || carries(before) != carries(after) {
         Some("kind")
     } else if task_type(before) != task_type(after) {
         Some("task type")

@@ -121,7 +121,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// When a reopened container times out, counted from now. `None` for an item: items have no
     /// timeout.
     fn new_deadline(&self, container: &Instance<'d>) -> Option<Timestamp> {
-        let timeout = container.step.timeout.filter(|_| container.item.is_none());
+        let timeout = self.planned_timeout(container).ok()?.filter(|_| container.item.is_none());
         timeout.map(|timeout| self.context.now.plus(timeout))
     }
 

@@ -2,6 +2,7 @@
 
 use cel::common::ast::{CallExpr, Expr, IdedExpr};
 
+use super::newer_extension;
 use super::table::{self, Function, NAMESPACES};
 use super::values::{SORT, SORT_BY};
 use crate::expr::check::{Checker, Flaw};
@@ -17,22 +18,25 @@ const SORT_BY_KEYS: &str = "@sortByAssociatedKeys";
 const WRITTEN: [(&str, &str); 4] = [("math.@max", "math.greatest"), ("math.@min", "math.least"), (SORT_BY_KEYS, "sortBy"), (SORT, "sort")];
 
 /// Functions, and their names in other languages, in lower case and without `_`.
-const ELSEWHERE: [(&str, &[&str]); 15] = [
+const ELSEWHERE: [(&str, &[&str]); 18] = [
     ("base64.decode", &["b64dec", "b64decode", "base64decode", "frombase64"]),
     ("base64.encode", &["b64enc", "b64encode", "base64", "base64encode", "tobase64"]),
     ("chunks", &["batch", "batched", "chunk", "chunked", "chunklist"]),
     ("distinct", &["uniq", "unique"]),
     ("format", &["date", "formatdate", "printf", "sprintf", "strftime"]),
+    ("hash.sha256", &["hash", "sha256sum"]),
     ("json.decode", &["fromjson", "json.loads", "json.parse", "jsondecode", "parsejson"]),
     ("json.encode", &["json.dumps", "json.stringify", "jsonencode", "tojson"]),
     ("lowerAscii", &["lower", "lowercase", "tolower", "tolowercase"]),
     ("math.greatest", &["math.max", "max"]),
     ("math.least", &["math.min", "min"]),
+    ("merge", &["combine", "jsonmerge", "update"]),
     ("orValue", &["coalesce", "default"]),
     ("size", &["len", "length"]),
     ("trim", &["chomp", "strip", "trimspace"]),
     ("upperAscii", &["toupper", "touppercase", "upper", "uppercase"]),
     ("url.encode", &["encodeuricomponent", "urlencode", "urlquery"]),
+    ("uuid", &["guid", "randomuuid", "uuid4", "uuidv4", "uuidv5"]),
 ];
 
 /// Replaces the names of compiled expressions in a message by those that authors write.
@@ -49,7 +53,7 @@ impl Checker<'_> {
             (call.func_name, call.target) = (name, None);
         }
         if let Some(&(_, written)) = WRITTEN.iter().find(|(compiled, _)| *compiled == call.func_name) {
-            self.extension.get_or_insert(written);
+            self.extension = newer_extension(self.extension, Some(written));
         } else if call.func_name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             self.check_call(id, &call);
         }
@@ -79,7 +83,7 @@ impl Checker<'_> {
         if MACROS.contains(&name) || (function.is_extension && function.is_member() != call.target.is_some()) {
             self.flaws.push(unknown(format!("`{name}` is not called like this"), Some(usage(named(name)).into())));
         } else if function.is_extension {
-            self.extension.get_or_insert(function.name());
+            self.extension = newer_extension(self.extension, Some(function.name()));
             // As in CEL, wrong arguments fail only if the call is evaluated.
             if !named(name).any(|function| function.takes(call.args.len())) {
                 let message = format!("`{name}` will fail with this number of arguments");

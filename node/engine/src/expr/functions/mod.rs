@@ -1,7 +1,7 @@
 //! The functions that expressions may call.
 //!
 //! `table` lists them. The compiler checks calls against that list (`calls`), and the manual is generated from it. The `cel` crate
-//! has most of them, and `values`, `diff` and `dates` have the others. `extra_cost` has the cost of those that do more than read their
+//! has most of them, and `values`, `diff`, `hashes` and `dates` have the others. `extra_cost` has the cost of those that do more than read their
 //! arguments.
 //!
 //! CEL's standard functions are called *standard*, and all others *extensions*. Extensions came with format 4 of stored data, and an
@@ -11,6 +11,7 @@ mod calls;
 mod dates;
 mod diff;
 pub(super) mod extra_cost;
+mod hashes;
 pub(crate) mod table;
 mod time_text;
 mod values;
@@ -24,6 +25,16 @@ pub(super) use calls::with_written_names;
 /// The result of a function.
 pub(super) type Outcome<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
+/// The format of stored data that has brought an extension.
+pub fn format_of_extension(name: &str) -> u32 {
+    if name.starts_with("hash.") || ["merge", "mergeDeep", "text", "uuid"].contains(&name) { 5 } else { 4 }
+}
+
+/// The extension that needs the newer format. Of two that need the same, the first.
+pub fn newer_extension(first: Option<&'static str>, second: Option<&'static str>) -> Option<&'static str> {
+    if second.map(format_of_extension) > first.map(format_of_extension) { second } else { first }
+}
+
 /// Adds all extensions to an environment.
 pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     extensions::strings(env)?;
@@ -32,6 +43,7 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     extensions::encoders(env)?;
     values::declare(env)?;
     diff::declare(env)?;
+    hashes::declare(env)?;
     dates::declare(env)
 }
 

@@ -1,7 +1,7 @@
 //! The list of all functions. A test generates the tables of `docs/functions.md` from it, with the values of the examples.
 
 /// The names that stand before the dot of functions such as `json.encode`.
-pub(in crate::expr) const NAMESPACES: [&str; 7] = ["base64", "json", "lists", "math", "optional", "strings", "url"];
+pub(in crate::expr) const NAMESPACES: [&str; 8] = ["base64", "hash", "json", "lists", "math", "optional", "strings", "url"];
 
 /// One way to call a function.
 #[derive(Debug)]
@@ -59,6 +59,7 @@ pub(crate) const TOPICS: &[(&str, &[Function])] = &[
     ("Numbers", NUMBERS),
     ("Times", TIMES),
     ("JSON, base64 and URLs", ENCODINGS),
+    ("Hashes and UUIDs", HASHES),
     ("Values that may be missing", OPTIONALS),
     ("Types", TYPES),
 ];
@@ -104,6 +105,8 @@ const LISTS: &[Function] = &[
     extension("list.distinct()", "without repetitions", "['b', 'a', 'b'].distinct()"),
     extension("list.flatten([levels])", "with the elements of inner lists in their place; one level by default", "[[1], [2, 3]].flatten()"),
     extension("list.sum()", "the sum of numbers; 0 for an empty list", "[1, 2.5].sum()"),
+    extension("map.merge(other)", "the members of both maps; if both have a key, the value of `other` counts", "{'a': 1, 'b': 2}.merge({'b': 3})"),
+    extension("map.mergeDeep(other)", "the same, but maps that both have under one key are merged, too", "{'a': {'x': 1}}.mergeDeep({'a': {'y': 2}})"),
     extension("diff(desired, actual)", "the [differences](git-and-drift.md#what-differs); keys that only `actual` has are ignored", "diff({'ttl': 60}, {'ttl': 5, 'id': 7})"),
 ];
 
@@ -153,11 +156,21 @@ const TIMES: &[Function] = &[
 #[rustfmt::skip]
 const ENCODINGS: &[Function] = &[
     extension("json.encode(value)", "the value as a JSON text, with sorted keys", "json.encode([1, null])"),
+    extension("text(value)", "a text as it is, and any other value as JSON", "text([1, 2])"),
     extension("json.decode(text)", "the value of a JSON text", r#"json.decode('{"ids": [7]}').ids"#),
     extension("base64.encode(value)", "a text or bytes in base64", "base64.encode('hello')"),
     extension("base64.decode(text)", "the bytes of a text in base64; `string` makes a text of them", "string(base64.decode('aGVsbG8='))"),
     extension("url.encode(text)", "with `%XX` in place of all but ASCII letters, digits and `-._~`", "url.encode('R&D 1/2')"),
     extension("url.decode(text)", "with the characters in place of `%XX`; a `+` stays", "url.decode('R%26D')"),
+];
+
+#[rustfmt::skip]
+const HASHES: &[Function] = &[
+    extension("hash.sha256(value)", "the SHA-256 of a text or of bytes, in hex", "hash.sha256('abc').substring(0, 16)"),
+    extension("hash.sha512(value)", "the same with SHA-512", "hash.sha512('abc').substring(0, 16)"),
+    extension("hash.sha1(value)", "the same with SHA-1, for services that demand it", "hash.sha1('abc').substring(0, 16)"),
+    extension("hash.md5(value)", "the same with MD5, for services that demand it", "hash.md5('abc')"),
+    extension("uuid(name)", "the UUID of a text (version 5, in the namespace of URLs); `uuid(run.uid + 'order')` is new in each run", "uuid('order-7')"),
 ];
 
 #[rustfmt::skip]

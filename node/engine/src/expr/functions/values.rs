@@ -5,7 +5,9 @@
 use std::cmp::Ordering;
 
 use cel::common::functions::Function;
-use cel::common::types::{CelBool, CelBytes, CelDouble, CelInt, CelList, CelString, DYN_TYPE, INT_TYPE, LIST_TYPE, STRING_TYPE};
+use cel::common::types::{
+    CelBool, CelBytes, CelDouble, CelInt, CelList, CelMap, CelString, DYN_TYPE, INT_TYPE, LIST_TYPE, MAP_TYPE, STRING_TYPE,
+};
 use cel::common::value::{CowVal, Val};
 use cel::{DeclarationError, Env, ExecutionError};
 use percent_encoding::percent_decode_str;
@@ -26,12 +28,20 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_member_overload("lines", "lines", STRING_TYPE, vec![], lines)?;
     env.add_member_overload("sum", "sum", LIST_TYPE, vec![], sum)?;
     env.add_member_overload("chunks", "chunks", LIST_TYPE, vec![INT_TYPE], chunks)?;
+    env.add_member_overload("merge", "merge", MAP_TYPE, vec![MAP_TYPE], |args| merge(&args, false))?;
+    env.add_member_overload("mergeDeep", "mergeDeep", MAP_TYPE, vec![MAP_TYPE], |args| merge(&args, true))?;
     env.add_member_overload(SORT, SORT, LIST_TYPE, vec![], sort)?;
     env.add_member_overload(SORT_BY, SORT_BY, LIST_TYPE, vec![LIST_TYPE], sort)?;
     env.add_overload("range", "until", vec![INT_TYPE], range)?;
     env.add_overload("range", "from", vec![INT_TYPE, INT_TYPE], range)?;
     env.add_overload("range", "step", vec![INT_TYPE, INT_TYPE, INT_TYPE], range)?;
     env.add_overload("json.encode", "value", vec![DYN_TYPE], json_encode)?;
+    env.add_overload(
+        "text",
+        "value",
+        vec![DYN_TYPE],
+        |mut args| if text(&args, 0).is_ok() { Ok(args.swap_remove(0)) } else { json_encode(args) },
+    )?;
     let of_text: [(&str, Function); 4] =
         [("json.decode", json_decode), ("base64.encode", base64_encode), ("url.encode", url_encode), ("url.decode", url_decode)];
     for (name, function) in of_text {
@@ -68,6 +78,23 @@ fn chunks<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
     let size = size.ok_or_else(|| ExecutionError::function_error("chunks", "the size must be at least 1"))?;
     let chunks = argument::<CelList>(&args, 0)?.inner().chunks(size);
     Ok(list(chunks.map(|chunk| -> Box<dyn Val + 'v> { Box::new(CelList::from(chunk.to_vec())) })))
+}
+
+fn merge<'b, 'v>(args: &[CowVal<'b, 'v>], is_deep: bool) -> Outcome<'b, 'v> {
+    Ok(CowVal::owned(merged(argument::<CelMap>(args, 0)?, argument::<CelMap>(args, 1)?, is_deep)))
+}
+
+fn merged<'v>(base: &CelMap<'v>, other: &CelMap<'v>, is_deep: bool) -> CelMap<'v> {
+    let mut members = base.inner().clone();
+    for (key, value) in other.inner() {
+        let inner = members.get(key).filter(|_| is_deep).and_then(|known| known.downcast_ref::<CelMap>());
+        let value: Box<dyn Val + 'v> = match inner.zip(value.downcast_ref::<CelMap>()) {
+            Some((base, other)) => Box::new(merged(base, other, true)),
+            None => value.clone(),
+        };
+        members.insert(key.clone(), value);
+    }
+    CelMap::from(members)
 }
 
 /// Sorts the first argument by the keys in the last one, which may be the same.

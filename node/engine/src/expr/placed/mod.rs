@@ -10,6 +10,7 @@ pub use self::url::{UrlFault, UrlPart, UrlValue, build_url, url_encoded};
 use super::error::EvaluationError;
 use super::expression::Scope;
 use super::template::{Piece, SMUGGLED, Template, as_text, evaluate, spend};
+use super::{secret::secret_marker, template::secret_name};
 use crate::SECRET_MARKER;
 
 /// The function of expressions that encodes a text for a URL.
@@ -23,7 +24,7 @@ pub(crate) enum Syntax {
 }
 
 impl Template {
-    /// Makes a text escape its values for this language. The text must not refer to secrets.
+    /// Makes a text escape its values for this language. Secrets are inserted later, as they are.
     pub(crate) fn placed(self, syntax: Syntax) -> Self {
         if let Self::Text(pieces) = self { Self::Placed(syntax, pieces) } else { self }
     }
@@ -43,23 +44,38 @@ pub(super) fn render(syntax: Syntax, pieces: &[Piece], scope: &dyn Scope, budget
         let (text, source) = match piece {
             Piece::Literal(text) => (text.clone(), None),
             Piece::Value(expression) => (as_text(evaluate(expression, scope)?), Some(expression.source())),
-            Piece::Secret(name) => return Err(EvaluationError::new(name.source(), "secrets are not available here")),
+            Piece::Secret(name) => (secret_marker(&secret_name(name, scope)?), None),
         };
         spend(&mut left, text.len())?;
         rendered.push(Rendered { text, source });
     }
+    let written = rendered.iter().filter(|piece| piece.source.is_none());
+    let markers: usize = written.map(|piece| piece.text.matches(SECRET_MARKER).count()).sum();
     let text = match syntax {
-        Syntax::Url => {
-            let parts: Vec<_> = rendered.iter().map(Rendered::url_part).collect();
-            build_url(&parts).map_err(|fault| EvaluationError::new(rendered[fault.part].source.unwrap_or_default(), fault.why))?
-        }
+        Syntax::Url => url_of(&rendered)?,
         Syntax::PromQl => promql::build(&rendered)?,
     };
     // Several values could form a reference to a secret together.
-    if text.contains(SECRET_MARKER) {
+    if text.matches(SECRET_MARKER).count() > markers {
         return Err(EvaluationError::new("${...}", SMUGGLED));
     }
     spend(budget, text.len() + 2).map(|()| Value::String(text))
+}
+
+fn url_of(rendered: &[Rendered<'_>]) -> Result<String, EvaluationError> {
+    // A secret at the beginning stands for a whole address, so the values after it are in the path or in the query.
+    let assumed = match rendered.first().filter(|first| first.source.is_none() && first.text.starts_with(SECRET_MARKER)) {
+        None => "",
+        Some(_)
+            if rendered.iter().find_map(|piece| piece.text.chars().find(|c| "?&".contains(*c) && piece.source.is_none())) == Some('&') =>
+        {
+            "https://host/?a="
+        }
+        Some(_) => "https://host/",
+    };
+    let parts: Vec<_> = std::iter::once(UrlPart::Written(assumed)).chain(rendered.iter().map(Rendered::url_part)).collect();
+    let url = build_url(&parts).map_err(|fault| EvaluationError::new(rendered[fault.part - 1].source.unwrap_or_default(), fault.why))?;
+    Ok(url[assumed.len()..].to_owned())
 }
 
 impl Rendered<'_> {

@@ -7,17 +7,50 @@ use crate::plan::expressions::{Compiler, ExpressionPosition};
 use crate::plan::reads::Reader;
 use crate::plan::types::{PlannedExpression, PlannedForEach, PlannedGroup, PlannedRepeat, PlannedTemplate, Tolerance};
 use crate::{ForEachDefinition, GroupDefinition, RepeatDefinition};
+use crate::{PlannedParameters, expr::Root};
 
 const PARALLEL: u32 = 10;
 const PARALLEL_MAX: u32 = 1_000;
 const ITERATIONS_MAX: u32 = 10_000;
+const BRANCHES_MAX: usize = 100;
 
 impl Compiler<'_> {
-    pub(super) fn group(&mut self, at: &ExpressionPosition, vertex: usize, group: &GroupDefinition) -> PlannedGroup {
+    pub(super) fn group(&mut self, at: &ExpressionPosition, vertex: usize, group: &GroupDefinition, with: Option<&Value>) -> PlannedGroup {
         self.has_steps(at, vertex, "group");
-        let inside = ExpressionPosition { reader: Reader::Inside(vertex), ..at.clone() };
+        if group.race {
+            self.check_race(at, vertex);
+        }
+        let parameters = group.used.as_ref().map(|used| {
+            let with = self.template(at, ".with", with.unwrap_or(&Value::Object(Default::default())));
+            Box::new(PlannedParameters { with, check: used.check.clone() })
+        });
+        let reading = if parameters.is_some() { Reading { template: Some(vertex), ..Reading::RUN } } else { at.reading };
+        let inside = ExpressionPosition { reader: Reader::Inside(vertex), reading, ..at.clone() };
         let output = group.output.as_ref().map(|output| PlannedTemplate(self.template(&inside, ".group.output", output)));
-        PlannedGroup { output, guard: self.flat.vertices[vertex].guard }
+        PlannedGroup { output, guard: self.flat.vertices[vertex].guard, race: group.race, parameters }
+    }
+
+    fn check_race(&mut self, at: &ExpressionPosition, vertex: usize) {
+        let flat = self.flat;
+        let branches = &flat.vertices[vertex].body;
+        if branches.len() > BRANCHES_MAX {
+            let message = format!("a race has at most {BRANCHES_MAX} steps, and this one has {}", branches.len());
+            self.error(format!("{}.group.race", at.path), "too-many-steps", message, "");
+        }
+        for branch in
+            branches.iter().map(|branch| &flat.vertices[*branch]).filter(|branch| branch.step().is_some_and(|step| !step.needs.is_empty()))
+        {
+            let hint = "put the steps of one branch into a `group` of their own";
+            self.error(format!("{}.needs", branch.path), "field-not-allowed", "all steps of a race begin together", hint);
+        }
+        let inside = (vertex + 1..flat.vertices.len()).filter(|step| flat.vertices[*step].step().is_some());
+        for step in inside.take_while(|step| flat.containers(*step).any(|container| container == vertex)) {
+            if flat.vertices[step].step().is_some_and(|step| step.point_of_no_return) {
+                let (path, message) =
+                    (format!("{}.point_of_no_return", flat.vertices[step].path), "a step in a race may lose, and is undone then");
+                self.error(path, "field-not-allowed", message, "put the step after the race");
+            }
+        }
     }
 
     pub(super) fn for_each(&mut self, at: &ExpressionPosition, vertex: usize, each: &ForEachDefinition) -> Option<PlannedForEach> {
@@ -44,7 +77,7 @@ impl Compiler<'_> {
             ..at.clone()
         };
         let collect = each.collect.as_ref().map(|collect| PlannedTemplate(self.template(&inside, ".for_each.collect", collect)));
-        let of_item = ExpressionPosition { reading: Reading { base: false, steps: false, ..inside.reading }, ..inside };
+        let of_item = ExpressionPosition { reading: Reading { base: false, steps: false, carried: None, ..inside.reading }, ..inside };
         let item_name = each.item_name.as_ref().map(|name| self.item_name(&of_item, name));
         let Some(items) = &each.items else {
             self.error(format!("{path}.in"), "missing-items", "nothing says what to do it for", "for example in: \"${input.regions}\"");
@@ -101,8 +134,23 @@ impl Compiler<'_> {
             }
             _ => {}
         }
-        let reading = Reading { index: Some(vertex), ..at.reading };
-        let inside = ExpressionPosition { reader: Reader::Inside(vertex), reading, ..at.clone() };
+        if repeat.initial.is_some() && repeat.next.is_none() {
+            let hint = "add `next`, which computes the value for the next iteration";
+            self.error(
+                format!("{path}.initial"),
+                "missing-field",
+                "`initial` is the first value of `carried`, but nothing is carried",
+                hint,
+            );
+        }
+        let inside = |carried: Root| {
+            let reading =
+                Reading { index: Some(vertex), carried: repeat.next.as_ref().map(|_| carried).or(at.reading.carried), ..at.reading };
+            ExpressionPosition { reader: Reader::Inside(vertex), reading, ..at.clone() }
+        };
+        let initial = repeat.initial.as_ref().map(|initial| PlannedTemplate(self.template(at, ".repeat.initial", initial)));
+        let next = repeat.next.as_ref().map(|next| PlannedTemplate(self.template(&inside(Root::Carried(vertex)), ".repeat.next", next)));
+        let inside = inside(Root::CarriedOut(vertex));
         let output = repeat.output.as_ref().map(|output| PlannedTemplate(self.template(&inside, ".repeat.output", output)));
         if repeat.until.is_empty() {
             let hint = "for example until: \"steps.check.output.done\"";
@@ -110,7 +158,7 @@ impl Compiler<'_> {
             return None;
         }
         let until = PlannedExpression(self.expression(&inside, ".repeat.until", &repeat.until)?);
-        Some(PlannedRepeat { until, interval: repeat.interval, max_iterations: repeat.max_iterations, output })
+        Some(PlannedRepeat { until, interval: repeat.interval, max_iterations: repeat.max_iterations, output, initial, next })
     }
 
     fn has_steps(&mut self, at: &ExpressionPosition, vertex: usize, kind: &str) {

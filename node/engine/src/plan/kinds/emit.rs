@@ -36,7 +36,7 @@ impl Compiler<'_> {
         for (index, sink) in emit.sinks.iter().enumerate() {
             let below = format!(".emit.sinks[{index}]");
             sinks.push(Template::object(vec![
-                ("http".to_owned(), self.url(at, &format!("{below}.http"), &sink.http)),
+                ("http".to_owned(), self.secret_url(at, &format!("{below}.http"), &sink.http)),
                 ("headers".to_owned(), self.headers(at, &format!("{below}.headers"), &sink.headers)),
                 literal("allow_private", json!(sink.allow_private)),
             ]));

@@ -181,7 +181,7 @@ impl Compiler<'_> {
     /// Notes the extension that the expression at `path` calls, or its problems.
     fn placed(&mut self, path: &str, compiled: Result<Option<&'static str>, Vec<Problem>>) {
         match compiled {
-            Ok(extension) => self.extension = self.extension.or(extension),
+            Ok(extension) => self.extension = crate::newer_extension(self.extension, extension),
             Err(problems) => self.problems.extend(problems.into_iter().map(|problem| Problem { path: path.to_owned(), ..problem })),
         }
     }

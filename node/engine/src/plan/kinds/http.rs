@@ -9,6 +9,7 @@ use crate::expr::{Syntax, Template};
 use crate::plan::Problem;
 use crate::plan::check_names::no_expression;
 use crate::plan::expressions::{Compiler, ExpressionPosition};
+use crate::{AuthDefinition, SECRET_MARKER};
 
 /// Maximum size of a response body. A larger one might not fit into an output, together with the
 /// headers and escapes.
@@ -40,7 +41,7 @@ impl Compiler<'_> {
         let expect = if http.expect.is_empty() { json!(["2xx"]) } else { json!(http.expect) };
         let mut members = vec![
             literal("method", json!(method(http))),
-            ("url".to_owned(), self.url(at, ".http.url", &http.url)),
+            ("url".to_owned(), self.secret_url(at, ".http.url", &http.url)),
             ("headers".to_owned(), self.headers(at, ".http.headers", &http.headers)),
             literal("expect", expect),
             literal("max_body_bytes", json!(if http.max_body_bytes == 0 { BODY_BYTES_MAX } else { http.max_body_bytes })),
@@ -48,7 +49,11 @@ impl Compiler<'_> {
             literal("on_crash", json!(if http.fail_on_crash { "fail" } else { "retry" })),
         ];
         if let Some(query) = &http.query {
-            members.push(("query".to_owned(), self.parameters(at, ".http.query", query)));
+            let query = self.since_format_5(at, "a secret in `query`", |compiler, at| compiler.parameters(at, ".http.query", query));
+            members.push(("query".to_owned(), query));
+        }
+        if let Some(auth) = &http.auth {
+            members.push(("auth".to_owned(), self.auth(at, http, auth)));
         }
         if let Some(form) = &http.form {
             members.push(("form".to_owned(), self.parameters(&at.with_secrets(), ".http.form", form)));
@@ -71,6 +76,56 @@ impl Compiler<'_> {
         members.extend((!http.answer_encoding.is_empty()).then(|| literal("answer_encoding", json!(http.answer_encoding))));
         members.extend(http.keep_credentials.then(|| literal("keep_credentials", json!(true))));
         Template::object(members)
+    }
+
+    fn auth(&mut self, at: &ExpressionPosition, http: &HttpDefinition, auth: &AuthDefinition) -> Template {
+        let path = format!("{}.http.auth", at.path);
+        let required: &[&str] = match auth.method {
+            "basic" => &["user"],
+            "oauth2" => &["token_url", "client_id", "client_secret"],
+            "aws" => &["service", "region", "key_id", "secret_key"],
+            _ => {
+                self.error(path, "missing-field", "`auth` has no method", "give it exactly one of basic, oauth2 and aws");
+                return Template::Literal(Value::Null);
+            }
+        };
+        for field in required.iter().filter(|field| auth.fields.get(field).is_none()) {
+            self.error(format!("{path}.{}.{field}", auth.method), "missing-field", format!("`{field}` is missing"), "");
+        }
+        if http.headers.keys().any(|name| name.eq_ignore_ascii_case("authorization")) {
+            self.error(path, "more-than-one", "`auth` sets the header `Authorization`, which the step has, too", "remove one of them");
+        }
+        let member = |(field, value): (&String, &Value)| {
+            let below = format!(".http.auth.{}.{field}", auth.method);
+            let template = match value.as_str().filter(|_| field == "token_url") {
+                Some(url) => self.secret_url(at, &below, url),
+                None => self.template(&at.with_secrets(), &below, value),
+            };
+            (field.clone(), template)
+        };
+        let fields = auth.fields.as_object().into_iter().flatten().map(member).collect();
+        Template::object(vec![(auth.method.to_owned(), Template::object(fields))])
+    }
+
+    /// Compiles a URL that may have secrets.
+    pub(super) fn secret_url(&mut self, at: &ExpressionPosition, below: &str, url: &str) -> Template {
+        self.since_format_5(at, "a secret in an address", |compiler, at| compiler.url(at, below, url))
+    }
+
+    /// Compiles a part that may have secrets since format 5.
+    fn since_format_5(
+        &mut self,
+        at: &ExpressionPosition,
+        what: &str,
+        compile: impl FnOnce(&mut Self, &ExpressionPosition) -> Template,
+    ) -> Template {
+        let elsewhere = std::mem::take(&mut self.secrets);
+        let template = compile(self, &at.with_secrets());
+        if self.secrets.computed || !self.secrets.names.is_empty() {
+            self.since_format_5.get_or_insert_with(|| what.to_owned());
+        }
+        self.secrets.extend(elsewhere);
+        template
     }
 
     /// Compiles the mapping of a query or a form. The executor checks what expressions return.
@@ -116,6 +171,7 @@ impl Compiler<'_> {
         let template = self.text(at, below, url);
         if let Template::Literal(Value::String(text)) = &template
             && !is_url(text)
+            && !text.starts_with(SECRET_MARKER)
         {
             let message = format!("`{}` is not an http or https URL", text.escape_debug());
             self.error(path(), "invalid-url", message, "for example https://hooks.example.org/release");

@@ -71,9 +71,9 @@ impl Compiler<'_> {
             Kind::Set(value) => Some(PlannedKind::Set(super::PlannedTemplate(self.template(at, ".set", value)))),
             Kind::Signal(signal) => Some(PlannedKind::Signal(self.signal(at, vertex, signal))),
             Kind::Approval(approval) => Some(PlannedKind::Approval(self.approval(at, vertex, approval))),
-            Kind::Group(group) => Some(PlannedKind::Group(self.group(at, vertex, group))),
+            Kind::Group(group) => Some(PlannedKind::Group(self.group(at, vertex, group, around.with))),
             Kind::ForEach(each) => self.for_each(at, vertex, each).map(|each| PlannedKind::ForEach(Box::new(each))),
-            Kind::Repeat(repeat) => self.repeat(at, vertex, repeat).map(PlannedKind::Repeat),
+            Kind::Repeat(repeat) => self.repeat(at, vertex, repeat).map(|repeat| PlannedKind::Repeat(Box::new(repeat))),
             Kind::Workflow(child) => Some(PlannedKind::Workflow(self.child(at, child, around.with))),
             Kind::Fail(fail) => Some(PlannedKind::Fail(self.fail(at, fail))),
         }

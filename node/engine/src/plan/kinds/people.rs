@@ -48,7 +48,7 @@ impl Compiler<'_> {
         let vertices = &self.flat.vertices;
         let bounded = std::iter::once(vertex)
             .chain(self.flat.containers(vertex))
-            .any(|vertex| vertices[vertex].step().is_some_and(|step| step.timeout.is_some()));
+            .any(|vertex| vertices[vertex].step().is_some_and(|step| step.timeout.is_some() || step.timeout_expression.is_some()));
         if !bounded && self.definition.timeout.is_none() {
             let message = format!("the {kind} may be waited for forever");
             self.problems.push(Problem::error(at.path.clone(), "unbounded", message).with_hint("give the step a `timeout`").as_warning());

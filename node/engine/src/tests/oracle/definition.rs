@@ -75,6 +75,8 @@ fn kind(what: &NodeKind) -> Kind {
             ..ForEachDefinition::default()
         }),
         NodeKind::Repeat { until, most, body } => Kind::Repeat(RepeatDefinition {
+            initial: None,
+            next: None,
             steps: steps(body),
             until: format!("index + 1 >= {until}"),
             interval: None,

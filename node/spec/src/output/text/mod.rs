@@ -36,7 +36,7 @@ pub use policy::{override_scope, policy_mode, policy_point};
 pub use reason::Reason;
 pub use resource::{
     breaker, budget_use, firing_reason, limit_target, overlap, owner, rate, schedule_timing, shared_budget, slo_demand, slo_left,
-    slo_state, trigger_auth, trigger_format, trigger_start,
+    slo_state, trigger_auth, trigger_format, trigger_source, trigger_start,
 };
 pub use rollback::RollbackLine;
 

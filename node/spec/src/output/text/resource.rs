@@ -50,14 +50,26 @@ pub fn firing_reason(firing: &Firing) -> String {
 /// The format of the events that a trigger accepts.
 pub fn trigger_format(spec: &TriggerSpec) -> String {
     match spec.format() {
+        _ if spec.after.is_some() => "after".to_owned(),
+        _ if spec.poll.is_some() => "poll".to_owned(),
         EventFormat::Unspecified => "json".to_owned(),
         format => lower(format.as_str_name(), "EVENT_FORMAT_"),
     }
 }
 
+/// Where the events of a trigger come from. `None` if they are posted.
+pub fn trigger_source(spec: &TriggerSpec) -> Option<String> {
+    let follows = spec.after.as_ref().map(|after| format!("follows the runs of {}", after.workflows.join(", ")));
+    follows.or_else(|| {
+        let poll = spec.poll.as_ref()?;
+        Some(format!("polls with {} every {}", poll.workflow, poll.every.as_ref().map_or_else(|| "1m".to_owned(), crate::format_duration)))
+    })
+}
+
 /// How a trigger authenticates the senders of events.
 pub fn trigger_auth(spec: &TriggerSpec) -> &'static str {
     match &spec.auth {
+        None => "",
         Some(auth) if auth.unsigned => "none",
         Some(auth) if auth.bearer.is_some() => "bearer",
         _ => "signature",

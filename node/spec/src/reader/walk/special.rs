@@ -144,7 +144,7 @@ impl Walk {
 
     /// Converts any value to JSON. The positions of all parts are stored, because expressions may
     /// be at any depth.
-    fn json(&mut self, node: &Node, path: &str) -> Option<serde_json::Value> {
+    pub(crate) fn json(&mut self, node: &Node, path: &str) -> Option<serde_json::Value> {
         match &node.value {
             Value::Broken => None,
             Value::Scalar(scalar) => self.json_literal(node, scalar, path),

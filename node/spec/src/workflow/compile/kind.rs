@@ -1,5 +1,6 @@
 //! Converts the kinds of steps.
 
+use quorus_engine::AuthDefinition;
 use quorus_engine::{
     ApprovalDefinition, ChildDefinition, EmitDefinition, FailDefinition, ForEachDefinition, GateDefinition, GroupDefinition,
     GuardDefinition, HttpDefinition, Kind, MetricQuery, OnItemFailure, OnParentClose, PoolDefinition, RepeatDefinition, SignalDefinition,
@@ -8,6 +9,7 @@ use quorus_engine::{
 use quorus_proto::v1::{self, compensation, gate_step, metric_query, step, wait_step};
 
 use super::{Compiler, step::given};
+use crate::to_json_value;
 
 impl Compiler {
     /// Converts the kind of a step. `path` is the path of the step.
@@ -28,7 +30,12 @@ impl Compiler {
                 exclude_starter: approval.exclude_starter,
             }),
             step::Kind::Gate(gate) => Kind::Gate(self.gate(&format!("{path}.gate"), gate)),
-            step::Kind::Group(group) => Kind::Group(self.group(&format!("{path}.group"), group)),
+            step::Kind::Group(group) => {
+                let used = self.origins.uses.get(path).map(|found| found.used.clone());
+                Kind::Group(GroupDefinition { used, ..self.group(&format!("{path}.group"), group) })
+            }
+            // Each use has become a group before.
+            step::Kind::Use(_) => Kind::Group(GroupDefinition::default()),
             step::Kind::ForEach(each) => Kind::ForEach(self.for_each(&format!("{path}.for_each"), each)),
             step::Kind::Repeat(repeat) => Kind::Repeat(self.repeat(&format!("{path}.repeat"), repeat)),
             step::Kind::Workflow(child) => Kind::Workflow(self.child(&format!("{path}.workflow"), child)),
@@ -83,6 +90,7 @@ impl Compiler {
             form: self.template(&format!("{path}.form"), http.form.as_ref()),
             answer_encoding: http.answer_encoding.clone(),
             keep_credentials: http.keep_credentials,
+            auth: http.auth.as_ref().map(auth),
             expect: http.expect.clone(),
             max_body_bytes: http.max_body_bytes,
             allow_private: http.allow_private,
@@ -116,6 +124,8 @@ impl Compiler {
         GroupDefinition {
             steps: self.steps(&format!("{path}.steps"), &group.steps),
             output: self.template(&format!("{path}.output"), group.output.as_ref()),
+            race: group.race,
+            used: None,
             guard: group.guard.as_ref().map(|guard| GuardDefinition {
                 gate: guard.gate.as_ref().map(|gate| self.gate(&format!("{path}.guard.gate"), gate)),
                 breach_for: self.millis(&format!("{path}.guard.breach_for"), guard.breach_for.as_ref()),
@@ -147,6 +157,8 @@ impl Compiler {
             until: repeat.until.clone(),
             interval: self.millis(&format!("{path}.interval"), repeat.interval.as_ref()),
             max_iterations: repeat.max_iterations,
+            initial: self.template(&format!("{path}.initial"), repeat.initial.as_ref()),
+            next: self.template(&format!("{path}.next"), repeat.next.as_ref()),
             output: self.template(&format!("{path}.output"), repeat.output.as_ref()),
         }
     }
@@ -186,6 +198,16 @@ impl Compiler {
             }),
         }
     }
+}
+
+fn auth(auth: &v1::HttpAuth) -> AuthDefinition {
+    let (method, fields) = match &auth.method {
+        Some(v1::http_auth::Method::Basic(basic)) => ("basic", to_json_value(basic)),
+        Some(v1::http_auth::Method::Oauth2(client)) => ("oauth2", to_json_value(client)),
+        Some(v1::http_auth::Method::Aws(aws)) => ("aws", to_json_value(aws)),
+        None => return AuthDefinition::default(),
+    };
+    AuthDefinition { method, fields }
 }
 
 fn prometheus(query: &v1::PrometheusQuery) -> MetricQuery {

@@ -22,6 +22,7 @@ impl Compiler {
             kind: step.kind.as_ref().map(|kind| self.kind(path, kind)),
             retry: step.retry.as_ref().map(|retry| self.retry(&at("retry"), retry)),
             timeout: self.millis(&at("timeout"), step.timeout.as_ref()),
+            timeout_expression: given(&step.timeout_expression),
             attempt_timeout: self.millis(&at("attempt_timeout"), step.attempt_timeout.as_ref()),
             schedule_timeout: self.millis(&at("schedule_timeout"), step.schedule_timeout.as_ref()),
             heartbeat_timeout: self.millis(&at("heartbeat_timeout"), step.heartbeat_timeout.as_ref()),

@@ -77,6 +77,7 @@ fn system_command_to_proto(command: &SystemCommand) -> Command {
         SystemCommand::NoteAuditHashes(hashes) => Command::NoteAuditHashes(log::NoteAuditHashes { hashes: hashes.clone() }),
         SystemCommand::ChangeObjective(command) => Command::ChangeObjective(command.clone()),
         SystemCommand::SetStrictRules(command) => Command::SetStrictRules(command.clone()),
+        SystemCommand::ChangeTemplate(command) => Command::ChangeTemplate(command.clone()),
         SystemCommand::Commit(Commit { judged_at, namespaces, changes, sets }) => {
             let change = |command| log::SystemRecord { command: Some(system_command_to_proto(command)), ..log::SystemRecord::default() };
             Command::Commit(log::Commit {
@@ -144,6 +145,7 @@ fn system_command_from_proto(command: Option<Command>) -> Result<SystemCommand, 
         Command::NoteAuditHashes(command) => SystemCommand::NoteAuditHashes(command.hashes),
         Command::ChangeObjective(command) => SystemCommand::ChangeObjective(command),
         Command::SetStrictRules(command) => SystemCommand::SetStrictRules(command),
+        Command::ChangeTemplate(command) => SystemCommand::ChangeTemplate(command),
         Command::Commit(log::Commit { judged_at, namespaces, changes, sets }) => {
             let changes = changes.into_iter().map(|change| system_command_from_proto(change.command)).collect::<Result<_, _>>()?;
             SystemCommand::Commit(Commit { judged_at, namespaces, changes, sets })

@@ -92,6 +92,8 @@ pub enum SystemCommand {
     Commit(Commit),
     /// Turns the strict rules for several teams on or off. Since format 5.
     SetStrictRules(log::SetStrictRules),
+    /// Sets or deletes a template. Since format 5.
+    ChangeTemplate(log::ChangeTemplate),
 }
 
 /// The answer of group 0 to a command.
@@ -128,7 +130,7 @@ pub enum SystemAnswer {
     Access(log::AccessChanged),
     /// Answer to `ChangeObjective`.
     Objective(log::ObjectiveChanged),
-    /// Answer to `ChangeResource`.
+    /// Answer to `ChangeResource` and `ChangeTemplate`.
     Resource(log::ResourceChanged),
     /// Answer to `ActivateFormat`, `SetUnverifiedApprovals`, `SetStrictRules`, `SetBackup`, `CommitMark`, `ChangeHold`,
     /// `ChangeTrust`, `NoteAuditHashes`, and most of `ChangeMembers`.
@@ -211,7 +213,7 @@ impl SystemCommand {
             | Self::ChangeObjective(_)
             | Self::ChangeResource(_)
             | Self::NoteAuditHashes(_) => Format::V3,
-            Self::Commit(_) | Self::SetStrictRules(_) => Format::V5,
+            Self::Commit(_) | Self::SetStrictRules(_) | Self::ChangeTemplate(_) => Format::V5,
             _ => Format::V1,
         }
     }

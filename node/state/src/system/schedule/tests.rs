@@ -350,6 +350,8 @@ fn commands_and_state_keep_their_bytes() {
     golden::check("system_schedule_v1", &state.encode_to_vec());
     golden::check("system_firing_v1", &firing.encode_to_vec());
     let trigger = StoredTrigger {
+        failure: None,
+        poll: None,
         definition: bytes(),
         digest: digest(),
         uid: 1,

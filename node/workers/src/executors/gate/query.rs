@@ -100,6 +100,7 @@ impl Query {
             body_max: ANSWER_MAX,
             private,
             confidential: attempt.is_confidential(),
+            follows_redirects: true,
             is_event: false,
         };
         match spec {

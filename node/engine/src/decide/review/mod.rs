@@ -1,6 +1,9 @@
 //! Reviews a container or an item after something in it changed: it may complete, fail, be retried,
 //! or continue to undo its work.
 
+mod late_failure;
+mod race;
+
 use std::ops::Bound;
 
 use super::{Decider, End, activate::output, reserved, task::backoff};
@@ -44,8 +47,9 @@ impl<'d> Decider<'_, 'd, '_> {
         }
         let is_still = !self.draft.index.has_open(&scope);
         match phase {
+            Phase::Forward if self.fails_late(&scope) => {}
             Phase::Forward => self.review_forward(&instance),
-            Phase::Closing if is_still => self.complete(&instance),
+            Phase::Closing if is_still && !self.undoes_losers(&instance) => self.complete(&instance),
             Phase::Stopping if is_still && failure.is_some() && self.is_observed(&instance) => self.enter(&instance, Phase::Observing),
             Phase::Stopping if is_still => self.conclude(&instance, failure),
             Phase::Observing if is_still && !self.draft.index.has_ready(&scope) => self.conclude(&instance, failure),
@@ -80,6 +84,10 @@ impl<'d> Decider<'_, 'd, '_> {
                     self.review_repeat(instance, repeat, tally.next);
                 }
             }
+            _ if self.winner(instance).is_some() => {
+                self.enter(instance, Phase::Closing);
+                self.stop_steps(&scope, "another step of the race has won");
+            }
             _ if (tally.ended as usize) < instance.step.body.len() => {}
             // All steps of the body have ended. What is still open are guards, which only watch, so
             // they are stopped.
@@ -106,8 +114,9 @@ impl<'d> Decider<'_, 'd, '_> {
                 return;
             }
             self.draft.begin_step();
+            let lacks_carried = self.draft.current(&last).is_some_and(|state| state.status == StepStatus::Skipped);
             match repeat.until.0.evaluate_bool(&self.draft.view(&last)).map_err(|error| error.into_failure("repeat.until")) {
-                Ok(true) => return self.complete(instance),
+                Ok(true) if !lacks_carried => return self.complete(instance),
                 Err(failure) if !self.is_unknown(&failure) => return self.fail_scope(&Some(instance.id.clone()), failure),
                 // The condition may wait for the effect of a skipped step, so a dry run has only one iteration.
                 _ if self.is_dry_run() => {
@@ -146,6 +155,10 @@ impl<'d> Decider<'_, 'd, '_> {
     fn scope_output(&self, instance: &Instance<'d>) -> Result<Option<Payload>, Failure> {
         let tally = self.draft.index.tallies.get(&Some(instance.id.clone())).copied().unwrap_or_default();
         match (&instance.step.kind, instance.item) {
+            (PlannedKind::Group(group), _) if group.race => self.race_output(instance, group).map(Some),
+            (PlannedKind::Repeat(repeat), Some(_)) => {
+                repeat.next.as_ref().map(|next| self.render(instance, next, "repeat.next")).transpose()
+            }
             (PlannedKind::Group(group), _) => group.output.as_ref().map(|output| self.render(instance, output, "group.output")).transpose(),
             (PlannedKind::ForEach(items), Some(_)) => {
                 items.collect.as_ref().map(|collect| self.render(instance, collect, "for_each.collect")).transpose()
@@ -163,6 +176,11 @@ impl<'d> Decider<'_, 'd, '_> {
                     Some(last) => output(template.0.render(&self.draft.view(&last)), "repeat.output").map(Some),
                     None => Ok(None),
                 },
+                (None, Some(last)) if repeat.next.is_some() => {
+                    let carried = self.draft.entry(&instance.id.item(last)).and_then(|state| state.output.as_ref());
+                    let carried = self.draft.parse(carried, "the carried value").unwrap_or_default();
+                    output(Ok(serde_json::json!({"iterations": tally.next, "carried": *carried})), "repeat").map(Some)
+                }
                 _ => Ok(Some(Payload::json(&serde_json::json!({"iterations": tally.next})))),
             },
             _ => Ok(None),

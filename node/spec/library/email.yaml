@@ -1,0 +1,45 @@
+api_version: quorus/v1
+kind: Template
+metadata:
+  name: email
+  namespace: quorus
+  description: Sends an e-mail in plain text over SMTP; the worker needs curl
+spec:
+  input_schema:
+    required: [server, from, to, subject, text]
+    additionalProperties: false
+    $defs:
+      address: {type: string, pattern: '^[^\s<>,;"\\@]+@[^\s<>,;"\\@]+$'}
+    properties:
+      server: {type: string, pattern: '^smtps?://', description: "such as smtp://mail.example.org:587, or smtps:// for port 465"}
+      from: {$ref: "#/$defs/address", description: the address of the sender}
+      to: {type: array, minItems: 1, items: {$ref: "#/$defs/address"}, description: the addresses of the recipients}
+      subject: {type: string, description: the subject}
+      text: {type: string, description: the message}
+      user: {type: string, default: "", description: the user at the server}
+      password: {type: string, default: "", description: "the password, as a secret"}
+      tls: {type: boolean, default: true, description: false to allow a server without encryption}
+  steps:
+    - id: send
+      task: {type: exec}
+      with:
+        stop_on_error: true
+        env: {SMTP_USER: "${input.user}", SMTP_PASSWORD: "${input.password}"}
+        stdin: "${input.text}"
+        command: |
+          quoted() { printf '%s' "$1" | sed 's/[\\"]/\\&/g'; }
+          work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
+          # Options stand in a file, because other users can see the arguments of a process.
+          printf '%s\n' "${input.to.map(address, 'mail-rcpt = "' + address + '"').join('\n')}" >"$work/options"
+          [ -z "$SMTP_USER" ] || printf 'user = "%s:%s"\n' "$(quoted "$SMTP_USER")" "$(quoted "$SMTP_PASSWORD")" >>"$work/options"
+          [ "${input.tls}" = false ] || echo ssl-reqd >>"$work/options"
+          # An encoded subject can't add a header. Each attempt has the same id, so receivers can drop a repetition.
+          printf '%s\r\n' \
+            "From: ${input.from}" \
+            "To: ${input.to.join(',\r\n ')}" \
+            "Subject: ${input.subject.matches('^[ -<>-~]{0,68}$') ? input.subject : input.subject.split('').chunks(9).map(part, '=?UTF-8?B?' + base64.encode(part.join()) + '?=').join('\r\n ')}" \
+            "Date: ${now.format('%a, %d %b %Y %H:%M:%S +0000')}" \
+            "Message-ID: <$QUORUS_IDEMPOTENCY_KEY@${input.from.split('@')[1]}>" \
+            'MIME-Version: 1.0' 'Content-Type: text/plain; charset=utf-8' 'Content-Transfer-Encoding: base64' '' >"$work/message"
+          awk '{ sub(/\r$/, ""); printf "%s\r\n", $0 }' | base64 | tr -d '\n' | fold -w 76 | awk '{ printf "%s\r\n", $0 }' >>"$work/message"
+          curl --silent --show-error --config "$work/options" --mail-from "${input.from}" --upload-file "$work/message" --url "${input.server}"
