@@ -85,6 +85,10 @@ def test_the_workflow_of_the_manual_equals_its_yaml(samples, client):
     assert client.apply(built).digest == client.apply(samples / "restock.yaml").digest
 
 
+def test_the_template_of_the_manual_is_valid(samples, client):
+    assert not client.apply(runpy.run_path(str(samples / "audit.py"))["audit"]).warnings
+
+
 def test_the_samples_pass_strict_type_checks_and_mistakes_do_not(python, samples):
     # With --strict, a comment that ignores no error is an error itself.
     (samples / "mistakes.py").write_text(

@@ -1,12 +1,22 @@
 """Workflows built in code."""
 
+import base64
+import hashlib
+import json
+import os
+import subprocess
+import threading
 from dataclasses import dataclass
 from datetime import timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from urllib.parse import parse_qs
 
 import pytest
+from support import PATIENCE
 
 import quorus
-from quorus import Workflow, expr
+from quorus import StepTemplate, Workflow, expr
 from quorus._proto import v1
 from quorus._workflow import fields
 
@@ -130,6 +140,129 @@ def test_a_type_is_a_schema_and_may_hold_expressions(client, name):
         client.start(workflow, {"lines": [{"count": "three"}]})
 
 
+@dataclass
+class Greeting:
+    who: str
+    region: str = "eu"
+    word: str = "hello"
+
+
+def test_a_workflow_contains_the_templates_that_it_uses(client, worker, name):
+    @worker.task
+    def shout(text: str) -> str:
+        return text.upper()
+
+    worker.start()
+    given = expr("input")
+    greet = StepTemplate("greet", input_schema=Greeting, shared_with=["*"])
+    greet.output = greet.step("first", "shout", f"{given.word} {given.who}", labels={"region": given.region}).output
+    outer = StepTemplate("outer")
+    outer.output = outer.use("inner", greet, {"who": given.who, "word": "bye"}).output
+
+    workflow, defaults = Workflow(name), {"task": {"queue": name}}
+    first = workflow.add("first", set=given)
+    each = workflow.for_each("each", first.output)
+    each.configure(collect=each.use("nested", outer, {"who": expr("item")}, defaults=defaults).output)
+    direct = workflow.use("direct", greet, Greeting(first.output[0]), defaults=defaults)
+    workflow.output = [direct.output, each.output.items]
+    assert not client.apply(workflow).warnings
+    assert client.start(workflow, ["ada", "bo"]).result(timeout=PATIENCE) == ["HELLO ADA", ["BYE ADA", "BYE BO"]]
+
+    workflow.finally_.use("other", StepTemplate("greet"))
+    with pytest.raises(ValueError, match="two different templates have the name 'greet'"):
+        workflow.to_dict()
+
+
+def test_a_shared_template_is_used_by_name(client, quorus_cluster, name, tmp_path):
+    double = StepTemplate(name, shared_with=["*"], description="doubles")
+    double.output = double.add("double", set=expr("input.n * 2")).output
+    (tmp_path / "double.json").write_text(double.to_json())
+    command = [Path(os.environ["QUORUS_PROGRAMS"]) / "quorus", "apply", "-f", tmp_path / "double.json"]
+    subprocess.run(command, env={"QUORUS_ENDPOINTS": quorus_cluster.endpoints[0]}, check=True, timeout=PATIENCE)
+    (listed,) = client.call("TemplateService/ListTemplates").templates
+    assert listed.template.spec.shared_with == ["*"]
+
+    workflow = Workflow(name)
+    workflow.output = workflow.use("twice", name, {"n": expr("input")}).output
+    client.apply(workflow)
+    assert client.start(workflow, 21).result(timeout=PATIENCE) == 42
+
+
+def test_a_race_and_a_carried_value(client, name):
+    workflow = Workflow(name)
+    race = workflow.group("race").configure(race=True)
+    race.add("slow", wait={"for": "1h"})
+    race.add("fast", set=1)
+    # The names of the members are the user's, although the language has fields with these names.
+    loop, carried = workflow.repeat("loop"), expr("carried")
+    more = loop.add("more", set=expr(f"{carried.value} * 2"))
+    loop.configure(
+        initial={"value": race.output.output, "if_": None},
+        next=expr(f"{carried}.merge({{'value': {more.output}}})"),
+        until=f"{carried.value} >= 8",
+        max_iterations=5,
+    )
+    workflow.output = [race.output.winner, loop.output, expr(f"hash.sha256(text({loop.output.iterations}))")]
+    client.apply(workflow)
+    looped = {"iterations": 3, "carried": {"value": 8, "if_": None}}
+    assert client.start(workflow).result(timeout=PATIENCE) == ["fast", looped, hashlib.sha256(b"3").hexdigest()]
+
+
+def test_other_steps_continue_after_a_computed_timeout(client, name):
+    workflow = Workflow(name, on_step_failure="continue")
+    limit = workflow.add("limit", set="50ms")
+    workflow.add("late", signal={"name": "never"}, timeout=limit.output)
+    workflow.add("other", wait={"for": "1s"}, needs=[limit])
+    client.apply(workflow)
+    run = client.start(workflow).wait(timeout=PATIENCE)
+    assert (run.status, [step.status for step in run.steps.values()]) == (
+        "failed",
+        ["succeeded", "failed", "succeeded"],
+    )
+
+
+class Login(BaseHTTPRequestHandler):
+    """Gives out a token, and notes the credentials of each request."""
+
+    def do_POST(self):
+        form = parse_qs(self.rfile.read(int(self.headers["content-length"])).decode())
+        self.answer({"access_token": "token", "token_type": "Bearer"})
+        self.server.seen["token"] = form
+
+    def do_GET(self):
+        self.server.seen[self.path] = self.headers["authorization"]
+        self.answer({})
+
+    def answer(self, value):
+        self.send_response(200)
+        self.send_header("content-type", "application/json")
+        self.end_headers()
+        self.wfile.write(json.dumps(value).encode())
+
+
+def test_credentials_of_requests_have_expressions(client, name):
+    with HTTPServer(("127.0.0.1", 0), Login) as server:
+        server.seen = {}
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url, user = f"http://127.0.0.1:{server.server_port}", expr("input.user")
+        methods = {
+            "basic": {"user": user, "password": "${kept}"},
+            "oauth2": {"token_url": url, "client_id": user, "client_secret": "s", "parameters": {"value": user}},
+            "aws": {"service": "sqs", "region": "eu-central-1", "key_id": user, "secret_key": "s"},
+        }
+        workflow = Workflow(name, defaults={"allow_private": True})
+        for method, auth in methods.items():
+            workflow.add(method, http={"url": f"{url}/{method}", "auth": {method: auth}})
+        try:
+            client.apply(workflow)
+            client.start(workflow, {"user": "ada"}).result(timeout=PATIENCE)
+        finally:
+            server.shutdown()
+    assert server.seen["/basic"] == "Basic " + base64.b64encode(b"ada:${kept}").decode()
+    assert (server.seen["token"]["value"], server.seen["/oauth2"]) == (["ada"], "Bearer token")
+    assert server.seen["/aws"].startswith("AWS4-HMAC-SHA256 Credential=ada/")
+
+
 def test_the_node_reports_all_mistakes(client, name):
     workflow = Workflow(name)
     for number in range(100):
@@ -151,9 +284,9 @@ def test_python_cannot_compute_with_an_expression():
     ("typed", "message", "others"),
     [
         (fields.Retry, v1.RetryPolicy, set()),
-        (fields.AnyStepFields, v1.Step, {"id", "needs", "group", "for_each", "repeat"}),
+        (fields.AnyStepFields, v1.Step, {"id", "needs", "group", "for_each", "repeat", "use", "timeout_expression"}),
         (fields.CompensationFields, v1.Compensation, {"with", "task", "http", "gate", "emit"}),
-        (fields.SpecFields, v1.WorkflowSpec, {"steps", "finally", "on_attention"}),
+        (fields.SpecFields, v1.WorkflowSpec, {"steps", "finally", "on_attention", "templates"}),
     ],
 )
 def test_the_typed_fields_are_those_of_the_language(typed, message, others):

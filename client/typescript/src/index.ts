@@ -41,5 +41,6 @@ export type {
   StepFields,
   StepOptions,
   TaskStepOptions,
+  UseOptions,
 } from "./workflow/scope.js";
-export { Workflow, type WorkflowOptions } from "./workflow/workflow.js";
+export { StepTemplate, type StepTemplateOptions, Workflow, type WorkflowOptions } from "./workflow/workflow.js";

@@ -1,15 +1,31 @@
 // Clients and workers with a real node. Failover, TLS and killed workers are scenarios of the conformance suite.
 
 import assert from "node:assert/strict";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { text as readText } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { inspect } from "node:util";
-import { CancelledError, Encryption, expr, RawValue, ReleasedError, task, TaskError, text, Workflow } from "quorus-sdk";
+import {
+  CancelledError,
+  Encryption,
+  expr,
+  RawValue,
+  ReleasedError,
+  StepTemplate,
+  task,
+  TaskError,
+  text,
+  Workflow,
+} from "quorus-sdk";
 import { WorkerAdminService } from "quorus-sdk/api/worker_admin";
 import { DevCluster } from "quorus-sdk/testing";
 import { z } from "zod";
-import { gate, quiet, startTask, until } from "./helpers.js";
+import { gate, program, quiet, run as runProgram, startTask, temporaryFolder, until } from "./helpers.js";
 
 let cluster, client;
 before(async () => {
@@ -353,6 +369,121 @@ test("strings of a built workflow stay text", async () => {
   assert.throws(() => `${workflow.input.n}`, /use text`...`/);
   assert.throws(() => ({ ...workflow.input }), /can't be spread/);
   assert.throws(() => workflow.step("a", echo, 1, { retries: 2 }), /Step has no field `retries`/);
+});
+
+test("a workflow contains the templates that it uses", async () => {
+  const input = z.object({
+    who: z.string(),
+    word: z.string().default("hello"),
+    namespace: z.string().default("default"),
+  });
+  const greet = new StepTemplate("greet", { input, sharedWith: ["*"] });
+  // A queue takes no expression, but a parameter.
+  const said = greet.step("first", echo, text`${greet.input.word} ${greet.input.who}`, {
+    queue: greet.input.namespace,
+  });
+  greet.returns(said.output);
+  const outer = new StepTemplate("outer");
+  outer.returns(outer.use("inner", greet, { who: outer.input.who, word: "bye" }).output);
+
+  const workflow = new Workflow("greetings");
+  const first = workflow.step("first", { set: workflow.input });
+  const each = workflow.forEach("each", first.output, (scope, who) => scope.use("nested", outer, { who }).output);
+  const direct = workflow.use("direct", greet, { who: first.output[0] }, { defaults: { timeout: "1m" } });
+  const { warnings } = await client.apply(workflow.returns([direct.output, each.output.items]));
+  assert.deepEqual(warnings, []);
+  assert.deepEqual(await (await client.start(workflow, ["ada", "bo"])).result(), ["hello ada", ["bye ada", "bye bo"]]);
+
+  assert.throws(() => workflow.step("a", echo, 1, { queue: workflow.input.queue }), /can't have this expression/);
+  workflow.finally.use("other", new StepTemplate("greet"));
+  assert.throws(() => workflow.toDefinition(), /two different templates have the name `greet`/);
+});
+
+test("a shared template is used by name", async () => {
+  const double = new StepTemplate("double", { sharedWith: ["*"], description: "doubles" });
+  double.returns(double.step("double", { set: expr`${double.input.n} * 2` }).output);
+  const file = join(temporaryFolder(), "double.json");
+  writeFileSync(file, JSON.stringify(double.toDefinition()));
+  await runProgram(program("quorus"), ["apply", "-f", file], {
+    env: { PATH: process.env.PATH, QUORUS_ENDPOINTS: cluster.endpoints.join() },
+  });
+
+  const workflow = new Workflow("doubling");
+  await client.apply(workflow.returns(workflow.use("twice", "double", { n: workflow.input }).output));
+  assert.equal(await (await client.start(workflow, 21)).result(), 42);
+});
+
+test("a race, and a carried value", async () => {
+  const workflow = new Workflow("racing");
+  const race = workflow.group(
+    "race",
+    (scope) => {
+      scope.step("slow", { wait: { for: "1h" } });
+      scope.step("fast", { set: 1 });
+    },
+    { race: true },
+  );
+  const loop = workflow.repeat(
+    "loop",
+    (scope, _, carried) => {
+      const more = scope.step("more", { set: { value: expr`${carried.value} * 2` } });
+      return { next: expr`${carried}.merge(${more.output})`, until: expr`${carried.value} >= 8` };
+    },
+    { initial: { value: race.output.output, note: "${kept}" }, maxIterations: 5 },
+  );
+  await client.apply(
+    workflow.returns([race.output.winner, loop.output, expr`hash.sha256(text(${loop.output.iterations}))`]),
+  );
+  assert.deepEqual(await (await client.start(workflow)).result(), [
+    "fast",
+    { iterations: 3, carried: { value: 8, note: "${kept}" } },
+    createHash("sha256").update("3").digest("hex"),
+  ]);
+});
+
+test("other steps continue after a computed timeout", async () => {
+  const workflow = new Workflow("continuing", { onStepFailure: "continue" });
+  const limit = workflow.step("limit", { set: "50ms" });
+  workflow.step("late", { signal: { name: "never" }, timeout: limit.output });
+  workflow.step("other", { wait: { for: "1s" }, needs: [limit] });
+  await client.apply(workflow);
+  const { status, steps } = await (await client.start(workflow)).wait();
+  assert.deepEqual([status, steps.map((step) => step.status)], ["failed", ["succeeded", "failed", "succeeded"]]);
+});
+
+test("credentials of requests have expressions", async (t) => {
+  const seen = {};
+  const server = createServer(async (request, response) => {
+    seen[request.url] = request.method === "POST" ? await readText(request) : request.headers.authorization;
+    response.setHeader("content-type", "application/json");
+    response.end(JSON.stringify({ access_token: "token", token_type: "Bearer" }));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+
+  const workflow = new Workflow("logins", { defaults: { allowPrivate: true } });
+  const [url, { user }] = [`http://127.0.0.1:${server.address().port}`, workflow.input];
+  const methods = {
+    basic: { user, password: "${kept}" },
+    oauth2: {
+      tokenUrl: `${url}/token`,
+      clientId: user,
+      clientSecret: "s",
+      scopes: [user],
+      parameters: { audience: user },
+      credentialsInBody: true,
+    },
+    aws: { service: "sqs", region: "eu-central-1", keyId: user, secretKey: "s" },
+  };
+  for (const [method, auth] of Object.entries(methods)) {
+    workflow.step(method, { http: { url: `${url}/${method}`, auth: { [method]: auth } } });
+  }
+  await client.apply(workflow);
+  await (await client.start(workflow, { user: "ada" })).result();
+  const form = Object.fromEntries(new URLSearchParams(seen["/token"]));
+  assert.deepEqual([form.client_id, form.scope, form.audience], ["ada", "ada", "ada"]);
+  assert.deepEqual([seen["/basic"], seen["/oauth2"]], [`Basic ${btoa("ada:${kept}")}`, "Bearer token"]);
+  assert.match(seen["/aws"], /^AWS4-HMAC-SHA256 Credential=ada\//);
 });
 
 test("a refusal has its reason, and all mistakes of a workflow", async () => {

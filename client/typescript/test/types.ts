@@ -1,6 +1,6 @@
 // What the compiler must accept and refuse. It is compiled with the samples of the manual, and never run.
 
-import { Client, expr, task, Workflow } from "quorus-sdk";
+import { Client, expr, type Expression, StepTemplate, task, Workflow } from "quorus-sdk";
 import { z } from "zod";
 
 const Order = z.object({ cents: z.number(), tags: z.array(z.string()).default([]) });
@@ -9,7 +9,7 @@ const ship = task("ship", (parcel: { receipt: string; at?: string }, ctx) =>
   ctx.step("send", () => parcel.receipt.length),
 );
 
-const shop = new Workflow("shop", { input: Order, onFailure: "hold", retention: "30d" });
+const shop = new Workflow("shop", { input: Order, onFailure: "hold", onStepFailure: "finish", retention: "30d" });
 const paid = shop.step("pay", charge, shop.input, { priority: 1, retry: { maxAttempts: 2, jitter: "none" } });
 const sent = shop.step("ship", ship, { receipt: paid.output.id, at: paid.output.at });
 shop.step("any", ship, expr("input.parcel"), { if: expr`${paid.output.id} != ""`, continueOnError: ["Lost"] });
@@ -29,6 +29,35 @@ shop.step("c", ship, { receipt: paid.output.name });
 shop.step("d", { set: 1, runOn: "sometimes" });
 // @ts-expect-error: no such field
 shop.step("e", ship, { receipt: "r" }, { retry: { attempts: 2 } });
+
+const Parcel = z.object({ receipt: z.string(), by: z.array(z.string()).default(["sales"]) });
+const draft = new StepTemplate("deliver", { input: Parcel });
+draft.step("ask", { approval: { approvers: [draft.input.by] }, timeout: expr("input.limit") });
+const deliver = draft.returns(draft.step("ship", ship, { receipt: draft.input.receipt }).output);
+const used = shop.use("use", deliver, { receipt: paid.output.id }, { defaults: { task: { queue: "post" } } });
+shop.use("bare", new StepTemplate("bare"));
+shop.use("tell", "quorus/slack", { text: "sent" }, { needs: [used] });
+shop.step("login", { http: { url: "https://example.org", auth: { basic: { user: paid.output.id } } } });
+const race = shop.group("race", (scope) => void scope.step("only", { set: 1 }), { race: true });
+const loop = shop.repeat("loop", (_, index, carried) => ({ next: { sum: index }, until: expr`${carried.sum} > 1` }), {
+  initial: { sum: used.output },
+  maxIterations: 3,
+});
+const last = shop.repeat("last", (_, index) => ({ until: "true", output: { index } }), { maxIterations: 1 });
+export const numbers: Expression<number>[] = [
+  used.output,
+  loop.output.carried.sum,
+  loop.output.iterations,
+  last.output.index,
+];
+export const winner: Expression<string> = race.output.winner;
+
+// @ts-expect-error: a string is expected
+shop.use("f", deliver, { receipt: shop.input.cents });
+// @ts-expect-error: the template needs parameters
+shop.use("g", deliver);
+// @ts-expect-error: `next` has the type of `initial`
+shop.repeat("h", () => ({ next: "one", until: "true" }), { initial: 0, maxIterations: 1 });
 
 export async function start(client: Client): Promise<[number, (number | null)[], "succeeded" | undefined]> {
   const typed = shop.returns({ length: sent.output, all: each.output.items });

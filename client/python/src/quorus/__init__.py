@@ -27,7 +27,7 @@ from quorus._version import __version__
 from quorus._worker.context import AsyncContext, BaseContext, Context, LogHandler
 from quorus._worker.job import Cancellation
 from quorus._worker.worker import Worker
-from quorus._workflow.builder import Container, Scope, Step, Workflow
+from quorus._workflow.builder import Container, Scope, Step, StepTemplate, Workflow
 from quorus._workflow.expressions import Expr, expr
 from quorus._workflow.fields import Retry
 
@@ -65,6 +65,7 @@ __all__ = [
     "Secrets",
     "Step",
     "StepState",
+    "StepTemplate",
     "TaskError",
     "Unavailable",
     "Violation",

@@ -13,12 +13,16 @@ export type Fields<Message> = { readonly [K in keyof Message]?: Field<NonNullabl
 type Field<T, Name> =
   Name extends "needs" ? readonly Need[] :
   Name extends "continueOnError" ? boolean | readonly string[] :
-  Name extends "if" | "match" | "condition" | "failIf" | "value" ? string | Expression :
+  Name extends "if" | "match" | "condition" | "failIf" | "value" | "timeoutExpression" ? string | Expression :
+  Name extends "use" ? string | Fields<T> :
   Name extends "maxBodyBytes" | "version" ? string | number :
   [T] extends [string] ? (string extends T ? Template<string> : Word<T>) :
-  [T] extends [(infer Element)[]] ? readonly (Name extends "expect" ? string | number : Field<Element, never[]>)[] :
+  [T] extends [(infer Element)[]] ? readonly (Name extends "expect" ? string | number : Field<Element, never[]> | Spread<Element>)[] :
   [T] extends [object] ? (keyof T extends "json" ? unknown : Fields<T>) :
   Exclude<T, string>;
+
+/** In a template, a parameter that is a list of texts can stand for several elements. */
+type Spread<Element> = string extends Element ? Expression<readonly string[]> : never;
 
 /** `"RUN_ON_UNSPECIFIED" | "RUN_ON_ALWAYS"` becomes `"always"`. */
 type Word<T, Prefix extends string = PrefixOf<T>> = T extends `${Prefix}_${infer Rest}`
@@ -35,6 +39,7 @@ export type Need =
 /** Fields that have only an expression, without `${...}`. */
 const CONDITIONS = new Set<DescField>([
   api.StepSchema.field.if,
+  api.StepSchema.field.timeoutExpression,
   api.CompensationSchema.field.if,
   api.SignalStepSchema.field.match,
   api.GateStepSchema.field.condition,
@@ -47,10 +52,14 @@ const CONDITIONS = new Set<DescField>([
 const TEXTS = new Set<DescField>([
   api.ConcurrencySchema.field.key,
   api.StepDefaultsSchema.field.headers,
+  api.StepSchema.field.timeout,
   api.WaitStepSchema.field.for,
   api.WaitStepSchema.field.until,
   api.HttpStepSchema.field.url,
   api.HttpStepSchema.field.headers,
+  ...api.BasicAuthSchema.fields,
+  ...api.ClientCredentialsSchema.fields,
+  ...api.AwsAuthSchema.fields,
   api.PrometheusQuerySchema.field.url,
   api.PrometheusQuerySchema.field.query,
   api.PrometheusQuerySchema.field.headers,
@@ -75,6 +84,11 @@ export type Mapping = Record<string, unknown>;
 /** Converts the fields of one step or workflow, and notes which steps their expressions read. */
 export class Converter {
   readonly reads = new Set<object>();
+  readonly #inTemplate: boolean;
+
+  constructor(inTemplate = false) {
+    this.#inTemplate = inTemplate;
+  }
 
   message(schema: DescMessage, fields: object): Mapping {
     const converted: Mapping = {};
@@ -116,6 +130,9 @@ export class Converter {
       return source.cel;
     }
     if (message && message !== api.JsonValueSchema && isMapping(value)) return this.message(message, value);
+    // The node puts the parameters of a template also into texts that have no expressions, if they are written with a dot.
+    const parameter = this.#inTemplate && !message && /^input(?:\.(\w+)|\["(\w+)"\])$/.exec(source?.cel ?? "");
+    if (parameter) return `\${input.${parameter[1] ?? parameter[2]}}`;
     if (hasExpression(value)) {
       throw new ConfigurationError(`\`${field.jsonName}\` of ${field.parent.name} can't have this expression`);
     }

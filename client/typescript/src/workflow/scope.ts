@@ -4,6 +4,7 @@ import type { Serialized } from "../json.js";
 import type { Task } from "../worker/task.js";
 import { Converter, type Fields, type Mapping } from "./definition.js";
 import { type Expression, type Ref, reference, type Template } from "./expression.js";
+import type { StepTemplate } from "./workflow.js";
 
 type Kind = Exclude<api.Step["kind"]["case"], undefined>;
 
@@ -19,6 +20,8 @@ export type GroupOptions = StepOptions & Fields<Omit<api.GroupStepJson, "steps" 
 export type ForEachOptions = StepOptions & Fields<Omit<api.ForEachStepJson, "in" | "steps" | "collect">>;
 /** Options of {@link Scope.repeat}. */
 export type RepeatOptions = StepOptions & Fields<Pick<api.RepeatStepJson, "interval">> & { maxIterations: number };
+/** Options of {@link Scope.use}: also the `defaults` for the steps of the template. */
+export type UseOptions = StepOptions & Fields<Omit<api.UseStepJson, "name">>;
 
 /** A step of a workflow. A step that reads one of these expressions needs this step. */
 export interface Step<Output = unknown> {
@@ -41,13 +44,33 @@ type TaskArguments<Input> = unknown extends Input
   ? [input?: unknown, options?: TaskStepOptions]
   : [input: Template<Input>, options?: TaskStepOptions];
 
+type UseArguments<Input> = {} extends Input
+  ? [input?: Template<Input>, options?: UseOptions]
+  : [input: Template<Input>, options?: UseOptions];
+
+type GroupOutput<Output, Race> = [Output, Race] extends [void, true]
+  ? { winner: string; output: unknown }
+  : Evaluated<Output>;
+
+type RepeatOutput<Output, Carried> = [Output] extends [never]
+  ? { iterations: number; carried: Evaluated<Carried> }
+  : Evaluated<Output>;
+
 /** A list of steps: those of a workflow, or those in a container. Steps without needs between them run side by side. */
 export class Scope {
   /** @internal */
   readonly steps: Mapping[] = [];
+  /** @internal The templates that these steps use, also in containers. */
+  readonly templates = new Set<StepTemplate>();
+  readonly #inTemplate: boolean;
   readonly #own = new Map<object, string>();
   /** Steps outside of this scope that its steps read. The container needs them. */
   readonly #outside = new Set<object>();
+
+  /** @internal */
+  constructor(inTemplate = false) {
+    this.#inTemplate = inTemplate;
+  }
 
   /** Adds a step that executes a task. */
   step<Input, Output>(
@@ -71,9 +94,31 @@ export class Scope {
     return this.#add(id, { ...nest("task", task, options), with: input });
   }
 
-  /** Adds steps that succeed, fail and are retried together. What `build` returns is the output of the group. */
-  group<Output>(id: string, build: (scope: Scope) => Output, options: GroupOptions = {}): Step<Evaluated<Output>> {
-    const inner = new Scope();
+  /** Adds a step that executes the steps of a template, with these parameters. The workflow contains the template. */
+  use<Input, Filled, Output>(
+    id: string,
+    template: StepTemplate<Input, Filled, Output>,
+    ...rest: UseArguments<NoInfer<Input>>
+  ): Step<Output>;
+  /** Adds a step that executes the shared template with this name, such as `quorus/slack`. */
+  use<Output = unknown>(id: string, name: string, input?: unknown, options?: UseOptions): Step<Output>;
+  use(id: string, template: StepTemplate | string, input?: unknown, options: UseOptions = {}): Step {
+    const name = typeof template === "string" ? template : template.name;
+    const step = this.#add(id, { ...nest("use", { name }, options), with: input });
+    if (typeof template !== "string") this.templates.add(template);
+    return step;
+  }
+
+  /**
+   * Adds steps that succeed, fail and are retried together. What `build` returns is the output of the group. With
+   * `race`, the first step that succeeds wins.
+   */
+  group<Output, Race extends boolean = false>(
+    id: string,
+    build: (scope: Scope) => Output,
+    options: GroupOptions & { readonly race?: Race } = {},
+  ): Step<GroupOutput<Output, Race>> {
+    const inner = new Scope(this.#inTemplate);
     return this.#add(id, nest("group", { output: build(inner) }, options), ["group", inner]);
   }
 
@@ -84,27 +129,36 @@ export class Scope {
     build: (scope: Scope, item: Ref<Item>, index: Ref<number>) => Collected,
     options: ForEachOptions = {},
   ): Step<{ total: number; succeeded: number; failed: number; items: (Evaluated<Collected> | null)[] }> {
-    const inner = new Scope();
+    const inner = new Scope(this.#inTemplate);
     const collect = build(inner, reference("item"), reference("index"));
     return this.#add(id, nest("forEach", { in: items, collect }, options), ["for_each", inner]);
   }
 
-  /** Adds steps that run again and again, until the condition that `build` returns is true. */
-  repeat<Output = { iterations: number }>(
+  /**
+   * Adds steps that run again and again, until the condition that `build` returns is true. `carried` is the option
+   * `initial` at first, and `next` after each iteration.
+   */
+  repeat<Output = never, Carried = unknown>(
     id: string,
-    build: (scope: Scope, index: Ref<number>) => { until: Expression | string; output?: Output },
-    options: RepeatOptions,
-  ): Step<Evaluated<Output>> {
-    const inner = new Scope();
-    return this.#add(id, nest("repeat", build(inner, reference("index")), options), ["repeat", inner]);
+    build: (
+      scope: Scope,
+      index: Ref<number>,
+      carried: Ref<Evaluated<Carried>>,
+    ) => { until: Expression | string; output?: Output; next?: NoInfer<Template<Evaluated<Carried>>> },
+    options: RepeatOptions & { readonly initial?: Carried },
+  ): Step<RepeatOutput<Output, Carried>> {
+    const inner = new Scope(this.#inTemplate);
+    const built = build(inner, reference("index"), reference("carried"));
+    return this.#add(id, nest("repeat", built, options), ["repeat", inner]);
   }
 
   #add<Output>(id: string, fields: object, [kind, inner]: [string?, Scope?] = []): Step<Output> {
-    const converter = new Converter();
+    const converter = new Converter(this.#inTemplate);
     const definition = converter.message(api.StepSchema, { id, ...fields });
     if (kind && inner) {
       (definition[kind] as Mapping).steps = inner.steps;
       for (const read of inner.#outside) converter.reads.add(read);
+      for (const template of inner.templates) this.templates.add(template);
     }
     const needs = [...((definition.needs ?? []) as (string | { step: string })[])];
     for (const read of converter.reads) {

@@ -10,7 +10,7 @@ import { type Evaluated, Scope } from "./scope.js";
 export interface WorkflowOptions<Input = unknown>
   extends
     Readonly<Omit<api.MetadataJson, "name" | "namespace">>,
-    Fields<Omit<api.WorkflowSpecJson, "steps" | "output" | "finally" | "onAttention">> {
+    Fields<Omit<api.WorkflowSpecJson, "steps" | "output" | "finally" | "onAttention" | "templates">> {
   /** Gives the input its type. It also becomes the `inputSchema`, with which nodes check each start. */
   readonly input?: Schema<Input, unknown>;
 }
@@ -40,7 +40,7 @@ export class Workflow<Input = unknown, Output = unknown> extends Scope {
   constructor(name: string, options: WorkflowOptions<Input> = {}) {
     super();
     const { input, labels, owner, runbook, description, ...spec } = options;
-    const inputSchema = spec.inputSchema ?? (input && jsonSchemaOf(input, name));
+    const inputSchema = spec.inputSchema ?? (input && jsonSchemaOf(input, `the workflow \`${name}\``));
     this.name = name;
     this.#metadata = new Converter().message(api.MetadataSchema, { name, labels, owner, runbook, description });
     this.#spec = new Converter().message(api.WorkflowSpecSchema, { ...spec, inputSchema });
@@ -55,21 +55,86 @@ export class Workflow<Input = unknown, Output = unknown> extends Scope {
   /** The definition as data, with the names that YAML has. `quorus apply` and `quorus test` read it as JSON. */
   toDefinition(namespace?: string): Json {
     const stepsOf = ({ steps }: Scope) => (steps.length > 0 ? steps : undefined);
-    const metadata = { ...this.#metadata, namespace: namespace === "default" ? undefined : namespace };
     const lists = { steps: this.steps, finally: stepsOf(this.finally), on_attention: stepsOf(this.onAttention) };
-    const spec = { ...this.#spec, ...lists };
-    return parseJson(stringifyJson({ api_version: "quorus/v1", kind: "Workflow", metadata, spec }));
+    const templates = templatesOf([this, this.finally, this.onAttention]);
+    return definitionOf("Workflow", this.#metadata, namespace, { ...this.#spec, ...lists, templates });
   }
 }
 
-function jsonSchemaOf(schema: Schema, name: string): unknown {
+/** The parameters of a template. Its metadata and `sharedWith` count only if it is applied as a shared template. */
+export interface StepTemplateOptions<Input = unknown, Filled = Input>
+  extends
+    Readonly<Omit<api.MetadataJson, "name" | "namespace">>,
+    Fields<Pick<api.TemplateSpecJson, "inputSchema" | "sharedWith">> {
+  /** Gives the parameters their type. It also becomes the `inputSchema`, whose defaults are filled in. */
+  readonly input?: Schema<Input, Filled>;
+}
+
+/**
+ * Steps with parameters, which {@link Scope.use} executes. A workflow contains the templates that it uses.
+ *
+ * @example
+ * const greet = new StepTemplate("greet", { input: z.object({ to: z.string() }) });
+ * greet.step("mail", mail, { to: greet.input.to });
+ * shop.use("thank", greet, { to: shop.input.customer });
+ */
+export class StepTemplate<Input = unknown, Filled = Input, Output = unknown> extends Scope {
+  readonly name: string;
+  /** The parameters of a use, with their defaults. */
+  readonly input: Ref<Filled> = reference("input");
+  /** Only for the compiler. */
+  declare readonly types?: { readonly input: Input; readonly output: Output };
+  /** @internal */
+  readonly spec: Mapping;
+  readonly #metadata: Mapping;
+
+  constructor(name: string, options: StepTemplateOptions<Input, Filled> = {}) {
+    super(true);
+    const { input, labels, owner, runbook, description, ...spec } = options;
+    const inputSchema = spec.inputSchema ?? (input && jsonSchemaOf(input, `the template \`${name}\``));
+    this.name = name;
+    this.#metadata = new Converter().message(api.MetadataSchema, { name, labels, owner, runbook, description });
+    this.spec = { ...new Converter().message(api.TemplateSpecSchema, { ...spec, inputSchema }), steps: this.steps };
+  }
+
+  /** Sets the output of a use. Returns this template, with the type of that output. */
+  returns<T>(output: T): StepTemplate<Input, Filled, Evaluated<T>> {
+    this.spec.output = new Converter().template(output);
+    return this as StepTemplate<Input, Filled> as StepTemplate<Input, Filled, Evaluated<T>>;
+  }
+
+  /** The definition of the kind `Template` as data. `quorus apply` reads it as JSON, and shares it by name. */
+  toDefinition(namespace?: string): Json {
+    return definitionOf("Template", this.#metadata, namespace, this.spec);
+  }
+}
+
+function definitionOf(kind: string, given: Mapping, namespace: string | undefined, spec: Mapping): Json {
+  const metadata = { ...given, namespace: namespace === "default" ? undefined : namespace };
+  return parseJson(stringifyJson({ api_version: "quorus/v1", kind, metadata, spec }));
+}
+
+/** The field `templates`: those that these steps use, and those that they use in turn. */
+function templatesOf(scopes: readonly Scope[]): Mapping | undefined {
+  const used = new Set(scopes.flatMap(({ templates }) => [...templates]));
+  const specs = new Map<string, Mapping>();
+  // The loop also visits what it adds.
+  for (const { name, spec, templates } of used) {
+    if (specs.has(name)) throw new ConfigurationError(`two different templates have the name \`${name}\``);
+    specs.set(name, { ...spec, shared_with: undefined });
+    for (const template of templates) used.add(template);
+  }
+  return specs.size > 0 ? Object.fromEntries(specs) : undefined;
+}
+
+function jsonSchemaOf(schema: Schema, owner: string): unknown {
   try {
     const converter = schema["~standard"]?.jsonSchema;
     if (!converter) throw new Error("its library has no support for Standard JSON Schema");
     const { $schema: _, ...converted } = converter.input({ target: "draft-2020-12" });
     return converted;
   } catch (cause) {
-    const message = `the input of the workflow \`${name}\` can't be written as JSON Schema: ${messageOf(cause)}`;
+    const message = `the input of ${owner} can't be written as JSON Schema: ${messageOf(cause)}`;
     throw new ConfigurationError(`${message}. Write it yourself, as \`inputSchema\``, { cause });
   }
 }

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, ClassVar, TypeAlias, TypeVar
 
 from typing_extensions import Self, Unpack
 
@@ -60,7 +61,7 @@ class Step:
     def _render(self, renderer: Renderer) -> dict[str, Any]:
         fields = dict(self._fields)
         # A compensation runs after all steps, so what it reads orders nothing.
-        compensation = Renderer().fields({"compensate": fields.pop("compensate", None)})
+        compensation = Renderer(in_template=renderer.in_template).fields({"compensate": fields.pop("compensate", None)})
         return renderer.fields(fields) | compensation
 
 
@@ -69,6 +70,7 @@ class Scope:
 
     def __init__(self) -> None:
         self._steps: list[Step] = []
+        self._templates: list[StepTemplate] = []
 
     def step(
         self,
@@ -96,6 +98,32 @@ class Scope:
         """Add a step of another kind, such as ``add("pause", wait={"for": "5m"})``."""
         return self._append(Step(id, needs, fields))
 
+    def use(
+        self,
+        id: str,
+        template: StepTemplate | str,
+        input: object = None,
+        *,
+        defaults: Fields | None = None,
+        needs: Needs = (),
+        **fields: Unpack[StepFields],
+    ) -> Step:
+        """Add a step that executes the steps of a template.
+
+        Args:
+            id: Unique in the workflow.
+            template: One that is built in code, or the name of a shared one, such as ``quorus/slack``.
+            input: The field ``with``: the parameters.
+            defaults: Settings for the steps of the template, such as their queue.
+            needs: Steps to wait for, beside those whose results the parameters use.
+            **fields: Other fields of the step.
+        """
+        use = {"name": template if isinstance(template, str) else template.name, "defaults": defaults}
+        step = self._append(Step(id, needs, {"use": use} | ({} if input is None else {"with": input}) | fields))
+        if not isinstance(template, str):
+            self._templates.append(template)
+        return step
+
     def group(self, id: str, *, needs: Needs = (), **fields: Unpack[StepFields]) -> Container:
         """Add a step whose own steps succeed, fail and are retried together."""
         return self._append(Container(id, needs, fields, "group"))
@@ -105,7 +133,10 @@ class Scope:
         return self._append(Container(id, needs, fields, "for_each").configure(in_=items))
 
     def repeat(self, id: str, *, needs: Needs = (), **fields: Unpack[StepFields]) -> Container:
-        """Add a step whose own steps run again and again. Configure its ``until`` and ``max_iterations``."""
+        """Add a step whose own steps run again and again. Configure its ``until`` and ``max_iterations``.
+
+        With ``initial`` and ``next``, the steps read ``expr("carried")``.
+        """
         return self._append(Container(id, needs, fields, "repeat"))
 
     def _append(self, step: S) -> S:
@@ -114,11 +145,23 @@ class Scope:
         self._steps.append(step)
         return step
 
+    def _find_templates(self, found: dict[str, StepTemplate]) -> None:
+        """Add the templates that these steps use, at any depth."""
+        for template in self._templates:
+            if template.name not in found:
+                found[template.name] = template
+                template._find_templates(found)
+            elif found[template.name] is not template:
+                raise ValueError(f"two different templates have the name {template.name!r}")
+        for step in self._steps:
+            if isinstance(step, Container):
+                step._find_templates(found)
+
     def _render_steps(self, outer: Renderer) -> list[dict[str, Any]]:
         rendered = []
         ancestors: dict[str, set[str]] = {}
         for step in self._steps:
-            renderer = Renderer()
+            renderer = Renderer(in_template=outer.in_template)
             fields = step._render(renderer)
             outer.read_steps += renderer.read_steps
             named = [need if isinstance(need, str) else need["step"] for need in step._needs]
@@ -140,7 +183,7 @@ class Container(Step, Scope):
         self._own: dict[str, Any] = {}
 
     def configure(self, **fields: Any) -> Self:
-        """Set fields of the container's kind, such as ``max_parallel``, ``collect``, ``until`` or ``output``."""
+        """Set fields of the container's kind, such as ``max_parallel``, ``until``, ``race`` or ``output``."""
         self._own |= fields
         return self
 
@@ -149,7 +192,85 @@ class Container(Step, Scope):
         return super()._render(renderer) | {self._kind: own}
 
 
-class Workflow(Scope):
+class _Definition(Scope, ABC):
+    """What workflows and templates have in common."""
+
+    _KIND: ClassVar[str]
+
+    def __init__(
+        self, name: str, namespace: str | None, output: object, labels: Mapping[str, str] | None, **texts: str | None
+    ) -> None:
+        super().__init__()
+        self.name = name
+        self.namespace = namespace
+        self.output = output
+        self._metadata = {"labels": labels and dict(labels)} | texts
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}>"
+
+    def to_dict(self, default_namespace: str = "default") -> dict[str, Any]:
+        """Return the definition as a YAML or JSON parser would."""
+        namespace = self.namespace or (None if default_namespace == "default" else default_namespace)
+        metadata = {"name": self.name, "namespace": namespace} | self._metadata
+        given = {name: value for name, value in metadata.items() if value}
+        return {"api_version": "quorus/v1", "kind": self._KIND, "metadata": given, "spec": self._render_spec()}
+
+    def to_json(self, default_namespace: str = "default") -> str:
+        """Return the definition as a text that ``quorus apply``, ``validate`` and ``test`` read."""
+        text = json.dumps(self.to_dict(default_namespace), indent=2, ensure_ascii=False, allow_nan=False)
+        return _NOT_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+    @abstractmethod
+    def _render_spec(self) -> dict[str, Any]: ...
+
+    def _render_body(self, renderer: Renderer, fields: Fields) -> dict[str, Any]:
+        output = {} if self.output is None else renderer.fields({"output": self.output})
+        return renderer.fields(fields) | {"steps": self._render_steps(renderer)} | output
+
+
+class StepTemplate(_Definition):
+    """Steps with parameters, which they read as ``expr("input")``. :meth:`Scope.use` executes them.
+
+    Example:
+        >>> greet = StepTemplate("greet")
+        >>> greet.output = greet.step("mail", send_mail, expr("input.to")).output
+        >>> shop.use("thank", greet, {"to": expr("input.customer")})
+
+    A workflow contains the templates that it uses. To share one by name, give :meth:`to_json` to ``quorus apply``.
+    Only then do its metadata and ``shared_with`` count.
+
+    Attributes:
+        output: The output of a use. Default: none.
+    """
+
+    _KIND = "Template"
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        input_schema: Any = None,
+        output: object = None,
+        shared_with: Sequence[str] | None = None,
+        namespace: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        owner: str | None = None,
+        runbook: str | None = None,
+        description: str | None = None,
+    ) -> None:
+        super().__init__(name, namespace, output, labels, owner=owner, runbook=runbook, description=description)
+        self._input_schema = input_schema
+        self._shared_with = shared_with
+
+    def _render_spec(self) -> dict[str, Any]:
+        return self._render_copy() | Renderer().fields({"shared_with": self._shared_with})
+
+    def _render_copy(self) -> dict[str, Any]:
+        return self._render_body(Renderer(in_template=True), {"input_schema": self._input_schema})
+
+
+class Workflow(_Definition):
     """A workflow built in code. It gives the same definition as its YAML form.
 
     Example:
@@ -163,6 +284,8 @@ class Workflow(Scope):
         on_attention: The steps that run when a run begins to need attention.
     """
 
+    _KIND = "Workflow"
+
     def __init__(
         self,
         name: str,
@@ -174,41 +297,24 @@ class Workflow(Scope):
         description: str | None = None,
         **spec: Unpack[SpecFields],
     ) -> None:
-        super().__init__()
-        self.name = name
-        self.namespace = namespace
-        self.output: object = spec.pop("output", None)
+        output = spec.pop("output", None)
+        super().__init__(name, namespace, output, labels, owner=owner, runbook=runbook, description=description)
         self.finally_ = Scope()
         self.on_attention = Scope()
-        self._metadata = {
-            "labels": labels and dict(labels),
-            "owner": owner,
-            "runbook": runbook,
-            "description": description,
-        }
         self._spec = spec
 
-    def __repr__(self) -> str:
-        return f"<Workflow {self.name!r}>"
-
-    def to_dict(self, default_namespace: str = "default") -> dict[str, Any]:
-        """Return the definition as a YAML or JSON parser would."""
+    def _render_spec(self) -> dict[str, Any]:
         renderer = Renderer()
-        namespace = self.namespace or (None if default_namespace == "default" else default_namespace)
-        metadata = {"name": self.name, "namespace": namespace} | self._metadata
-        spec = renderer.fields(self._spec) | {"steps": self._render_steps(renderer)}
+        spec = self._render_body(renderer, self._spec)
+        templates: dict[str, StepTemplate] = {}
+        self._find_templates(templates)
         for name, scope in (("finally", self.finally_), ("on_attention", self.on_attention)):
             if scope._steps:
                 spec[name] = scope._render_steps(renderer)
-        if self.output is not None:
-            spec |= renderer.fields({"output": self.output})
-        given = {name: value for name, value in metadata.items() if value}
-        return {"api_version": "quorus/v1", "kind": "Workflow", "metadata": given, "spec": spec}
-
-    def to_json(self, default_namespace: str = "default") -> str:
-        """Return the definition as a text that ``quorus apply``, ``validate`` and ``test`` read."""
-        text = json.dumps(self.to_dict(default_namespace), indent=2, ensure_ascii=False, allow_nan=False)
-        return _NOT_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+                scope._find_templates(templates)
+        if templates:
+            spec["templates"] = {name: template._render_copy() for name, template in templates.items()}
+        return spec
 
 
 def _need(need: Step | str | Fields) -> Any:

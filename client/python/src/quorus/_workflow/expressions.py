@@ -16,12 +16,14 @@ _EMBEDDED = re.compile(f"{_OPEN}(.*?){_CLOSE}", re.DOTALL)
 _QUOTED = re.compile(r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*["]""")
 _PATH = re.compile(r"\w+(\.\w+|\[\w*\])*")
 _STEP = re.compile(r"(?<![\w.])steps\.(\w+)")
+_PARAMETER = re.compile(rf"{_OPEN}input\.\w+{_CLOSE}")
 _KEYWORDS = frozenset({"in", "true", "false", "null"})
 
 _CONDITIONS = frozenset({"if", "match", "condition", "fail_if", "value"})
 """Fields that are an expression, without ``${...}``."""
 _DATA = frozenset(
     {"with", "set", "output", "collect", "in", "body", "query", "form", "headers", "data", "input", "exec"}
+    | {"initial", "next", "parameters"}
 )
 """Fields whose members are the user's, so that their names mean nothing."""
 _VERBATIM = frozenset({"labels", "selectors", "constants", "description"})
@@ -76,7 +78,8 @@ def expr(source: str) -> Expr:
 class Renderer:
     """Converts fields to JSON values, and collects the ids of the steps that their expressions read."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, in_template: bool = False) -> None:
+        self.in_template = in_template
         self.read_steps: list[str] = []
 
     def fields(self, fields: Mapping[str, Any], parent: str = "") -> dict[str, Any]:
@@ -110,6 +113,9 @@ class Renderer:
     def _data(self, value: Any, verbatim: str = "") -> Any:
         if isinstance(value, str | Expr):
             text = str(value) if isinstance(value, Expr) else str.__str__(value)
+            # The node puts the parameters of a template also into fields that have no expressions.
+            if self.in_template and _PARAMETER.fullmatch(text):
+                verbatim = ""
             if verbatim and _OPEN in text:
                 raise TypeError(f"`{verbatim}` can't contain expressions")
             return text if verbatim else "".join(self._template(text))

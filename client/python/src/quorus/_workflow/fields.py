@@ -23,12 +23,11 @@ class Retry(TypedDict, total=False):
     non_retryable: Sequence[str]
 
 
-class CompensationFields(TypedDict, total=False):
+class _CommonFields(TypedDict, total=False):
     """The fields that steps and compensations have."""
 
     if_: str | Expr
     retry: Retry
-    timeout: Duration
     attempt_timeout: Duration
     schedule_timeout: Duration
     heartbeat_timeout: Duration
@@ -37,9 +36,16 @@ class CompensationFields(TypedDict, total=False):
     limits: Sequence[str]
 
 
-class StepFields(CompensationFields, total=False):
+class CompensationFields(_CommonFields, total=False):
+    """The fields of a compensation beside its kind. Its ``timeout`` can't be computed."""
+
+    timeout: Duration
+
+
+class StepFields(_CommonFields, total=False):
     """The fields of a step beside its kind. A schema is a JSON Schema, or a type such as a dataclass."""
 
+    timeout: Duration | Expr
     run_on: Literal["success", "failure", "always"]
     continue_on_error: bool | Sequence[str]
     compensate: Fields
@@ -73,6 +79,7 @@ class SpecFields(TypedDict, total=False):
     compensation_timeout: Duration
     retention: Duration
     on_failure: Literal["compensate", "hold"]
+    on_step_failure: Literal["cancel", "finish", "continue"]
     concurrency: Fields
     signals: Fields
     budget: Fields
