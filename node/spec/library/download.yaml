@@ -20,12 +20,17 @@ spec:
         stop_on_error: true
         env: {ADDRESS: "${input.url}", TOKEN: "${input.token}"}
         command: |
-          quoted() { printf '%s' "$1" | tr -d '\r\n' | sed 's/[\\"]/\\&/g'; }
+          # A secret can't be checked before the worker has it.
+          case $ADDRESS in http://* | https://*) ;; *) echo 'the address must begin with http:// or https://' >&2; exit 2 ;; esac
+          [ "$(printf '%s' "$TOKEN" | tr -d '\r\n')" = "$TOKEN" ] || { echo 'the token has a line break' >&2; exit 2; }
+          # Spaces, control characters, quotes, backslashes and all beyond ASCII become %XX. Line breaks at the end are removed.
+          address=$(printf '%s' "$(printf '%s' "$ADDRESS")" | od -An -v -tu1 |
+            awk '{ for (i = 1; i <= NF; i++) printf(($i <= 32 || $i == 34 || $i == 92 || $i >= 127) ? "%%%02X" : "%c", $i + 0) }')
           # Options come by stdin, because other users can see the arguments of a process.
           {
-            printf 'url = "%s"\n' "$(quoted "$ADDRESS" | sed 's/ /%20/g')"
-            [ -z "$TOKEN" ] || printf 'header = "Authorization: Bearer %s"\n' "$(quoted "$TOKEN")"
-          } | curl --silent --show-error --fail --location --globoff --proto =http,https --config - --create-dirs --output "$QUORUS_OUT/file"
+            printf 'url = "%s"\n' "$address"
+            [ -z "$TOKEN" ] || printf 'header = "Authorization: Bearer %s"\n' "$(printf '%s' "$TOKEN" | sed 's/[\\"]/\\&/g')"
+          } | curl --silent --show-error --fail --location --globoff --proto =http,https --config - --output "$QUORUS_OUT/file"
           touch "$QUORUS_OUT/file"
         files: {out: [file]}
     - id: verify

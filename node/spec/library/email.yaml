@@ -27,7 +27,8 @@ spec:
         env: {SMTP_USER: "${input.user}", SMTP_PASSWORD: "${input.password}"}
         stdin: "${input.text}"
         command: |
-          quoted() { printf '%s' "$1" | sed 's/[\\"]/\\&/g'; }
+          # A line break would begin another option.
+          quoted() { printf '%s\n' "$1" | sed 's/[\\"]/\\&/g' | awk '{ gsub(/\r/, "\\r"); printf "%s%s", (NR > 1 ? "\\n" : ""), $0 }'; }
           work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
           # Options stand in a file, because other users can see the arguments of a process.
           printf '%s\n' "${input.to.map(address, 'mail-rcpt = "' + address + '"').join('\n')}" >"$work/options"
@@ -37,9 +38,10 @@ spec:
           printf '%s\r\n' \
             "From: ${input.from}" \
             "To: ${input.to.join(',\r\n ')}" \
-            "Subject: ${input.subject.matches('^[ -<>-~]{0,68}$') ? input.subject : input.subject.split('').chunks(9).map(part, '=?UTF-8?B?' + base64.encode(part.join()) + '?=').join('\r\n ')}" \
+            "Subject: ${input.subject.matches('^[!-<>-~]([ -<>-~]{0,66}[!-<>-~])?$') ? input.subject : input.subject.split('').chunks(9).map(part, '=?UTF-8?B?' + base64.encode(part.join()) + '?=').join('\r\n ')}" \
             "Date: ${now.format('%a, %d %b %Y %H:%M:%S +0000')}" \
             "Message-ID: <$QUORUS_IDEMPOTENCY_KEY@${input.from.split('@')[1]}>" \
             'MIME-Version: 1.0' 'Content-Type: text/plain; charset=utf-8' 'Content-Transfer-Encoding: base64' '' >"$work/message"
           awk '{ sub(/\r$/, ""); printf "%s\r\n", $0 }' | base64 | tr -d '\n' | fold -w 76 | awk '{ printf "%s\r\n", $0 }' >>"$work/message"
-          curl --silent --show-error --config "$work/options" --mail-from "${input.from}" --upload-file "$work/message" --url "${input.server}"
+          # Given a file, curl would greet the server with its name.
+          curl --silent --show-error --globoff --config "$work/options" --mail-from "${input.from}" --upload-file - --url "${input.server}" <"$work/message"

@@ -10,7 +10,7 @@ spec:
     additionalProperties: false
     properties:
       manifest: {type: [object, string], description: "one object, a `List`, or a text in YAML"}
-      namespace: {type: string, default: "", description: for objects that name none}
+      namespace: {type: string, default: "", description: "the namespace of the objects; default: that of the context"}
       context: {type: string, default: "", description: "a context of the worker's kubeconfig"}
       wait_for:
         type: string
@@ -28,10 +28,10 @@ spec:
           - "--namespace=${input.namespace}"
           - apply
           - --filename=-
-          - '--output=go-template={{if eq .kind "List"}}{{range .items}}{{template "one" .}}{{end}}{{else}}{{template "one" .}}{{end}}{{define "one"}}{{.kind}} {{.apiVersion}} {{.metadata.name}} {{or .metadata.namespace ""}}{{"\n"}}{{end}}'
+          - '--output=go-template={{if eq .kind "List"}}{{range .items}}{{template "one" .}}{{end}}{{else}}{{template "one" .}}{{end}}{{define "one"}}{{.kind}} {{.apiVersion}} {{or .metadata.namespace ""}} {{.metadata.name}}{{"\n"}}{{end}}'
     - id: objects
       needs: [apply]
-      set: "${steps.apply.output.stdout.lines().map(line, line.split(' ')).map(part, {'kind': part[0], 'api_version': part[1], 'name': part[2], 'namespace': part[3]})}"
+      set: "${steps.apply.output.stdout.lines().map(line, line.split(' ', 4)).map(part, {'kind': part[0], 'api_version': part[1], 'namespace': part[2], 'name': part[3]})}"
     - id: wait
       needs: [objects]
       if: input.wait_for != 'nothing'

@@ -37,7 +37,7 @@ spec:
             from json_each_text(:'quorus_json') \gset
           :quorus_select \gset
           END
-          printf '%s\n;\n\\echo :ROW_COUNT\n' "${input.sql.trim().endsWith(';') ? input.sql.trim().substring(0, size(input.sql.trim()) - 1) : input.sql}" >>"$script"
-          psql --no-psqlrc --no-password --quiet --no-align --tuples-only --single-transaction --set ON_ERROR_STOP=1 \
-            --file "$script" --dbname "${input.database}"
+          printf '%s\n' "${input.sql}" >>"$script"
+          psql --no-psqlrc --no-password --quiet --output /dev/null --single-transaction --set ON_ERROR_STOP=1 \
+            --file "$script" --command '\echo :ROW_COUNT' --dbname "${input.database}"
   output: {changed: "${int(steps.psql.output.stdout.lines().reverse()[0])}"}

@@ -10,7 +10,7 @@ spec:
     additionalProperties: false
     properties:
       database: {type: string, minLength: 1, description: the path of the file on the worker}
-      sql: {type: string, description: "the statements, of which one may return rows; `:name` stands for a parameter"}
+      sql: {type: string, description: "the statements; `:name` stands for a parameter"}
       parameters: {type: object, default: {}, description: "values by name, secrets included"}
   steps:
     - id: sqlite3
@@ -23,6 +23,8 @@ spec:
         command: |
           work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
           cat >"$work/parameters"
+          # SQLite would cut the value there.
+          if sed 's/\\\\//g' "$work/parameters" | grep -q '\\u0000'; then echo 'a parameter has the character U+0000' >&2; exit 2; fi
           database="${input.database}"
           case "$database" in /*) ;; *) database="$PWD/$database" ;; esac
           cd "$work"
@@ -31,9 +33,12 @@ spec:
           .parameter init
           insert into temp.sqlite_parameters select ':' || key, value from json_each(cast(readfile('parameters') as text));
           .mode json
-          begin;
+          begin immediate;
+          .read statements
+          commit;
           END
-          printf '%s\n;\ncommit;\n' "${input.sql}" >>script
+          printf '%s\n' "${input.sql}" >statements
           sqlite3 -bail -batch -init /dev/null "$database" <script >rows
-          if [ -s rows ]; then cat rows; else echo '[]'; fi
+          # Each statement with rows has printed a list, with one row in each line.
+          awk 'BEGIN { printf "[" } { sub(/^\[/, ""); sub(/[],]$/, ""); printf "%s%s", (NR > 1 ? "," : ""), $0 } END { print "]" }' rows
   output: {rows: "${steps.sqlite3.output.json}"}

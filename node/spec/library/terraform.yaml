@@ -10,9 +10,9 @@ spec:
     additionalProperties: false
     properties:
       folder: {type: string, minLength: 1, description: "the folder of the configuration, at the same path on each worker"}
-      approvers: {type: array, minItems: 1, items: {type: string}, description: the roles that may approve}
-      variables: {type: object, default: {}, description: "input variables; for secrets, see `defaults` of the use"}
-      program: {type: string, default: terraform, description: "`tofu` for OpenTofu"}
+      approvers: {type: array, minItems: 1, items: {type: string}, description: "the roles that may approve, without expressions"}
+      variables: {type: object, default: {}, description: "input variables by name, secrets included"}
+      program: {enum: [terraform, tofu], default: terraform, description: "`tofu` for OpenTofu"}
       approve_within: {type: string, default: 24h, description: how long the approval may take}
   steps:
     - id: plan
