@@ -14,6 +14,11 @@ has() { # has PROGRAM...
     done
 }
 
+# Debian keeps these servers out of the PATH of most users.
+has_nats() { PATH=$PATH:/usr/sbin has nats-server; }
+has_postgres() { has psql && { has initdb pg_ctl || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null; }; }
+has_smtp() { /usr/bin/python3 -c 'import aiosmtpd' 2>/dev/null; }
+
 remedy() { # remedy NAME: prints nothing if this machine has it
     local npm=$HOME/.cache/quorus
     case $1 in
@@ -26,11 +31,15 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
+    nats) { has_nats && has python3; } || echo "apt-get install nats-server python3" ;;
     oidc) { has node && [[ -d $npm/oidc/node_modules/oidc-provider ]]; } || echo "scripts/oidc.sh" ;;
     opa) has opa || echo "scripts/opa.sh" ;;
+    opentofu) has tofu || echo "scripts/conda.sh opentofu tofu opentofu" ;;
     podman) { [[ $EUID -eq 0 ]] && has podman runc busybox; } || echo "apt-get install podman runc busybox-static, and run as root" ;;
+    postgres) has_postgres || echo "apt-get install postgresql" ;;
     prometheus) has prometheus promtool || echo "apt-get install prometheus" ;;
     s3) has weed || echo "scripts/seaweedfs.sh" ;;
+    smtp) has_smtp || echo "apt-get install python3-aiosmtpd" ;;
     sqlite) has sqlite3 || echo "apt-get install sqlite3" ;;
     vault) has vault || echo "scripts/vault.sh" ;;
     wfinstances) [[ -n ${QUORUS_WFINSTANCES:-} ]] || echo "set QUORUS_WFINSTANCES to a folder with the six recorded instances of WfCommons" ;;
@@ -50,6 +59,9 @@ install() {
     has podman runc busybox || packages+=(podman runc busybox-static)
     has git || packages+=(git)
     has sqlite3 || packages+=(sqlite3)
+    has_postgres || packages+=(postgresql)
+    has_nats || packages+=(nats-server)
+    has_smtp || packages+=(python3-aiosmtpd)
     has ip || packages+=(iproute2)
     has shellcheck || packages+=(shellcheck)
     has node npm || packages+=(nodejs npm)
@@ -66,6 +78,7 @@ install() {
     scripts/python.sh install
     scripts/chart.sh install
     has opa || scripts/opa.sh >/dev/null
+    has tofu || scripts/conda.sh opentofu tofu opentofu >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null
     has vault || scripts/vault.sh >/dev/null
 }

@@ -14,7 +14,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorus/target}
-export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin:$CARGO_TARGET_DIR/vault/bin:$CARGO_TARGET_DIR/opa/bin
+export PATH=$PATH:$CARGO_TARGET_DIR/seaweedfs/bin:$CARGO_TARGET_DIR/vault/bin:$CARGO_TARGET_DIR/opa/bin:$CARGO_TARGET_DIR/opentofu/bin
 # Tests compare snapshots, but never write them.
 export INSTA_UPDATE=no
 # Property tests try the same cases each time. Set another number to try others.

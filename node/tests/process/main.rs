@@ -10,6 +10,7 @@ mod console;
 mod examples;
 mod harness;
 mod interfaces;
+mod library;
 mod runs;
 mod security;
 mod teams;
