@@ -68,6 +68,11 @@ fn list(text: &mut String, items: &[Value], indent: usize) {
         if index > 0 {
             pad(text, indent);
         }
+        if let Some(string) = item.as_str().filter(|string| is_block(string)) {
+            text.push('-');
+            block(text, string, indent + 2);
+            continue;
+        }
         text.push_str("- ");
         match item {
             Value::Object(map) if !map.is_empty() => entries(text, map, indent + 2),
@@ -94,7 +99,7 @@ fn leaf(value: &Value) -> String {
 }
 
 fn one_line(items: &[Value]) -> Option<String> {
-    let simple = |item: &Value| !matches!(item, Value::Array(_) | Value::Object(_));
+    let simple = |item: &Value| !matches!(item, Value::Array(_) | Value::Object(_)) && !item.as_str().is_some_and(is_block);
     if !items.iter().all(simple) {
         return None;
     }
@@ -105,7 +110,8 @@ fn one_line(items: &[Value]) -> Option<String> {
 /// True for a text with several lines of ordinary characters, which is printed as a block.
 fn is_block(string: &str) -> bool {
     string.trim_end_matches('\n').contains('\n')
-        && string.strip_suffix('\n').unwrap_or(string).split('\n').all(|line| line.trim_end() == line && !line.is_empty())
+        && !string.ends_with("\n\n")
+        && string.split('\n').all(|line| line.trim_end() == line)
         && !string.starts_with(char::is_whitespace)
         && string.chars().all(|c| c == '\n' || printable(c))
 }
@@ -117,7 +123,8 @@ fn block(text: &mut String, string: &str, indent: usize) {
     };
     let _ = writeln!(text, " {header}");
     for line in body.split('\n') {
-        let _ = writeln!(text, "{:indent$}{line}", "");
+        pad(text, if line.is_empty() { 0 } else { indent });
+        let _ = writeln!(text, "{line}");
     }
 }
 
