@@ -4,9 +4,11 @@ use serde_json::{Map, json};
 
 use super::{
     Refusal, condition,
-    document::At,
+    document::{At, steps_of},
+    loops::is_loop,
+    recursion::DEPTH_MAX,
     scope::{File, PROFILES, Scope, global_parameter},
-    template::{Body, Converter, calls_of, grouped, is_single, member_of},
+    template::{Body, Converter, calls_of, fixed, grouped, is_single, member_of},
     text::{Text, embedded},
 };
 
@@ -28,6 +30,17 @@ impl<'d> Converter<'_, 'd> {
         };
         for parameter in template.list("inputs.parameters") {
             let given = caller.list("arguments.parameters").into_iter().find(|given| given.name() == parameter.name());
+            if !keeps_defaults {
+                self.leave_out(&parameter, "enum description");
+            }
+            // If an argument is only the output of a step that was skipped, the input has its default.
+            let is_one_tag = |given: &At<'_>| {
+                given.value["value"]
+                    .as_str()
+                    .is_some_and(|text| text.rfind("{{") == Some(0) && !text.starts_with("{{=") && text.find("}}") == Some(text.len() - 2))
+            };
+            let own = parameter.get("default").or_else(|| parameter.get("value")).filter(|_| given.as_ref().is_some_and(is_one_tag));
+            let scope = &own.and_then(|own| fixed(&inputs, &own).ok()).map_or_else(|| scope.clone(), |own| scope.with_default(&own));
             let value = match given.map(|given| self.default_of(&given, scope)).transpose()?.flatten() {
                 Some(value) => value,
                 None => match self.default_of(&parameter, &inputs)?.ok_or_else(|| missing(&parameter))? {
@@ -51,6 +64,9 @@ impl<'d> Converter<'_, 'd> {
     pub(super) fn call(&mut self, template: &At<'d>, caller: &At<'d>, scope: &Scope<'_>, name: &str) -> Result<Body, Refusal> {
         // A template that is a single step and has a single caller is easier to read in that place.
         let is_local = !template.document.is_library() && is_single(template) && calls_of(template) <= 1;
+        if caller.get("inline").is_some() && scope.item.is_some() && steps_of(template).iter().any(is_loop) {
+            return Err(template.refusal("an `inline` template in a loop can't have a loop of its own", "give it a name in `templates`"));
+        }
         if is_local || caller.get("inline").is_some() {
             let inputs = self.inputs(template, caller, scope, false)?;
             let body = self.body(template, inputs, name)?;
@@ -69,7 +85,10 @@ impl<'d> Converter<'_, 'd> {
         for (name, file) in &inputs.files {
             let is_raw = template.list("inputs.artifacts").iter().any(|artifact| artifact.name() == *name && artifact.get("raw").is_some());
             let (File::Stored(expression), false) = (file, is_raw) else {
-                return Err(caller.refusal(format!("the `raw` file `{name}` can't be given to a template"), "pass its text as a parameter"));
+                return Err(caller.refusal(
+                    format!("the file `{name}` is `raw` or has a `subPath`, and so can't be given to a template"),
+                    "pass its text as a parameter, or the whole folder",
+                ));
             };
             with.insert(member_of(&format!("artifacts.{name}")), embedded(expression).into());
         }
@@ -86,7 +105,11 @@ impl<'d> Converter<'_, 'd> {
             })?;
             with.insert(global_parameter(global), value.written());
         }
-        let mut step = json!({"id": id, "use": signature.name});
+        let mut step = if signature.is_child {
+            json!({"id": id, "workflow": {"name": signature.name, "max_depth": DEPTH_MAX}})
+        } else {
+            json!({"id": id, "use": signature.name})
+        };
         if !with.is_empty() {
             step["with"] = with.into();
         }
@@ -97,10 +120,15 @@ impl<'d> Converter<'_, 'd> {
 
 /// The file that an argument or an output names.
 pub(super) fn file(artifact: &At<'_>, scope: &Scope<'_>) -> Result<File, Refusal> {
-    artifact.only("name from fromExpression raw optional")?;
-    match (artifact.get("raw"), artifact.get("fromExpression")) {
+    artifact.only("name from fromExpression raw optional subPath")?;
+    let whole = match (artifact.get("raw"), artifact.get("fromExpression")) {
         (Some(raw), _) => Ok(File::Raw(scope.text(&raw.need("data")?)?)),
         (None, Some(source)) => Ok(File::Stored(format!("({})", condition::expression(&source.text(), scope, &source)?))),
         (None, None) => scope.file(&artifact.need("from")?),
+    }?;
+    match (artifact.get("subPath"), whole) {
+        (None, whole) => Ok(whole),
+        (Some(part), File::Stored(folder)) => Ok(File::Part(folder, fixed(scope, &part)?)),
+        (Some(part), _) => Err(part.refusal("only a stored folder can have a `subPath`", "pass the whole folder")),
     }
 }

@@ -16,6 +16,9 @@ use super::{
 /// The characters with which a value would be more than words for a shell.
 const SYNTAX: &str = "\"'`$;|&<>()\\\n#~";
 
+/// A script with one of these words may depend on being a file.
+const NEEDS_FILE: &str = "$0 ${0 BASH_SOURCE __file__ __FILE__ __filename __dirname require.main multiprocessing inspect";
+
 /// What a shell has to do around the command, because Argo does it in other containers of the pod.
 #[derive(Default)]
 pub(super) struct Around {
@@ -30,17 +33,34 @@ impl Around {
         self.before.is_empty() && self.after.is_empty() && !self.keeps_output
     }
 
-    /// A script that does all this around a command.
-    fn script(&self, command: Text) -> Text {
-        let mut script = Text::literal(self.before.iter().map(|line| format!("{line} || exit\n")).collect::<String>());
+    /// A script that does all this around `command`, or before `last` if nothing has to follow.
+    ///
+    /// The command never stands before a `||`, because that would turn off its own `set -e`.
+    fn script(&self, command: Text, last: Text) -> Text {
+        let lines = |lines: &[String]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
+        let mut script = Text::literal(format!("set -e\n{}", lines(&self.before)));
+        if !self.keeps_output && self.after.is_empty() {
+            script.append(last);
+            return script;
+        }
+        let (print, keep) =
+            if self.keeps_output { ("trap 'cat \"$QUORUS_RESULTS/result\"' EXIT\n", " >\"$QUORUS_RESULTS/result\"") } else { ("", "") };
+        script.append(Text::literal(print));
         script.append(command);
-        script.append(Text::literal(match (self.keeps_output, self.after.is_empty()) {
-            (true, _) => " >\"$QUORUS_RESULTS/result\"\ncode=$?; cat \"$QUORUS_RESULTS/result\"; [ $code = 0 ] || exit $code\n",
-            (false, false) => " || exit\n",
-            (false, true) => "\n",
-        }));
-        script.append(Text::literal(self.after.iter().map(|line| format!("{line} || exit\n")).collect::<String>()));
+        script.append(Text::literal(format!("{keep}\n{}", lines(&self.after))));
         script
+    }
+
+    /// The same for a script of the shell.
+    fn script_around(&self, own: &Text) -> Text {
+        let between = |before: &str, after: &str| {
+            let mut text = Text::literal(before);
+            text.append(own.clone());
+            let has_break = matches!(own.0.last(), Some(Piece::Literal(end)) if end.ends_with('\n'));
+            text.append(Text::literal(format!("{}{after}", if has_break { "" } else { "\n" })));
+            text
+        };
+        if self.is_empty() { own.clone() } else { self.script(between("(set +e\n", ")"), between("set +e\n", "")) }
     }
 }
 
@@ -70,13 +90,19 @@ impl Converter<'_, '_> {
         let program = program.rsplit('/').next().unwrap_or_default();
         let mut around = Around { before: around.before.clone(), after: around.after.clone(), ..*around };
         if let Some(source) = container.get("source") {
-            let source = scope.text(&source)?;
-            let has_only_options = command[1..].iter().all(|option| option.fixed().is_some_and(|option| option.starts_with('-')));
-            match inline_option(program).filter(|_| has_only_options) {
+            let (written, source) = (source.text(), scope.text(&source)?);
+            let options: Vec<String> = command[1..].iter().map(|option| option.fixed().unwrap_or_default()).collect();
+            // Argo adds the path of the script to the command, so `sh -c` executes that file.
+            let executes = program.ends_with("sh") && options == ["-c"] && !written.starts_with("#!");
+            let are_flags = options.iter().all(|option| option.starts_with('-') && !option.ends_with(['c', 'm', '-']));
+            let needs_file = NEEDS_FILE.split(' ').any(|word| written.contains(word));
+            match inline_option(program).filter(|_| (executes || are_flags) && !needs_file) {
+                Some(_) if executes => command.push(source),
                 Some(option) => command.extend([Text::literal(option), source]),
                 None => {
                     with.insert("env".to_owned(), json!({"SCRIPT_SOURCE": source.written()}));
                     around.before.push("printf %s \"$SCRIPT_SOURCE\" >/tmp/script".to_owned());
+                    around.before.push("chmod +x /tmp/script".to_owned());
                     command.push(Text::literal("/tmp/script"));
                 }
             }
@@ -96,14 +122,7 @@ impl Converter<'_, '_> {
             if pastes {
                 self.note(container, "the values in this script stay text: quotes, `$` and `;` in a value have no effect, unlike in Argo");
             }
-            let mut inner = Text::literal("(\n");
-            inner.append(script.clone());
-            inner.append(Text::literal(if matches!(script.0.last(), Some(Piece::Literal(end)) if end.ends_with('\n')) {
-                ")"
-            } else {
-                "\n)"
-            }));
-            with.insert("command".to_owned(), if around.is_empty() { script.written() } else { around.script(inner).written() });
+            with.insert("command".to_owned(), around.script_around(script).written());
             return Ok(());
         }
         if pastes {
@@ -114,7 +133,12 @@ impl Converter<'_, '_> {
         }
         if !around.is_empty() {
             self.note(container, "the image needs `sh`, which handles the files and results of this step");
-            let shell = [Text::literal("sh"), Text::literal("-c"), around.script(Text::literal("\"$@\"")), Text::literal("sh")];
+            let shell = [
+                Text::literal("sh"),
+                Text::literal("-c"),
+                around.script(Text::literal("\"$@\""), Text::literal("exec \"$@\"\n")),
+                Text::literal("sh"),
+            ];
             command.splice(..0, shell);
         }
         with.insert("command".to_owned(), written(&command));

@@ -109,15 +109,21 @@ pub(super) fn expression(source: &str, scope: &Scope<'_>, at: &At<'_>) -> Result
             converted.push_str(&format!("json.decode({}){path}", expression(document, scope, at)?));
             "jsonpath(".len() + length
         } else if first.is_ascii_alphabetic() {
-            let (name, length) = path_at(rest);
+            let (name, mut length) = path_at(rest);
             converted.push_str(&match name.as_str() {
-                "true" | "false" | "in" | "item" => name,
+                "true" | "false" | "in" => name,
                 "nil" => "null".to_owned(),
                 "and" | "or" => if name == "and" { "&&" } else { "||" }.to_owned(),
                 _ if rest[length..].starts_with('(') => function(&name).ok_or_else(|| refusal(&name))?.to_owned(),
-                _ => match name.split_once('.') {
-                    Some(("item", _)) => rest[..length].to_owned(),
-                    Some(("steps" | "tasks", path)) => scope.of_step(path, at)?,
+                _ => match (name.split_once('.').unwrap_or((&name, "")), scope.item) {
+                    (("item", _), Some(item)) => rest[..length].replacen("item", item.expression, 1),
+                    (("steps" | "tasks", path), _) => match default_at(&rest[length..]) {
+                        Some((default, more)) => {
+                            length += more;
+                            scope.with_default(default).of_step(path, at)?
+                        }
+                        None => scope.of_step(path, at)?,
+                    },
                     _ => scope.variable(&name, at)?.expression(),
                 },
             });
@@ -133,6 +139,14 @@ pub(super) fn expression(source: &str, scope: &Scope<'_>, at: &At<'_>) -> Result
         rest = &rest[length..];
     }
     Ok(converted)
+}
+
+/// Reads `?? 'text'`. Also returns the length.
+fn default_at(source: &str) -> Option<(&str, usize)> {
+    let literal = source.trim_start().strip_prefix("??")?.trim_start();
+    let quote = literal.chars().next().filter(|first| ['\'', '"'].contains(first))?;
+    let (text, after) = literal[1..].split_once(quote).filter(|(text, _)| !text.contains('\\'))?;
+    Some((text, source.len() - after.len()))
 }
 
 fn function(name: &str) -> Option<&'static str> {

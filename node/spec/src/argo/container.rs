@@ -12,10 +12,18 @@ use super::{
     text::{Text, embedded, kebab, snake},
 };
 
+/// The variables that Argo gives to a container.
+const OF_ARGO: &str = "ARGO_WORKFLOW_NAME ARGO_NODE_ID ARGO_POD_NAME ARGO_TEMPLATE ARGO_DEADLINE ARGO_PROGRESS_FILE";
+
 impl<'d> Converter<'_, 'd> {
     pub(super) fn container(&mut self, template: &At<'d>, mut scope: Scope<'_>, id: String) -> Result<Body, Refusal> {
         let container = template.get("script").map_or_else(|| template.need("container"), Ok)?;
         container.only(&format!("name image command args source env workingDir resources {}", pod::OF_CONTAINER))?;
+        let is_missing =
+            |name: &&str| container.value.to_string().contains(name) && container.list("env").iter().all(|own| own.name() != *name);
+        if let Some(name) = OF_ARGO.split(' ').find(is_missing) {
+            return Err(container.refusal(format!("Argo sets `{name}`, and Quorus does not"), "read the variables QUORUS_* in the command"));
+        }
         for (list, path) in [("inputs.artifacts", "path"), ("outputs.artifacts", "path"), ("outputs.parameters", "valueFrom")] {
             for one in template.list(list) {
                 let path = one.get(path).and_then(|at| at.get("path").or(Some(at))).map(|path| scope.text(&path)).transpose()?;
@@ -69,19 +77,22 @@ impl<'d> Converter<'_, 'd> {
         given: Map<String, Value>,
     ) -> Result<Outputs, Refusal> {
         let (mut outputs, mut results, mut made) = (Outputs::new(), Map::new(), Vec::new());
+        // The worker reads a `path` from a volume of its own, which it mounts at `/tmp`.
+        let mounts = [template.list("container.volumeMounts"), template.list("script.volumeMounts")].concat();
+        let has_volume_in_tmp = mounts.iter().filter_map(|mount| mount.get("mountPath")).any(|path| path.text().starts_with("/tmp"));
         if self.definitions.needs_result(template) {
             around.keeps_output = true;
             results.insert("result".to_owned(), json!({}));
             outputs.insert("result".to_owned(), format!("steps.{id}.output.results.result"));
         }
         for parameter in template.list("outputs.parameters") {
-            parameter.only("name valueFrom description")?;
-            self.leave_out(&parameter, "description");
+            parameter.only("name valueFrom description globalName")?;
+            self.leave_out(&parameter, "description globalName");
             let (from, key) = (parameter.need("valueFrom")?, format!("parameters.{}", parameter.name()));
             from.only("path default")?;
             let (name, path) = (member_of(&key), fixed(scope, &from.need("path")?)?);
             let mut result = Map::new();
-            if path.starts_with("/tmp/") {
+            if path.starts_with("/tmp/") && !has_volume_in_tmp {
                 result.insert("path".to_owned(), Text::literal(path).written());
             } else {
                 around.after.push(format!("[ ! -e {0} ] || cp {0} \"$QUORUS_RESULTS/{name}\"", word(&path)));
@@ -96,10 +107,10 @@ impl<'d> Converter<'_, 'd> {
             results.insert(name, result.into());
         }
         for artifact in template.list("outputs.artifacts") {
-            artifact.only("name path archive artifactGC")?;
-            self.leave_out(&artifact, "archive artifactGC");
+            artifact.only("name path archive artifactGC globalName")?;
+            self.leave_out(&artifact, "archive artifactGC globalName");
             let name = snake(&artifact.name());
-            around.after.push(format!("cp -R {} \"$QUORUS_OUT/{name}\"", word(&fixed(scope, &artifact.need("path")?)?)));
+            around.after.push(format!("cp -RH {} \"$QUORUS_OUT/{name}\"", word(&fixed(scope, &artifact.need("path")?)?)));
             outputs.insert(format!("artifacts.{}", artifact.name()), format!("steps.{id}.output.files.{name}"));
             made.push(name);
         }
@@ -149,8 +160,12 @@ impl<'d> Converter<'_, 'd> {
         for semaphore in [locks.list("semaphore"), locks.list("semaphores")].concat() {
             semaphore.only("configMapKeyRef")?;
             let reference = semaphore.need("configMapKeyRef")?;
-            let size =
-                self.definitions.configured(&reference)?.trim().parse().map_err(|_| reference.refusal("the size is no number", ""))?;
+            let size = self
+                .definitions
+                .configured(&reference)?
+                .trim()
+                .parse()
+                .map_err(|_| reference.refusal("the size is no number", "correct the ConfigMap"))?;
             self.note(&reference, "the value of the ConfigMap is copied, and does not follow its changes");
             found.push((Text::literal(format!("{}-{}", reference.name(), reference.need("key")?.text())), size));
         }
@@ -173,30 +188,32 @@ fn input_files(
     for artifact in template.list("inputs.artifacts") {
         let Some(file) = scope.files.get(&artifact.name()) else { continue };
         let (name, path) = (snake(&artifact.name()), fixed(scope, &artifact.need("path")?)?);
-        let (folder, target) = (
-            word(path.trim_end_matches('/').rsplit_once('/').map_or(".", |(folder, _)| if folder.is_empty() { "/" } else { folder })),
-            word(&path),
-        );
-        let mut line = match file {
-            File::Stored(expression) => {
+        let (folder, target) = (path.trim_end_matches('/').rsplit_once('/').map_or("", |(folder, _)| folder), word(&path));
+        let mut lines = Vec::from_iter((!["", "/tmp"].contains(&folder)).then(|| format!("mkdir -p {}", word(folder))));
+        lines.push(match file {
+            File::Stored(expression) | File::Part(expression, _) => {
                 files.insert(name.clone(), embedded(expression).into());
-                // A folder becomes the content of the path, also if that exists.
-                format!("mkdir -p {folder} && cp -R \"$QUORUS_IN/{name}\"$([ ! -d \"$QUORUS_IN/{name}\" ] || echo /.) {target}")
+                let part = if let File::Part(_, part) = file { format!("/{}", word(part)) } else { String::new() };
+                // With `-T`, a folder becomes the content of the path, also if that exists.
+                format!("cp -RT \"$QUORUS_IN/{name}\"{part} {target}")
             }
             File::Raw(text) => {
                 let variable = format!("FILE_{}", name.to_uppercase());
                 env.insert(variable.clone(), text.written());
-                format!("mkdir -p {folder} && printf %s \"${variable}\" >{target}")
+                format!("printf %s \"${variable}\" >{target}")
             }
-        };
+        });
         if let Some(mode) = artifact.get("mode") {
             let octal = mode.spelled().strip_prefix('0').map(|digits| digits.trim_start_matches('o').to_owned());
-            let octal =
-                octal.or_else(|| Some(format!("{:o}", mode.value.as_u64()?))).ok_or_else(|| mode.refusal("this must be a number", ""))?;
-            line.push_str(&format!(" && chmod {}{octal} {target}", if artifact.is_true("recurseMode") { "-R " } else { "" }));
+            let octal = octal
+                .or_else(|| Some(format!("{:o}", mode.value.as_u64()?)))
+                .ok_or_else(|| mode.refusal("this must be a number", "for example 0755"))?;
+            lines.push(format!("chmod {}{octal} {target}", if artifact.is_true("recurseMode") { "-R " } else { "" }));
         }
-        let is_optional = artifact.is_true("optional") && matches!(file, File::Stored(_));
-        around.before.push(if is_optional { format!("[ ! -e \"$QUORUS_IN/{name}\" ] || {{ {line}; }}") } else { line });
+        if artifact.is_true("optional") && !matches!(file, File::Raw(_)) {
+            lines = vec![format!("if [ -e \"$QUORUS_IN/{name}\" ]; then {}; fi", lines.join("; "))];
+        }
+        around.before.extend(lines);
     }
     Ok(files)
 }

@@ -24,6 +24,12 @@ impl Converter<'_, '_> {
             return Ok(());
         }
         let patterns = [cron.list("schedule"), cron.list("schedules")].concat();
+        for (position, at) in patterns.iter().enumerate() {
+            if patterns[..position].iter().any(|earlier| !are_apart(&earlier.text(), &at.text())) {
+                let message = "two patterns may name the same minute, in which Argo starts one run, and two schedules would start two";
+                return Err(at.refusal(message, "write patterns with different minutes, hours or days of the week, as numbers"));
+            }
+        }
         let overlap = match cron.get("concurrencyPolicy").map(|policy| (policy.text(), policy)) {
             None => "allow",
             Some((policy, _)) if policy == "Allow" || policy.is_empty() => "allow",
@@ -61,4 +67,21 @@ impl Converter<'_, '_> {
         }
         if patterns.is_empty() { Err(cron.refusal("`schedules` is missing", "add it; Argo needs it, too")) } else { Ok(()) }
     }
+}
+
+/// True if two patterns surely never name the same minute.
+fn are_apart(one: &str, two: &str) -> bool {
+    let (one, two): (Vec<&str>, Vec<&str>) = (one.split_whitespace().collect(), two.split_whitespace().collect());
+    let numbers = |field: Option<&&str>| {
+        let range = |part: &str| {
+            part.split_once('-').or(Some((part, part))).and_then(|(first, last)| Some(first.parse::<u8>().ok()?..=last.parse().ok()?))
+        };
+        field?.split(',').map(range).collect::<Option<Vec<_>>>().map(|ranges| ranges.into_iter().flatten().collect::<Vec<_>>())
+    };
+    let differ = |position: usize| {
+        numbers(one.get(position)).zip(numbers(two.get(position))).is_some_and(|(one, two)| one.iter().all(|number| !two.contains(number)))
+    };
+    // A pattern with both kinds of days fires on each of them.
+    let has_every_date = |fields: &[&str]| fields.get(2).is_some_and(|date| ["*", "?"].contains(date));
+    differ(0) || differ(1) || differ(3) || (differ(4) && has_every_date(&one) && has_every_date(&two))
 }

@@ -136,9 +136,10 @@ impl<'d> At<'d> {
 
     /// Refuses a mapping that has other fields than these, which are separated by spaces.
     pub(super) fn only(&self, known: &str) -> Result<(), Refusal> {
-        let members = self.value.as_object().ok_or_else(|| self.refusal("this must be a mapping", ""))?;
-        let other =
-            members.keys().filter(|key| known.split_whitespace().all(|known| known != *key)).find_map(|key| Some((key, self.get(key)?)));
+        let members = self.value.as_object().ok_or_else(|| self.refusal("this must be a mapping", "Argo needs that, too"))?;
+        let others = members.keys().filter(|key| known.split_whitespace().all(|known| known != *key));
+        // A field with a remedy of its own is the likelier cause.
+        let other = others.filter_map(|key| Some((key, self.get(key)?))).min_by_key(|(key, _)| remedy(key) == remedy(""));
         other.map_or(Ok(()), |(key, at)| Err(at.refusal(format!("`{key}` can't be converted"), remedy(key))))
     }
 
@@ -169,7 +170,7 @@ fn remedy(field: &str) -> &'static str {
         "hooks" | "expression" => "use `finally`, a step with `run_on`, or a Notifier",
         "successCondition" => "use `expect` of the `http` step, or a `fail` step after it",
         "stopStrategy" | "when" => "give the first step an `if`, or the schedule a `not_after`",
-        "subPath" => "pass the whole folder, and read the part in the command",
+        "database" => "take the size from a ConfigMap; a `Limit` holds for all workers, in any cluster of Kubernetes",
         _ => "remove it if the result does not depend on it, and add what Quorus has for it by hand",
     }
 }

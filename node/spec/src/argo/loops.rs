@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::{
     Refusal, condition,
     document::At,
-    graph::in_reading_order,
-    scope::{Outputs, Scope},
+    graph::{Pace, in_reading_order},
+    scope::{Item, Outputs, Scope},
     template::{Body, Converter},
     text::{Text, bare, embedded, escaped, quoted},
 };
@@ -16,18 +16,35 @@ const PARALLEL_MAX: u64 = 1_000;
 /// The longest sequence that is written as a list.
 const LISTED_MAX: u64 = 1_000;
 
+/// The most iterations that a `repeat` can have.
+const ITERATIONS_MAX: u64 = 10_000;
+
+pub(super) fn is_loop(step: &At<'_>) -> bool {
+    ["withItems", "withParam", "withSequence"].iter().any(|field| step.get(field).is_some())
+}
+
 impl<'d> Converter<'_, 'd> {
-    /// The loop for a step that calls `template` for each item, at most `width` at a time.
-    pub(super) fn for_each(&mut self, step: &At<'d>, template: &At<'d>, scope: &Scope<'_>, width: Option<u64>) -> Result<Body, Refusal> {
+    /// The loop for a step that calls `template` for each item.
+    pub(super) fn for_each(&mut self, step: &At<'d>, template: &At<'d>, scope: &Scope<'_>, pace: Pace) -> Result<Body, Refusal> {
         let (items, are_texts) = items(step, scope)?;
-        let (id, scope) = (scope.unit.new_id(&step.name()), Scope { items_are_texts: Some(are_texts), ..scope.clone() });
+        let is_one_by_one = pace.stops_at_failure && pace.width == Some(1);
+        let item = Item { expression: if is_one_by_one { "carried[0]" } else { "item" }, is_text: are_texts };
+        let (id, scope) = (scope.unit.new_id(&step.name()), Scope { item: Some(item), ..scope.clone() });
         let name =
             if template.name().is_empty() || template.name() == step.name() { format!("{}-item", step.name()) } else { template.name() };
         let mut body = self.call(template, step, &scope, &name)?;
         body.outputs.retain(|key, _| !key.starts_with("artifacts."));
         let (collect, members) = body.output();
         let mut inner = body.steps.remove(0);
-        let mut each = json!({"in": items, "max_parallel": width.unwrap_or(PARALLEL_MAX).clamp(1, PARALLEL_MAX)});
+        if is_one_by_one {
+            // A `for_each` would go on with the other items after a failure.
+            let when = step.get("when").map(|when| condition::when(&when, &scope)).transpose()?;
+            inner["if"] = format!("size(carried) > 0{}", when.map(|when| format!(" && ({when})")).unwrap_or_default()).into();
+            let next = "${size(carried) > 1 ? carried.slice(1, size(carried)) : []}";
+            let repeat = json!({"initial": items, "next": next, "until": "size(carried) == 0", "max_iterations": ITERATIONS_MAX, "steps": [in_reading_order(inner)]});
+            return Ok(Body { steps: vec![json!({"id": id, "repeat": repeat})], outputs: Outputs::new() });
+        }
+        let mut each = json!({"in": items, "max_parallel": pace.width.unwrap_or(PARALLEL_MAX).clamp(1, PARALLEL_MAX)});
         let mut collected = format!("steps.{id}.output.items");
         if !collect.is_empty() {
             each["collect"] = collect.into();
@@ -69,9 +86,7 @@ fn aggregated(collected: &str, members: &Outputs) -> Outputs {
 /// The `in` of the loop, and whether all items are texts.
 fn items(step: &At<'_>, scope: &Scope<'_>) -> Result<(Value, bool), Refusal> {
     if let Some(list) = step.get("withItems") {
-        let are_texts = list.elements().iter().all(|item| !item.value.is_object() && !item.value.is_array());
-        let item = |item: At<'_>| if are_texts { scope.text(&item).map(|text| text.written()) } else { written(&item, scope) };
-        return Ok((list.elements().into_iter().map(item).collect::<Result<_, _>>()?, are_texts));
+        return Ok((written(&list, scope)?, list.elements().iter().all(|item| item.value.is_string())));
     }
     if let Some(parameter) = step.get("withParam") {
         let text = scope.text(&parameter)?;
@@ -112,9 +127,10 @@ fn sequence(sequence: &At<'_>, scope: &Scope<'_>) -> Result<Value, Refusal> {
             (Some(count), _) => format!("range({0}, {0} + {1})", int(&start), int(count)),
             (None, Some(end)) => match known(&start).zip(known(end)) {
                 Some((first, last)) if first <= last => format!("range({first}, {})", last + 1),
-                _ => format!("({0} <= {1} ? range({0}, {1} + 1) : range({0}, {1} - 1, -1))", int(&start), int(end)),
+                Some((first, last)) => format!("range({first}, {}, -1)", last - 1),
+                None => format!("({0} <= {1} ? range({0}, {1} + 1) : range({0}, {1} - 1, -1))", int(&start), int(end)),
             },
-            (None, None) => return Err(sequence.refusal("the sequence has neither `count` nor `end`", "")),
+            (None, None) => return Err(sequence.refusal("the sequence has neither `count` nor `end`", "add one of them")),
         };
         return Ok(embedded(&format!("{range}.map(number, string(number))")).into());
     };

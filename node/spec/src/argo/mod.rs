@@ -5,8 +5,8 @@
 //!
 //! - `document` reads files, and checks which fields a mapping has.
 //! - `workflow` converts a definition. `cron` adds the schedules of a `CronWorkflow`.
-//! - `template` converts a template, and `call` the step that calls one. `graph` has the templates that consist of such steps,
-//!   and `loops` their loops.
+//! - `template` converts a template, and `call` the step that calls one. `graph` and `dag` have the templates that consist of such
+//!   steps, `loops` their loops, and `recursion` those that call themselves.
 //! - `container` converts those that run a pod, `command` their commands, and `pod` what becomes a profile.
 //! - `scope` knows what `{{...}}` stands for, `text` has the result, and `condition` converts `when` and `{{=...}}`.
 
@@ -15,10 +15,12 @@ mod command;
 mod condition;
 mod container;
 mod cron;
+mod dag;
 mod document;
 mod graph;
 mod loops;
 mod pod;
+mod recursion;
 mod scope;
 mod template;
 mod text;

@@ -7,7 +7,7 @@ use super::{
     document::{At, Document},
     scope::{PROFILES, Scope},
     template::{Converter, fixed},
-    text::kebab,
+    text::{Piece, Text, kebab},
 };
 use crate::DEFAULT_NAMESPACE;
 
@@ -41,7 +41,7 @@ impl<'d> Converter<'_, 'd> {
                 pod["spec"][if key == "podResources" { "resources" } else { key }] = plain(&at, scope)?;
             }
         }
-        if let Some(metadata) = self.field(template, "metadata") {
+        if let Some(metadata) = self.field(template, "metadata").filter(|metadata| *metadata.value != json!({})) {
             merge(&mut pod["metadata"], plain(&metadata, scope)?);
         }
         let mut step = json!({"name": "step"});
@@ -49,6 +49,9 @@ impl<'d> Converter<'_, 'd> {
             step[key] = plain(&at, scope)?;
         }
         for variable in container.list("env").iter().filter(|variable| variable.get("valueFrom").is_some()) {
+            if variable.value["valueFrom"]["fieldRef"].to_string().contains("workflows.argoproj.io/") {
+                return Err(variable.refusal("pods of Quorus don't have the labels of Argo", "read the variables QUORUS_* in the command"));
+            }
             merge(&mut step["env"], json!([plain(variable, scope)?]));
         }
         if let Some(resources) = container.get("resources") {
@@ -66,6 +69,7 @@ impl<'d> Converter<'_, 'd> {
         for (list, other) in
             ["initContainers", "sidecars"].iter().flat_map(|list| template.list(list).into_iter().map(move |other| (*list, other)))
         {
+            other.need("name")?;
             let mut converted = plain(&other, scope)?;
             if converted.as_object_mut().and_then(|fields| fields.shift_remove("mirrorVolumeMounts")) == Some(true.into())
                 && step.get("volumeMounts").is_some()
@@ -81,9 +85,16 @@ impl<'d> Converter<'_, 'd> {
         if step.as_object().is_some_and(|fields| fields.len() > 1) {
             merge(&mut pod["spec"]["containers"], json!([step]));
         }
-        if let Some(patch) = self.field(template, "podSpecPatch") {
-            merge(&mut pod["spec"], patched(&patch, scope)?);
+        let mut own = Value::Object(std::mem::take(with));
+        if let Some(patch) = self.settings.as_ref().and_then(|settings| settings.get("podSpecPatch")) {
+            merge(&mut own, patched(&patch, scope)?.1);
         }
+        if let Some(patch) = self.field(template, "podSpecPatch") {
+            let (spec, more) = patched(&patch, scope)?;
+            merge_spec(&mut pod, spec);
+            merge(&mut own, more);
+        }
+        *with = own.as_object().cloned().unwrap_or_default();
         let name = self.definitions.name(self.document);
         let own = if pod == of_workflow {
             self.workflow_profile()?
@@ -142,7 +153,7 @@ impl<'d> Converter<'_, 'd> {
         for (key, at) in set {
             match key {
                 "podMetadata" => pod["metadata"] = plain(&at, &Scope::new(&unit))?,
-                "podSpecPatch" => merge(&mut pod["spec"], patched(&at, &Scope::new(&unit))?),
+                "podSpecPatch" => merge_spec(&mut pod, patched(&at, &Scope::new(&unit))?.0),
                 "podResources" => pod["spec"]["resources"] = plain(&at, &Scope::new(&unit))?,
                 "podPriorityClassName" => pod["spec"]["priorityClassName"] = plain(&at, &Scope::new(&unit))?,
                 _ => pod["spec"][key] = plain(&at, &Scope::new(&unit))?,
@@ -198,16 +209,34 @@ fn with_profile_hint(refusal: &crate::Diagnostic) -> Refusal {
     Box::new(crate::Diagnostic { hint, ..refusal.clone() })
 }
 
-/// The part of a pod's `spec` that a `podSpecPatch` has.
-fn patched(patch: &At<'_>, scope: &Scope<'_>) -> Result<Value, Refusal> {
-    let text = fixed(scope, patch).map_err(|refusal| with_profile_hint(&refusal))?;
+/// Stands for a computed value, with its number, while a patch is parsed.
+const MARK: &str = "QUORUSVALUE";
+
+/// What a `podSpecPatch` has for the `spec` of a pod, and for the `with` of its step. Only the latter can be computed.
+fn patched(patch: &At<'_>, scope: &Scope<'_>) -> Result<(Value, Value), Refusal> {
+    let pieces = scope.text(patch)?.0;
+    let marked = |(number, piece): (usize, &Piece)| match piece {
+        Piece::Literal(text) => text.clone(),
+        Piece::Computed(_) => format!("{MARK}{number}{MARK}"),
+    };
+    let text: String = pieces.iter().enumerate().map(marked).collect();
+    let restored = |value: &Value| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let piece = |(position, part): (usize, &str)| {
+            let computed = part.parse().ok().filter(|_| position % 2 == 1).and_then(|number: usize| pieces.get(number));
+            computed.cloned().unwrap_or_else(|| Piece::Literal(part.to_owned()))
+        };
+        Text(text.split(MARK).enumerate().map(piece).collect()).written()
+    };
     let documents = Document::all("", &text);
     let spec = documents
         .first()
         .filter(|document| document.mistake.is_none() && !text.contains("$patch"))
         .map(|document| document.root().value.clone());
-    let mut spec =
-        spec.filter(Value::is_object).ok_or_else(|| patch.refusal("this patch can't be converted", "write its fields into a profile"))?;
+    let computed = || with_profile_hint(&patch.refusal("a profile is fixed, so this part of a pod can't be computed", ""));
+    let unreadable = || patch.refusal("this patch can't be converted", "write its fields into a profile");
+    let mut spec = spec.filter(Value::is_object).ok_or_else(|| if text.contains(MARK) { computed() } else { unreadable() })?;
+    let mut with = json!({});
     for container in spec.get_mut("containers").and_then(Value::as_array_mut).into_iter().flatten() {
         if container["name"] != "main" || ["image", "command", "args"].iter().any(|own| container.get(own).is_some()) {
             return Err(patch.refusal(
@@ -216,8 +245,40 @@ fn patched(patch: &At<'_>, scope: &Scope<'_>) -> Result<Value, Refusal> {
             ));
         }
         container["name"] = "step".into();
+        // The step's own resources and variables win over a profile, and a patch wins over them.
+        for (own, side) in [("request", "requests"), ("limit", "limits")] {
+            let Some(amounts) = container.pointer_mut(&format!("/resources/{side}")).and_then(Value::as_object_mut) else { continue };
+            for (resource, amount) in ["cpu", "memory"].into_iter().filter_map(|resource| Some((resource, amounts.shift_remove(resource)?)))
+            {
+                with[resource][own] = restored(&amount);
+            }
+        }
+        if let Some(env) = container.get_mut("env").and_then(Value::as_array_mut) {
+            let is_plain = |variable: &mut Value| {
+                variable["value"].as_str().is_some_and(|value| !value.contains('$')) && !variable["name"].to_string().contains(MARK)
+            };
+            for variable in env.extract_if(.., is_plain) {
+                with["env"][variable["name"].as_str().unwrap_or_default()] = restored(&variable["value"]);
+            }
+        }
+        if let Some(fields) = container.as_object_mut() {
+            let is_empty = |amounts: &Value| *amounts == json!({});
+            fields.retain(|key, value| match key.as_str() {
+                "resources" => !value.as_object().is_some_and(|sides| sides.values().all(is_empty)),
+                _ => *value != json!([]),
+            });
+        }
     }
-    Ok(spec)
+    if spec["containers"] == json!([{"name": "step"}]) {
+        spec.as_object_mut().map(|fields| fields.shift_remove("containers"));
+    }
+    if spec.to_string().contains(MARK) { Err(computed()) } else { Ok((spec, with)) }
+}
+
+fn merge_spec(pod: &mut Value, spec: Value) {
+    if spec != json!({}) {
+        merge(&mut pod["spec"], spec);
+    }
 }
 
 /// Merges as the worker merges profiles: an entry of a list with a known name and path is merged, and other entries are added.

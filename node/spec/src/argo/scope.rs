@@ -8,6 +8,7 @@ use std::{
 use super::{
     Refusal, condition,
     document::At,
+    template::member_of,
     text::{Text, quoted, snake},
 };
 
@@ -20,6 +21,8 @@ pub(super) const SCHEDULED_TIME: &str = "workflow.scheduledTime";
 pub(super) struct Unit {
     /// The values that only a workflow has, such as `workflow.parameters.x`. `None` in a template, which gets them as parameters.
     pub(super) of_workflow: Option<BTreeMap<String, Text>>,
+    /// True if a start can give parameters that `arguments` does not have, as to a `WorkflowTemplate`.
+    pub(super) takes_others: bool,
     /// The values of the workflow that were read.
     pub(super) globals: RefCell<BTreeSet<String>>,
     ids: RefCell<BTreeSet<String>>,
@@ -63,6 +66,8 @@ pub(super) struct Called {
 pub(super) enum File {
     /// An expression with a file of an earlier step.
     Stored(String),
+    /// The same with a folder, and a path in that folder.
+    Part(String, String),
     /// The content itself.
     Raw(Text),
 }
@@ -75,13 +80,31 @@ pub(super) struct Scope<'u> {
     pub(super) values: BTreeMap<String, Text>,
     pub(super) files: BTreeMap<String, File>,
     pub(super) called: BTreeMap<String, Called>,
-    /// In a loop: true if all its items are texts.
-    pub(super) items_are_texts: Option<bool>,
+    /// Set in a loop.
+    pub(super) item: Option<Item>,
+}
+
+/// The item of a loop.
+#[derive(Clone, Copy)]
+pub(super) struct Item {
+    pub(super) expression: &'static str,
+    pub(super) is_text: bool,
 }
 
 impl<'u> Scope<'u> {
     pub(super) fn new(unit: &'u Unit) -> Self {
-        Self { unit, values: BTreeMap::new(), files: BTreeMap::new(), called: BTreeMap::new(), items_are_texts: None }
+        Self { unit, values: BTreeMap::new(), files: BTreeMap::new(), called: BTreeMap::new(), item: None }
+    }
+
+    /// The same scope, in which each output of a skipped step that has no default of its own has this one.
+    pub(super) fn with_default(&self, default: &str) -> Self {
+        let mut scope = self.clone();
+        for called in scope.called.values_mut() {
+            for key in called.outputs.keys() {
+                called.defaults.entry(key.clone()).or_insert_with(|| default.to_owned());
+            }
+        }
+        scope
     }
 
     /// Converts a value that may have `{{...}}`.
@@ -114,19 +137,26 @@ impl<'u> Scope<'u> {
             return Ok(value.clone());
         }
         let found = match name.split_once('.').unwrap_or((name, "")) {
-            ("item", "") => self.items_are_texts.map(|are_texts| Text::computed(if are_texts { "item" } else { "text(item)" })),
-            ("item", member) if snake(member) == member => self.items_are_texts.map(|_| Text::computed(format!("text(item.{member})"))),
-            ("item", member) => self.items_are_texts.map(|_| Text::computed(format!("text(item[{}])", quoted(member)))),
+            ("item", member) => self.item.map(|Item { expression: item, is_text }| {
+                Text::computed(match member {
+                    "" if is_text => item.to_owned(),
+                    "" => format!("text({item})"),
+                    _ if snake(member) == member => format!("text({item}.{member})"),
+                    _ => format!("text({item}[{}])", quoted(member)),
+                })
+            }),
             ("steps" | "tasks", rest) => return self.of_step(rest, at).map(Text::computed),
             ("workflow", member) => of_run(member).map(Text::computed).or_else(|| self.global(name)),
             _ => None,
         };
-        found.ok_or_else(|| {
-            at.refusal(
-                format!("`{{{{{name}}}}}` has no value in Quorus"),
-                "pass it as a parameter, or read the variables QUORUS_* in the command",
-            )
-        })
+        let hint = match name {
+            "workflow.failures" => "in `finally`, read `run.error`, which has the first failure",
+            "retries" => "read `$QUORUS_ATTEMPT` in the command, which counts from 1",
+            _ if name.starts_with("workflow.parameters.") => "add it to the workflow's `arguments`",
+            _ if name.starts_with("workflow.outputs.") => "hand the value on as an output of each template",
+            _ => "pass it as a parameter, or read the variables QUORUS_* in the command",
+        };
+        found.ok_or_else(|| at.refusal(format!("`{{{{{name}}}}}` has no value in Quorus"), hint))
     }
 
     /// A value that only the workflow has.
@@ -134,7 +164,10 @@ impl<'u> Scope<'u> {
         let is_known = name.starts_with("workflow.parameters.") || ["workflow.status", SCHEDULED_TIME, PROFILES].contains(&name);
         self.unit.globals.borrow_mut().extend(is_known.then(|| name.to_owned()));
         match &self.unit.of_workflow {
-            Some(values) => values.get(name).cloned(),
+            Some(values) => values.get(name).cloned().or_else(|| {
+                let other = name.strip_prefix("workflow.").filter(|key| self.unit.takes_others && key.starts_with("parameters."))?;
+                Some(Text::computed(format!("input.{}", member_of(other))))
+            }),
             None => is_known.then(|| Text::computed(format!("input.{}", global_parameter(name)))),
         }
     }
@@ -142,7 +175,10 @@ impl<'u> Scope<'u> {
     /// `path` is such as `build.outputs.result`.
     pub(super) fn of_step(&self, path: &str, at: &At<'_>) -> Result<String, Refusal> {
         let (name, member) = path.split_once('.').unwrap_or((path, ""));
-        let called = self.called.get(name).ok_or_else(|| at.refusal(format!("there is no earlier step `{name}`"), ""))?;
+        let called = self
+            .called
+            .get(name)
+            .ok_or_else(|| at.refusal(format!("there is no earlier step `{name}`"), "check its name, and the order of the steps"))?;
         if member == "status" {
             return Ok(status(&format!("steps.{}.status", called.id)));
         }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::{
     Converted, Refusal,
     document::{At, Definitions, Document, Key, steps_of},
-    pod,
+    pod, recursion,
     scope::{File, Outputs, PROFILES, Scope, Unit, global_parameter},
     text::{Text, embedded, kebab, snake},
     workflow::Settings,
@@ -29,6 +29,8 @@ pub(super) struct Converter<'c, 'd> {
     pub(super) templates: Map<String, Value>,
     /// What the converted steps need of their workflow.
     pub(super) needs: Needs,
+    /// The templates that call themselves, by their names in `templates`.
+    pub(super) recursive: BTreeMap<String, At<'d>>,
     /// `None` while the template is being converted.
     own: BTreeMap<Key, Option<Signature>>,
 }
@@ -46,6 +48,8 @@ pub(super) struct Needs {
 #[derive(Clone)]
 pub(super) struct Signature {
     pub(super) name: String,
+    /// True if the name is that of a workflow, because the call closes a recursion.
+    pub(super) is_child: bool,
     /// The values of the workflow that it gets as parameters.
     pub(super) globals: BTreeSet<String>,
     /// For each output, the member of its output that has it.
@@ -97,6 +101,7 @@ impl<'c, 'd> Converter<'c, 'd> {
             result: Converted::default(),
             templates: Map::new(),
             needs: Needs::default(),
+            recursive: BTreeMap::new(),
             own: BTreeMap::new(),
         }
     }
@@ -110,7 +115,9 @@ impl<'c, 'd> Converter<'c, 'd> {
 
     /// Notes those of these fields that a mapping has. They don't change the result.
     pub(super) fn leave_out(&mut self, at: &At<'_>, fields: &str) {
-        for (field, found) in fields.split_whitespace().filter_map(|field| Some((field, at.get(field)?))) {
+        for (field, found) in
+            fields.split_whitespace().filter_map(|field| Some((field, at.get(field).filter(|found| *found.value != json!({}))?)))
+        {
             self.note(&found, format!("`{field}` is left out: {}", super::workflow::why_left_out(field)));
         }
     }
@@ -134,19 +141,25 @@ impl<'c, 'd> Converter<'c, 'd> {
 
     fn own_template(&mut self, template: &At<'d>) -> Result<Signature, Refusal> {
         let key = self.definitions.key(template);
-        if let Some(known) = self.own.get(&key) {
-            return known.clone().ok_or_else(|| recursion(template));
-        }
-        self.own.insert(key.clone(), None);
         let is_own = std::ptr::eq(template.document, self.document);
         let name = kebab(&if is_own { template.name() } else { format!("{}-{}", template.document.argo_name(), template.name()) });
+        if let Some(known) = self.own.get(&key) {
+            return known.clone().map_or_else(|| self.child_signature(template, name), Ok);
+        }
+        self.own.insert(key.clone(), None);
         if template.document.is_library() {
             self.note(
                 template,
-                format!("the workflow has its own copy of `{}`, because it sets volumes, defaults or limits for it", template.name()),
+                format!("the workflow has its own copy of `{}`, because of its own settings or of a recursion", template.name()),
             );
         }
         let (spec, signature) = self.template(template, name.clone())?;
+        if self.recursive.contains_key(&name) {
+            let given = self.child_signature(template, name.clone())?.globals;
+            if let Some(global) = signature.globals.difference(&given).next() {
+                return Err(template.refusal(format!("a recursion can't read `{{{{{global}}}}}`"), "pass it as a parameter"));
+            }
+        }
         if self.templates.insert(name.clone(), spec).is_some() {
             return Err(template.refusal(format!("two templates would have the name `{name}`"), "rename one of them"));
         }
@@ -185,7 +198,7 @@ impl<'c, 'd> Converter<'c, 'd> {
         spec.extend(schema(properties, required).map(|schema| ("input_schema".to_owned(), schema)));
         spec.insert("steps".to_owned(), body.steps.into());
         spec.extend((!output.is_empty()).then(|| ("output".to_owned(), output.into())));
-        Ok((spec.into(), Signature { name, globals, outputs, needs: self.needs.clone() }))
+        Ok((spec.into(), Signature { name, is_child: false, globals, outputs, needs: self.needs.clone() }))
     }
 
     /// The value that a parameter has by its own definition.
@@ -209,7 +222,7 @@ impl<'c, 'd> Converter<'c, 'd> {
             .unwrap_or_default();
         let own = match kind {
             "container" | "script" => format!("{} synchronization", pod::OF_TEMPLATE),
-            "steps" | "dag" => "parallelism metadata".to_owned(),
+            "steps" | "dag" => "parallelism failFast metadata".to_owned(),
             _ => "metadata".to_owned(),
         };
         if kind.is_empty() || template.is_true("daemon") {
@@ -247,17 +260,27 @@ impl<'c, 'd> Converter<'c, 'd> {
     /// The fields of a step for the retries and the time limits of its template.
     fn time_limits(&mut self, template: &At<'d>, scope: &Scope<'_>, kind: &str) -> Result<Map<String, Value>, Refusal> {
         let mut fields = Map::new();
-        if let Some(timeout) = self.field(template, "timeout") {
-            fields.insert("timeout".to_owned(), duration(&scope.text(&timeout)?));
+        let (is_pod, strategy) =
+            (matches!(kind, "container" | "script"), self.field(template, "retryStrategy").filter(|_| kind != "suspend"));
+        let mut of_attempt = Vec::from_iter(self.field(template, "activeDeadlineSeconds").filter(|_| is_pod));
+        match self.field(template, "timeout").filter(|_| is_single(template)) {
+            // Argo counts it anew for each attempt.
+            Some(timeout) if is_pod && strategy.is_some() => of_attempt.push(timeout),
+            Some(timeout) => drop(fields.insert("timeout".to_owned(), duration(&scope.text(&timeout)?))),
+            None => {
+                drop(template.get("timeout").inspect(|at| self.note(at, "`timeout` is left out: Argo does not apply it to steps and DAGs")))
+            }
         }
-        if let Some(deadline) = self.field(template, "activeDeadlineSeconds").filter(|_| matches!(kind, "container" | "script")) {
-            fields.insert("attempt_timeout".to_owned(), duration(&Text::literal(fixed(scope, &deadline)?)));
-        } else {
-            template
-                .get("activeDeadlineSeconds")
-                .inspect(|at| self.note(at, "`activeDeadlineSeconds` is left out: Argo applies it only to pods"));
+        if let Some(at) = template.get("activeDeadlineSeconds").filter(|_| !is_pod) {
+            self.note(&at, "`activeDeadlineSeconds` is left out: Argo applies it only to pods");
         }
-        let Some(strategy) = self.field(template, "retryStrategy").filter(|_| kind != "suspend") else { return Ok(fields) };
+        let times = of_attempt.iter().map(|at| Ok(duration(&Text::literal(fixed(scope, at)?)))).collect::<Result<Vec<_>, Refusal>>()?;
+        let length = |time: &Value| crate::parse_duration(time.as_str()?).ok().map(|time| (time.seconds, time.nanos));
+        fields.extend(times.into_iter().min_by_key(length).map(|time| ("attempt_timeout".to_owned(), time)));
+        let Some(strategy) = strategy else { return Ok(fields) };
+        if let Some(at) = strategy.get("expression") {
+            return Err(at.refusal("a retry can't have a condition", "list the types of failures that end the step in `non_retryable`"));
+        }
         strategy.only("limit retryPolicy backoff affinity")?;
         self.leave_out(&strategy, "affinity");
         let attempts =
@@ -302,7 +325,9 @@ impl<'c, 'd> Converter<'c, 'd> {
             }
             Some(time) => json!({"id": id, "wait": {"for": duration(&scope.text(&time)?)}}),
             None => {
-                self.note(&suspend, format!("in place of `argo resume`, send a signal: `quorus runs signal RUN {id}`"));
+                let members: Vec<String> = template.list("outputs.parameters").iter().map(|output| snake(&output.name())).collect();
+                let payload = if members.is_empty() { String::new() } else { format!(", with the members {}", members.join(", ")) };
+                self.note(&suspend, format!("in place of `argo resume`, send a signal: `quorus runs signal RUN {id}`{payload}"));
                 json!({"id": id, "signal": {"name": id, "buffered": false}})
             }
         };
@@ -351,7 +376,7 @@ pub(super) fn grouped(body: Body, id: String) -> Body {
 pub(super) fn shared<'d>(definitions: &Definitions<'d>, template: &At<'d>) -> Result<Signature, Refusal> {
     let key = definitions.key(template);
     if let Some(known) = definitions.shared.borrow().get(&key) {
-        return known.clone().unwrap_or_else(|| Err(recursion(template)));
+        return known.clone().unwrap_or_else(|| Err(recursion::in_library(template)));
     }
     definitions.shared.borrow_mut().insert(key.clone(), None);
     let name = shared_name(definitions, template);
@@ -363,13 +388,6 @@ pub(super) fn shared<'d>(definitions: &Definitions<'d>, template: &At<'d>) -> Re
 
 pub(super) fn shared_name(definitions: &Definitions<'_>, template: &At<'_>) -> String {
     format!("{}.{}", definitions.name(template.document), kebab(&template.name()))
-}
-
-fn recursion(template: &At<'_>) -> Refusal {
-    template.refusal(
-        format!("the template `{}` calls itself", template.name()),
-        "write a loop as `repeat`, and a recursion with a `workflow` step",
-    )
 }
 
 /// How often the templates of a document call this one.
@@ -408,5 +426,5 @@ pub(super) fn fixed(scope: &Scope<'_>, at: &At<'_>) -> Result<String, Refusal> {
 }
 
 pub(super) fn number(scope: &Scope<'_>, at: &At<'_>) -> Result<u64, Refusal> {
-    fixed(scope, at)?.trim().parse().map_err(|_| at.refusal("this must be a whole number", ""))
+    fixed(scope, at)?.trim().parse().map_err(|_| at.refusal("this must be a whole number", "write it with digits"))
 }

@@ -8,10 +8,10 @@ use super::{
     Converted, Refusal, call,
     document::{At, Definitions, Document, named},
     graph::only_exit,
-    pod,
+    pod, recursion,
     scope::{SCHEDULED_TIME, Scope, Unit, global_parameter, status},
-    template::{CLUSTER_NAMESPACE, Converter, Needs, duration, member_of, property, schema, shared_name},
-    text::{Text, kebab},
+    template::{CLUSTER_NAMESPACE, Converter, Needs, calls_of, duration, is_single, member_of, property, schema, shared_name},
+    text::{Text, kebab, quoted},
 };
 use crate::{API_VERSION, KIND, TEMPLATE_KIND};
 
@@ -31,6 +31,8 @@ pub(super) fn why_left_out(field: &str) -> &'static str {
         "artifactGC" => "`quorus files` removes old files",
         "metrics" => "nodes have their own metrics of runs and steps",
         "ttlStrategy" | "successfulJobsHistoryLimit" | "failedJobsHistoryLimit" => "`retention` says how long runs are kept",
+        "globalName" => "no step reads it, and the `output` of a run has only the outputs of its entry point",
+        "workflowMetadata" => "runs get the labels of their workflow, and those of their start",
         "priority" => "tasks have a `priority` from 1 to 5",
         "podDisruptionBudget" => "give the pods a label in a profile, and select it in a PodDisruptionBudget of your own",
         "affinity" => "a further attempt may run on the same node",
@@ -48,14 +50,14 @@ impl<'d> Settings<'d> {
     }
 
     /// The arguments of a kind. Of two with the same name, the first counts.
-    fn arguments(&self, kind: &str) -> Vec<At<'d>> {
+    pub(super) fn arguments(&self, kind: &str) -> Vec<At<'d>> {
         let mut names = BTreeSet::new();
         self.0.iter().flat_map(|spec| spec.list(&format!("arguments.{kind}"))).filter(|argument| names.insert(argument.name())).collect()
     }
 
     /// True if a shared template with these needs does in this workflow what it does in Argo.
     pub(super) fn can_use(&self, needs: &Needs) -> bool {
-        ["templateDefaults", "parallelism"]
+        ["templateDefaults", "parallelism", "podSpecPatch"]
             .into_iter()
             .chain(needs.pod_fields.iter().map(String::as_str))
             .all(|key| self.get(key).is_none())
@@ -66,6 +68,9 @@ pub(super) fn convert<'d>(definitions: &Definitions<'d>, document: &'d Document)
     document.root().only("apiVersion kind metadata spec status")?;
     if definitions.name(document).is_empty() {
         return Err(document.root().refusal("the definition has no name", "give it `metadata.name`"));
+    }
+    if document.namespace().is_some_and(|namespace| namespace.is_empty() || kebab(namespace) != namespace) {
+        return Err(document.root().need("metadata")?.refusal("this is no name of a namespace", "use lower-case letters, digits and `-`"));
     }
     let mut settings = Settings(vec![document.spec()?]);
     if let Some(reference) = settings.get("workflowTemplateRef") {
@@ -99,8 +104,11 @@ impl<'d> Converter<'_, 'd> {
         for template in self.document.templates() {
             let name = shared_name(self.definitions, &template);
             let mut spec = match self.template(&template, name.clone()) {
-                Err(refusal) if refusal.code == pod::NO_VOLUME => {
-                    self.note(&template, "this template mounts a volume of its workflow, so each workflow that calls it gets a copy");
+                Err(refusal) if [pod::NO_VOLUME, recursion::RECURSIVE].contains(&refusal.code.as_str()) => {
+                    self.note(
+                        &template,
+                        "this template needs a volume of its workflow or a recursion, so each workflow that calls it gets a copy",
+                    );
                     continue;
                 }
                 converted => converted?.0,
@@ -141,21 +149,38 @@ impl<'d> Converter<'_, 'd> {
             }
             values.insert(format!("workflow.parameters.{}", parameter.name()), value);
         }
+        let pair = |given: &At<'_>| {
+            let value = &values[&format!("workflow.parameters.{}", given.name())];
+            format!("{{'name': {}, 'value': {}}}", quoted(&given.name()), value.expression())
+        };
+        let all = Text::computed(format!("json.encode([{}])", arguments.iter().map(pair).collect::<Vec<_>>().join(", ")));
+        values.entry("workflow.parameters.json".to_owned()).or_insert(all);
         let scheduled = format!("input.?{}.orValue(run.started_at.format('%Y-%m-%dT%H:%M:%SZ'))", global_parameter(SCHEDULED_TIME));
         values.insert(SCHEDULED_TIME.to_owned(), Text::computed(scheduled));
         values.insert("workflow.status".to_owned(), Text::computed(status("run.status")));
-        let unit = Unit::of_workflow(values);
-        let mut rest = self.steps(settings, &entry, &unit)?;
+        let mut unit = Unit::of_workflow(values.clone());
+        unit.takes_others = self.document.is_library();
+        let (mut rest, mut rules) = (self.steps(settings, &entry, &unit)?, Map::new());
+        self.rules(settings, &Scope::new(&unit), &mut rules)?;
+        for other in unit.globals.borrow().iter().filter(|read| !values.contains_key(*read) && read.starts_with("workflow.parameters.")) {
+            let member = member_of(other.trim_start_matches("workflow."));
+            if properties.insert(member.clone(), json!({"type": "string"})).is_some() {
+                return Err(settings.0[0].refusal(format!("two parameters would have the name `{member}`"), "rename one of them"));
+            }
+            required.push(member);
+        }
         let is_timed = unit.globals.borrow().contains(SCHEDULED_TIME);
         properties.extend(is_timed.then(|| (global_parameter(SCHEDULED_TIME), json!({"type": "string"}))));
 
         let mut spec = Map::new();
         spec.extend(schema(properties, required).map(|schema| ("input_schema".to_owned(), schema)));
-        self.rules(settings, &Scope::new(&unit), &mut spec)?;
+        spec.append(&mut rules);
         spec.append(&mut rest);
         spec.extend((!self.templates.is_empty()).then(|| ("templates".to_owned(), std::mem::take(&mut self.templates).into())));
         let metadata = self.metadata()?;
-        self.result.definitions.push(json!({"api_version": API_VERSION, "kind": KIND, "metadata": metadata, "spec": spec}));
+        let workflow = json!({"api_version": API_VERSION, "kind": KIND, "metadata": metadata, "spec": spec});
+        self.result.definitions.push(workflow.clone());
+        self.children(&workflow)?;
         if self.document.kind() == "CronWorkflow" { self.schedules(is_timed) } else { Ok(()) }
     }
 
@@ -189,7 +214,7 @@ impl<'d> Converter<'_, 'd> {
     fn steps(&mut self, settings: &Settings<'d>, entry: &At<'d>, unit: &Unit) -> Result<Map<String, Value>, Refusal> {
         let mut body_of = |template: &At<'d>| {
             let inputs = self.inputs_of_workflow(settings, template, unit)?;
-            if template.document.is_library() {
+            if template.document.is_library() || (calls_of(template) > 0 && !is_single(template)) {
                 self.use_of(template, &inputs, template, &template.name())
             } else {
                 self.body(template, inputs, &template.name())
