@@ -133,8 +133,8 @@ impl Scene {
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
-        if scene.features.has(Feature::Secure) || scene.features.has(Feature::Splits) {
-            // The first format has neither certificates nor splits.
+        if [Feature::Secure, Feature::Splits, Feature::Triggers].into_iter().any(|feature| scene.features.has(feature)) {
+            // The first format has no certificates, splits or templates.
             scene.formats_hidden_for = None;
         }
         (scene.shards, scene.groups) = layout::draw(&scene);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::features::sets;
 use super::{
-    features::{Feature, Features, admin, formats::HiddenFormats, restore::Restores, secure, settled, sickness, splits},
+    features::{Feature, Features, admin, formats::HiddenFormats, restore::Restores, secure, settled, sickness, splits, triggers},
     harvest::{self, ReplicaState},
     load::{crowd, random::Random, work},
     scene::{CLOCK_BOUND_MS, Scene},
@@ -204,6 +204,11 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
             .seen
             .extend([("sets.commits".to_owned(), commits.acknowledged), ("sets.leaders_killed".to_owned(), commits.leaders_killed)]);
         judged.add(invariants::i22_whole_commits::judge(&commits));
+    }
+    if scene.features.has(Feature::Triggers) {
+        outcome
+            .violations
+            .extend(triggers::watch_events(&mut world, &mut outcome.seen)?.into_iter().map(|what| format!("triggers: {what}")));
     }
     if scene.features.has(Feature::Sick) {
         let rounds = sickness::watch_progress(&mut world)?;

@@ -8,7 +8,7 @@
 //!  seed ─ runs ─ driver ─ wire ─▶ cluster ─▶ tasks, misbehaving ─▶ ledger
 //! ```
 //!
-//! - [`plan`] draws workflows from a seed, with [`mix`] and [`model`]. [`render`]
+//! - [`plan`] draws workflows from a seed, with [`mix`], [`model`] and `newer`. [`render`]
 //!   writes them as definitions, [`shape`] describes them to the checkers, [`oracle`] predicts
 //!   their outcome, and [`pace`] their longest duration.
 //! - [`runs`] draws when runs are started, and what clients do to them. [`driver`] carries that
@@ -29,6 +29,7 @@ pub mod imported;
 pub mod misbehaving;
 pub mod mix;
 pub mod model;
+mod newer;
 pub mod oracle;
 pub mod owed;
 pub mod pace;

@@ -77,6 +77,8 @@ pub struct Mix {
     pub pauses: f64,
     /// Fraction of the tasks that a policy denies. With 0, the workload has no policies.
     pub denied: f64,
+    /// True for workflows with templates, races, carried values and computed timeouts. They need format 5.
+    pub newer: bool,
 }
 
 impl Mix {
@@ -118,6 +120,7 @@ impl Mix {
             terminates: 0.02,
             pauses: 0.04,
             denied: 0.0,
+            newer: false,
         }
     }
 

@@ -22,6 +22,8 @@ pub struct Definition {
     pub variants: u32,
     /// Id of the step whose status is the output of the run.
     pub output_of: Option<String>,
+    /// True if timeouts are computed, and a `repeat` counts in a value that it carries.
+    pub computes: bool,
 }
 
 /// A generated step.
@@ -127,6 +129,10 @@ pub enum Kind {
     },
     /// A group of steps.
     Group(Vec<Step>),
+    /// A group whose steps are those of a template. Their ids begin with its id and `-`.
+    Use(Vec<Step>),
+    /// A group whose first successful step wins. Only the first of these steps can succeed.
+    Race(Vec<Step>),
     /// Steps that are executed for each item.
     ForEach {
         /// The items of the loop.
@@ -210,7 +216,7 @@ impl Kind {
             Self::Set => "set",
             Self::Signal | Self::Silence { .. } => "signal",
             Self::Approval { .. } => "approval",
-            Self::Group(_) => "group",
+            Self::Group(_) | Self::Use(_) | Self::Race(_) => "group",
             Self::ForEach { .. } => "for_each",
             Self::Repeat { .. } => "repeat",
             Self::Child { .. } => "workflow",
@@ -221,7 +227,7 @@ impl Kind {
     /// The steps inside a container. True if they are executed for items or iterations.
     pub fn inside(&self) -> Option<(&[Step], bool)> {
         match self {
-            Self::Group(steps) => Some((steps, false)),
+            Self::Group(steps) | Self::Use(steps) | Self::Race(steps) => Some((steps, false)),
             Self::ForEach { steps, .. } | Self::Repeat { steps, .. } => Some((steps, true)),
             _ => None,
         }

@@ -254,7 +254,17 @@ impl Oracle<'_> {
             Kind::Wait { .. } | Kind::Set | Kind::Signal => Outcome::new(End::Succeeded),
             Kind::Approval { approve } => Outcome::new(if *approve { End::Succeeded } else { End::Fatal }),
             Kind::Silence { .. } | Kind::Fail => Outcome::new(End::Fatal),
-            Kind::Group(steps) => {
+            // A branch that fails compensates its own steps, as one whose failure is handled does.
+            Kind::Race(steps) => {
+                let mut outcome = self.step(&Step { continue_on_error: true, ..steps[0].clone() }, &BTreeMap::new(), position);
+                outcome.end = match outcome.end {
+                    End::Succeeded => End::Succeeded,
+                    End::Handled => End::Fatal,
+                    _ => End::Unsure,
+                };
+                outcome
+            }
+            Kind::Group(steps) | Kind::Use(steps) => {
                 let scope = self.scope(steps, position);
                 let end = end_of(scope.end);
                 Outcome { end, facts: scope.facts, undo: scope.undo, may_break: scope.may_break, risky: scope.risky }

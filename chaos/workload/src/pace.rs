@@ -55,7 +55,7 @@ fn step_ms(step: &Step, children: &Paces) -> u64 {
             let one = children.get(workflow).copied().unwrap_or_default();
             one.saturating_mul(u64::from(policy.max_attempts)).saturating_add(pauses_ms(policy, policy.max_attempts))
         }
-        Kind::Group(_) | Kind::ForEach { .. } | Kind::Repeat { .. } => {
+        Kind::Group(_) | Kind::Use(_) | Kind::Race(_) | Kind::ForEach { .. } | Kind::Repeat { .. } => {
             let policy = step.retry.unwrap_or(Retry::NEVER);
             pauses_ms(policy, policy.max_attempts)
         }

@@ -168,13 +168,16 @@ impl Drawing<'_> {
     fn definition(mut self, name: String) -> Definition {
         let variants = if self.rng.chance(0.4) { 2 } else { 1 };
         let around = ScopeProperties { depth: self.mix.depth, items: false, many: false, times: 1 };
-        let steps = self.scope(around, variants);
+        let mut steps = self.scope(around, variants);
+        if self.mix.newer {
+            super::newer::rewrite(&mut steps, &mut self.denials.fork("newer", 0));
+        }
         let root = self.role == Role::Root;
         let finally = if self.rng.chance(self.mix.finally) { self.finally() } else { Vec::new() };
         let output_of = if self.rng.chance(0.5) { steps.first().map(|step| step.id.clone()) } else { None };
         let active_max = (root && self.rng.chance(self.mix.bounded)).then(|| self.rng.between(1, 4) as u32);
         let hold = root && self.rng.chance(self.mix.held);
-        let drawn = Definition { name, finally, active_max, hold, variants, output_of, steps };
+        let drawn = Definition { name, finally, active_max, hold, variants, output_of, steps, computes: self.mix.newer };
         Definition { active_max: active_max.and_then(|max| pace::bound(max, &drawn, self.paces)), ..drawn }
     }
 
@@ -253,7 +256,7 @@ impl Drawing<'_> {
             Kind::Silence { .. } | Kind::Fail | Kind::Approval { approve: false } => {
                 step.continue_on_error = self.rng.chance(self.mix.handled.max(0.5));
             }
-            Kind::Group(_) | Kind::ForEach { .. } | Kind::Repeat { .. } => {
+            Kind::Group(_) | Kind::Use(_) | Kind::Race(_) | Kind::ForEach { .. } | Kind::Repeat { .. } => {
                 step.continue_on_error = self.rng.chance(0.15);
                 if self.rng.chance(0.1) {
                     step.retry = Some(Retry { max_attempts: 2, initial_ms: 100, doubled: false, jitter: false });
@@ -428,7 +431,7 @@ fn prefix(kind: &Kind) -> &'static str {
         Kind::Signal => "signal",
         Kind::Silence { .. } => "silence",
         Kind::Approval { .. } => "approval",
-        Kind::Group(_) => "group",
+        Kind::Group(_) | Kind::Use(_) | Kind::Race(_) => "group",
         Kind::ForEach { .. } => "fan",
         Kind::Repeat { .. } => "loop",
         Kind::Child { .. } => "child",

@@ -36,7 +36,15 @@ pub fn yaml(definition: &Definition, queue: &str) -> anyhow::Result<String> {
 }
 
 fn document(definition: &Definition, queue: &str) -> Value {
-    let mut spec = Map::new();
+    let (mut spec, style) = (Map::new(), Style { queue, computes: definition.computes });
+    let template = |(step, _): (&Step, u32)| match &step.kind {
+        Kind::Use(inside) => Some((local(&step.id).to_owned(), json!({"steps": steps(inside, style)}))),
+        _ => None,
+    };
+    let templates: Map<_, _> = definition.walk().into_iter().filter_map(template).collect();
+    if !templates.is_empty() {
+        spec.insert("templates".to_owned(), Value::Object(templates));
+    }
     if definition.hold {
         spec.insert("on_failure".to_owned(), json!("hold"));
     }
@@ -44,9 +52,9 @@ fn document(definition: &Definition, queue: &str) -> Value {
         let key = format!("{}-${{run.workflow}}", definition.name);
         spec.insert("concurrency".to_owned(), json!({"key": key, "limit": limit, "on_conflict": "queue"}));
     }
-    spec.insert("steps".to_owned(), steps(&definition.steps, queue));
+    spec.insert("steps".to_owned(), steps(&definition.steps, style));
     if !definition.finally.is_empty() {
-        spec.insert("finally".to_owned(), steps(&definition.finally, queue));
+        spec.insert("finally".to_owned(), steps(&definition.finally, style));
     }
     if let Some(step) = &definition.output_of {
         spec.insert("output".to_owned(), json!({"of": format!("${{steps.{step}.status}}")}));
@@ -59,16 +67,29 @@ fn document(definition: &Definition, queue: &str) -> Value {
     })
 }
 
-fn steps(steps: &[Step], queue: &str) -> Value {
-    steps.iter().map(|one| step(one, queue)).collect()
+#[derive(Clone, Copy)]
+struct Style<'q> {
+    queue: &'q str,
+    /// See [`Definition::computes`].
+    computes: bool,
 }
 
-fn step(step: &Step, queue: &str) -> Value {
+/// The id of a step in its template.
+fn local(id: &str) -> &str {
+    id.rsplit_once('-').map_or(id, |(_, local)| local)
+}
+
+fn steps(steps: &[Step], style: Style) -> Value {
+    steps.iter().map(|one| step(one, style)).collect()
+}
+
+fn step(step: &Step, style: Style) -> Value {
+    let Style { queue, computes } = style;
     let mut map = Map::new();
     let mut put = |name: &str, value: Value| {
         map.insert(name.to_owned(), value);
     };
-    put("id", json!(step.id));
+    put("id", json!(local(&step.id)));
     if !step.needs.is_empty() {
         put("needs", step.needs.iter().map(need).collect());
     }
@@ -99,21 +120,33 @@ fn step(step: &Step, queue: &str) -> Value {
         }
         Kind::Silence { timeout_ms } => {
             put("signal", json!({"name": step.id}));
-            put("timeout", json!(format!("{timeout_ms}ms")));
+            put("timeout", json!(if computes { format!("${{string({timeout_ms}) + 'ms'}}") } else { format!("{timeout_ms}ms") }));
         }
         Kind::Approval { .. } => {
             put("approval", json!({"approvers": [APPROVER_ROLE]}));
             put("timeout", json!(PATIENCE));
         }
-        Kind::Group(inside) => put("group", json!({"steps": steps(inside, queue)})),
+        Kind::Group(inside) => put("group", json!({"steps": steps(inside, style)})),
+        Kind::Use(_) => {
+            put("use", json!(local(&step.id)));
+            put("with", json!({"variant": "${input.variant}"}));
+        }
+        Kind::Race(inside) => {
+            let output = format!("${{steps.{}.output}}", local(&inside[0].id));
+            put("group", json!({"race": true, "steps": steps(inside, style), "output": output}));
+        }
         Kind::ForEach { items, max_parallel, max_failures, steps: inside } => {
             let items: Value = items.iter().map(|item| json!({"fails": item.fail_attempts, "bad": item.fail_for_good})).collect();
-            let inside = steps(inside, queue);
+            let inside = steps(inside, style);
             put("for_each", json!({"in": items, "max_parallel": max_parallel, "max_failures": max_failures, "steps": inside}));
+        }
+        Kind::Repeat { wanted, most, steps: inside } if computes => {
+            let (until, inside) = (format!("carried >= {wanted}"), steps(inside, style));
+            put("repeat", json!({"initial": 0, "next": "${carried + 1}", "until": until, "max_iterations": most, "steps": inside}));
         }
         Kind::Repeat { wanted, most, steps: inside } => {
             let until = format!("index >= {}", wanted.saturating_sub(1));
-            put("repeat", json!({"until": until, "max_iterations": most, "steps": steps(inside, queue)}));
+            put("repeat", json!({"until": until, "max_iterations": most, "steps": steps(inside, style)}));
         }
         Kind::Child { workflow, variant } => {
             put("workflow", json!({"name": workflow, "version": "latest"}));
@@ -129,14 +162,14 @@ fn step(step: &Step, queue: &str) -> Value {
 
 fn need(need: &Need) -> Value {
     if need.accept.is_empty() {
-        return json!(need.step);
+        return json!(local(&need.step));
     }
     let words = need.accept.iter().map(|accept| match accept {
         Accept::Succeeded => "succeeded",
         Accept::Failed => "failed",
         Accept::Skipped => "skipped",
     });
-    json!({"step": need.step, "accept": words.collect::<Vec<_>>()})
+    json!({"step": local(&need.step), "accept": words.collect::<Vec<_>>()})
 }
 
 fn retry(policy: Retry) -> Value {

@@ -307,6 +307,15 @@ fn denied_steps_come_out_as_foreseen_and_their_runs_are_compensated() {
 }
 
 #[test]
+fn templates_races_and_carried_values_come_out_as_foreseen() {
+    let mix = Mix { newer: true, ..Mix::normal() };
+    let seen = compare(&mix, 400..410);
+    assert!(seen.steps > 1_500 && seen.undone > 20, "{seen:?}");
+    let texts: String = Catalogue::draw(&mix, 400, "chaos").unwrap().workflows.into_iter().map(|planned| planned.yaml).collect();
+    assert!(["use:", "race:", "carried"].iter().all(|word| texts.contains(word)));
+}
+
+#[test]
 fn a_shape_has_every_step_that_was_foreseen() {
     let catalogue = Catalogue::draw(&Mix::heavy(), 5, "chaos").unwrap();
     for planned in &catalogue.workflows {

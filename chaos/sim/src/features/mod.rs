@@ -10,6 +10,7 @@
 //!   `restore` makes new clusters from it.
 //! - `sickness`: the feature in which nodes are sick but alive, and the check that a healthy majority makes progress.
 //! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
+//! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //!
 //! Invariant: a feature draws from streams of random numbers of its own, so a seed without it is not
@@ -30,6 +31,7 @@ pub(crate) mod settled;
 pub(crate) mod sickness;
 pub(crate) mod splits;
 pub(crate) mod storage;
+pub(crate) mod triggers;
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -54,11 +56,13 @@ pub(super) enum Feature {
     Sick,
     /// Two clients apply versions of one set of definitions, while they and the leader of group 0 die.
     Sets,
+    /// The seed has random workflows with templates and races, and triggers that poll and follow runs while leaders die.
+    Triggers,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 8] = [
+const ALL: [(Feature, &str, u64, u64); 9] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -75,6 +79,8 @@ const ALL: [(Feature, &str, u64, u64); 8] = [
     (Feature::Sick, "sick", 17, 3),
     // Seeds 19, 38, 57 and so on.
     (Feature::Sets, "sets", 19, 0),
+    // Seeds 27, 50, 73 and so on.
+    (Feature::Triggers, "triggers", 23, 4),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

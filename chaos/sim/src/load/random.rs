@@ -89,11 +89,12 @@ impl Random {
     pub(crate) fn draw(scene: &Scene, story: &Story) -> anyhow::Result<Option<Self>> {
         let mut dice = Rng::for_purpose(scene.seed, "random");
         let has_policies = scene.features.has(Feature::Policies);
+        let newer = scene.features.has(Feature::Triggers);
         // In a secure cluster only people can approve, and the simulation has no issuer of logins.
-        if !(dice.percent(SEEDS_PERCENT) || has_policies) || scene.features.has(Feature::Secure) {
+        if !(dice.percent(SEEDS_PERCENT) || has_policies || newer) || scene.features.has(Feature::Secure) {
             return Ok(None);
         }
-        let mut mix = Mix { denied: if has_policies { DENIED } else { 0.0 }, ..draw_mix(&mut dice) };
+        let mut mix = Mix { denied: if has_policies { DENIED } else { 0.0 }, newer, ..draw_mix(&mut dice) };
         let catalogue = Catalogue::draw(&mix, scene.seed, QUEUE)?;
         let budget = (TASKS_A_MINUTE * scene.turmoil.as_secs()).div_ceil(60);
         let mut runs = affordable(&catalogue, runs::draw(&catalogue, &mix, scene.seed, CANDIDATES, Load::at_rate(1.0)), budget);

@@ -48,6 +48,7 @@ use super::{
     story::Story,
 };
 use crate::features::sets::{self, Syncers};
+use crate::features::triggers::{self, Counter};
 
 /// How long after its end a node that ended by itself is started again, as a supervisor would do.
 const RESTARTS_AFTER: Duration = Duration::from_secs(1);
@@ -76,6 +77,8 @@ pub(super) struct World {
     pub(super) patient: Patient,
     /// The clients that apply a set of definitions.
     pub(super) syncers: Syncers,
+    /// The client that counts the runs of triggers.
+    pub(super) counter: Counter,
     /// Requests changes of nodes through the API.
     pub(super) orders: Orders,
     simulation: turmoil::Sim<'static>,
@@ -142,6 +145,11 @@ impl World {
             let (given, asked) = (syncers.clone(), scene.clone());
             simulation.host(sets::HOST, move || sets::run(given.clone(), asked.clone()));
         }
+        let counter = Counter::default();
+        if scene.features.has(Feature::Triggers) {
+            let (given, asked) = (counter.clone(), scene.clone());
+            simulation.host(triggers::HOST, move || triggers::run(given.clone(), asked.clone()));
+        }
         let orders = Orders::default();
         if scene.moves_replicas() {
             let (given, asked, told) = (orders.clone(), scene.clone(), story.clone());
@@ -156,7 +164,7 @@ impl World {
             simulation.host(admin::HOST, move || admin::run(credentials, asked.clone(), told.clone()));
         }
         let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
-        let mut world = Self { scene, machines, story, links, crowd, patient, syncers, orders, simulation, stops, down, vacant };
+        let mut world = Self { scene, machines, story, links, crowd, patient, syncers, counter, orders, simulation, stops, down, vacant };
         if let Some(regions) = &world.scene.regions {
             world.links.set(links::PERMANENT, regions.distances());
             world.apply_links();

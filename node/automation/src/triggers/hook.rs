@@ -34,7 +34,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use futures::{FutureExt, StreamExt, stream};
+use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use quorus_node_access::{Permission, Where, decide};
 use quorus_node_base::{net::charset, observe::names};

@@ -31,9 +31,14 @@ pub(super) fn has_expression(text: &str) -> bool {
 
 /// True for `secrets.NAME` and `secrets['NAME']`.
 fn is_secret(source: &str) -> bool {
-    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
-    let quoted = || source.strip_prefix("secrets[")?.strip_suffix(']')?.strip_prefix(['\'', '"'])?.strip_suffix(['\'', '"']);
-    source.strip_prefix("secrets.").or_else(quoted).is_some_and(is_name)
+    member("secrets", source).is_some_and(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c)))
+}
+
+/// What follows `ROOT.`, or the name in `ROOT['NAME']`.
+fn member<'s>(root: &str, source: &'s str) -> Option<&'s str> {
+    let rest = source.strip_prefix(root)?;
+    let quoted = || rest.strip_prefix('[')?.strip_suffix(']')?.strip_prefix(['\'', '"'])?.strip_suffix(['\'', '"']);
+    rest.strip_prefix('.').or_else(quoted)
 }
 
 fn any_text(value: &Value, test: &impl Fn(&str) -> bool) -> bool {
@@ -64,7 +69,7 @@ pub(crate) fn map_texts(value: &Value, change: &impl Fn(&str) -> String) -> Valu
 
 /// The parameter that a text consists of.
 pub(super) fn parameter(text: &str) -> Option<&str> {
-    expressions(text).next().filter(|(range, _)| range.len() == text.len())?.1.strip_prefix("input.")
+    member("input", expressions(text).next().filter(|(range, _)| range.len() == text.len())?.1)
 }
 
 /// Finds the known parameters. In `given`, references to secrets become plain text.
@@ -194,7 +199,7 @@ impl Filler<'_> {
         let mut filled = text.to_owned();
         for (range, source) in expressions(text).collect::<Vec<_>>().into_iter().rev() {
             // Only a reference can stand inside of a text. The text around a secret could be read as code there.
-            let value = source.strip_prefix("input.").and_then(|name| self.known.get(name)?.as_str());
+            let value = member("input", source).and_then(|name| self.known.get(name)?.as_str());
             if let Some(value) =
                 value.filter(|value| expressions(value).any(|(whole, source)| whole.len() == value.len() && is_secret(source)))
             {
@@ -215,9 +220,14 @@ impl Filler<'_> {
 /// True if an expression in the text reads the value of a parameter.
 fn reads(text: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    [format!("input.{name}"), format!("input.?{name}"), format!("input['{name}']")].iter().any(|path| {
-        let is_read =
-            |at: usize| !text[at + path.len()..].starts_with(is_part) && !text[..at].ends_with("has(") && !text[..at].ends_with(is_part);
-        text.match_indices(path.as_str()).any(|(at, _)| is_read(at))
-    })
+    let is_whole = expressions(text).any(|(_, source)| source == "input");
+    is_whole
+        || [format!("input.{name}"), format!("input.?{name}"), format!("input['{name}']"), format!("input[\"{name}\"]")].iter().any(
+            |path| {
+                let is_read = |at: usize| {
+                    !text[at + path.len()..].starts_with(is_part) && !text[..at].ends_with("has(") && !text[..at].ends_with(is_part)
+                };
+                text.match_indices(path.as_str()).any(|(at, _)| is_read(at))
+            },
+        )
 }

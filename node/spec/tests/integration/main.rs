@@ -16,4 +16,5 @@ mod reading;
 mod reference;
 mod round_trip;
 mod surface;
+mod templates;
 mod wfformat;

@@ -1,9 +1,12 @@
 //! Tests of several teams on one cluster, with the command line.
 
 mod commits;
+mod credentials;
 mod family;
 mod rules;
 mod sharing;
+mod templates;
+mod triggers;
 
 use std::{
     io::Write as _,

@@ -1,0 +1,141 @@
+//! Tests of triggers that follow runs or poll.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use quorus_client::Output;
+use serde_json::{Value, json};
+
+use super::{User, doc, exec, has, workflow};
+use crate::harness::*;
+
+fn runs_of(user: &User, workflow: &str) -> Vec<Value> {
+    let (_, lines, _) = user.typed(&format!("runs list --workflow {workflow} -o jsonl"), "");
+    lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+async fn until_runs(user: &User<'_>, workflow: &str, count: usize) -> Vec<Value> {
+    eventually(&format!("`{workflow}` has {count} runs"), || async { Some(runs_of(user, workflow)).filter(|runs| runs.len() >= count) })
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repaired_run_has_one_event_for_each_status_and_a_pause_loses_none() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let (_worker, dir) = (user.worker("--concurrency 2"), tempfile::tempdir().unwrap());
+    let file = dir.path().join("ready");
+    let start = "start: {workflow: load, run_id: 'load-${event.body.run_id}-${event.body.status}', input: {from: '${event.body.output}'}}";
+    user.apply(
+        &[
+            doc(
+                "Workflow",
+                "extract",
+                &format!("steps: [{{id: a, {}}}], output: '${{steps.a.output.stdout}}'", exec(&format!("cat {}", file.display()))),
+            ),
+            doc("Workflow", "load", "steps: [{id: a, set: 1}], output: '${input.from}'"),
+            doc("Trigger", "t", &format!("after: {{workflows: [extract], status: [succeeded, failed]}}, {start}")),
+        ]
+        .concat(),
+    );
+    user.fails("start extract --id r --wait");
+    user.until_run("load-r-failed", "succeeded").await;
+    user.ok("runs retry r");
+    user.until_run("r", "failed").await;
+
+    user.ok("triggers pause t");
+    std::fs::write(&file, "rows").unwrap();
+    user.ok("runs retry r");
+    user.until_run("r", "succeeded").await;
+    assert_eq!(runs_of(&user, "load").len(), 1);
+    user.ok("triggers resume t");
+    assert_eq!(user.until_run("load-r-succeeded", "succeeded").await["output"], "rows");
+    assert_eq!(runs_of(&user, "load").len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_start_holds_the_cursor_of_a_poll() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let target = |maximum: u32| {
+        doc("Workflow", "w", &format!("input_schema: {{properties: {{n: {{maximum: {maximum}}}}}}}, steps: [{{id: a, set: 1}}]"))
+    };
+    user.apply(
+        &[
+            doc(
+                "Workflow",
+                "fetch",
+                "steps: [{id: a, set: 1}], output: {events: \"${input.cursor == 0 ? [{'n': 1}, {'n': 2}, {'n': 3}] : []}\", cursor: 77}",
+            ),
+            target(1),
+            doc("Trigger", "t", "poll: {workflow: fetch, every: 1s, first_cursor: 0}, event_id: '${event.body.n}', start: {workflow: w}"),
+        ]
+        .concat(),
+    );
+    user.until("triggers describe t", "event 2 of 3").await;
+    assert_eq!(runs_of(&user, "w").len(), 1);
+    user.apply(&target(3));
+    until_runs(&user, "w", 3).await;
+    user.until("triggers describe t", "77").await;
+    assert_eq!(runs_of(&user, "w").len(), 3);
+    has(&user.ends(false, "apply -f -", &doc("Trigger", "t", "poll: {workflow: fetch}, start: {workflow: w}")), &["event_id"]);
+}
+
+/// Each event of a poll starts `first`, and each end of that starts `second`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_killed() {
+    const EVENTS: u64 = 1_000;
+    let mut cluster = Cluster::start(3).await;
+    let (there, fetched) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let source = |cluster: &Cluster| {
+        let (there, fetched) = (there.clone(), fetched.clone());
+        work(cluster, "source", 1, &Record::default(), move |context| {
+            let from = context.input::<Value>().unwrap()["from"].as_u64().unwrap();
+            let to = there.load(Ordering::SeqCst).min(from + 60);
+            fetched.fetch_max(to, Ordering::SeqCst);
+            async move { Ok(Output::from(json!({"events": (from..to).collect::<Vec<_>>(), "cursor": to, "more": true}))) }
+        })
+    };
+    let fetch = "{id: a, task: {type: work}, with: {from: '${input.cursor}'}, attempt_timeout: 2s, retry: {max_attempts: 20}}";
+    // No run id is given, so that only the id of the event prevents a second run.
+    let start = |workflow: &str, n: &str| format!("start: {{workflow: {workflow}, labels: {{n: '${{{n}}}'}}, input: {{n: '${{{n}}}'}}}}");
+    User::admin(&cluster).apply(
+        &[
+            doc("Workflow", "fetch", &format!("steps: [{fetch}], output: '${{steps.a.output}}'")),
+            workflow("first", "{id: a, set: 1}"),
+            workflow("second", "{id: a, set: 1}"),
+            doc(
+                "Trigger",
+                "poll",
+                &format!(
+                    "poll: {{workflow: fetch, every: 1s, first_cursor: 0}}, event_id: '${{event.body}}', {}",
+                    start("first", "event.body")
+                ),
+            ),
+            doc("Trigger", "after", &format!("after: {{workflows: [first]}}, {}", start("second", "event.body.input.n"))),
+        ]
+        .concat(),
+    );
+    for round in 1..=4 {
+        let worker = source(&cluster);
+        there.store(round * EVENTS / 4, Ordering::SeqCst);
+        eventually("events are on their way", || async { (fetched.load(Ordering::SeqCst) > round * EVENTS / 4 - 150).then_some(()) }).await;
+        let leader = cluster.leader_of(u32::from(round % 2 == 0)).await;
+        cluster.kill(leader);
+        drop(worker);
+        cluster.restart(leader);
+        cluster.ready().await;
+    }
+    let (_worker, user) = (source(&cluster), User::admin(&cluster));
+    user.until("triggers describe poll", "1000").await;
+    for workflow in ["second", "first"] {
+        let runs = until_runs(&user, workflow, 1_000).await;
+        let events: BTreeSet<_> = runs.iter().map(|run| run["labels"]["n"].as_str().unwrap()).collect();
+        assert_eq!((runs.len(), events.len()), (1_000, 1_000), "{workflow}");
+    }
+}
