@@ -64,7 +64,8 @@ fn race(step: &mut Step, rng: &mut Rng) {
     let tries = Step { undo: Some(Undo { work: work.clone(), retry: Retry::DEFAULT }), ..plain(named("tries"), Kind::Task(work)) };
     let needs = vec![Need { step: tries.id.clone(), accept: Vec::new() }];
     let gives_up = Step { needs, ..plain(named("gives_up"), Kind::Silence { timeout_ms: rng.between(10, 400) }) };
-    let loser = plain(named("loses"), Kind::Group(vec![tries, gives_up]));
+    let drops_out = |step| Step { continue_on_error: true, ..step };
+    let loser = drops_out(plain(named("loses"), Kind::Group(vec![tries, gives_up])));
     let winner = Step { retry: step.retry.take(), undo: step.undo.take(), ..plain(named("wins"), step.kind.clone()) };
-    step.kind = Kind::Race(vec![winner, loser]);
+    step.kind = Kind::Race(vec![drops_out(winner), loser]);
 }

@@ -254,9 +254,9 @@ impl Oracle<'_> {
             Kind::Wait { .. } | Kind::Set | Kind::Signal => Outcome::new(End::Succeeded),
             Kind::Approval { approve } => Outcome::new(if *approve { End::Succeeded } else { End::Fatal }),
             Kind::Silence { .. } | Kind::Fail => Outcome::new(End::Fatal),
-            // A branch that fails compensates its own steps, as one whose failure is handled does.
+
             Kind::Race(steps) => {
-                let mut outcome = self.step(&Step { continue_on_error: true, ..steps[0].clone() }, &BTreeMap::new(), position);
+                let mut outcome = self.step(&steps[0], &BTreeMap::new(), position);
                 outcome.end = match outcome.end {
                     End::Succeeded => End::Succeeded,
                     End::Handled => End::Fatal,

@@ -315,6 +315,8 @@ impl Undoing {
     fn begin(&self, scope: &Option<StepId>, step: &StepId, world: &World) {
         let side_by_side = scope.as_ref().and_then(|scope| world.run.planned(scope)).is_some_and(|container| match &container.kind {
             PlannedKind::ForEach(items) => items.compensate_parallel > 1,
+            // The losers of a race are undone while its winner stays.
+            PlannedKind::Group(group) => group.race,
             _ => false,
         });
         // A scope that undoes its own work has no recorded end yet.

@@ -204,7 +204,7 @@ mod tests {
     fn each_kind_of_the_api_has_a_row_and_all_calls() {
         assert_eq!(schema::resources().len(), KINDS.len());
         for message in schema::resources() {
-            let kind = Kind::named(message.name()).unwrap();
+            let kind = Kind::named(schema::kind_name(message.name())).unwrap();
             assert_eq!(kind.noun, kind.name.to_lowercase());
             let apply = Definition::new(kind, DynamicMessage::new(message)).apply(false).unwrap();
             assert!(apply.codec.response.get_field_by_name("changed").is_some(), "{}", apply.path);

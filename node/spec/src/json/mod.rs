@@ -31,6 +31,7 @@ use crate::render::POOL;
 const PACKAGE: &str = "quorus.v1";
 const PAYLOAD: &str = "quorus.v1.Payload";
 const WORKFLOW: &str = "quorus.v1.Workflow";
+const STEP_TEMPLATE: &str = "quorus.v1.StepTemplate";
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
 /// The suffix of the field for a payload that is not JSON.
 const RAW: &str = "_raw";

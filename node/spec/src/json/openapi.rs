@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value, json};
 
-use super::{PACKAGE, PAYLOAD, RAW, TIMESTAMP, WORKFLOW, http_path, is_payload, methods};
+use super::{PACKAGE, PAYLOAD, RAW, STEP_TEMPLATE, TIMESTAMP, WORKFLOW, http_path, is_payload, methods};
 use crate::{
     language::{
         comments,
@@ -137,6 +137,9 @@ impl Schemas {
                 WORKFLOW => {
                     let about = "A workflow in the form of a file. `quorus schema` prints its JSON Schema.";
                     json!({"type": "object", "description": about, "additionalProperties": true})
+                }
+                STEP_TEMPLATE => {
+                    json!({"type": "object", "description": "A template in the form of a file.", "additionalProperties": true})
                 }
                 PAYLOAD => raw_payload(),
                 _ => self.object(message),

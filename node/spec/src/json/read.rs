@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use prost::Message;
-use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Wire};
+use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage as _, Value as Wire};
 use quorus_proto::v1::{Payload, Template};
 use serde::de::DeserializeOwned;
 
-use super::{RAW, TIMESTAMP, WORKFLOW, is_payload, text};
+use super::{RAW, STEP_TEMPLATE, TIMESTAMP, WORKFLOW, is_payload, text};
 use crate::{
     language::schema::{DURATION, TEMPLATE, suggestion},
     parse_duration, render,
@@ -40,7 +40,7 @@ pub fn read(descriptor: &MessageDescriptor, json: &str) -> Result<DynamicMessage
     Reader { field_count: 0 }.message(descriptor, json.trim(), "")
 }
 
-/// The recursion ends soon: only workflows have messages that contain themselves, and their reader limits the depth.
+/// The recursion ends soon: only workflows and templates have messages that contain themselves, and their reader limits the depth.
 struct Reader {
     field_count: usize,
 }
@@ -48,7 +48,7 @@ struct Reader {
 impl Reader {
     fn message(&mut self, descriptor: &MessageDescriptor, json: &str, path: &str) -> Result<DynamicMessage, Mistake> {
         match descriptor.full_name() {
-            WORKFLOW => workflow(descriptor, json, path),
+            WORKFLOW | STEP_TEMPLATE => definition(descriptor, json, path),
             TEMPLATE => dynamic(descriptor, &Template { json: text::compact(json) }, path),
             TIMESTAMP => {
                 let time = serde_json::from_str::<String>(json).ok().and_then(|time| time.parse::<prost_types::Timestamp>().ok());
@@ -156,17 +156,22 @@ impl Reader {
 }
 
 /// Reads a workflow in the form that it has in a file.
-fn workflow(descriptor: &MessageDescriptor, json: &str, path: &str) -> Result<DynamicMessage, Mistake> {
+fn definition(descriptor: &MessageDescriptor, json: &str, path: &str) -> Result<DynamicMessage, Mistake> {
     if !json.starts_with('{') {
         return Err(wrong(path, "a definition as an object (the text of a file goes into `source`)", json));
     }
-    let read = crate::read(json, path);
-    if let Some(found) = read.diagnostics.iter().find(|found| found.is_error()) {
+    let (message, diagnostics) = if descriptor.full_name() == WORKFLOW {
+        let read = crate::read(json, path);
+        (Some(dynamic(descriptor, &read.workflow.unwrap_or_default(), path)?), read.diagnostics)
+    } else {
+        crate::read_resources(json, path).pop().map(|read| (read.message, read.diagnostics)).unwrap_or_default()
+    };
+    if let Some(found) = diagnostics.iter().find(|found| found.is_error()) {
         let parts: Vec<&str> =
             [&found.message, &found.label, &found.hint].map(String::as_str).into_iter().filter(|part| !part.is_empty()).collect();
         return Err(mistake(format!("{path}.{}", found.path).trim_end_matches('.'), parts.join("; ")));
     }
-    dynamic(descriptor, &read.workflow.unwrap_or_default(), path)
+    message.filter(|message| message.descriptor() == *descriptor).ok_or_else(|| mistake(path, "is a definition of another kind"))
 }
 
 fn choice(of: &EnumDescriptor, json: &str, path: &str) -> Result<i32, Mistake> {

@@ -5,7 +5,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, 
 use quorus_proto::{REFERENCE_ENCODING, v1::Payload};
 use serde_json::{Value, json};
 
-use super::{RAW, TIMESTAMP, WORKFLOW, is_payload, text};
+use super::{RAW, STEP_TEMPLATE, TIMESTAMP, WORKFLOW, is_payload, text};
 use crate::{
     language::schema::{DURATION, TEMPLATE},
     render,
@@ -15,6 +15,9 @@ use crate::{
 pub fn write(message: &DynamicMessage) -> String {
     if matches!(message.descriptor().full_name(), WORKFLOW | TEMPLATE | TIMESTAMP | DURATION) {
         return render::object(message).to_string();
+    }
+    if message.descriptor().full_name() == STEP_TEMPLATE {
+        return crate::to_json_value(&message.transcode_to::<quorus_proto::v1::StepTemplate>().unwrap_or_default()).to_string();
     }
     let members: Vec<_> = message.fields().map(|(field, wire)| member(&field, wire)).collect();
     format!("{{{}}}", members.join(","))

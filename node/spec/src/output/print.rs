@@ -42,7 +42,8 @@ fn fields(message: &DynamicMessage) -> Map<String, Value> {
     set.sort_by_key(|(field, _)| rank(field));
     let mut map = Map::new();
     for (field, value) in set {
-        let (name, value) = expression_as_duration(&field, value).unwrap_or_else(|| (field.name().to_owned(), print(&field.kind(), value)));
+        let short = expression_as_duration(&field, value).filter(|(duration, _)| !message.has_field_by_name(duration));
+        let (name, value) = short.unwrap_or_else(|| (field.name().to_owned(), print(&field.kind(), value)));
         map.insert(name, value);
     }
     map

@@ -37,6 +37,11 @@ fn is_resource(text: &str) -> bool {
     ["Workflow", "Limit", "Secret", "Slo", "Notifier"].iter().any(|kind| text.lines().any(|line| line == format!("kind: {kind}")))
 }
 
+/// Takes one result for each document of a text, and keeps those of the workflows.
+fn workflows_among<T>(text: &str, results: Vec<T>) -> Vec<T> {
+    results.into_iter().zip(read_resources(text, "example")).filter(|(_, read)| read.kind == "Workflow").map(|(result, _)| result).collect()
+}
+
 #[test]
 fn every_example_loads_without_a_warning_and_survives_printing() {
     let mut seen = 0;
@@ -49,7 +54,7 @@ fn every_example_loads_without_a_warning_and_survives_printing() {
         for resource in read_resources(&text, &name) {
             assert!(resource.diagnostics.is_empty(), "{}", render_all(&resource.diagnostics, &text, false));
         }
-        for loaded in quorus_spec::load_all(&text, &name).into_iter().filter(|_| text.contains("kind: Workflow\n")) {
+        for loaded in workflows_among(&text, quorus_spec::load_all(&text, &name)) {
             let loaded = loaded.unwrap_or_else(|diagnostics| panic!("{}", render_all(&diagnostics, &text, false)));
             assert!(loaded.warnings.is_empty(), "{}", render_all(&loaded.warnings, &text, false));
             if path.parent() == Some(&examples()) {
@@ -89,7 +94,7 @@ fn the_schema_for_editors_accepts_every_example() {
         if !is_resource(&text) {
             continue;
         }
-        for read in quorus_spec::read_all(&text, "example").into_iter().filter(|_| text.contains("kind: Workflow\n")) {
+        for read in workflows_among(&text, quorus_spec::read_all(&text, "example")) {
             // The printed form uses the same shorthands as people do.
             let found = schema.violations(&quorus_spec::to_json_value(&read.workflow.unwrap()));
             assert!(found.is_empty(), "{}: {found:#?}", path.display());

@@ -28,6 +28,10 @@ fn filled(of: &MessageDescriptor, depth: usize) -> DynamicMessage {
         "quorus.v1.Payload" => return dynamic(&v1::Payload { data: r#"{"data":"MQ=="}"#.into(), encoding: String::new() }),
         "quorus.v1.Template" => return dynamic(&v1::Template { json: r#"{"a":"${b}"}"#.into() }),
         "quorus.v1.Workflow" => return dynamic(&quorus_spec::read(include_str!("../data/release.yaml"), "x").workflow.unwrap()),
+        "quorus.v1.StepTemplate" => {
+            let shipped = quorus_spec::read_resources(include_str!("../../library/slack.yaml"), "x");
+            return dynamic(&shipped[0].decode::<v1::StepTemplate>().unwrap());
+        }
         _ => {}
     }
     let single = |kind: Kind| match kind {
@@ -146,4 +150,11 @@ fn the_openapi_file_says_what_the_code_says() {
         fs::write(path, &text).unwrap();
     }
     assert!(fs::read_to_string(path).unwrap() == text, "docs/openapi.json is out of date: UPDATE=1 make test ONLY=the_openapi_file");
+}
+
+#[test]
+fn a_template_that_is_nested_too_deep_is_refused() {
+    let steps = format!("{}[]{}", r#"[{"id":"a","group":{"steps":"#.repeat(5_000), "}}]".repeat(5_000));
+    let template = format!(r#"{{"api_version":"quorus/v1","kind":"Template","metadata":{{"name":"t"}},"spec":{{"steps":{steps}}}}}"#);
+    assert!(read(&descriptor("ApplyTemplateRequest"), &format!(r#"{{"template":{template}}}"#)).is_err());
 }

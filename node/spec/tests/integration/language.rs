@@ -132,8 +132,8 @@ fn secrets_stand_only_where_they_are_resolved() {
     only("not-an-ancestor", "{steps: [{id: a, task: {type: t}}, {id: b, task: {type: t}, with: '${secrets[«steps».a.output]}'}]}");
     only("secret-not-allowed", "{steps: [{id: a, set: '${«secrets».x}'}]}");
     only("secret-not-allowed", "{steps: [{id: a, if: '«secrets».x == \"\"', set: 1}]}");
-    only("secret-not-allowed", "{steps: [{id: a, http: {url: 'https://x.org/${«secrets».x}'}}]}");
-    only("secret-not-allowed", "{steps: [{id: a, http: {url: 'https://x.org', query: {key: '${«secrets».x}'}}}]}");
+    let loaded = plan("{steps: [{id: a, http: {url: 'https://x.org/${secrets.x}', query: {key: '${secrets.y}'}}}]}");
+    assert_eq!(loaded.plan.steps[0].kind.task().unwrap().secrets.names(None), ["x", "y"]);
     only("secret-not-allowed", "{steps: [{id: a, workflow: {name: w}, with: '${«secrets».x}'}]}");
     only("secret-not-allowed", "{steps: [{id: a, task: {type: t}, with: '${size(«secrets».x)}'}]}");
     only("reserved-text", "{steps: [{id: a, task: {type: t}, with: '«{»{quorus.secret:x}}'}]}");

@@ -167,7 +167,7 @@ fn durations() {
     step("bad-duration", "task: {type: exec}, timeout: «30x»");
     step("bad-duration", "task: {type: exec}, timeout: «1month»");
     step("bad-duration", "task: {type: exec}, timeout: «-5s»");
-    step("bad-duration", "task: {type: exec}, timeout: «\"${input.t}\"»");
+    step("bad-duration", "task: {type: exec}, attempt_timeout: «\"${input.t}\"»");
     step("bad-duration", "task: {type: exec}, timeout: «{seconds: 3}»");
     step("bad-duration", "wait: {for: «\"${input.t}s\"»}");
 }

@@ -248,6 +248,8 @@ fn every_error_code_is_listed() {
     used.remove("max-interval");
     // And these are words of OpenAPI.
     used.retain(|word| !["date-time", "x-extensible-enum"].contains(&word.as_str()));
+    // These are names of shipped templates.
+    used.retain(|word| !root().join(format!("node/spec/library/{word}.yaml")).exists());
     // The rules for applying name some of these.
     let of_nodes = listed("## Further errors and warnings");
     let listed = listed("## Errors and warnings");

@@ -214,7 +214,7 @@ proptest! {
 fn every_field_takes_part() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut seen = std::collections::BTreeSet::new();
-    for _ in 0..200 {
+    for _ in 0..600 {
         let choices = choices().new_tree(&mut runner).unwrap().current();
         let text = to_yaml(&workflow(choices));
         seen.extend(text.split(|c: char| !c.is_ascii_lowercase() && c != '_').map(str::to_owned));

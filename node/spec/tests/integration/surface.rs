@@ -18,7 +18,7 @@ fn accepts(schema: &Value) -> Vec<String> {
     forms.extend(each("anyOf").flat_map(accepts));
     forms.extend(inner("items", "list"));
     forms.extend(inner("additionalProperties", "mapping"));
-    if forms.is_empty() {
+    if forms.is_empty() || (schema.get("anyOf").is_some() && schema.get("type").is_some()) {
         match &schema["type"] {
             Value::Null => forms.push("anything".to_owned()),
             Value::Array(types) => forms.extend(types.iter().map(text)),

@@ -35,7 +35,7 @@ async fn serve(counts: &Arc<Counts>) -> String {
     // "robot:pl4nted-password"
     let basic = "Basic cm9ib3Q6cGw0bnRlZC1wYXNzd29yZA==";
     let token = async move |headers: HeaderMap, body: String| {
-        if given(&headers) != basic || body != "grant_type=client_credentials&scope=a+b" {
+        if given(&headers) != basic || body != "grant_type=client_credentials&scope=a%20b" {
             return (StatusCode::UNAUTHORIZED, json!({"error": "invalid_client"}).to_string());
         }
         let token = format!("pl4nted-token-{}", of_token.tokens.fetch_add(1, SeqCst));

@@ -37,7 +37,7 @@ async fn a_workflow_keeps_its_copy_of_a_template_until_it_is_applied_again() {
     assert_eq!(output(&user, "first"), json!(["hello Ada\n", "hello $(Bob)\n"]));
     has(&user.ok("runs logs first"), &["a-say", "hello Ada", "b-say", "hello $(Bob)"]);
 
-    has(&user.typed("diff -f -", &greet("bye", "")).1, &["behind", "`w`"]);
+    has(&user.typed("diff -f -", &greet("bye", "")).1, &["default/w is behind"]);
     user.apply(&greet("bye", ""));
     assert_eq!(output(&user, "second")[0], "hello Ada\n");
     has(&user.ok("templates list"), &["greet", "w"]);
