@@ -230,6 +230,7 @@ if ((format >= 5)); then
     quietly policies override no-undoing --run elder --for 7d --reason "of this run alone"
     quietly cluster set rules lenient --reason "the limits name no namespaces"
     until_true "the child of run elder has started" has_event elder child_started
+    until_step raced "counts-rounds[1].counts-rest" waiting
 fi
 
 echo "golden: asks" >&2

@@ -42,3 +42,56 @@ metadata: {name: member, namespace: other}
 spec:
   steps:
     - {id: a, set: 1}
+---
+api_version: quorus/v1
+kind: Template
+metadata: {name: count}
+spec:
+  steps:
+    - id: rounds
+      repeat:
+        initial: "${input.from}"
+        steps: [{id: rest, wait: {for: "${index == 1 ? '1h' : '1ms'}"}}]
+        next: "${carried + 1}"
+        until: index == 2
+        max_iterations: 3
+  output: "${steps.rounds.output.carried}"
+---
+# At the stop, the race is open, and the loop in the template carries a value.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: raced}
+spec:
+  on_step_failure: finish
+  steps:
+    - id: first
+      group:
+        race: true
+        steps:
+          - {id: counts, use: count, with: {from: "${input.from}"}}
+          - {id: never, signal: {name: never}, timeout: "${string(input.from) + '00d'}"}
+  output: "${steps.first.output.output}"
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: fetch}
+spec:
+  retention: 365d
+  steps:
+    - {id: events, set: [1]}
+  output: {events: "${steps.events.output}", cursor: 1}
+---
+api_version: quorus/v1
+kind: Trigger
+metadata: {name: polls}
+spec:
+  poll: {workflow: fetch, every: 365d}
+  event_id: "${event.body}"
+  start: {workflow: raced, run_id: raced, input: {from: "${event.body}"}}
+---
+api_version: quorus/v1
+kind: Trigger
+metadata: {name: follows}
+spec:
+  after: {workflows: [raced]}
+  start: {workflow: youngest, run_id: follower, labels: {team: "${event.body.output}"}}

@@ -45,7 +45,8 @@ fn entry(run: &Run, id: &StepId, state: &StepState) {
         assert_eq!(state.timers().count(), 0, "{id}: {state:?}");
         assert!(state.ended_at.is_some(), "{id}: {state:?}");
         if state.end_seq == 0 {
-            let has_items = matches!(run.planned(id).unwrap().kind, PlannedKind::ForEach(_));
+            // A repair may need the items, or the first carried value, again.
+            let has_items = matches!(run.planned(id).unwrap().kind, PlannedKind::ForEach(_) | PlannedKind::Repeat(_));
             assert!((has_items || state.input.is_none()) && state.checkpoint.is_none(), "{id}: {state:?}");
         }
     }
