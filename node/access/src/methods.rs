@@ -360,7 +360,8 @@ mod tests {
                 match needs {
                     Needs::Permission(_, Place::Field) => assert_eq!(field, "namespace", "{name}"),
                     Needs::Permission(_, Place::Definition) => {
-                        let definitions = ["Maintenance", "Schedule", "Slo", "StepTemplate", "Trigger"].map(|name| format!(".quorus.v1.{name}"));
+                        let definitions =
+                            ["Maintenance", "Schedule", "Slo", "StepTemplate", "Trigger"].map(|name| format!(".quorus.v1.{name}"));
                         assert!(definitions.iter().any(|known| known == kind), "{name}: {kind}");
                     }
                     Needs::Permission(permission, Place::All) => {
