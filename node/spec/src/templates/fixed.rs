@@ -206,7 +206,7 @@ impl Filler<'_> {
                 filled.replace_range(range, value);
             }
         }
-        for name in self.secret.iter().filter(|name| reads(&filled, name)) {
+        for name in self.secret.iter().filter(|name| super::reads::reads(path, &filled, name)) {
             let message = format!("the parameter `{name}` has a secret, which can't be computed with or be a part of this text");
             let hint = format!(
                 "the template can only write `${{input.{name}}}`, and ask `has(input.{name})`; give the secret a parameter of its own"
@@ -215,19 +215,4 @@ impl Filler<'_> {
         }
         (filled != text).then(|| filled.into())
     }
-}
-
-/// True if an expression in the text reads the value of a parameter.
-fn reads(text: &str, name: &str) -> bool {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let is_whole = expressions(text).any(|(_, source)| source == "input");
-    is_whole
-        || [format!("input.{name}"), format!("input.?{name}"), format!("input['{name}']"), format!("input[\"{name}\"]")].iter().any(
-            |path| {
-                let is_read = |at: usize| {
-                    !text[at + path.len()..].starts_with(is_part) && !text[..at].ends_with("has(") && !text[..at].ends_with(is_part)
-                };
-                text.match_indices(path.as_str()).any(|(at, _)| is_read(at))
-            },
-        )
 }

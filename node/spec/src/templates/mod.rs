@@ -12,6 +12,7 @@ pub(crate) mod fixed;
 pub(crate) mod library;
 pub(crate) mod origins;
 mod parameters;
+mod reads;
 pub(crate) mod shipped;
 
 use quorus_proto::v1::{Step, step::Kind};

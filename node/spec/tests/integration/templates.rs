@@ -65,3 +65,20 @@ fn a_secret_parameter_goes_only_where_secrets_may_go() {
         }
     }
 }
+
+#[test]
+fn a_template_with_a_secret_parameter_cannot_read_all_of_its_input() {
+    let with = |step: &str| {
+        format!("{{templates: {{t: {{steps: [{{id: b, {step}}}]}}}}, steps: [{{id: a, use: t, with: {{n: 1, key: '${{secrets.k}}'}}}}]}}")
+    };
+    for read in ["input", "json.encode(input)", "[input]", " input . key ", "input['k' + 'ey']", "{'a': 1}.merge(input)", "input.merge({})"]
+    {
+        assert!(refusal(&with(&format!("set: \"${{{read}}}\""))).contains("secret-not-allowed"), "{read}");
+    }
+    for condition in ["input.key == ''", "json.encode(input) == ''"] {
+        assert!(refusal(&with(&format!("set: 1, if: \"{condition}\""))).contains("secret-not-allowed"), "{condition}");
+    }
+    for text in ["${input.n + 1} is the input", "${has(input.key) ? 'input' : ''}", "see input.key", "${{'input': input.n}.input}"] {
+        plan(&with(&format!("set: \"{text}\"")));
+    }
+}
