@@ -235,6 +235,10 @@ impl Kind {
 }
 
 impl Step {
+    /// A step without needs, conditions, retries or a compensation.
+    pub fn plain(id: String, kind: Kind) -> Self {
+        Self { id, needs: Vec::new(), only_variant: None, run_on: RunOn::Success, continue_on_error: false, retry: None, undo: None, kind }
+    }
     /// The step's retry policy, or the default.
     pub fn policy(&self) -> Retry {
         self.retry.unwrap_or(Retry::DEFAULT)

@@ -2,7 +2,7 @@
 
 use quorus_chaos_base::random::Rng;
 
-use super::model::{Kind, Need, Retry, RunOn, Step, Undo, Work};
+use super::model::{Kind, Need, Retry, Step, Undo, Work};
 
 /// Turns some groups into uses of templates, and some steps into races that only they can win.
 pub(crate) fn rewrite(steps: &mut [Step], rng: &mut Rng) {
@@ -50,22 +50,12 @@ fn rename(steps: &mut [Step], prefix: &str) {
 /// Moves the work of a step into a branch. The other branch has a task with a compensation, and fails after it.
 fn race(step: &mut Step, rng: &mut Rng) {
     let named = |suffix: &str| format!("{}_{suffix}", step.id);
-    let plain = |id: String, kind: Kind| Step {
-        id,
-        needs: Vec::new(),
-        only_variant: None,
-        run_on: RunOn::Success,
-        continue_on_error: false,
-        retry: None,
-        undo: None,
-        kind,
-    };
     let work = Work { ms: rng.between(0, 200), ..Work::default() };
-    let tries = Step { undo: Some(Undo { work: work.clone(), retry: Retry::DEFAULT }), ..plain(named("tries"), Kind::Task(work)) };
+    let tries = Step { undo: Some(Undo { work: work.clone(), retry: Retry::DEFAULT }), ..Step::plain(named("tries"), Kind::Task(work)) };
     let needs = vec![Need { step: tries.id.clone(), accept: Vec::new() }];
-    let gives_up = Step { needs, ..plain(named("gives_up"), Kind::Silence { timeout_ms: rng.between(10, 400) }) };
+    let gives_up = Step { needs, ..Step::plain(named("gives_up"), Kind::Silence { timeout_ms: rng.between(10, 400) }) };
     let drops_out = |step| Step { continue_on_error: true, ..step };
-    let loser = drops_out(plain(named("loses"), Kind::Group(vec![tries, gives_up])));
-    let winner = Step { retry: step.retry.take(), undo: step.undo.take(), ..plain(named("wins"), step.kind.clone()) };
+    let loser = drops_out(Step::plain(named("loses"), Kind::Group(vec![tries, gives_up])));
+    let winner = Step { retry: step.retry.take(), undo: step.undo.take(), ..Step::plain(named("wins"), step.kind.clone()) };
     step.kind = Kind::Race(vec![drops_out(winner), loser]);
 }

@@ -209,16 +209,7 @@ impl Drawing<'_> {
 
     fn step(&mut self, around: ScopeProperties, before: &[Step], variants: u32, by_item: &mut bool) -> Step {
         let kind = self.kind(around, variants, by_item);
-        let mut step = Step {
-            id: self.id(prefix(&kind)),
-            needs: Vec::new(),
-            only_variant: None,
-            run_on: RunOn::Success,
-            continue_on_error: false,
-            retry: None,
-            undo: None,
-            kind,
-        };
+        let mut step = Step::plain(self.id(prefix(&kind)), kind);
         if variants > 1 && !before.is_empty() && self.rng.chance(0.15) {
             step.only_variant = Some(self.rng.between(0, u64::from(variants) - 1) as u32);
         }
