@@ -108,7 +108,7 @@ fn files(imported: &[Imported]) -> BTreeMap<PathBuf, String> {
     files
 }
 
-/// Writes nothing if that would replace a file that somebody may have edited.
+/// Writes the files. Without `overwrite`, it writes none if one of them exists with another content.
 fn write(folder: &Path, files: &BTreeMap<PathBuf, String>, overwrite: bool) -> Result<(), Failure> {
     let differs = |(path, text): &(&PathBuf, &String)| fs::read(folder.join(path)).is_ok_and(|known| known != text.as_bytes());
     if let Some((path, _)) = files.iter().find(differs).filter(|_| !overwrite) {
