@@ -10,6 +10,7 @@
 # The tests find quorus and quorusd in $QUORUS_PROGRAMS.
 set -euo pipefail
 library=$(cd "$(dirname "${BASH_SOURCE[0]}")/../client/typescript" && pwd)
+examples=../../examples/durable-functions/typescript
 
 [[ ${1:-} != program ]] || exec node "$library/build/program.js" "${@:2}"
 
@@ -30,7 +31,7 @@ make_from() { # make_from RESULT COMMAND PATH...
 
 tools() { npm ci --ignore-scripts --prefer-offline --no-audit --no-fund --loglevel=error; }
 generate() { buf generate; }
-compile() { rm -rf dist build && tsc && tsc --project conformance; }
+compile() { rm -rf dist build && tsc && tsc --project conformance && tsc --project test; }
 
 install() {
     if ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' 2>/dev/null; then
@@ -39,7 +40,7 @@ install() {
     fi
     make_from node_modules tools package-lock.json
     make_from src/gen generate buf.gen.yaml ../../proto/proto/quorus/v1
-    make_from build compile tsconfig.json src conformance
+    make_from build compile tsconfig.json src conformance test/tsconfig.json "$examples"
 }
 
 case ${1:-} in
@@ -49,6 +50,7 @@ lint)
     install
     oxlint --deny-warnings
     prettier --check --log-level warn .
+    (cd "$examples" && oxlint --deny-warnings --config "$library/.oxlintrc.json" && prettier --check --log-level warn .)
     # The scripts of the web console are checked with the same tools. Their types are in comments.
     cd ../../node/console
     tsc
@@ -58,7 +60,7 @@ lint)
 test)
     install
     shift
-    files=(test/*.test.js)
+    files=(test/*.test.js build/examples/*.test.js)
     patterns=()
     if (($#)); then
         # Files without such a test would start their clusters for nothing.

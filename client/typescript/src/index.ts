@@ -1,5 +1,5 @@
 /**
- * The client and the worker for Quorus. `quorus-sdk/testing` starts a cluster for tests, and `quorus-sdk/api/*` has the
+ * The client and the worker for Quorus. `quorus-sdk/testing` has tools for tests, and `quorus-sdk/api/*` has the
  * generated messages of the API.
  *
  * @packageDocumentation
@@ -8,8 +8,20 @@
 export { type Applied, Client, type ClientOptions, type StartOptions } from "./client/client.js";
 export { type ChangeOptions, type Logs, RunFailedError, RunHandle } from "./client/run-handle.js";
 export type { CallOptions } from "./client/session.js";
-export type { EventType, Failure, LogLine, Run, RunEvent, RunStatus, StepState, StepStatus } from "./client/views.js";
+export type {
+  EventType,
+  Failure,
+  JournalEntry,
+  LogLine,
+  Run,
+  RunEvent,
+  RunStatus,
+  StepState,
+  StepStatus,
+} from "./client/views.js";
 export type { ConnectionOptions } from "./connection/settings.js";
+export { ChildFailed, StepFailed } from "./durable/errors.js";
+export type { Duration } from "./durable/time.js";
 export { Encryption, type EncryptionOptions } from "./encryption.js";
 export {
   ApiError,
@@ -27,9 +39,9 @@ export { RawValue } from "./payload.js";
 export type { Schema } from "./schema.js";
 export type { SecretsOptions } from "./secrets/secrets.js";
 export { VERSION } from "./version.js";
-export type { Context } from "./worker/context.js";
+export type { Calls, Context, Received, StepName } from "./worker/context.js";
 export { type Cancellation, CancelledError, ReleasedError, TaskError, type TaskErrorOptions } from "./worker/errors.js";
-export { type Handler, type Task, task, type TaskOptions } from "./worker/task.js";
+export { type Child, type Handler, type Task, task, type TaskOptions, type Undo } from "./worker/task.js";
 export { Worker, type WorkerOptions } from "./worker/worker.js";
 export { expr, type Expression, type Ref, type Template, text } from "./workflow/expression.js";
 export type {

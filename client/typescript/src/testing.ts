@@ -1,5 +1,5 @@
 /**
- * Starts a real cluster for tests.
+ * Starts a real cluster for tests, or plays a function without one.
  *
  * @packageDocumentation
  */
@@ -11,6 +11,8 @@ import type { Environment } from "./environment.js";
 import { QuorusError } from "./errors.js";
 import { defaultLogger } from "./logger.js";
 import { Worker, type WorkerOptions } from "./worker/worker.js";
+
+export { play, type Played, type PlayedSignal, type PlayOptions } from "./durable/play.js";
 
 /** Options of {@link DevCluster.start}. */
 export interface DevClusterOptions {

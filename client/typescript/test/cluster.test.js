@@ -190,7 +190,7 @@ test("encrypted fields and checkpoints are readable only with the key", async ()
   const run = await startTask(cluster.client({ encryption }), pay, { card: "4111-1234" });
   assert.deepEqual(await run.result(), { card: "4111-1234", last: "1234" });
   for await (const { payload } of client.run(run.id).watch())
-    assert.doesNotMatch(JSON.stringify([payload]), /4111-|quorus\.steps/);
+    assert.doesNotMatch(JSON.stringify([payload]), /4111-|quorus\.steps|^\["1234"/);
   assert.match((await client.run(run.id).result()).card, /^\{\{quorus\.encrypted:k1:/);
 });
 

@@ -1,6 +1,6 @@
 // What the compiler must accept and refuse. It is compiled with the samples of the manual, and never run.
 
-import { Client, expr, type Expression, StepTemplate, task, Workflow } from "quorus-sdk";
+import { Client, type Context, expr, type Expression, StepTemplate, task, Workflow } from "quorus-sdk";
 import { z } from "zod";
 
 const Order = z.object({ cents: z.number(), tags: z.array(z.string()).default([]) });
@@ -71,3 +71,22 @@ export async function start(client: Client): Promise<[number, (number | null)[],
   if (steps[0]?.status === "done") startedAt?.getTime();
   return [length, all, status === "succeeded" ? status : undefined];
 }
+
+export async function durable(ctx: Context, client: Client): Promise<[number, string, string, string]> {
+  const release = (seat: string) => seat;
+  const any = await ctx.step("any", () => JSON.parse("1"));
+  const seat = await ctx.step({ name: "seat", undo: release }, async (row: number) => `${row}A`, any);
+  await ctx.step("nothing", async () => {});
+  await ctx.step("generic", <T>(value: T) => value, { at: new Date(), tags: ["a"] });
+  // @ts-expect-error: the undo takes another result
+  await ctx.step({ name: "count", undo: release }, () => 1);
+  // @ts-expect-error: there may be no signal
+  (await ctx.receive("go", "1h")).name.trim();
+  // @ts-expect-error: the input does not fit
+  await client.start(ship, { receipt: 1 });
+  const { at } = await (await client.start(charge, { cents: 1 })).result();
+  return [await ctx.child(ship, { receipt: "r" }), seat, at, (await ctx.receive<string>(["a", "b"])).value];
+}
+
+// A helper of a program may pass any result on.
+export const logged = <T>(ctx: Context, name: string, call: () => Promise<T>) => ctx.step(name, call);

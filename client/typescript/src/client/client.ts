@@ -8,8 +8,10 @@ import { ApiError, ConfigurationError, QuorusError, type Violation } from "../er
 import { RunSchema } from "../gen/quorus/v1/common_pb.js";
 import { ConflictPolicy, ReusePolicy, RunService } from "../gen/quorus/v1/run_pb.js";
 import { type Problem, WorkflowService } from "../gen/quorus/v1/workflow_pb.js";
-import { stringifyJson, unicodeEscape } from "../json.js";
-import type { Workflow } from "../workflow/workflow.js";
+import { type Serialized, stringifyJson, unicodeEscape } from "../json.js";
+import { activeTrace } from "../tracing.js";
+import { isTask, nameOfChild, type Task } from "../worker/task.js";
+import { Workflow, workflowOf } from "../workflow/workflow.js";
 import { RunHandle } from "./run-handle.js";
 import { type CallOptions, Session } from "./session.js";
 import type { Run } from "./views.js";
@@ -39,7 +41,7 @@ export interface StartOptions extends CallOptions {
   onConflict?: Lowercase<Exclude<keyof typeof ConflictPolicy, "UNSPECIFIED">>;
   /** What happens if a run with this id has ended. Default: `allow`. */
   onReuse?: Lowercase<Exclude<keyof typeof ReusePolicy, "UNSPECIFIED">>;
-  /** The W3C trace context, which the tasks of the run get. */
+  /** The W3C trace context, which the tasks of the run get. Default: that of the active span of OpenTelemetry. */
   traceparent?: string;
 }
 
@@ -74,6 +76,8 @@ export class Client implements Disposable {
   readonly #session: Session;
   /** Of this client's last `apply`. Starts pass it, so that any node knows that version. */
   #revision = 0n;
+  /** Functions whose workflows a start need not apply again. */
+  readonly #applied = new WeakSet<Task<never>>();
 
   constructor(options: ClientOptions = {}) {
     const { env = process.env, timeoutMs = 30_000 } = options;
@@ -89,11 +93,44 @@ export class Client implements Disposable {
 
   /**
    * Makes a new version of a workflow, unless the latest has the same content. A string is a definition in YAML or
-   * JSON, and names its namespace itself.
+   * JSON, and names its namespace itself. A task gets a workflow of its name, in which it runs alone. The `children`
+   * of tasks are applied first, unless they are only named.
    *
    * @throws {ApiError} with the reason `INVALID_WORKFLOW`, and all mistakes in `violations`.
    */
-  async apply(workflow: AnyWorkflow | string, options: CallOptions = {}): Promise<Applied> {
+  apply(workflow: AnyWorkflow | Task<never> | string, options: CallOptions = {}): Promise<Applied> {
+    return this.#applyAll(workflow, new Set(), options);
+  }
+
+  async #applyAll(
+    given: AnyWorkflow | Task<never> | string,
+    seen: Set<object>,
+    options: CallOptions,
+  ): Promise<Applied> {
+    if (typeof given === "string") return this.#applyOne(given, options);
+    seen.add(given);
+    if (isTask(given)) await this.#checkIsFunction(given.type, options);
+    const workflow = isTask(given) ? workflowOf(given) : given;
+    const scopes = workflow instanceof Workflow ? [workflow, workflow.finally, workflow.onAttention] : [];
+    for (const child of scopes.flatMap(({ children }) => [...children])) {
+      if (typeof child !== "string" && !seen.has(child)) await this.#applyAll(child, seen, options);
+    }
+    return this.#applyOne(workflow, options);
+  }
+
+  async #checkIsFunction(name: string, options: CallOptions): Promise<void> {
+    const request = { namespace: this.#session.namespace, name };
+    const found = await this.#session.call(WorkflowService.method.getWorkflow, request, options).catch((error) => {
+      if (!(error instanceof ApiError && error.code === "NOT_FOUND")) throw error;
+    });
+    if (!found || found.workflow?.workflow?.metadata?.labels.function === name) return;
+    const remedy = "Give the task another type, or start that workflow by its name";
+    throw new ConfigurationError(
+      `the workflow \`${name}\` was not made of a function, so it is not replaced. ${remedy}`,
+    );
+  }
+
+  async #applyOne(workflow: AnyWorkflow | string, options: CallOptions): Promise<Applied> {
     const session = this.#session;
     const isText = typeof workflow === "string";
     const text = isText ? workflow : sourceOf(workflow, session.namespace);
@@ -129,22 +166,39 @@ export class Client implements Disposable {
     workflow: Workflow<Input, Output>,
     ...rest: StartArguments<NoInfer<Input>>
   ): Promise<RunHandle<Output>>;
+  /** Starts a function alone. The first start of a client applies it, if the key may do that. */
+  start<Input, Output>(
+    task: Task<Input, Output>,
+    ...rest: StartArguments<NoInfer<Input>>
+  ): Promise<RunHandle<Serialized<Awaited<Output>>>>;
   start<Output = unknown>(workflow: string, input?: unknown, options?: StartOptions): Promise<RunHandle<Output>>;
-  async start(workflow: AnyWorkflow | string, input?: unknown, options: StartOptions = {}): Promise<RunHandle> {
+  async start(
+    what: AnyWorkflow | Task<never> | string,
+    input?: unknown,
+    options: StartOptions = {},
+  ): Promise<RunHandle> {
     const session = this.#session;
     const requestId = options.requestId || randomUUID();
+    const trace = options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
+    const payload = session.payload(input, requestId);
+    if (typeof what !== "string" && isTask(what) && !options.version && !this.#applied.has(what)) {
+      await this.apply(what, options).catch((error: unknown) => {
+        if (!(error instanceof ApiError && error.code === "PERMISSION_DENIED")) throw error;
+      });
+      this.#applied.add(what);
+    }
     const request = {
       namespace: session.namespace,
-      workflow: typeof workflow === "string" ? workflow : workflow.name,
+      workflow: nameOfChild(what),
       workflowVersion: BigInt(options.version ?? 0),
       runId: options.runId,
       requestId,
-      input: session.payload(input, requestId),
+      input: payload,
       labels: options.labels,
       onConflict: choice(ConflictPolicy, "onConflict", options.onConflict),
       onReuse: choice(ReusePolicy, "onReuse", options.onReuse),
       minRevision: this.#revision,
-      traceparent: options.traceparent,
+      ...trace,
       principal: session.principal,
     };
     const { run } = await session.call(RunService.method.startRun, request, options);

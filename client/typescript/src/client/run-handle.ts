@@ -1,11 +1,12 @@
 import { randomUUID } from "node:crypto";
 import { QuorusError } from "../errors.js";
 import { type Run as RunMessage, RunSchema, RunStatus } from "../gen/quorus/v1/common_pb.js";
+import { JournalKind } from "../gen/quorus/v1/journal_pb.js";
 import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
 import { LogService, StepLogLineSchema } from "../gen/quorus/v1/log_pb.js";
-import { HistoryEventSchema, RunService } from "../gen/quorus/v1/run_pb.js";
+import { EventType, type HistoryEvent, HistoryEventSchema, RunService } from "../gen/quorus/v1/run_pb.js";
 import type { CallOptions, Session } from "./session.js";
-import type { Failure, LogLine, Run, RunEvent } from "./views.js";
+import type { Failure, JournalEntry, LogLine, Run, RunEvent } from "./views.js";
 import { watchRun } from "./watch.js";
 
 /** No event has a later sequence, so a watch from here gets only the end of the run. */
@@ -89,6 +90,46 @@ export class RunHandle<Output = unknown> {
     }
   }
 
+  /** Returns the newest value that a function of the run has published under this name, or `undefined`. */
+  async state<Value = unknown>(
+    name: string,
+    options: CallOptions & { step?: string } = {},
+  ): Promise<Value | undefined> {
+    const { events } = await this.#history({ published: name, journalOf: options.step }, options);
+    const event = events.find((one) => publishes(one, name));
+    return event && ((await this.#session.view(HistoryEventSchema, event, options)).payload as Value);
+  }
+
+  /** Yields all values that are published under this name, from the first, until the run ends. */
+  async *follow<Value = unknown>(
+    name: string,
+    options: CallOptions & { step?: string } = {},
+  ): AsyncGenerator<Value, void> {
+    for await (const { events } of this.#watch(1n, options)) {
+      for (const event of events) {
+        if (!publishes(event, name) || (options.step && event.step !== options.step)) continue;
+        yield (await this.#session.view(HistoryEventSchema, event, options)).payload as Value;
+      }
+    }
+  }
+
+  /** Returns the journal of a step, oldest entry first. `main` is the step of a function that runs alone. */
+  async journal(step = "main", options: CallOptions = {}): Promise<JournalEntry[]> {
+    const entries: JournalEntry[] = [];
+    let pageToken = "";
+    do {
+      const page = await this.#history({ journalOf: step, pageToken }, options);
+      for (const event of page.events.filter(({ type }) => type === EventType.STEP_JOURNALED)) {
+        const { journal, payload: value, failure, time } = await this.#session.view(HistoryEventSchema, event, options);
+        const { kind, name, startedAt = time!, endedAt = time!, undo, signal, sender, childRunId } = journal!;
+        const ending = { value, failure, startedAt, endedAt, undo, signal, sender, childRunId };
+        entries.push({ kind: kind as JournalEntry["kind"], name, ...ending });
+      }
+      pageToken = page.nextPageToken;
+    } while (pageToken !== "");
+    return entries.toReversed();
+  }
+
   /** Returns the log lines of the run, or of one step or attempt. */
   async logs(options: CallOptions & { step?: string; attempt?: number } = {}): Promise<Logs> {
     const session = this.#session;
@@ -136,6 +177,11 @@ export class RunHandle<Output = unknown> {
     return { namespace: this.#session.namespace, runId: this.id, principal: this.#session.principal, reason };
   }
 
+  #history(selection: { published?: string; journalOf?: string; pageToken?: string }, options: CallOptions) {
+    const request = { namespace: this.#session.namespace, runId: this.id, runUid: this.uid, ...selection };
+    return this.#session.call(RunService.method.getRunHistory, request, options);
+  }
+
   #watch(fromSequence: bigint, options: CallOptions) {
     const { nodes, namespace } = this.#session;
     const wholeRun = fromSequence === AFTER_ALL_EVENTS;
@@ -164,4 +210,8 @@ export class RunHandle<Output = unknown> {
     }
     return this.#session.view(RunSchema, run, options);
   }
+}
+
+function publishes({ type, journal }: HistoryEvent, name: string): boolean {
+  return type === EventType.STEP_JOURNALED && journal?.kind === JournalKind.PUBLISH && journal.name === name;
 }

@@ -4,6 +4,7 @@
 import type { DescEnum, DescMessage, Message, MessageShape } from "@bufbuild/protobuf";
 import { type Timestamp, timestampDate, TimestampSchema } from "@bufbuild/protobuf/wkt";
 import * as common from "../gen/quorus/v1/common_pb.js";
+import type { JournalKind } from "../gen/quorus/v1/journal_pb.js";
 import type { StepLogLine } from "../gen/quorus/v1/log_pb.js";
 import type * as runs from "../gen/quorus/v1/run_pb.js";
 
@@ -25,6 +26,7 @@ type Field<T> =
   T extends common.StepStatus ? StepStatus :
   T extends common.CompensationState ? Lowercase<keyof typeof common.CompensationState> :
   T extends runs.EventType ? EventType :
+  T extends JournalKind ? Lowercase<keyof typeof JournalKind> :
   T extends common.Payload ? unknown :
   T extends Timestamp ? Date :
   T extends Message ? View<T> :
@@ -41,6 +43,23 @@ export interface Failure extends View<common.Failure> {}
 export interface RunEvent extends View<runs.HistoryEvent> {}
 /** A line that an attempt wrote. */
 export interface LogLine extends View<StepLogLine> {}
+
+/** A call of a durable function that has ended. */
+export interface JournalEntry {
+  readonly kind: "step" | "wait" | "publish";
+  readonly name: string;
+  /** The result of a step, the value of a signal, the output of a child run, or the published value. */
+  readonly value: unknown;
+  readonly failure: { readonly type: string; readonly message: string } | undefined;
+  readonly startedAt: Date;
+  readonly endedAt: Date;
+  /** The name of the function that undoes the step. This text and the following ones may be empty. */
+  readonly undo: string;
+  /** The signal that ended a wait. */
+  readonly signal: string;
+  readonly sender: string;
+  readonly childRunId: string;
+}
 
 /** Converts a message. `read` returns the value of a payload. */
 export async function view<D extends DescMessage>(

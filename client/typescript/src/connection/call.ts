@@ -16,6 +16,8 @@ export const TRY_MS = 10_000;
 const SILENCE_MS = 500;
 /** A refused call is not repeated with less time than this, because the outcome of a try that is cut off is unknown. */
 const TRY_MIN_MS = 2000;
+/** How often a call checks that the event loop runs. */
+const AWAKE_EVERY_MS = 250;
 /** The caller of these methods must be able to rely on a refusal. */
 const STARTS = new Set(["StartRun", "StartDryRun", "SignalWithStartRun"]);
 
@@ -69,6 +71,8 @@ export class Tries implements Disposable {
   readonly #starts: boolean;
   #mayHaveStarted = false;
   #hasToken = false;
+  #awakeAt = performance.now();
+  #clock: NodeJS.Timeout | undefined;
 
   constructor(nodes: Nodes, limits: Limits, starts = false) {
     this.#starts = starts;
@@ -77,7 +81,7 @@ export class Tries implements Disposable {
     this.#nodes = nodes;
     this.#limits = limits;
     this.#node = nodes.preferred;
-    this.#deadline = performance.now() + limits.timeoutMs;
+    this.#setDeadline();
     // `AbortSignal.any` would keep an entry for each call in a signal that lives as long as the client.
     for (const source of [limits.signal, nodes.closed]) source?.addEventListener("abort", this.#abort);
   }
@@ -92,7 +96,22 @@ export class Tries implements Disposable {
     this.#node = this.#nodes.preferred;
   }
 
+  #setDeadline(): number {
+    this.#awakeAt = performance.now();
+    this.#clock = setInterval(() => this.#skipPause(), AWAKE_EVERY_MS).unref();
+    return (this.#deadline = this.#awakeAt + this.#limits.timeoutMs);
+  }
+
+  /** While the event loop is blocked, no answer can be read. That time does not count against the nodes. */
+  #skipPause(): void {
+    const now = performance.now();
+    const pauseMs = now - this.#awakeAt;
+    this.#awakeAt = now;
+    if (this.#deadline !== undefined && pauseMs > 2 * AWAKE_EVERY_MS) this.#deadline += pauseMs;
+  }
+
   timeForTry(): number {
+    this.#skipPause();
     return Math.max(1, Math.min(TRY_MS, (this.#deadline ?? Infinity) - performance.now()));
   }
 
@@ -149,9 +168,10 @@ export class Tries implements Disposable {
     }
     this.#lasting = isLasting(error) ? this.#lasting + 1 : 0;
     if (!this.#best || significance(error) >= significance(this.#best)) this.#best = error;
-    this.#deadline ??= performance.now() + this.#limits.timeoutMs;
+    this.#skipPause();
+    const deadline = this.#deadline ?? this.#setDeadline();
     if (isFinal || this.#lasting >= this.#nodes.all.length) throw this.#givenUp(this.#best);
-    const until = this.#deadline - (this.#hasToken ? Math.min(TRY_MIN_MS, this.#limits.timeoutMs / 4) : 0);
+    const until = deadline - (this.#hasToken ? Math.min(TRY_MIN_MS, this.#limits.timeoutMs / 4) : 0);
     do {
       if (performance.now() + pause >= until) throw this.#givenUp(this.#best);
       if (pause > 0) await sleep(pause, undefined, { signal: this.signal }).catch(() => this.signal.throwIfAborted());
@@ -172,12 +192,14 @@ export class Tries implements Disposable {
 
   /** A watch got an answer. Only progress ends the pauses, or a node that closes each stream would get no rest. */
   answered(hasProgressed: boolean): void {
+    clearInterval(this.#clock);
     this.#deadline = this.#best = undefined;
     this.#count = this.#lasting = 0;
     if (hasProgressed) this.#rotation.reset();
   }
 
   [Symbol.dispose](): void {
+    clearInterval(this.#clock);
     for (const source of [this.#limits.signal, this.#nodes.closed]) source?.removeEventListener("abort", this.#abort);
   }
 }

@@ -1,8 +1,70 @@
+import type { Duration } from "../durable/time.js";
 import type { Serialized } from "../json.js";
+import type { Workflow } from "../workflow/workflow.js";
 import type { Cancellation } from "./errors.js";
+import type { Task } from "./task.js";
+
+/** The name of a step with its undo: a function in the option `undo` of the task, or the name of one. */
+export interface StepName<Result = never> {
+  readonly name: string;
+  readonly undo?: string | ((result: Result, input: never, ctx: Context) => unknown);
+}
+
+/** A signal that a function has received. */
+export interface Received<Value = unknown> {
+  readonly name: string;
+  readonly value: Value;
+  readonly sender: string;
+}
+
+/**
+ * The calls of a durable function. Each attempt runs the function from its first line, and gets what the journal has
+ * recorded for them. All attempts must make the same calls in the same order.
+ */
+export interface Calls {
+  /**
+   * Calls a function, and records its result. A later attempt gets this result, and does not call the function again.
+   *
+   * @returns the result as it was recorded, also in the first attempt.
+   * @throws {StepFailed} if the step fails. The failure is recorded if the function catches it and goes on.
+   * @example
+   * const seat = await ctx.step({ name: "reserve", undo: release }, reserve, order);
+   * const receipt = await ctx.step("charge", () => bank.charge(order, `${ctx.idempotencyKey}/charge`));
+   */
+  step<Args extends unknown[], Result>(
+    name: string | StepName<NoInfer<Serialized<Awaited<Result>>>>,
+    call: (...args: Args) => Result,
+    ...args: Args
+  ): Promise<Serialized<Awaited<Result>>>;
+
+  /** The current time, recorded as a step. */
+  now(): Promise<Date>;
+
+  /** Waits for a duration or until a time. Meanwhile the task has no slot: this attempt ends, and a later one goes on. */
+  wait(time: Duration | Date): Promise<void>;
+
+  /** Waits like {@link wait} for the oldest signal with one of these names. Gives `undefined` at the timeout. */
+  receive<Value = unknown>(names: string | readonly string[]): Promise<Received<Value>>;
+  receive<Value = unknown>(
+    names: string | readonly string[],
+    timeout: Duration | Date | undefined,
+  ): Promise<Received<Value> | undefined>;
+
+  /**
+   * Starts a child run, and waits like {@link wait} for its output. It must be among the `children` of the task.
+   *
+   * @throws {ChildFailed} if the run does not succeed.
+   */
+  child<Input, Output>(task: Task<Input, Output>, input: NoInfer<Input>): Promise<Serialized<Awaited<Output>>>;
+  child<Input, Output>(workflow: Workflow<Input, Output>, input: NoInfer<Input>): Promise<Output>;
+  child<Output = unknown>(workflow: string, input?: unknown): Promise<Output>;
+
+  /** Records a value that callers read with `run.state(name)` or `run.follow(name)`. */
+  publish(name: string, value: unknown): Promise<void>;
+}
 
 /** The attempt that a task's function executes. */
-export interface Context {
+export interface Context extends Calls {
   readonly namespace: string;
   readonly workflow: string;
   readonly runId: string;
@@ -29,7 +91,7 @@ export interface Context {
   readonly cancellation: Cancellation | undefined;
   /** Throws a `CancelledError` if the attempt must stop. It works also while the event loop is blocked. */
   throwIfCancelled(): void;
-  /** Waits, and rejects with a `CancelledError` as soon as the attempt must stop. */
+  /** Waits with its slot, unlike `wait`, and rejects with a `CancelledError` as soon as the attempt must stop. */
   sleep(ms: number): Promise<void>;
 
   /** Writes a line to the log of the step, which `quorus runs logs` shows. The arguments are those of `console.log`. */
@@ -48,19 +110,4 @@ export interface Context {
    * @throws {CancelledError} if the lease has ended.
    */
   checkpoint(value: unknown): Promise<void>;
-
-  /**
-   * Calls a function, and records its result. A later attempt gets this result, and does not call the function again.
-   * All attempts must reach the same names in the same order. Errors are not recorded.
-   *
-   * @returns the result as it was recorded, also in the first attempt.
-   * @example
-   * const seat = await ctx.step("reserve", reserve, order);
-   * const receipt = await ctx.step("charge", () => bank.charge(order, `${ctx.idempotencyKey}/charge`));
-   */
-  step<Args extends unknown[], Result>(
-    name: string,
-    call: (...args: Args) => Result,
-    ...args: Args
-  ): Promise<Serialized<Awaited<Result>>>;
 }

@@ -1,21 +1,20 @@
 // Executes one attempt: prepares the input, calls the function, and turns what it returns or throws into an outcome.
 
 import { inspect } from "node:util";
+import { typeOf } from "../durable/errors.js";
 import type { Encryption } from "../encryption.js";
 import { EncryptionError, messageOf } from "../errors.js";
 import type { Logger } from "../logger.js";
-import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX } from "../payload.js";
+import { byteLength, decode, type Encoded, PAYLOAD_BYTES_MAX } from "../payload.js";
 import { validate } from "../schema.js";
 import { Mask } from "../secrets/mask.js";
 import { insertSecrets, type Secrets } from "../secrets/secrets.js";
+import { inTaskSpan } from "../tracing.js";
 import { type Attempt, contextOf } from "./attempt.js";
 import { CancelledError, ReleasedError, TaskError } from "./errors.js";
 import type { Outcome } from "./protocol.js";
+import { owningStrays } from "./strays.js";
 import type { Task } from "./task.js";
-import { cut } from "./text.js";
-
-/** Of the type and the message of a failure. The cluster stores no more. */
-const TEXT_BYTES_MAX = 8 * 1024;
 
 export interface Tools {
   readonly tasks: ReadonlyMap<string, Task<never>>;
@@ -24,7 +23,11 @@ export interface Tools {
   readonly logger: Logger;
 }
 
-export async function execute(attempt: Attempt, tools: Tools): Promise<Outcome> {
+export function execute(attempt: Attempt, tools: Tools): Promise<Outcome> {
+  return inTaskSpan(attempt.task, () => outcomeOf(attempt, tools));
+}
+
+async function outcomeOf(attempt: Attempt, tools: Tools): Promise<Outcome> {
   try {
     const { type } = attempt.task;
     const task = tools.tasks.get(type);
@@ -34,20 +37,38 @@ export async function execute(attempt: Attempt, tools: Tools): Promise<Outcome> 
     }
     const input = await inputOf(attempt, task, tools);
     if (attempt.cancellation) return stopped(attempt, true);
-    const output = await task.handler(input as never, contextOf(attempt));
-    const journal = attempt.usedJournal;
-    journal?.checkAllReached();
-    if (journal?.mistake) throw journal.mistake;
-    return succeeded(attempt, output, tools);
+    const onStray = (error: unknown, isThrown: boolean) => stray(attempt, error, isThrown, tools);
+    const main = () => task.handler(input as never, contextOf(attempt, task));
+    const ending = await attempt.journal.run(() => owningStrays(onStray, main));
+    // A function that takes the stop for a failure of its step would end in another way than without the stop.
+    if (attempt.journal.wasInterrupted && isDisplaced(attempt)) return stopped(attempt, false);
+    if (ending.kind === "threw") throw ending.error;
+    if (ending.kind === "returned") return succeeded(attempt, ending.value);
+    const { childInput } = ending.wait;
+    return { ...ending, wait: { ...ending.wait, childInput: childInput && attempt.encrypt(childInput) } };
   } catch (error) {
-    await attempt.usedJournal?.close();
-    return thrown(attempt, attempt.usedJournal?.mistake ?? error, tools);
+    return thrown(attempt, error, tools);
   }
+}
+
+/** True if the attempt must stop for a reason that has nothing to do with its run. */
+function isDisplaced({ cancellation }: Attempt): boolean {
+  return cancellation !== undefined && cancellation.reason !== "requested";
+}
+
+/** An exception in a callback ends the attempt, because the function may wait for that callback. */
+function stray(attempt: Attempt, error: unknown, isThrown: boolean, { logger }: Tools): void {
+  if (isThrown) attempt.journal.end({ kind: "threw", error });
+  if (error instanceof CancelledError) return;
+  const what = `${isThrown ? "an uncaught exception" : "an unhandled rejection"}: ${stackOf(error)}`;
+  attempt.log(what);
+  logger.warn(attempt.masked(`${nameOf(attempt)} has ${what}`));
 }
 
 /** The outcome of an attempt that stopped because it was told to. If the worker stops, another one gets the task. */
 export function stopped(attempt: Attempt, nothingDone: boolean): Outcome {
-  return attempt.cancellation?.reason === "shutdown" ? released(attempt) : { kind: "cancelled", nothingDone };
+  if (attempt.cancellation?.reason === "shutdown") return released(attempt);
+  return { kind: "cancelled", nothingDone: nothingDone && !attempt.needsUndo };
 }
 
 export function nameOf({ task }: Attempt): string {
@@ -55,7 +76,7 @@ export function nameOf({ task }: Attempt): string {
 }
 
 async function inputOf(attempt: Attempt, task: Task<never>, { secrets, encryption }: Tools): Promise<unknown> {
-  let { input, checkpoint } = attempt.task;
+  let { input } = attempt.task;
   if (attempt.task.secrets.length > 0) {
     const values = await secrets.resolve(attempt.task.secrets, attempt.task.secretPlaces).catch((error: unknown) => {
       throw new TaskError("QuorusSecretUnavailable", messageOf(error), { nothingDone: true });
@@ -64,16 +85,13 @@ async function inputOf(attempt: Attempt, task: Task<never>, { secrets, encryptio
     if (typeof input === "string") input = insertSecrets(input, values);
   }
   // After the secrets: otherwise an encrypted value could refer to a secret, which only the definition may do.
-  if (encryption) {
-    attempt.encryptedInput = input;
-    try {
-      input = encryption.decrypt(input);
-      checkpoint &&= encryption.decrypt(checkpoint);
-    } catch (error) {
-      throw new TaskError("DecryptionFailed", messageOf(error), { nothingDone: true });
-    }
+  if (encryption) attempt.encryptedInput = input;
+  try {
+    input = encryption?.decrypt(input) ?? input;
+    attempt.restore();
+  } catch (error) {
+    throw new TaskError("DecryptionFailed", messageOf(error), { nothingDone: true });
   }
-  attempt.lastCheckpoint = checkpoint;
   try {
     return task.input ? await validate(task.input, decode(input)) : decode(input);
   } catch (error) {
@@ -81,10 +99,10 @@ async function inputOf(attempt: Attempt, task: Task<never>, { secrets, encryptio
   }
 }
 
-function succeeded(attempt: Attempt, value: unknown, tools: Tools): Outcome {
+function succeeded(attempt: Attempt, value: unknown): Outcome {
   let output: Encoded;
   try {
-    output = protect(attempt, value, tools);
+    output = attempt.protect(value);
   } catch (error) {
     const type = error instanceof EncryptionError ? "EncryptionFailed" : "InvalidOutput";
     throw new TaskError(type, messageOf(error), { retryable: false });
@@ -99,15 +117,15 @@ function succeeded(attempt: Attempt, value: unknown, tools: Tools): Outcome {
 }
 
 function thrown(attempt: Attempt, error: unknown, tools: Tools): Outcome {
-  if (error instanceof TaskError) return failed(attempt, error, tools);
+  attempt.noteError(error);
+  if (error instanceof TaskError) return failed(attempt, error);
   if (error instanceof ReleasedError) return released(attempt);
   if (error instanceof CancelledError) {
     if (attempt.cancellation) return stopped(attempt, error.nothingDone);
     const message = "the function says that it was cancelled, but nobody asked it to stop";
-    return failed(attempt, new TaskError("Cancelled", message), tools);
+    return failed(attempt, new TaskError("Cancelled", message));
   }
-  // Other fields of an error may have the values of a request, so they are left out.
-  const stack = error instanceof Error ? (error.stack ?? error.message) : inspect(error);
+  const stack = stackOf(error);
   if (attempt.cancellation) {
     // Each library has an error of its own for an aborted call.
     if (typeOf(error) !== "AbortError") attempt.log(stack);
@@ -115,47 +133,25 @@ function thrown(attempt: Attempt, error: unknown, tools: Tools): Outcome {
   }
   attempt.log(stack);
   tools.logger.warn(attempt.masked(`${nameOf(attempt)} failed: ${stack}`));
-  return failed(attempt, new TaskError(typeOf(error), describe(error)), tools);
+  return failed(attempt, new TaskError(typeOf(error), describe(error)), error);
 }
 
-function failed(attempt: Attempt, error: TaskError, tools: Tools): Outcome {
-  let details: Encoded | undefined;
-  let note = "";
-  try {
-    // After the encryption, so that the encrypted fields keep their values.
-    if (error.details !== undefined) details = attempt.decrypted.value(protect(attempt, error.details, tools));
-    if (details && byteLength(details) > PAYLOAD_BYTES_MAX) throw new Error("too large");
-  } catch (problem) {
-    details = undefined;
-    note = ` (details left out: ${messageOf(problem)})`;
-  }
-  const { retryAfterMs = 0 } = error;
-  const failure = {
-    // Workflows match the type, so it must not depend on the input.
-    type: cut(attempt.mask.text(String(error.type)), TEXT_BYTES_MAX),
-    message: cut(attempt.masked(error.message + note), TEXT_BYTES_MAX),
-    details,
-    nonRetryable: !error.retryable,
-    nothingDone: Boolean(error.nothingDone),
-    retryAfterMs: retryAfterMs > 0 ? BigInt(Math.ceil(Math.min(retryAfterMs, Number.MAX_SAFE_INTEGER))) : 0n,
-  };
-  return { kind: "failed", failure };
+function failed(attempt: Attempt, error: TaskError, original: unknown = error): Outcome {
+  const failure = attempt.failureOf(error);
+  // Another attempt would get the same failure from the journal.
+  const nonRetryable = failure.nonRetryable || attempt.journal?.isRecorded(original);
+  // The error of one step says nothing about the steps before it.
+  const nothingDone = failure.nothingDone && !attempt.needsUndo;
+  return { kind: "failed", failure: { ...failure, nonRetryable, nothingDone } };
 }
 
 function released(attempt: Attempt): Outcome {
   return { kind: "released", checkpoint: attempt.newestCheckpoint };
 }
 
-/** Prepares a value for leaving the worker. */
-function protect(attempt: Attempt, value: unknown, { encryption }: Tools): Encoded {
-  const masked = attempt.mask.value(encode(value));
-  return encryption?.encrypt(masked) ?? masked;
-}
-
-/** Many classes of errors don't set `name`. */
-function typeOf(error: unknown): string {
-  if (!(error instanceof Error)) return "Error";
-  return (error.name === "Error" ? error.constructor.name : error.name) || "Error";
+/** Other fields of an error may have the values of a request, so they are left out. */
+function stackOf(error: unknown): string {
+  return error instanceof Error ? (error.stack ?? error.message) : inspect(error);
 }
 
 /** The message of `fetch` is only "fetch failed". Its cause says why. */

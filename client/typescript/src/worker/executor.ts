@@ -9,6 +9,7 @@ import type { Cancellation } from "./errors.js";
 import { execute, nameOf, stopped, type Tools } from "./execute.js";
 import type { Assignment, Lease, Notice, Outcome, PostedError, Report, ThreadData } from "./protocol.js";
 import { Slots } from "./slots.js";
+import { catchStrays } from "./strays.js";
 
 /** How long after its grace period a function may still run without a warning. */
 const OVERDUE_AFTER_MS = 1000;
@@ -25,6 +26,8 @@ export class Executor implements Host {
   /** Resolves when the worker has stopped. Rejects if it could not go on. */
   readonly stopped: Promise<void>;
   readonly encryption: Encryption | undefined;
+  isStopping = false;
+  readonly #stopCatching = catchStrays();
   readonly #tools: Tools;
   readonly #concurrency: number;
   readonly #onRegistered: (name: string) => void;
@@ -62,7 +65,12 @@ export class Executor implements Host {
     this.stopped = new Promise((resolve) => this.#thread.once("exit", resolve)).then(() => this.#onExit());
   }
 
+  now(): number {
+    return Date.now();
+  }
+
   report(report: Report): void {
+    this.isStopping ||= report.kind === "shutdown";
     this.#port.postMessage(report);
   }
 
@@ -142,6 +150,7 @@ export class Executor implements Host {
   #onExit(): void {
     this.poll();
     this.#port.close();
+    this.#stopCatching();
     for (const running of this.#running.values()) {
       this.#cancel(running, { reason: "lease_lost", message: "the worker has stopped", graceMs: 0 });
     }

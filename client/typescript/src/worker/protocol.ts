@@ -3,6 +3,7 @@
 
 import type { MessagePort } from "node:worker_threads";
 import type { Settings } from "../connection/settings.js";
+import type { Append, Entry, Failed, Suspension } from "../durable/entry.js";
 import type { ApiErrorOptions, Code } from "../errors.js";
 import type { Task } from "../gen/quorus/v1/worker_pb.js";
 import type { Logger } from "../logger.js";
@@ -27,31 +28,28 @@ export interface ThreadData {
   readonly shutdownGraceMs: number;
 }
 
-export interface Assignment extends Omit<Task, "$typeName" | "lease" | "input" | "checkpoint"> {
+export interface Assignment extends Omit<Task, "$typeName" | "lease" | "input" | "checkpoint" | "journal" | "undo"> {
   readonly lease: Lease;
   readonly input: Encoded;
   readonly checkpoint: Encoded | undefined;
+  readonly journal: readonly Entry[];
+  readonly undo: readonly Entry[];
 }
 
-export interface Failed {
-  readonly type: string;
-  readonly message: string;
-  readonly details?: Encoded | undefined;
-  readonly nonRetryable?: boolean;
-  readonly nothingDone?: boolean;
-  readonly retryAfterMs?: bigint;
-}
+/** An append to the journal travels like a checkpoint. */
+export type Stored = Encoded | Append;
 
 export type Outcome =
   | { readonly kind: "succeeded"; readonly output: Encoded }
   | { readonly kind: "failed"; readonly failure: Failed }
   | { readonly kind: "cancelled"; readonly nothingDone: boolean }
+  | ({ readonly kind: "suspended" } & Suspension)
   | { readonly kind: "released"; readonly checkpoint?: Encoded | undefined };
 
 /** From the main thread to the lease thread. */
 export type Report =
   | { readonly kind: "ended"; readonly lease: Lease; readonly outcome: Outcome; readonly usage: Usage | undefined }
-  | { readonly kind: "checkpoint"; readonly lease: Lease; readonly number: number; readonly value: Encoded }
+  | { readonly kind: "checkpoint"; readonly lease: Lease; readonly number: number; readonly value: Stored }
   | { readonly kind: "log"; readonly lease: Lease; readonly timeMs: number; readonly text: string }
   | { readonly kind: "usage"; readonly lease: Lease; readonly usage: Usage }
   | { readonly kind: "progress"; readonly lease: Lease }
@@ -73,4 +71,8 @@ export interface PostedError extends ApiErrorOptions {
   readonly message: string;
   /** Not set for a mistake in the configuration. */
   readonly code?: Code;
+}
+
+export function isAppend(stored: Stored): stored is Append {
+  return typeof stored === "object" && "entries" in stored;
 }

@@ -1,18 +1,31 @@
 import { ConfigurationError } from "../errors.js";
 import type { Schema } from "../schema.js";
+import type { TaskStepOptions } from "../workflow/scope.js";
+import type { Workflow } from "../workflow/workflow.js";
 import type { Context } from "./context.js";
 
 /** The function of a task. Its result is the output of the step. */
 export type Handler<Input, Output> = (input: Input, ctx: Context) => Output | Promise<Output>;
 
-/** Options of a task. */
-export interface TaskOptions {
+/** Undoes a step of a durable function. It gets the result of the step, and the input of the task. */
+export type Undo = (result: never, input: never, ctx: Context) => unknown;
+
+/** A workflow that a durable function starts, its name, or a task that runs alone. */
+export type Child = string | Pick<Workflow, "name" | "toDefinition"> | Task<never>;
+
+/** Options of a task. `retry` and the timeouts are defaults for the steps that are made of it. */
+export interface TaskOptions extends Pick<TaskStepOptions, "retry" | "timeout" | "attemptTimeout"> {
   /** The queue of the steps that a `Workflow` makes of this task. A worker without `queues` takes tasks from it. */
   queue?: string;
+  /** The functions that its steps name as their `undo`. The journal has their names, so give a mapping if a bundler changes these. */
+  undo?: readonly Undo[] | Readonly<Record<string, Undo>>;
+  /** What it may start with `ctx.child`. */
+  children?: readonly Child[];
 }
 
 /** A type of tasks with its function. `Input` is what a step must pass to it. */
 export interface Task<Input = unknown, Output = unknown> extends Readonly<TaskOptions> {
+  readonly undo?: Readonly<Record<string, Undo>>;
   readonly type: string;
   /** Validates the input before the function is called. */
   readonly input?: Schema;
@@ -55,5 +68,26 @@ export const task: TaskDefiner = <Output>(
   if (options.input && typeof options.input["~standard"]?.validate !== "function") {
     throw new ConfigurationError(`the input of the task \`${type}\` must be a Standard Schema, such as one of Zod`);
   }
-  return { type, queue: options.queue, input: options.input, handler };
+  const { queue, input, retry, timeout, attemptTimeout, children } = options as TaskOptions & { input?: Schema };
+  return { type, queue, input, retry, timeout, attemptTimeout, children, undo: undoOf(type, options.undo), handler };
 };
+
+/** @internal */
+export function isTask(value: object): value is Task<never> {
+  return "handler" in value;
+}
+
+/** @internal The name of its workflow. */
+export function nameOfChild(child: Child): string {
+  return typeof child === "string" ? child : isTask(child) ? child.type : child.name;
+}
+
+function undoOf(type: string, given: TaskOptions["undo"] = []): Task["undo"] {
+  const named = Array.isArray(given) ? given.map((undo: Undo) => [undo?.name, undo] as const) : Object.entries(given);
+  const undo = Object.fromEntries(named);
+  if (named.some(([name, one]) => !name || typeof one !== "function" || undo[name] !== one)) {
+    const remedy = "must be functions with different names, or a mapping from names to functions";
+    throw new ConfigurationError(`\`undo\` of the task \`${type}\` ${remedy}`);
+  }
+  return named.length > 0 ? undo : undefined;
+}

@@ -4,12 +4,15 @@ import { ConfigurationError, messageOf, QuorusError } from "../errors.js";
 import { defaultLogger, type Logger } from "../logger.js";
 import { Secrets, type SecretsOptions } from "../secrets/secrets.js";
 import { VERSION } from "../version.js";
+import { undoTaskOf } from "./attempt.js";
 import type { Tools } from "./execute.js";
 import { Executor } from "./executor.js";
 import { type Task, task, type TaskDefiner } from "./task.js";
 
 const CONCURRENCY_MAX = 100_000;
 const SIGNALS = ["SIGINT", "SIGTERM"] as const;
+/** A signal to a group of processes comes twice if a parent, such as npm or tsx, also passes it on. */
+const SAME_SIGNAL_MS = 1000;
 
 /** Options of a {@link Worker}. */
 export interface WorkerOptions extends ConnectionOptions {
@@ -83,7 +86,7 @@ export class Worker implements AsyncDisposable {
 
   /**
    * Works until the signal is aborted, or without one until SIGINT or SIGTERM, and then stops like {@link stop}.
-   * A second SIGINT or SIGTERM ends the process at once.
+   * Another SIGINT or SIGTERM, more than a second later, ends the process at once.
    *
    * @throws {ApiError} if the cluster refuses the worker, or its key is revoked.
    */
@@ -95,7 +98,7 @@ export class Worker implements AsyncDisposable {
       for (const name of SIGNALS) process.off(name, shutDown);
     };
     const shutDown = () => {
-      unlisten();
+      setTimeout(unlisten, SAME_SIGNAL_MS).unref();
       executor.report({ kind: "shutdown" });
     };
     if (signal) signal.addEventListener("abort", shutDown);
@@ -129,6 +132,7 @@ export class Worker implements AsyncDisposable {
     if (this.#executor) throw new ConfigurationError("tasks must be added before the worker starts");
     if (this.#tasks.has(added.type)) throw new ConfigurationError(`there are two tasks of the type \`${added.type}\``);
     this.#tasks.set(added.type, added);
+    if (added.undo) this.#add(undoTaskOf(added));
     return added;
   }
 

@@ -1,7 +1,7 @@
 import { ConfigurationError } from "../errors.js";
 import * as api from "../gen/quorus/v1/workflow_pb.js";
 import type { Serialized } from "../json.js";
-import type { Task } from "../worker/task.js";
+import { type Child, nameOfChild, type Task } from "../worker/task.js";
 import { Converter, type Fields, type Mapping } from "./definition.js";
 import { type Expression, type Ref, reference, type Template } from "./expression.js";
 import type { StepTemplate } from "./workflow.js";
@@ -62,6 +62,8 @@ export class Scope {
   readonly steps: Mapping[] = [];
   /** @internal The templates that these steps use, also in containers. */
   readonly templates = new Set<StepTemplate>();
+  /** @internal What the functions of these steps may start, also in containers. */
+  readonly children = new Set<Child>();
   readonly #inTemplate: boolean;
   readonly #own = new Map<object, string>();
   /** Steps outside of this scope that its steps read. The container needs them. */
@@ -81,7 +83,7 @@ export class Scope {
   /** Adds a step that executes a task of this type, for example one of a worker in another language. */
   step<Output = unknown>(id: string, type: string, input?: unknown, options?: TaskStepOptions): Step<Output>;
   /** Adds a step of any kind: `step("pause", { wait: { for: "1m" } })`. */
-  step<Output = unknown>(id: string, fields: StepFields): Step<Output>;
+  step<Output = unknown>(id: string, fields: StepFields & { readonly handler?: never }): Step<Output>;
   step(id: string, what: Task<never> | string | StepFields, input?: unknown, options: TaskStepOptions = {}): Step {
     if (typeof what === "function") {
       throw new ConfigurationError(
@@ -89,9 +91,14 @@ export class Scope {
       );
     }
     if (typeof what !== "string" && !("handler" in what)) return this.#add(id, what);
-    const task =
-      typeof what === "string" ? { type: what } : { type: what.type, queue: options.pools ? undefined : what.queue };
-    return this.#add(id, { ...nest("task", task, options), with: input });
+    if (typeof what === "string") return this.#add(id, { ...nest("task", { type: what }, options), with: input });
+    const { type, retry, timeout, attemptTimeout, children = [], undo } = what;
+    const queue = options.pools ? undefined : (options.queue ?? what.queue);
+    const task = { type, queue, children: children.length > 0 ? children.map(nameOfChild) : undefined };
+    const where = { queue, pools: options.pools, selectors: options.selectors };
+    const compensate = undo && { task: { type: `${type}.undo`, ...where }, with: reference("self.with") };
+    for (const child of children) this.children.add(child);
+    return this.#add(id, { retry, timeout, attemptTimeout, compensate, ...nest("task", task, options), with: input });
   }
 
   /** Adds a step that executes the steps of a template, with these parameters. The workflow contains the template. */
@@ -106,6 +113,7 @@ export class Scope {
     const name = typeof template === "string" ? template : template.name;
     const step = this.#add(id, { ...nest("use", { name }, options), with: input });
     if (typeof template !== "string") this.templates.add(template);
+    if (typeof template !== "string") for (const child of template.children) this.children.add(child);
     return step;
   }
 
@@ -158,6 +166,7 @@ export class Scope {
     if (kind && inner) {
       (definition[kind] as Mapping).steps = inner.steps;
       for (const read of inner.#outside) converter.reads.add(read);
+      for (const child of inner.children) this.children.add(child);
       for (const template of inner.templates) this.templates.add(template);
     }
     const needs = [...((definition.needs ?? []) as (string | { step: string })[])];

@@ -2,6 +2,7 @@ import { ConfigurationError, messageOf } from "../errors.js";
 import * as api from "../gen/quorus/v1/workflow_pb.js";
 import { type Json, parseJson, stringifyJson } from "../json.js";
 import type { Schema } from "../schema.js";
+import type { Task } from "../worker/task.js";
 import { Converter, type Fields, type Mapping } from "./definition.js";
 import { type Ref, reference } from "./expression.js";
 import { type Evaluated, Scope } from "./scope.js";
@@ -59,6 +60,12 @@ export class Workflow<Input = unknown, Output = unknown> extends Scope {
     const templates = templatesOf([this, this.finally, this.onAttention]);
     return definitionOf("Workflow", this.#metadata, namespace, { ...this.#spec, ...lists, templates });
   }
+}
+
+/** @internal The workflow through which a function runs alone. */
+export function workflowOf(task: Task<never>): Workflow {
+  const workflow = new Workflow(task.type, { labels: { function: task.type } });
+  return workflow.returns(workflow.step("main", task as Task, workflow.input).output);
 }
 
 /** The parameters of a template. Its metadata and `sharedWith` count only if it is applied as a shared template. */

@@ -136,7 +136,8 @@ export class Driver {
     const capacity = this.#phase === "working" ? concurrency : 1;
     const held = this.#leases.inventory().map(bytesOf);
     const identity = { name: this.#name, incarnation: this.#incarnation, session: ++this.#session };
-    return { case: "register", value: { ...identity, queues, capacity, labels, taskTypes, held, watchesNode: true } };
+    const abilities = { watchesNode: true, readsJournals: true };
+    return { case: "register", value: { ...identity, queues, capacity, labels, taskTypes, held, ...abilities } };
   }
 
   #onMessage({ case: kind, value }: WorkResponse["message"], node: Endpoint): void {

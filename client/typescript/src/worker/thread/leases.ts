@@ -1,8 +1,8 @@
 // The worker's side of the lease protocol (docs/design/leases.md), without I/O and without a clock: events come in with
 // their time in milliseconds, and actions go out. It follows `node/lease`, and passes the same vectors.
 
-import { byteLength, type Encoded } from "../../payload.js";
-import type { Lease, Outcome, Usage } from "../protocol.js";
+import { byteLength } from "../../payload.js";
+import { isAppend, type Lease, type Outcome, type Stored, type Usage } from "../protocol.js";
 import { type Line, UnsentLines } from "./lines.js";
 
 /** For the checkpoints and log lines of one heartbeat. The rest follows at once in further ones. */
@@ -14,7 +14,7 @@ const OVER_MAX = 16 * 1024;
 
 export interface Progress {
   readonly lease: Lease;
-  readonly checkpoint?: Encoded | undefined;
+  readonly checkpoint?: Stored | undefined;
   readonly logs: readonly Line[];
   readonly usage?: Usage | undefined;
 }
@@ -45,7 +45,7 @@ interface Held {
   ended: Ended | undefined;
   readonly heartbeatTimeoutMs: number;
   /** The newest one, until it is known to be stored. `isSent` is about this stream. */
-  checkpoint: { readonly number: number; readonly value: Encoded; isSent: boolean } | undefined;
+  checkpoint: { readonly number: number; readonly value: Stored; isSent: boolean } | undefined;
   hasProgressed: boolean;
   progressSentAt: number;
   logs: UnsentLines | undefined;
@@ -58,6 +58,10 @@ interface Beat {
   isAwaited: boolean;
   readonly undecided: Set<Lease>;
   readonly checkpoints: Map<Lease, number>;
+}
+
+function bytesOf(stored: Stored): number {
+  return isAppend(stored) ? stored.bytes : byteLength(stored);
 }
 
 export class Leases {
@@ -169,7 +173,7 @@ export class Leases {
   }
 
   /** It replaces an earlier checkpoint that was not sent yet. */
-  checkpoint(now: number, lease: Lease, number: number, value: Encoded): void {
+  checkpoint(now: number, lease: Lease, number: number, value: Stored): void {
     const held = this.#running(lease);
     if (!held) return;
     held.checkpoint = { number, value, isSent: false };
@@ -333,7 +337,7 @@ export class Leases {
       const held = this.#held.get(lease)!;
       const checkpoint = held.checkpoint?.isSent ? undefined : held.checkpoint;
       if (!checkpoint && !held.hasProgressed && !held.logs?.bytes && !held.usage) continue;
-      const bytes = (checkpoint ? byteLength(checkpoint.value) : 0) + (held.logs?.bytes ?? 0);
+      const bytes = (checkpoint ? bytesOf(checkpoint.value) : 0) + (held.logs?.bytes ?? 0);
       if (bytes > room) {
         this.#heartbeatBy(lease, now);
         continue;

@@ -1,0 +1,68 @@
+import { TaskError } from "../worker/errors.js";
+import { decode } from "../payload.js";
+import type { Failed } from "./entry.js";
+
+/** Errors that steps have thrown in this process. */
+const thrownBySteps = new WeakSet<object>();
+
+/**
+ * A step of a durable function has failed. Only `type` and `message` are the same in all attempts, so decide by these.
+ *
+ * The attempt in which the step fails gets the error that was thrown. That also counts as an instance of this class,
+ * and has a `type`: its own, or else its name.
+ */
+export class StepFailed extends TaskError {
+  override name = "StepFailed";
+
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return Function.prototype[Symbol.hasInstance].call(this, value) || thrownBySteps.has(value as object);
+  }
+}
+
+/** A child run has failed or was stopped. Another attempt gets the same answer, so this error is not retried. */
+export class ChildFailed extends TaskError {
+  override name = "ChildFailed";
+  readonly runId: string;
+
+  constructor(type: string, message: string, { runId = "", details }: { runId?: string; details?: unknown } = {}) {
+    super(type, message, { retryable: false, details });
+    this.runId = runId;
+  }
+}
+
+/** @internal The type of the failure for an error. Many classes of errors don't set `name`. */
+export function typeOf(error: unknown): string {
+  if (!(error instanceof Error)) return "Error";
+  return (error.name === "Error" ? error.constructor.name : error.name) || "Error";
+}
+
+/** @internal Makes what a step has thrown an instance of {@link StepFailed}. An error keeps its class if it can. */
+export function asStepFailed(thrown: unknown): Error & { readonly type: string } {
+  if (thrown instanceof Error) {
+    if (!("type" in thrown)) Reflect.defineProperty(thrown, "type", { value: typeOf(thrown), writable: true });
+    if ("type" in thrown && typeof thrown.type === "string") {
+      thrownBySteps.add(thrown);
+      return thrown as Error & { type: string };
+    }
+    return new StepFailed(typeOf(thrown), thrown.message, { cause: thrown });
+  }
+  const message = typeof thrown === "string" ? thrown : "the step threw a value that is no Error";
+  return new StepFailed("Error", message, { cause: thrown });
+}
+
+/** @internal */
+export function detailsOf({ details }: Failed): unknown {
+  return details === undefined ? undefined : decode(details);
+}
+
+/** @internal A wrong use of a call. */
+export function invalidStep(message: string): TaskError {
+  return new TaskError("InvalidStep", message, { retryable: false });
+}
+
+/** @internal */
+export function orderChanged(what: string, retryable = false): TaskError {
+  const remedy =
+    "all attempts must make the same calls in the same order. Run the earlier code again, or start a new run";
+  return new TaskError("StepOrderChanged", `${what}; ${remedy}`, { retryable });
+}

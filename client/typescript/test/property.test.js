@@ -1,0 +1,64 @@
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { Journal } from "../dist/durable/journal.js";
+import { randomFunction, randomOf, simulate } from "./simulation.js";
+
+/** `QUORUS_SEEDS=1000` tries more functions. */
+const SEEDS = Number(process.env.QUORUS_SEEDS ?? 15);
+
+/** Returns the first thing that goes wrong. */
+async function search(Tested) {
+  for (let seed = 0; seed < SEEDS; seed++) {
+    const tree = randomFunction(randomOf(seed));
+    // Up to its first crash, each execution is the same as that without one.
+    for (let point = -1, points = 0; point < points; point++) {
+      const crashes = point < 0 ? [] : [point, point + 1 + ((seed + point) % 20)];
+      const { wrong, events } = await simulate(Tested, tree, randomOf(seed), crashes);
+      if (wrong.length > 0) return `seed ${seed}, crash ${point}: ${wrong[0]}`;
+      if (point < 0) points = events;
+    }
+  }
+  return undefined;
+}
+
+/** The URL of a compiled file with one change. `urls` replaces files that it imports. */
+function planted(file, [right, mistake] = ["", ""], urls = {}) {
+  const url = new URL(`../dist/durable/${file}`, import.meta.url);
+  const source = readFileSync(url, "utf8");
+  assert.ok(source.includes(right), `${file} no longer has ${right}`);
+  const changed = source
+    .replace(right, mistake)
+    .replace(/from "(\.[^"]+)"/g, (_, path) => `from "${urls[path] ?? new URL(path, url)}"`);
+  return `data:text/javascript;base64,${Buffer.from(changed).toString("base64")}`;
+}
+
+test("random functions with a crash at each point end as they could without one", async () => {
+  assert.equal(await search(Journal), undefined);
+});
+
+const MISTAKES = {
+  "entries are handed over in the order of the calls": [
+    "journal.js",
+    "this.#entries = [...entries]",
+    "this.#entries = entries.toSorted((a, b) => a.call - b.call)",
+  ],
+  "a caught failure is not recorded": ["journal.js", "!failed || !this.#recorder.hasJournal", "true"],
+  "a step begins before the caught failure is acknowledged": [
+    "journal.js",
+    "this.#acknowledged >= this.#barrier",
+    "true",
+  ],
+  "an entry is handed over before it is acknowledged": ["journal.js", "this.#got >= this.#acknowledged ||", ""],
+  "calls are told apart only by number and name": ["matching.js", "mark: markOf(entry.fingerprint)", "mark: undefined"],
+};
+
+for (const [what, [file, ...change]] of Object.entries(MISTAKES)) {
+  test(`the random functions show it if ${what}`, async () => {
+    const url = planted(file, change);
+    const changed = await import(
+      file === "journal.js" ? url : planted("journal.js", undefined, { [`./${file}`]: url })
+    );
+    assert.match((await search(changed.Journal)) ?? "nothing", /^seed/);
+  });
+}

@@ -1,0 +1,42 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { TaskError } from "quorus-sdk";
+import { play, type PlayOptions } from "quorus-sdk/testing";
+import { orderTask, type Shop } from "./order.js";
+
+async function order(options: PlayOptions, changes: Partial<Shop> = {}) {
+  const effects: string[] = [];
+  const effect = (name: string) => async () => (effects.push(name), `${name}-1`);
+  const undo = (name: string) => async (what: string) => void effects.push(`${name} ${what}`);
+  const shop = {
+    reserve: effect("reserve"),
+    charge: effect("charge"),
+    ship: effect("ship"),
+    release: undo("release"),
+    refund: undo("refund"),
+  };
+  const played = await play(orderTask({ ...shop, ...changes }), { id: "17", item: "lamp", cents: 990 }, options);
+  return { ...played, effects };
+}
+
+test("an order is shipped when it is packed", async () => {
+  const { output, published, effects } = await order({ signals: [{ name: "packed", at: "1d" }] });
+  assert.deepEqual(output, { receipt: "charge-1", parcel: "ship-1" });
+  assert.deepEqual(published.status, ["paid", "shipped"]);
+  assert.deepEqual(effects, ["reserve", "charge", "ship"]);
+});
+
+test("a declined card gives the stock back", async () => {
+  const declined = new TaskError("CardDeclined", "expired", { retryable: false, nothingDone: true });
+  const { failure, effects } = await order({}, { charge: () => Promise.reject(declined) });
+  assert.equal(failure?.type, "CardDeclined");
+  assert.deepEqual(effects, ["reserve", "release reserve-1"]);
+});
+
+test("an order that is cancelled or never packed is undone", async () => {
+  for (const [options, expected] of [[{ cancel: "1h" }, "cancelled"] as const, [{}, "failed"] as const]) {
+    const { status, effects } = await order(options);
+    assert.equal(status, expected);
+    assert.deepEqual(effects, ["reserve", "charge", "refund charge-1", "release reserve-1"]);
+  }
+});

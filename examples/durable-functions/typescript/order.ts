@@ -1,0 +1,37 @@
+// An order saga. If the run fails or is cancelled, each step that has an undo is undone, the last one first.
+
+import { type Context, task, TaskError } from "quorus-sdk";
+
+export interface Order {
+  id: string;
+  item: string;
+  cents: number;
+}
+
+/** The other systems. Each does nothing if it knows the key already. */
+export interface Shop {
+  reserve(item: string, key: string): Promise<string>;
+  release(reservation: string, key: string): Promise<void>;
+  charge(cents: number, key: string): Promise<string>;
+  refund(receipt: string, key: string): Promise<void>;
+  ship(reservation: string, key: string): Promise<string>;
+}
+
+export function orderTask(shop: Shop) {
+  const release = (reservation: string, order: Order) => shop.release(reservation, `${order.id}/release`);
+  const refund = (receipt: string, order: Order) => shop.refund(receipt, `${order.id}/refund`);
+
+  return task("order", { undo: [release, refund] }, async (order: Order, ctx: Context) => {
+    const key = (step: string) => `${ctx.idempotencyKey}/${step}`;
+    const stock = await ctx.step({ name: "reserve", undo: release }, () => shop.reserve(order.item, key("reserve")));
+    const receipt = await ctx.step({ name: "charge", undo: refund }, () => shop.charge(order.cents, key("charge")));
+    await ctx.publish("status", "paid");
+
+    const packed = await ctx.receive("packed", "3d");
+    if (!packed) throw new TaskError("NotPacked", "the warehouse has not answered", { retryable: false });
+
+    const parcel = await ctx.step("ship", () => shop.ship(stock, key("ship")));
+    await ctx.publish("status", "shipped");
+    return { receipt, parcel };
+  });
+}
