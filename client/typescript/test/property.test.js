@@ -9,17 +9,20 @@ const SEEDS = Number(process.env.QUORUS_SEEDS ?? 15);
 
 /** Returns the first thing that goes wrong. */
 async function search(Tested) {
-  for (let seed = 0; seed < SEEDS; seed++) {
+  const refused = new Set();
+  // In seed 152, a branch that awaits a timer shifts the numbers of other calls.
+  for (const seed of new Set([...Array(SEEDS).keys(), 152])) {
     const tree = randomFunction(randomOf(seed));
     // Up to its first crash, each execution is the same as that without one.
     for (let point = -1, points = 0; point < points; point++) {
       const crashes = point < 0 ? [] : [point, point + 1 + ((seed + point) % 20)];
-      const { wrong, events } = await simulate(Tested, tree, randomOf(seed), crashes);
+      const { wrong, events, isRefused } = await simulate(Tested, tree, randomOf(seed), crashes);
       if (wrong.length > 0) return `seed ${seed}, crash ${point}: ${wrong[0]}`;
+      if (isRefused) refused.add(seed);
       if (point < 0) points = events;
     }
   }
-  return undefined;
+  return refused.size > SEEDS / 20 ? `too many functions are refused: ${[...refused]}` : undefined;
 }
 
 /** The URL of a compiled file with one change. `urls` replaces files that it imports. */

@@ -119,9 +119,11 @@ export async function simulate(Journal, tree, random, crashes) {
     const { ending } = state;
     state.isAlive = false;
     journal.advance();
+    // Nothing tells a branch that has lost a race from the code after that race. The function must then fail clearly.
+    if (/^two branches call/.test(ending?.error?.message)) return { wrong: [], events: 0, isRefused: true };
     if (ending?.kind === "threw") wrong.push(ending.error.message);
     if (ending?.kind === "suspended") entries.push(ending.entry);
-    if (wrong.length > 0 || ending?.kind === "returned") return { wrong, events };
+    if (ending ? ending.kind !== "suspended" : wrong.includes("the function hangs")) return { wrong, events };
   }
   return { wrong: ["the function does not end"], events };
 }

@@ -1,9 +1,9 @@
 // Decides which recorded entry belongs to a call (docs/design/journal.md, rules 4 to 6). It has no I/O and no clock.
 //
-// The number of a call is enough while a function awaits only calls. A call that it makes after a fetch or a timer is
-// *loose*: its number depends on the time. So each call also has a *place*, which doesn't: a hash of the previous call of
-// its branch, its name, its indexes in `Promise.all`, and its arguments. Calls with the same place are *twins* if one is
-// loose. Nothing tells twins apart, so they never get an entry.
+// While a function awaits only calls, each call has a fixed position in a fixed turn. A call that it makes after a fetch
+// or a timer is *loose*: its turn depends on the time, and it shifts the numbers of the others. So each call also has a
+// *place*: a hash of the previous call of its branch, its name, its indexes in `Promise.all`, and its arguments. Calls
+// with the same place are *twins* if one is loose. Nothing tells twins apart, so they never get an entry.
 
 import { createHash } from "node:crypto";
 import { TaskError } from "../worker/errors.js";
@@ -25,7 +25,7 @@ export interface Made {
   readonly args: string;
 }
 
-/** The content of a fingerprint. `path` and `args` are hashes. */
+/** The content of a fingerprint. The texts are hashes. */
 interface Mark {
   readonly isLoose: boolean;
   readonly isTwin: boolean;
@@ -33,6 +33,10 @@ interface Mark {
   readonly place: string;
   /** How many earlier calls have the same place. */
   readonly ordinal: number;
+  /** How many earlier calls of its turn are not loose. */
+  readonly position: number;
+  /** The previous call of its branch. */
+  readonly from: string;
   readonly path: string;
   readonly args: string;
 }
@@ -49,20 +53,23 @@ interface Call extends Made {
   recorded?: Recorded;
 }
 
-/** The first byte is "T". Then come flags, place, ordinal, path and arguments. */
-const FINGERPRINT = /^540([0-7])(\w{24})(\w{8})(\w{8})(\w{12})$/;
+/** The first byte is "T". Then come flags, place, ordinal, position, from, path and arguments: 32 bytes. */
+const FINGERPRINT = /^540([0-7])(\w{24})(\w{4})(\w{4})(\w{8})(\w{8})(\w{12})$/;
+const COUNT_MAX = 0xffff;
 const NO_PATH = hash("", 4);
 
 export class Matcher {
   readonly #calls = new Map<number, Call>();
   readonly #places = new Map<string, { count: number; isLoose: boolean }>();
   readonly #byPlace = new Map<string, Recorded[]>();
-  readonly #byNumber = new Map<number, Recorded[]>();
+  /** For calls whose place has changed. The keys come from {@link keysOf}. */
+  readonly #byOrder = new Map<string, Recorded[]>();
   readonly #byArgs = new Map<string, Recorded[]>();
   /** In the order in which the calls were made. */
   readonly #all: Recorded[];
   /** Nothing before this index of `#all` holds an entry back. */
   #awaited = 0;
+  #turn = { after: 0, calls: 0 };
   /** Names whose places have turned out to differ from the recorded ones. */
   readonly #moved = new Set<string>();
 
@@ -71,7 +78,7 @@ export class Matcher {
     this.#all = all.toSorted(({ entry: a }, { entry: b }) => a.after - b.after || a.call - b.call);
     for (const recorded of this.#all) {
       const { entry, mark } = recorded;
-      add(this.#byNumber, entry.call, recorded);
+      for (const key of mark ? keysOf(mark, entry.after) : [`number ${entry.call}`]) add(this.#byOrder, key, recorded);
       if (!mark) continue;
       add(this.#byPlace, mark.place, recorded);
       add(this.#byArgs, mark.args + entry.name, recorded);
@@ -87,7 +94,10 @@ export class Matcher {
   match(made: Made): { entry: Entry | undefined; fingerprint: string; isTwin: boolean } {
     const call: Call = { ...made, mark: this.#mark(made) };
     this.#calls.set(call.number, call);
-    const entry = this.#take(call, this.#atPlace(call) ?? this.#atNumber(call));
+    const entry = this.#take(
+      call,
+      this.#atPlace(call) ?? this.#inOrder(call, [...keysOf(call.mark, call.after), `number ${call.number}`]),
+    );
     return { entry, fingerprint: fingerprintOf(call.mark), isTwin: call.mark.isTwin };
   }
 
@@ -109,7 +119,7 @@ export class Matcher {
    */
   rematch(number: number, got: number, isOverdue: boolean): Entry | undefined {
     const call = this.#calls.get(number)!;
-    const next = call.follows ? this.#atNumber(call) : undefined;
+    const next = call.follows ? this.#inOrder(call, [`from ${hash(this.#previous(call), 4)}`]) : undefined;
     if (next || !(isOverdue || this.#moved.has(call.name))) return this.#take(call, next);
     const fitting: Recorded[] = [];
     for (let index = this.#awaited; (this.#all[index]?.entry.after ?? Infinity) <= got; index++) {
@@ -121,17 +131,27 @@ export class Matcher {
     return this.#take(call, fitting[0]);
   }
 
-  #mark({ kind, name, isLoose, previous, follows, path, args }: Made): Mark {
+  /** The previous call counts with the place that was recorded for it. */
+  #previous({ previous }: Made): string {
     const before = this.#calls.get(previous);
-    const from = before?.recorded?.mark ?? before?.mark;
-    const place = hash(JSON.stringify([from?.place, from?.ordinal, kind, name, path, args]), 12);
+    const mark = before?.recorded?.mark ?? before?.mark;
+    return `${mark?.place} ${mark?.ordinal}`;
+  }
+
+  #mark(made: Made): Mark {
+    const { kind, name, after, isLoose, follows, path, args } = made;
+    if (this.#turn.after !== after) this.#turn = { after, calls: 0 };
+    const position = isLoose ? 0 : Math.min(this.#turn.calls++, COUNT_MAX);
+    const previous = this.#previous(made);
+    const place = hash(JSON.stringify([previous, kind, name, path, args]), 12);
     const seen = this.#places.get(place) ?? { count: 0, isLoose };
     this.#places.set(place, seen);
     seen.isLoose ||= isLoose;
-    const ordinal = seen.count++;
+    const ordinal = Math.min(seen.count++, COUNT_MAX);
     // A publication has no result that could be swapped.
     const isTwin = ordinal > 0 && seen.isLoose && kind !== "publish";
-    return { isLoose, isTwin, follows, place, ordinal, path: hash(path, 4), args: hash(args, 6) };
+    const hashes = { from: hash(previous, 4), path: hash(path, 4), args: hash(args, 6) };
+    return { isLoose, isTwin, follows, place, ordinal, position, ...hashes };
   }
 
   #atPlace({ name, mark }: Call): Recorded | undefined {
@@ -143,16 +163,10 @@ export class Matcher {
     return own;
   }
 
-  #atNumber(call: Call): Recorded | undefined {
-    const before = call.follows ? this.#calls.get(call.previous)?.recorded : undefined;
+  #inOrder(call: Call, keys: readonly string[]): Recorded | undefined {
     // An entry of the same name may be taken already, if two calls have changed their order.
-    const at = (number: number, isLike: (mark: Mark, entry: Entry) => boolean) =>
-      this.#byNumber.get(number)?.find(({ entry, mark, isTaken }) => {
-        return (!isTaken || entry.name === call.name) && (!mark || isLike(mark, entry));
-      });
-    const there =
-      at(call.number, (mark, { after }) => !call.isLoose && !mark.isLoose && after === call.after) ??
-      (before && at(before.entry.call + 1, (mark) => mark.follows));
+    const candidates = keys.flatMap((key) => this.#byOrder.get(key) ?? []);
+    const there = candidates.find(({ entry, isTaken }) => !isTaken || entry.name === call.name);
     if (!there) return undefined;
     const { kind, name } = there.entry;
     if (kind !== call.kind || name !== call.name) {
@@ -187,23 +201,31 @@ function fits(call: Call, { entry, mark, isTaken }: Recorded): boolean {
   return !isTaken && entry.kind === call.kind && entry.name === call.name && !isOtherBranch;
 }
 
-function fingerprintOf({ isLoose, isTwin, follows, place, ordinal, path, args }: Mark): string {
+/** What finds a call without its place: its position in its turn, and the call that it follows at once. */
+function keysOf({ isLoose, position, follows, from }: Mark, after: number): string[] {
+  return [...(isLoose ? [] : [`turn ${after} ${position}`]), ...(follows ? [`from ${from}`] : [])];
+}
+
+function fingerprintOf({ isLoose, isTwin, follows, place, ordinal, position, from, path, args }: Mark): string {
   const flags = Number(isLoose) + 2 * Number(isTwin) + 4 * Number(follows);
-  return `540${flags}${place}${ordinal.toString(16).padStart(8, "0")}${path}${args}`;
+  const counts = [ordinal, position].map((count) => count.toString(16).padStart(4, "0")).join("");
+  return `540${flags}${place}${counts}${from}${path}${args}`;
 }
 
 function markOf(fingerprint: string): Mark | undefined {
-  const [, flags, place, ordinal = "", path = "", args = ""] = FINGERPRINT.exec(fingerprint) ?? [];
+  const [, flags, place, ordinal = "", position = "", from = "", path = "", args = ""] =
+    FINGERPRINT.exec(fingerprint) ?? [];
   if (!place) return undefined;
   const has = (flag: number) => (Number(flags) & flag) !== 0;
-  return { isLoose: has(1), isTwin: has(2), follows: has(4), place, ordinal: parseInt(ordinal, 16), path, args };
+  const counts = { ordinal: parseInt(ordinal, 16), position: parseInt(position, 16) };
+  return { isLoose: has(1), isTwin: has(2), follows: has(4), place, ...counts, from, path, args };
 }
 
 function hash(text: string, bytes: number): string {
   return createHash("sha256").update(text).digest().toString("hex", 0, bytes);
 }
 
-function add<Key>(map: Map<Key, Recorded[]>, key: Key, recorded: Recorded): void {
+function add(map: Map<string, Recorded[]>, key: string, recorded: Recorded): void {
   const list = map.get(key);
   if (list) list.push(recorded);
   else map.set(key, [recorded]);
