@@ -12,6 +12,7 @@
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 library=$root/client/python
+examples=$root/examples/durable-functions/python
 
 # The library is not installed there, so checkouts with the same requirements can share the folder.
 folder=$HOME/.cache/quorus/python-$(cksum <"$library/requirements-dev.txt" | cut -d' ' -f1)
@@ -37,9 +38,10 @@ lint() {
     local status=0
     cd "$root"
     "$folder/bin/ruff" check --quiet --no-cache . || status=1
-    "$folder/bin/ruff" format --quiet --no-cache --check "$library" || status=1
+    "$folder/bin/ruff" format --quiet --no-cache --check "$library" "$examples" || status=1
     local mypy=("$folder/bin/mypy" --strict --no-error-summary --cache-dir "$folder/mypy") programs
     (cd "$library" && "${mypy[@]}") || status=1
+    MYPYPATH=$library/src "${mypy[@]}" "$examples" || status=1
     shopt -s nullglob
     for programs in client/conformance deploy docs/site; do
         set -- "$programs"/*.py
@@ -74,8 +76,8 @@ install) install ;;
 lint) lint ;;
 fix)
     (install)
-    "$folder/bin/ruff" check --quiet --no-cache --fix-only "$library"
-    "$folder/bin/ruff" format --quiet --no-cache "$library"
+    "$folder/bin/ruff" check --quiet --no-cache --fix-only "$library" "$examples"
+    "$folder/bin/ruff" format --quiet --no-cache "$library" "$examples"
     ;;
 test)
     (install)

@@ -1,6 +1,8 @@
 """Functions for child processes, which import this module."""
 
+import multiprocessing
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -32,7 +34,30 @@ def hold_the_interpreter(notes: Path):
     sum(range(10**11))
 
 
+def take_back(result: str, notes: Path):
+    notes.write_text(f"{result}\n")
+
+
+def wait_and_fail(notes: Path, ctx: quorus.Context):
+    ctx.with_undo(take_back).step("take", str, "taken")
+    ctx.publish("reply", ctx.receive("reply").value)
+    raise quorus.TaskError("Refused", retryable=False)
+
+
+def leave_a_pool():
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        pool.apply_async(time.sleep, (600,))
+        return pool._pool[0].pid
+
+
+def get_sigterm():
+    os.kill(os.getpid(), signal.SIGTERM)
+    return "alive"
+
+
 if __name__ == "__main__":
     worker = quorus.Worker(queues=sys.argv[1])
     worker.task(process=True)(hold_the_interpreter)
+    worker.task(leave_a_pool)
+    worker.task(process=True)(get_sigterm)
     worker.run()

@@ -68,16 +68,16 @@ def test_the_samples_of_the_manual_run(python, samples, quorus_cluster, client):
         assert "step_leased pay" in followed
         assert "CardDeclined" in followed
         tasks = quorus.Workflow("samples", defaults={"task": {"queue": "payments"}})
-        lines = tasks.step("lines", "import", ["a", "b"])
-        tasks.output = [lines.output, tasks.step("checkout", "checkout", {"customer": "bo", "cents": 5}).output]
+        tasks.output = tasks.step("lines", "import", ["a", "b"]).output
         client.apply(tasks)
-        assert client.start(tasks).result(timeout=PATIENCE) == [2, "stock for bo: 5 cents"]
+        assert client.start(tasks).result(timeout=PATIENCE) == 2
+        assert run(python, "buy.py", cwd=samples, **variables).startswith("reserved\nstock for bo: shipped ")
         worker.terminate()
         assert worker.wait(PATIENCE) == 0
 
 
 def test_the_fixtures_come_with_the_package(python, samples):
-    assert "1 passed" in run(python, "-m", "pytest", cwd=samples, QUORUS_ENDPOINTS="not used", QUORUS_KEY="not used")
+    assert "2 passed" in run(python, "-m", "pytest", cwd=samples, QUORUS_ENDPOINTS="not used", QUORUS_KEY="not used")
 
 
 def test_the_workflow_of_the_manual_equals_its_yaml(samples, client):

@@ -3,7 +3,7 @@ import sys
 
 import children
 import pytest
-from support import is_alive, lines_of, log_of, running, until
+from support import PATIENCE, failure_of, is_alive, lines_of, log_of, running, until
 
 
 def test_a_child_that_dies_fails_its_attempt_and_keeps_its_steps(worker, start):
@@ -36,3 +36,18 @@ def test_a_child_does_not_outlive_its_worker(quorus_cluster, start, name, tmp_pa
         assert is_alive(pid)
     until(lambda: not is_alive(pid))
     run.terminate()
+
+
+def test_sigterm_ends_the_processes_of_a_pool_but_not_that_of_a_task(quorus_cluster, start, name):
+    with running(sys.executable, children.__file__, name, QUORUS_ENDPOINTS=quorus_cluster.endpoints[0]):
+        assert not is_alive(start("leave_a_pool").result(timeout=PATIENCE))
+        assert start("get_sigterm").result(timeout=PATIENCE) == "alive"
+
+
+def test_a_child_waits_publishes_and_is_undone(worker, start, tmp_path):
+    worker.task(process=True, undo=[children.take_back])(children.wait_and_fail)
+    worker.start()
+    run = start(children.wait_and_fail, tmp_path / "notes")
+    run.signal("reply", "no")
+    assert failure_of(run).type == "Refused"
+    assert (run.state("reply"), lines_of(tmp_path / "notes")) == ("no", ["taken"])

@@ -58,13 +58,11 @@ def test_each_attempt_gets_the_same_typed_results(worker, start):
     run.result()
     assert calls == ["charge", "mail", "mail"]
     assert seen == [[Receipt(2**60 + 1), [1, None]]] * 3
-    assert [event.value for event in run.watch() if event.type == "step_checkpointed"][-1] == {
-        "quorus.steps": [
-            {"name": "charge", "result": {"number": 2**60 + 1}},
-            {"name": "pair", "result": [1, None]},
-            {"name": "mail", "result": None},
-        ]
-    }
+    assert [(entry.name, entry.value) for entry in run.journal("work")] == [
+        ("charge", {"number": 2**60 + 1}),
+        ("pair", [1, None]),
+        ("mail", None),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -120,7 +118,7 @@ def test_concurrent_steps_keep_their_positions(worker, start):
         (lambda ctx: (ctx.checkpoint(1), ctx.step("a", int)), "InvalidStep", "can't read the task's checkpoint"),
         (lambda ctx: ctx.step("a", lambda: object()), "InvalidOutput", "step `a`"),
         (lambda ctx: ctx.step("a", lambda: "x" * 2**21), "CheckpointRefused", "step `a`"),
-        (lambda ctx: ctx.step("a", lambda: 2**64), "CheckpointRefused", "step `a`"),
+        (lambda ctx: ctx.step("a", lambda: b"\xff" * 2**21), "CheckpointRefused", "step `a`"),
     ],
 )
 def test_what_cannot_be_recorded_fails_for_good(worker, start, body, kind, message):

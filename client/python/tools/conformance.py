@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import base64
 import hashlib
 import json
 import os
 import sys
 import time
 import uuid
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
@@ -34,11 +36,13 @@ class Order:
     message: str = ""
     retryable: bool = True
     ms: int = 0
+    calls: Sequence[dict[str, Any]] = ()
 
     def note(self, line: str) -> str:
         """Append a line to the notes, and return it."""
-        with Path(self.notes).open("a", encoding="utf-8") as notes:
-            notes.write(f"{line}\n")
+        if self.notes:
+            with Path(self.notes).open("a", encoding="utf-8") as notes:
+                notes.write(f"{line}\n")
         return line
 
     def wait(self, ctx: quorus.Context) -> None:
@@ -96,6 +100,46 @@ def steps(order: Order, ctx: quorus.Context) -> list[str]:
     order.note(f"waiting {ctx.attempt}")
     order.wait(ctx)
     return [*results, ctx.step("three", order.note, "three")]
+
+
+def release(result: Any, order: Order) -> None:
+    """Undo a step of ``durable``."""
+    order.note(f"undo {result}")
+
+
+def durable(order: Order, ctx: quorus.Context) -> list[Any]:
+    """Make the calls that the input lists, and return their results."""
+    return [make_call(call, order, ctx) for call in order.calls]
+
+
+def make_call(call: dict[str, Any], order: Order, ctx: quorus.Context) -> Any:
+    """Make one call of ``durable``."""
+
+    def step() -> str:
+        name = order.note(call["step"])
+        while "until" in call and not Path(call["until"]).exists():
+            time.sleep(POLL_EVERY)
+        return base64.b64encode(os.urandom(call["bytes"])).decode()[: call["bytes"]] if "bytes" in call else name
+
+    if "step" in call:
+        result = (ctx.with_undo(release) if call.get("undo") else ctx).step(call["step"], step)
+        return None if "bytes" in call else result
+    if "receive" in call:
+        signal = ctx.receive(call["receive"], call["ms"] / 1000 if "ms" in call else None)
+        return signal and {"name": signal.name, "value": signal.value}
+    if "child" in call:
+        try:
+            return ctx.child(call["child"], call.get("input"))
+        except quorus.ChildFailed as error:
+            return {"failed": error.type}
+    if "wait" in call:
+        ctx.wait(call["wait"] / 1000)
+    elif "publish" in call:
+        ctx.publish(call["publish"], call.get("value"))
+    else:
+        order.note(f"holding {ctx.attempt}")
+        Order(until=call["hold"]).wait(ctx)
+    return None
 
 
 class GameDay:
@@ -183,6 +227,7 @@ def work(arguments: argparse.Namespace, encryption: quorus.Encryption | None) ->
     worker = quorus.Worker(queues=arguments.queue, concurrency=arguments.concurrency, name=name, encryption=encryption)
     for function in (bench, echo, fail, reveal, hold, block, steps):
         worker.task(function)
+    worker.task(undo=[release], children=["conformance-child"])(durable)
     worker.task("chaos.work")(GameDay(worker, arguments.ledger).work)
     worker.run()
 

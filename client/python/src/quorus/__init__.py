@@ -6,17 +6,20 @@ A :class:`Worker` executes tasks with your functions. A :class:`Client` or :clas
 
 from quorus._client.asynchronous import AsyncClient, AsyncRunHandle
 from quorus._client.blocking import Client, RunHandle
-from quorus._client.models import Applied, Event, Failure, LogLine, Logs, Principal, Run, StepState
+from quorus._client.models import Applied, Event, Failure, JournalEntry, LogLine, Logs, Principal, Run, StepState
+from quorus._durable.waits import Signal
 from quorus._encryption import Encryption
 from quorus._errors import (
     ApiError,
     Cancelled,
     CheckpointRefused,
+    ChildFailed,
     ConfigError,
     EncryptionError,
     QuorusError,
     Released,
     RunFailed,
+    StepFailed,
     TaskError,
     Unavailable,
     Violation,
@@ -41,6 +44,7 @@ __all__ = [
     "Cancellation",
     "Cancelled",
     "CheckpointRefused",
+    "ChildFailed",
     "Client",
     "ConfigError",
     "Container",
@@ -50,6 +54,7 @@ __all__ = [
     "Event",
     "Expr",
     "Failure",
+    "JournalEntry",
     "LogHandler",
     "LogLine",
     "Logs",
@@ -63,7 +68,9 @@ __all__ = [
     "RunHandle",
     "Scope",
     "Secrets",
+    "Signal",
     "Step",
+    "StepFailed",
     "StepState",
     "StepTemplate",
     "TaskError",
@@ -80,11 +87,13 @@ for _error in (
     ApiError,
     Cancelled,
     CheckpointRefused,
+    ChildFailed,
     ConfigError,
     EncryptionError,
     QuorusError,
     Released,
     RunFailed,
+    StepFailed,
     TaskError,
     Unavailable,
 ):

@@ -75,6 +75,7 @@ class _Key:
             raise EncryptionError("encryption needs the package cryptography: install quorus-sdk[encryption]") from None
         self._aes = AESGCM(key)
         self._nonces = hmac.digest(key, b"quorus nonces", "sha256")
+        self.for_fingerprints = hmac.digest(key, b"quorus fingerprints", "sha256")
 
     def seal(self, plain: bytes, salt: bytes, bound_to: bytes) -> bytes:
         # A repeated request gets the same text, and a nonce never stands for two different values.
@@ -109,6 +110,11 @@ class Cipher:
         self._keys = keys
         self._paths = paths
 
+    @property
+    def fingerprint_key(self) -> bytes:
+        """A key for digests of values, without which nodes can't guess the values."""
+        return next(iter(self._keys.values())).for_fingerprints
+
     def encrypt(self, payload: Payload, salt: bytes | None = None) -> Payload:
         """Encrypt the chosen parts. The same salt gives the same result; without one, each call gives another."""
         if not self._paths or not payload.data:
@@ -124,7 +130,7 @@ class Cipher:
         return Payload(to_json(value).encode(), payload.encoding)
 
     def encrypt_checkpoint(self, payload: Payload) -> Payload:
-        """Encrypt a checkpoint as a whole, unless values are only decrypted."""
+        """Encrypt a checkpoint or the result of a step as a whole, unless values are only decrypted."""
         return Cipher(self._keys, [()]).encrypt(payload) if self._paths else payload
 
     def decrypt(self, payload: Payload) -> Payload:

@@ -143,6 +143,33 @@ class CheckpointRefused(TaskError):
         self.args = (message,)
 
 
+class StepFailed(TaskError):
+    """A step of a durable function has failed, in this attempt or in an earlier one.
+
+    The exception is also an instance of the class that the step has raised, so ``except ConnectionError`` catches it in
+    each attempt. Only ``type``, ``message`` and the attributes of a ``TaskError`` are recorded.
+
+    Attributes:
+        step: The name of the step.
+    """
+
+    step: str = ""
+
+
+class ChildFailed(TaskError):
+    """A child run has no result. ``type``, ``message`` and ``details`` are those of its failure.
+
+    Attributes:
+        run_id: The id of the child run.
+    """
+
+    run_id: str = ""
+
+
+class Suspended(BaseException):
+    """Ends an attempt of a blocking function that waits. Catching it changes nothing."""
+
+
 class Cancelled(BaseException):
     """Ends an attempt that was told to stop.
 

@@ -18,6 +18,8 @@ Message: TypeAlias = Any
 
 PAYLOAD_BYTES_MAX = 2 * 1024 * 1024
 MESSAGE_BYTES_MAX = 8 * 1024 * 1024
+TASK_BYTES_MAX = 64 * 1024 * 1024
+"""A task comes with its whole journal."""
 
 _pool = descriptor_pool.DescriptorPool()
 for _file in descriptor_pb2.FileDescriptorSet.FromString((files("quorus") / "api.binpb").read_bytes()).file:

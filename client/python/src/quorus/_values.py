@@ -9,7 +9,7 @@ import inspect
 import json
 import sys
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from pydantic import TypeAdapter
 
 _PROBLEMS_SHOWN = 10
+_HIDDEN = "**********"
+"""What pydantic writes for a secret type."""
 
 
 class Payload(NamedTuple):
@@ -40,13 +42,29 @@ class Payload(NamedTuple):
 def simplify(value: object) -> Any:
     """Convert a value that JSON has no form for. The members of the result may need a conversion, too."""
     if callable(dump := getattr(value, "model_dump", None)):
-        return dump(mode="json", by_alias=True)
+        simple = dump(mode="json", by_alias=True)
+        if _HIDDEN in str(simple):
+            _refuse_secrets(dump(by_alias=True))
+        return simple
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    _refuse_secrets(value)
+    if isinstance(value, set | frozenset):
+        return list(value)
     try:
         return pydantic_core.to_jsonable_python(value)
     except pydantic_core.PydanticSerializationError:
         raise TypeError(f"a value of the type {type(value).__qualname__} can't be converted to JSON") from None
+
+
+def _refuse_secrets(value: object) -> None:
+    if hasattr(type(value), "get_secret_value"):
+        raise TypeError(
+            f"a {type(value).__name__} would become asterisks; pass its get_secret_value(), or leave it out"
+        )
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        for member in value.values() if isinstance(value, dict) else value:
+            _refuse_secrets(member)
 
 
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=simplify)
@@ -54,7 +72,28 @@ _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 
 def to_json(value: object) -> str:
     """Write compact JSON. Raises ``TypeError`` or ``ValueError`` for what has no such form, such as NaN."""
-    return _encoder.encode(value)
+    try:
+        return _encoder.encode(value)
+    except TypeError as error:
+        if not str(error).startswith("keys must be"):
+            raise
+    return _encoder.encode(_with_text_keys(value))
+
+
+def key_text(key: object) -> str:
+    """Return the name of the member for a key of a mapping, such as a UUID or a date."""
+    if isinstance(key, tuple | frozenset):
+        raise TypeError(f"a key of the type {type(key).__qualname__} can't be converted to JSON")
+    simple = json.loads(_encoder.encode(key))
+    return simple if isinstance(simple, str) else _encoder.encode(simple)
+
+
+def _with_text_keys(value: object) -> object:
+    if isinstance(value, dict):
+        return {key_text(key): _with_text_keys(member) for key, member in value.items()}
+    if isinstance(value, list | tuple):
+        return [_with_text_keys(member) for member in value]
+    return value if value is None or isinstance(value, str | int | float) else _with_text_keys(simplify(value))
 
 
 def encode(value: object) -> Payload:
@@ -75,8 +114,15 @@ def decode(payload: Payload, kind: Any = Any) -> Any:
     data = payload.data or b"null"
     if kind is Any:
         return json.loads(data)
-    try:
+    with explained(kind):
         return adapter(kind).validate_json(data)
+
+
+@contextlib.contextmanager
+def explained(kind: Any) -> Iterator[None]:
+    """Replace pydantic's error by a ``ValueError`` that has no part of the value."""
+    try:
+        yield
     except pydantic_core.ValidationError as error:
         problems = [": ".join(filter(None, [".".join(map(str, one["loc"])), one["msg"]])) for one in error.errors()]
         if len(problems) > _PROBLEMS_SHOWN:

@@ -1,4 +1,4 @@
-"""A real cluster for tests. The pytest fixtures ``quorus_cluster`` and ``quorus_client`` are built on it."""
+"""Helps to test: :func:`play` runs a function in memory, and :class:`DevCluster` starts real nodes."""
 
 from __future__ import annotations
 
@@ -19,10 +19,11 @@ from typing_extensions import Self
 from quorus._client.asynchronous import AsyncClient
 from quorus._client.blocking import Client
 from quorus._client.nodes import Connection
+from quorus._durable.play import Played, Send, play
 from quorus._errors import ConfigError, Unavailable
 from quorus._worker.worker import Worker
 
-__all__ = ["DevCluster"]
+__all__ = ["DevCluster", "Played", "Send", "play"]
 
 _START_TIMEOUT = 120.0
 _STOP_TIMEOUT = 30.0

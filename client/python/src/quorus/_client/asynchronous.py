@@ -12,16 +12,18 @@ from typing import Any, Literal, TypeAlias, TypeVar, overload
 
 from typing_extensions import Self
 
+from quorus import _tracing
 from quorus._client import models
-from quorus._client.models import Applied, Event, Logs, Principal, Run
+from quorus._client.models import Applied, Event, JournalEntry, Logs, Principal, Run
 from quorus._client.nodes import Cluster, Connection
 from quorus._client.session import Session
 from quorus._client.transport import Transport
+from quorus._durable.entries import fitting
 from quorus._encryption import Encryption, cipher_of
 from quorus._errors import ApiError, ConfigError, QuorusError, RunFailed
 from quorus._files import StrPath, read_text
 from quorus._proto import Message, method, word
-from quorus._workflow.builder import Workflow
+from quorus._workflow.builder import FUNCTION_LABEL, Workflow
 
 T = TypeVar("T")
 
@@ -53,6 +55,7 @@ class AsyncClient:
         namespace = namespace or os.environ.get("QUORUS_NAMESPACE") or "default"
         self._session = Session(transport, namespace, principal, cipher_of(encryption))
         self._revision = 0
+        self._started: dict[tuple[str, str], list[str]] = {}
 
     async def __aenter__(self) -> Self:
         return self
@@ -64,16 +67,52 @@ class AsyncClient:
         """Close the connections."""
         await self._session.transport.close()
 
-    async def apply(self, workflow: Workflow | str | os.PathLike[str]) -> Applied:
+    async def apply(self, workflow: Workflow | Callable[..., object] | str | os.PathLike[str]) -> Applied:
         """See :meth:`Client.apply`."""
+        workflow = Workflow.of(workflow) if callable(workflow) else workflow
         if isinstance(workflow, Workflow):
-            source = {"text": workflow.to_json(self._session.namespace), "name": workflow.name}
-        elif isinstance(workflow, os.PathLike):
+            namespace = workflow.namespace or self._session.namespace
+            self._started.clear()
+            return [await self._apply_built(one, namespace) for one in workflow._with_children(set())][-1]
+        if isinstance(workflow, os.PathLike):
             source = {"text": read_text(workflow), "name": os.fspath(workflow)}
         elif "\n" not in workflow and workflow.endswith((".yaml", ".yml", ".json")):
             raise ValueError(f"a str is the text of a definition; to apply the file, pass Path({workflow!r})")
         else:
             source = {"text": workflow}
+        return await self._apply(source)
+
+    async def _apply_built(self, workflow: Workflow, namespace: str) -> Applied:
+        if workflow._is_function:
+            try:
+                found = await self._session.within(namespace).call("WorkflowService/GetWorkflow", name=workflow.name)
+            except ApiError as error:
+                if error.code != "NOT_FOUND":
+                    raise
+            else:
+                if found.workflow.workflow.metadata.labels.get(FUNCTION_LABEL) != workflow.name:
+                    raise ConfigError(
+                        f"the workflow {workflow.name!r} was not made for a function, so it is not replaced; start it "
+                        "by its name, or give the task another type"
+                    )
+        return await self._apply({"text": workflow.to_json(namespace), "name": workflow.name})
+
+    async def _apply_for_start(self, workflow: Workflow, namespace: str) -> ApiError | None:
+        """Apply the workflow of a function, unless this client has done so. Return the refusal if it may not."""
+        all_of_them = list(workflow._with_children(set()))
+        texts = [one.to_json(namespace) for one in all_of_them]
+        if self._started.get((namespace, workflow.name)) != texts:
+            try:
+                for one in all_of_them:
+                    await self._apply_built(one, namespace)
+            except ApiError as error:
+                if error.code not in ("PERMISSION_DENIED", "FAILED_PRECONDITION"):
+                    raise
+                return error
+            self._started[namespace, workflow.name] = texts
+        return None
+
+    async def _apply(self, source: Mapping[str, str]) -> Applied:
         try:
             answer = await self._session.call("WorkflowService/ApplyWorkflow", source=source)
         except ApiError as error:
@@ -96,7 +135,7 @@ class AsyncClient:
 
     async def start(
         self,
-        workflow: Workflow | str,
+        workflow: Workflow | Callable[..., object] | str,
         input: object = None,
         *,
         run_id: str | None = None,
@@ -109,21 +148,29 @@ class AsyncClient:
     ) -> AsyncRunHandle:
         """See :meth:`Client.start`."""
         session, request_id = self._session, request_id or str(uuid.uuid4())
+        workflow, refusal = Workflow.of(workflow) if callable(workflow) else workflow, None
         if isinstance(workflow, Workflow):
-            session, workflow = session.within(workflow.namespace or session.namespace), workflow.name
-        answer = await session.call(
-            "RunService/StartRun",
-            workflow=workflow,
-            workflow_version=version,
-            input=session.write(input, request_id),
-            run_id=run_id,
-            request_id=request_id,
-            labels=labels,
-            on_conflict=f"CONFLICT_POLICY_{on_conflict.upper()}",
-            on_reuse=f"REUSE_POLICY_{on_reuse.upper()}",
-            traceparent=traceparent,
-            min_revision=self._revision,
-        )
+            session = session.within(workflow.namespace or session.namespace)
+            if workflow._is_function and version is None:
+                refusal = await self._apply_for_start(workflow, session.namespace)
+            workflow = workflow.name
+        try:
+            answer = await session.call(
+                "RunService/StartRun",
+                workflow=workflow,
+                workflow_version=version,
+                input=session.write(input, request_id),
+                run_id=run_id,
+                request_id=request_id,
+                labels=labels,
+                on_conflict=f"CONFLICT_POLICY_{on_conflict.upper()}",
+                on_reuse=f"REUSE_POLICY_{on_reuse.upper()}",
+                min_revision=self._revision,
+                **({"traceparent": traceparent} if traceparent else _tracing.headers()),
+            )
+        except ApiError as error:
+            self._started.pop((session.namespace, workflow), None)
+            raise (refusal if refusal and error.code == "NOT_FOUND" else error) from None
         for warning in answer.warnings:
             logger.warning("run %s violates the policy %s: %s", answer.run.run_id, warning.policy, warning.message)
         return AsyncRunHandle(session, answer.run.run_id, answer.run.run_uid, existing=answer.existing)
@@ -194,6 +241,44 @@ class AsyncRunHandle:
                     await self._session.fetch([event.payload, event.failure.details])
                     yield models.event_from(event, self._session.read)
 
+    @overload
+    async def state(self, name: str, type: type[T], *, step: str = "") -> T | None: ...
+    @overload
+    async def state(self, name: str, type: Any = Any, *, step: str = "") -> Any: ...
+    async def state(self, name: str, type: Any = Any, *, step: str = "") -> Any:
+        """See :meth:`RunHandle.state`."""
+        if not name:
+            raise ValueError("a published value has a name")
+        for event in (await self._history(published=fitting(name), journal_of=step)).events:
+            if _publishes(event, name):
+                await self._session.fetch([event.payload])
+                return self._session.read(event.payload, type)
+        return None
+
+    async def follow(self, name: str, type: Any = Any, *, step: str = "") -> AsyncGenerator[Any, None]:
+        """See :meth:`RunHandle.follow`."""
+        async with contextlib.aclosing(self._session.watch(self.id, self.uid, 1)) as answers:
+            async for answer in answers:
+                for event in answer.events:
+                    if _publishes(event, name) and step in ("", event.step):
+                        await self._session.fetch([event.payload])
+                        yield self._session.read(event.payload, type)
+
+    async def journal(self, step: str = "main") -> list[JournalEntry]:
+        """See :meth:`RunHandle.journal`."""
+        entries, token = [], ""
+        while True:
+            page = await self._history(journal_of=step, page_size=1000, page_token=token)
+            for event in page.events:
+                if word(event, "type") == "step_journaled":
+                    await self._session.fetch([event.payload, event.failure.details])
+                    entries.append(models.entry_from(event, self._session.read))
+            if not (token := page.next_page_token):
+                return entries[::-1]
+
+    async def _history(self, **fields: Any) -> Message:
+        return await self._session.call("RunService/GetRunHistory", run_id=self.id, run_uid=self.uid, **fields)
+
     async def logs(self, step: str | None = None) -> Logs:
         """See :meth:`RunHandle.logs`."""
         uid = self.uid or (await self._session.call("RunService/GetRun", run_id=self.id)).run.run_uid
@@ -223,3 +308,8 @@ class AsyncRunHandle:
 
     async def _change(self, name: str, /, **fields: Any) -> None:
         await self._session.call(name, run_id=self.id, **fields)
+
+
+def _publishes(event: Message, name: str) -> bool:
+    entry = event.journal
+    return word(event, "type") == "step_journaled" and word(entry, "kind") == "publish" and entry.name == fitting(name)

@@ -42,9 +42,11 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 def iterate(source: AsyncGenerator[T, None]) -> Generator[T, None, None]:
     """Yield the items of an asynchronous generator. If it is left early, the loop closes it when it is collected."""
-    while (item := run(_next(source))) is not None:
-        yield item
+    while items := run(_next(source)):
+        yield items[0]
 
 
-async def _next(source: AsyncGenerator[T, None]) -> T | None:
-    return await anext(source, None)
+async def _next(source: AsyncGenerator[T, None]) -> list[T]:
+    async for item in source:
+        return [item]
+    return []

@@ -10,7 +10,7 @@ from typing_extensions import Self
 
 from quorus._client import background
 from quorus._client.asynchronous import AsyncClient, AsyncRunHandle, OnConflict, OnReuse
-from quorus._client.models import Applied, Event, Logs, Principal, Run
+from quorus._client.models import Applied, Event, JournalEntry, Logs, Principal, Run
 from quorus._encryption import Encryption
 from quorus._files import StrPath
 from quorus._workflow.builder import Workflow
@@ -74,12 +74,13 @@ class Client:
         """Close the connections."""
         background.run(self._client.close())
 
-    def apply(self, workflow: Workflow | str | os.PathLike[str]) -> Applied:
+    def apply(self, workflow: Workflow | Callable[..., object] | str | os.PathLike[str]) -> Applied:
         """Make a new version of a workflow, unless the cluster has this definition already.
 
         Args:
             workflow: A workflow built in code, the text of one in YAML or JSON, or the ``Path`` of such a file.
-                Texts and files name their namespace themselves.
+                Texts and files name their namespace themselves. A registered function stands for
+                :meth:`Workflow.of` it. The ``children`` of functions are applied, too, unless they are names.
 
         Raises:
             ApiError: With the reason ``INVALID_WORKFLOW``, and each mistake in ``violations``.
@@ -88,7 +89,7 @@ class Client:
 
     def start(
         self,
-        workflow: Workflow | str,
+        workflow: Workflow | Callable[..., object] | str,
         input: object = None,
         *,
         run_id: str | None = None,
@@ -102,7 +103,8 @@ class Client:
         """Start a run, and return when it is stored.
 
         Args:
-            workflow: A workflow that was applied, or its name.
+            workflow: A workflow that was applied, or its name. Or a registered function, whose workflow is applied
+                first if the key allows that.
             input: Any value that can be converted to JSON, also a dataclass or a pydantic model.
             run_id: Default: one that is derived from the request id.
             request_id: A later call with the same id returns the same run, for 7 days. Default: a random one.
@@ -110,7 +112,7 @@ class Client:
             labels: Added to those of the workflow.
             on_conflict: What to do if a run with this id is active.
             on_reuse: What to do if a run with this id has ended.
-            traceparent: The W3C trace context that the run continues.
+            traceparent: The W3C trace context that the run continues. Default: the current one of OpenTelemetry.
         """
         starting = self._client.start(
             workflow,
@@ -187,6 +189,22 @@ class RunHandle:
     def watch(self, *, from_sequence: int = 1) -> Iterator[Event]:
         """Yield the events of the run until it ends: each once and in order, even if nodes fail."""
         return background.iterate(self._handle.watch(from_sequence=from_sequence))
+
+    @overload
+    def state(self, name: str, type: type[T], *, step: str = "") -> T | None: ...
+    @overload
+    def state(self, name: str, type: Any = Any, *, step: str = "") -> Any: ...
+    def state(self, name: str, type: Any = Any, *, step: str = "") -> Any:
+        """Return the newest value that a function has published under a name, or ``None``. This needs no worker."""
+        return background.run(self._handle.state(name, type, step=step))
+
+    def follow(self, name: str, type: Any = Any, *, step: str = "") -> Iterator[Any]:
+        """Yield all values that are published under a name, from the first one until the run ends."""
+        return background.iterate(self._handle.follow(name, type, step=step))
+
+    def journal(self, step: str = "main") -> list[JournalEntry]:
+        """Return the journal of a step, oldest first. A function that was started alone is the step ``main``."""
+        return background.run(self._handle.journal(step))
 
     def logs(self, step: str | None = None) -> Logs:
         """Return what the attempts of the run, or of one step, have logged."""

@@ -109,6 +109,29 @@ class Run:
 
 
 @dataclass(frozen=True)
+class JournalEntry:
+    """A call of a durable function that has ended.
+
+    Attributes:
+        kind: ``step``, ``wait`` or ``publish``.
+        value: The result of a step, the value of a signal, the output of a child run, or the published value.
+        undo: The name of the function that undoes the call.
+        signal: The signal that has ended a wait. Empty if its time had come.
+    """
+
+    kind: str
+    name: str
+    value: Any
+    failure: Failure | None
+    started_at: datetime | None
+    ended_at: datetime | None
+    undo: str
+    signal: str
+    sender: str
+    child_run_id: str
+
+
+@dataclass(frozen=True)
 class Event:
     """A fact in the history of a run. Fields that don't belong to its type are empty.
 
@@ -117,6 +140,7 @@ class Event:
         type: Such as ``run_started``, ``step_leased``, ``attempt_ended``, ``step_ended`` or ``run_ended``.
         outcome: How an attempt ended, or why a step was skipped.
         value: An input, an output or a checkpoint.
+        journal: Of ``step_journaled``: the new entry.
     """
 
     sequence: int
@@ -131,6 +155,7 @@ class Event:
     reason: str
     value: Any = field(repr=False)
     failure: Failure | None
+    journal: JournalEntry | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True)
@@ -212,6 +237,24 @@ def event_from(event: Message, read: Read) -> Event:
         reason=event.reason,
         value=read(event.payload),
         failure=_failure(event, read),
+        journal=entry_from(event, read) if word(event, "type") == "step_journaled" else None,
+    )
+
+
+def entry_from(event: Message, read: Read) -> JournalEntry:
+    """Convert a ``HistoryEvent`` of the type ``step_journaled``."""
+    entry = event.journal
+    return JournalEntry(
+        kind=word(entry, "kind"),
+        name=entry.name,
+        value=read(event.payload),
+        failure=_failure(event, read),
+        started_at=_time(entry, "started_at"),
+        ended_at=_time(entry, "ended_at"),
+        undo=entry.undo,
+        signal=entry.signal,
+        sender=entry.sender,
+        child_run_id=entry.child_run_id,
     )
 
 

@@ -13,7 +13,7 @@ import grpc
 
 from quorus._errors import ConfigError
 from quorus._files import StrPath, read_text, why
-from quorus._proto import MESSAGE_BYTES_MAX
+from quorus._proto import MESSAGE_BYTES_MAX, TASK_BYTES_MAX
 from quorus._version import __version__
 
 DEFAULT_ENDPOINT = "127.0.0.1:7401"
@@ -21,7 +21,7 @@ CLUSTER_HEADER = "quorus-cluster"
 
 CHANNEL_OPTIONS = (
     ("grpc.primary_user_agent", f"quorus-python/{__version__}"),
-    ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
+    ("grpc.max_receive_message_length", TASK_BYTES_MAX),
     # Pings detect a frozen node while a stream is idle.
     ("grpc.keepalive_time_ms", 3000),
     ("grpc.keepalive_timeout_ms", 3000),

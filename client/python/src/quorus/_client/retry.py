@@ -98,6 +98,10 @@ class Tries:
         """Seconds until the call is given up."""
         return self._deadline - time.monotonic()
 
+    def excuse(self, seconds: float) -> None:
+        """Don't count a time in which the caller was blocked itself."""
+        self._deadline += seconds
+
     def failed(self, error: ApiError) -> float:
         """Return the seconds to wait before the next try, or raise if there must not be one."""
         self._count += 1

@@ -8,11 +8,12 @@ request id.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 import random
 import time
-from collections.abc import AsyncGenerator, Awaitable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 import grpc
@@ -34,6 +35,8 @@ _SILENCE_MAX = 0.5
 _HEALTH_TIMEOUT = 2.0
 _OTHERS_WITHIN = 0.2
 """How long the other nodes may take once one serves. This is what a frozen endpoint costs."""
+_BLOCKED_AFTER = 1.0
+"""If a wait ends this much too late, the event loop was blocked."""
 _LEARN_EVERY = 30.0
 _LEARN_AFTER_FAILURE = 3.0
 _STARTS = ("/StartRun", "/StartDryRun", "/SignalWithStartRun")
@@ -42,6 +45,17 @@ _STARTS = ("/StartRun", "/StartDryRun", "/SignalWithStartRun")
 class _Health(NamedTuple):
     serves: bool
     cluster: str
+
+
+@contextlib.contextmanager
+def _unless_blocked(tries: Tries, seconds: float) -> Iterator[None]:
+    """Count a wait of at most ``seconds`` against the time of a call, unless the event loop was blocked in it."""
+    began = time.monotonic()
+    try:
+        yield
+    finally:
+        if (spent := time.monotonic() - began) > max(seconds, 0) + _BLOCKED_AFTER:
+            tries.excuse(spent)
 
 
 class Transport:
@@ -103,7 +117,9 @@ class Transport:
             raise ApiError("INVALID_ARGUMENT", message, reason="PAYLOAD_TOO_LARGE")
         began = time.monotonic()
         await self.prepare()
-        return await self._repeat(method(name), request, self._timeout - (time.monotonic() - began))
+        spent = time.monotonic() - began
+        is_blocked = spent > 2 * _HEALTH_TIMEOUT + _BLOCKED_AFTER
+        return await self._repeat(method(name), request, self._timeout - (0 if is_blocked else spent))
 
     async def stream(self, name: str, request: Message) -> AsyncGenerator[Message, None]:
         """Yield the answers of a stream, and open it again whenever it ends.
@@ -118,8 +134,9 @@ class Transport:
             node, headers, opened_at = rotation.node, self._cluster.headers(), math.inf
             call = self._open(node, method(name), request, headers)
             try:
-                opening = self._unless_silent(rotation, call.initial_metadata(), min(_TRY_TIMEOUT, tries.time_left))
-                self._cluster.note_answer(await opening)
+                within = min(_TRY_TIMEOUT, tries.time_left)
+                with _unless_blocked(tries, within):
+                    self._cluster.note_answer(await self._unless_silent(rotation, call.initial_metadata(), within))
                 opened_at = time.monotonic()
                 while (answer := await call.read()) is not grpc.aio.EOF:
                     self._current, tries = node, None
@@ -145,7 +162,8 @@ class Transport:
         while True:
             node, within = rotation.node, min(_TRY_TIMEOUT, tries.time_left)
             try:
-                answer = await self._unless_silent(rotation, self._try(node, called, request, within), within)
+                with _unless_blocked(tries, within):
+                    answer = await self._unless_silent(rotation, self._try(node, called, request, within), within)
             except ApiError as error:
                 if error.code == "RESOURCE_EXHAUSTED":
                     self._answered_at[node] = time.monotonic()
@@ -159,7 +177,8 @@ class Transport:
         pause = tries.failed(error)
         self.note_failure()
         logger.debug("the call failed, trying again: %s", error)
-        await asyncio.sleep(pause)
+        with _unless_blocked(tries, pause):
+            await asyncio.sleep(pause)
         while tries.needs_token and not self._budget.take():
             await asyncio.sleep(tries.postponed(max(pause, 0.05)))
 

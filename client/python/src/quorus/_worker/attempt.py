@@ -5,10 +5,12 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any, Protocol
 
+from quorus._durable import wire
+from quorus._durable.entries import Entry, Suspension
 from quorus._encryption import Cipher
 from quorus._errors import Cancelled, CheckpointRefused, EncryptionError, TaskError
 from quorus._proto import PAYLOAD_BYTES_MAX, Message, v1
@@ -47,6 +49,7 @@ class Attempt:
     Attributes:
         interrupt: Set by runners that can stop a function. The argument is true if its grace is over.
         told: The request to stop, if there was one.
+        is_late: True if the grace of that request is over.
     """
 
     def __init__(self, task: Message, handler: Handler, slots: int, owner: Owner) -> None:
@@ -60,6 +63,7 @@ class Attempt:
         self._encrypted_input: Payload | None = None
         self._decrypted_mask: Mask | None = None
         self.told: Cancellation | None = None
+        self.is_late = False
         self._event: threading.Event | None = None
         self._usage: dict[str, float] = {}
         self._checkpoint_count = 0
@@ -85,17 +89,22 @@ class Attempt:
             if owner.cipher:
                 self._encrypted_input = given
                 given, checkpoint = owner.cipher.decrypt(given), checkpoint and owner.cipher.decrypt(checkpoint)
+            journal, undo = ([wire.entry_from(one, owner.cipher) for one in part] for part in (task.journal, task.undo))
         except TaskError as error:
             return error
         except EncryptionError as error:
             return TaskError("DecryptionFailed", str(error), nothing_done=True)
-        return Cancelled(nothing_done=True) if self.cancellation() else Job(task, given, checkpoint, self._mask)
+        del task.journal[:], task.undo[:]
+        if self.cancellation():
+            return Cancelled(nothing_done=True)
+        key = owner.cipher.fingerprint_key if owner.cipher else b""
+        return Job(task, given, checkpoint, self._mask, journal, undo, key)
 
     def finish(self, result: Result) -> None:
         """Report how the function ended."""
         if isinstance(result, Cancelled) and not self.cancellation():
             result = TaskError("Cancelled", "the function says that it was cancelled, but nobody asked it to stop")
-        fields = self._protected(result) if isinstance(result, Payload | TaskError) else None
+        fields = self._protected(result) if isinstance(result, Payload | TaskError | Suspension) else None
         with self._owner.lock:
             self._end(fields or self._stopped(result))
 
@@ -105,31 +114,46 @@ class Attempt:
         logger.error("%s could not be executed", self, exc_info=None if may_reveal else error)
         self.finish(TaskError("WorkerError", f"{type(error).__name__}: {error}"))
 
-    def _protected(self, result: Payload | TaskError) -> dict[str, Any]:
+    def _protected(self, result: Payload | TaskError | Suspension) -> dict[str, Any]:
         """Mask and encrypt a result, and make it fit into a message."""
         try:
             if isinstance(result, TaskError):
-                return {"failed": self._failure(result)}
+                return self._failed(result)
+            if isinstance(result, Suspension):
+                return self._suspended(result)
             output = self._outgoing(result)
         except EncryptionError as error:
-            return {"failed": self._failure(TaskError("EncryptionFailed", str(error), retryable=False))}
+            return self._failed(TaskError("EncryptionFailed", str(error), retryable=False))
         if len(output.data) > PAYLOAD_BYTES_MAX:
             message = f"the output has {len(output.data)} bytes, more than {PAYLOAD_BYTES_MAX}; store it elsewhere"
-            return {"failed": self._failure(TaskError("OutputTooLarge", message, retryable=False))}
+            return self._failed(TaskError("OutputTooLarge", message, retryable=False))
         return {"succeeded": v1.Payload(data=output.data, encoding=output.encoding)}
+
+    def _suspended(self, suspension: Suspension) -> dict[str, Any]:
+        given = suspension.wait.child_input
+        given = given and self._outgoing(given)
+        if given and len(given.data) > PAYLOAD_BYTES_MAX:
+            message = f"the input of the child run has {len(given.data)} bytes, more than {PAYLOAD_BYTES_MAX}"
+            return self._failed(TaskError("InvalidStep", message, retryable=False))
+        return {"suspended": wire.suspended(suspension, given)}
+
+    def _failed(self, error: TaskError) -> dict[str, Any]:
+        failure = self._failure(error)
+        logger.warning("%s failed: %s", self, TaskError(failure.type, failure.message))
+        return {"failed": failure}
 
     def _outgoing(self, payload: Payload) -> Payload:
         payload = self._mask.payload(payload)
         return self._owner.cipher.encrypt(payload) if self._owner.cipher else payload
 
-    def _decrypted(self) -> Mask:
+    def private_mask(self) -> Mask:
         """Return the mask for what was encrypted in the input. Most attempts never need it, so it is made late."""
         if self._decrypted_mask is None and self._owner.cipher and self._encrypted_input:
             self._decrypted_mask = self._owner.cipher.mask_of(self._encrypted_input)
         return self._decrypted_mask or _NO_MASK
 
     def _failure(self, error: TaskError) -> Message:
-        decrypted = self._decrypted()
+        decrypted = self.private_mask()
         # Workflows match the type, so it must not depend on the input.
         kind = cut(self._mask.text(error.type), _TEXT_BYTES_MAX)
         message = cut(decrypted.text(self._mask.text(error.message)), _TEXT_BYTES_MAX)
@@ -137,7 +161,7 @@ class Attempt:
         details = decrypted.payload(self._outgoing(error.details)) if isinstance(error.details, Payload) else None
         if details and len(details.data) > PAYLOAD_BYTES_MAX:
             details, message = None, f"{message} (details left out: too large)"
-        failure = v1.Failure(
+        return v1.Failure(
             type=kind,
             message=message,
             details=details and details._asdict(),
@@ -145,8 +169,6 @@ class Attempt:
             nothing_done=error.nothing_done,
             retry_after_ms=max(0, round(1000 * (error.retry_after or 0))),
         )
-        logger.warning("%s failed: %s", self, TaskError(kind, message))
-        return failure
 
     # The function calls these, without the lock.
 
@@ -167,19 +189,40 @@ class Attempt:
                 self._event.set()
             return self._event
 
+    def is_overdue(self) -> bool:
+        """See ``Reporter``."""
+        return self.is_late
+
+    def now(self) -> float:
+        """See ``Reporter``."""
+        return time.time()
+
     def store(self, checkpoint: Payload) -> Future[None]:
         """See ``Reporter``."""
+        return self._send(lambda: v1.Payload(**self._sealed(checkpoint, "checkpoint", is_whole=True)._asdict()))
+
+    def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
+        """See ``Reporter``."""
+        return self._send(lambda: v1.JournalAppend(offset=offset, entries=[self._entry(one) for one in entries]))
+
+    def _entry(self, entry: Entry) -> Message:
+        value = entry.value and self._sealed(entry.value, "value", is_whole=entry.kind == "step")
+        return wire.entry_message(entry, value, entry.failure and self._failure(entry.failure))
+
+    def _sealed(self, payload: Payload, what: str, *, is_whole: bool) -> Payload:
+        if cipher := self._owner.cipher:
+            payload = cipher.encrypt_checkpoint(payload) if is_whole else cipher.encrypt(payload)
+        if (size := len(payload.data)) > PAYLOAD_BYTES_MAX:
+            raise CheckpointRefused(f"the {what} has {size} bytes, more than {PAYLOAD_BYTES_MAX}; store it elsewhere")
+        return payload
+
+    def _send(self, make: Callable[[], Message]) -> Future[None]:
         owner, future = self._owner, running_future()
         try:
-            checkpoint = owner.cipher.encrypt_checkpoint(checkpoint) if owner.cipher else checkpoint
-        except EncryptionError as error:
-            future.set_exception(CheckpointRefused(str(error)))
+            payload = make()
+        except (EncryptionError, CheckpointRefused) as error:
+            future.set_exception(error if isinstance(error, CheckpointRefused) else CheckpointRefused(str(error)))
             return future
-        if (size := len(checkpoint.data)) > PAYLOAD_BYTES_MAX:
-            why = f"the checkpoint has {size} bytes, more than {PAYLOAD_BYTES_MAX}; store the data elsewhere"
-            future.set_exception(CheckpointRefused(why))
-            return future
-        payload = v1.Payload(data=checkpoint.data, encoding=checkpoint.encoding)
         with owner.lock:
             if self._has_lease:
                 self._checkpoint_count += 1
@@ -193,7 +236,7 @@ class Attempt:
 
     def log(self, text: str) -> None:
         """See ``Reporter``."""
-        text = cut(self._decrypted().text(text), LINE_BYTES_MAX)
+        text = cut(self.private_mask().text(text), LINE_BYTES_MAX)
         line = v1.LogLine(time_ms=time.time_ns() // 1_000_000, stream="worker", text=text)
         with self._owner.lock:
             self._owner.carry_out(self._owner.leases.log(time.monotonic_ns(), self.lease, line))
@@ -233,7 +276,7 @@ class Attempt:
         for earlier in [known for known in self._pending if known <= number]:
             payload, future = self._pending.pop(earlier)
             if refusal is None:
-                self._stored = payload
+                self._stored = payload if isinstance(payload, v1.Payload) else self._stored
                 future.set_result(None)
             else:
                 future.set_exception(CheckpointRefused(refusal))
@@ -241,7 +284,8 @@ class Attempt:
     def _stopped(self, result: Result) -> dict[str, Any]:
         if isinstance(result, Cancelled) and self.told and self.told.reason != "shutdown":
             return {"cancelled": {"nothing_done": result.nothing_done}}
-        newest = self._pending[max(self._pending)][0] if self._pending else self._stored
+        pending = [payload for payload, _ in self._pending.values() if isinstance(payload, v1.Payload)]
+        newest = pending[-1] if pending else self._stored
         return {"released": v1.TaskReleased(checkpoint=newest)}
 
     def _end(self, fields: dict[str, Any]) -> None:

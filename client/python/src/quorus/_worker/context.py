@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import inspect
 import logging
 import math
 import re
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import ContextVar
+from datetime import datetime, timedelta, timezone
 from typing import Any, ParamSpec, TypeVar, overload
 
+from typing_extensions import Self
+
+from quorus._durable import results, waits
+from quorus._durable.entries import NULL, Entry, Wait
+from quorus._durable.journal import AsyncJournal, BlockingJournal, Journal
+from quorus._durable.matching import Call
+from quorus._durable.waits import Signal
 from quorus._errors import Cancelled, CheckpointRefused
-from quorus._values import decode, encode, name_of, result_type
+from quorus._values import Payload, decode, encode, name_of
 from quorus._worker.job import Cancellation, Job, Reporter
-from quorus._worker.journal import Entry, Journal, current_step
+from quorus._workflow.builder import Child, child_name, undo_name
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -40,6 +49,7 @@ class BaseContext:
         self._job = job
         self._reporter = reporter
         self._journal = journal
+        self._undo = ""
         task = job.task
         self.namespace: str = task.namespace
         self.workflow: str = task.workflow
@@ -104,6 +114,56 @@ class BaseContext:
         elif amount:
             self._reporter.add_usage(self._job.mask.text(unit), float(amount))
 
+    def with_undo(self, undo: Callable[..., object]) -> Self:
+        """Return a context whose steps and child runs are undone by a function if the run fails or is cancelled.
+
+        The task declares the function: ``@worker.task(undo=[release])``. It gets the result of the step, and may also
+        take the input of the task and the context.
+
+        Example:
+            >>> stock = ctx.with_undo(release).step("reserve", reserve, order)
+        """
+        context = copy.copy(self)
+        context._undo = undo_name(undo)
+        return context
+
+    def _step(self, name: str, function: Callable[..., object], args: object, kwargs: object) -> tuple[Call, Any]:
+        if not isinstance(name, str):
+            raise TypeError("a step needs a name before its function: ctx.step('reserve', reserve, order)")
+        try:
+            kind = results.recordable_type(function)
+        except TypeError as error:
+            self._journal.fail("InvalidStep", f"the step `{name}` is not called: {error}")
+        return self._journal.make("step", name, (args, kwargs, function), self._undo), kind
+
+    def _result(self, entry: Entry, kind: Any) -> Any:
+        """Return a result as it is recorded, so that each attempt gets the same value."""
+        try:
+            return results.restore(entry.value or NULL, kind)
+        except ValueError as error:
+            message = f"the result of the step `{entry.name}` does not fit its annotation: {error}"
+            self._journal.fail("InvalidStep", message)
+
+    def _now(self) -> datetime:
+        return datetime.fromtimestamp(self._reporter.now(), timezone.utc)
+
+    def _wait(self, time: waits.Time) -> Call:
+        return self._journal.make("wait", "wait", (), wait=waits.timed(time))
+
+    def _receive(self, names: str | Sequence[str], timeout: waits.Time | None) -> Call:
+        wait = waits.for_signals(names, timeout)
+        return self._journal.make("wait", ", ".join(wait.signals), (), wait=wait)
+
+    def _child(self, workflow: Child, input: object) -> Call:
+        wait = Wait(child=child_name(workflow), child_input=None if input is None else encode(input))
+        return self._journal.make("wait", wait.child, [input], self._undo, wait)
+
+    def _publish(self, name: str, value: object) -> tuple[Call, Callable[[], Payload]]:
+        if not name:
+            raise ValueError("a published value needs a name")
+        payload = self._job.mask.payload(encode(value))
+        return self._journal.make("publish", name, ()), lambda: payload
+
     def _store(self, value: object) -> Future[None]:
         self._journal.note_own_checkpoint()
         try:
@@ -119,8 +179,10 @@ class Context(BaseContext):
     Nothing can stop a thread. So a long function calls :meth:`sleep`, :meth:`step` or :meth:`raise_if_cancelled`.
     """
 
+    _journal: BlockingJournal
+
     def sleep(self, seconds: float) -> None:
-        """Sleep, but raise :class:`Cancelled` as soon as the attempt is told to stop."""
+        """Sleep in this attempt, but raise :class:`Cancelled` as soon as it is told to stop."""
         self._reporter.stop_event().wait(seconds)
         self.raise_if_cancelled()
 
@@ -136,34 +198,74 @@ class Context(BaseContext):
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a function and record its result, unless an earlier attempt has recorded it.
 
-        Each attempt must call the same steps in the same order. The result is stored as JSON, and converted back to
-        the return annotation of the function. Exceptions are not recorded. A worker can die between the call and its
-        record, so a function is called at least once, not exactly once.
+        Each attempt must make the same calls in the same order. The result is stored as JSON, and converted back to
+        the return annotation of the function. A worker can die between the call and its record, so a function is
+        called at least once, not exactly once. Several threads may call steps at a time.
 
         Raises:
+            StepFailed: The function has raised. That is recorded if the task goes on with another call, or returns.
             TaskError: ``StepOrderChanged`` if an earlier attempt has recorded another name at this position.
             Cancelled: The attempt was told to stop, so the function was not called.
         """
-        entry, kind = self._journal.next(name), result_type(function)
+        unfit = f"{name_of(function)} is async, so only an async task can call it as a step"
         if inspect.iscoroutinefunction(function):
-            raise TypeError(f"{name_of(function)} is async, so only an async task can call it as a step")
-        if entry.result is None:
-            self._journal.check_may_call()
-            token = current_step.set(entry.name)
-            try:
-                result = function(*args, **kwargs)
-            finally:
-                current_step.reset(token)
-            try:
-                self._journal.record(entry, result).result()
-            except CheckpointRefused as error:
-                self._journal.refused(entry, error)
-        recorded: T = self._journal.result(entry, kind)
+            raise TypeError(unfit)
+        call, kind = self._step(name, function, args, kwargs)
+
+        def execute() -> Payload:
+            if inspect.iscoroutine(value := function(*args, **kwargs)):
+                value.close()
+                self._journal.fail("InvalidStep", unfit)
+            return self._journal.recorded(call, value, kind)
+
+        recorded: T = self._result(self._journal.result(call, execute), kind)
         return recorded
+
+    def now(self) -> datetime:
+        """Return the current time in UTC. It is recorded as a step, so each attempt gets the same one."""
+        return self.step("now", self._now)
+
+    def wait(self, time: float | timedelta | datetime) -> None:
+        """Wait for some seconds, for a duration, or until a time with a time zone.
+
+        The attempt ends, and the task holds no slot. A later attempt runs the function again, and continues here.
+        """
+        self._journal.result(self._wait(time))
+
+    def receive(
+        self, names: str | Sequence[str], timeout: float | timedelta | datetime | None = None, *, type: Any = Any
+    ) -> Signal | None:
+        """Wait like :meth:`wait` for the oldest signal with one of the names. ``None`` at the timeout.
+
+        Raises:
+            ValueError: The value of the signal does not fit ``type``. The signal is used up.
+        """
+        return waits.signal_in(self._journal.result(self._receive(names, timeout)), type)
+
+    @overload
+    def child(self, workflow: Child, input: object = None, *, type: type[T]) -> T: ...
+    @overload
+    def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Any: ...
+    def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Any:
+        """Start a run of one of the task's ``children``, wait like :meth:`wait`, and return its output as ``type``.
+
+        Raises:
+            ChildFailed: The run did not succeed.
+        """
+        return waits.output_in(self._journal.result(self._child(workflow, input)), type)
+
+    def publish(self, name: str, value: object) -> None:
+        """Store a value that callers read with ``run.state(name)`` and ``run.follow(name)``."""
+        self._journal.result(*self._publish(name, value))
 
 
 class AsyncContext(BaseContext):
-    """The attempt that an ``async`` function executes. If it has to stop, its ``await`` raises ``CancelledError``."""
+    """The attempt that an ``async`` function executes.
+
+    If the attempt has to stop, or ends because the function waits, its ``await`` raises ``CancelledError``.
+    """
+
+    _journal: AsyncJournal
 
     async def checkpoint(self, value: object) -> None:
         """See :meth:`Context.checkpoint`."""
@@ -180,25 +282,46 @@ class AsyncContext(BaseContext):
     def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """See :meth:`Context.step`. The function may be ``async``; another one runs on the event loop.
 
-        The position of a step is that of this call, so ``asyncio.gather`` can run several steps at a time.
+        The step begins when it is awaited, and ``asyncio.gather`` runs several at a time. It is cancelled with the
+        code that awaits it, unless it has an undo.
         """
-        return self._step(self._journal.next(name), result_type(function), lambda: function(*args, **kwargs))
+        call, kind = self._step(name, function, args, kwargs)
 
-    async def _step(self, entry: Entry, kind: Any, call: Callable[[], Any]) -> Any:
-        if entry.result is None:
-            self._journal.check_may_call()
-            token = current_step.set(entry.name)
-            try:
-                result = call()
-                if inspect.isawaitable(result):
-                    result = await result
-            finally:
-                current_step.reset(token)
-            try:
-                await asyncio.wrap_future(self._journal.record(entry, result))
-            except CheckpointRefused as error:
-                self._journal.refused(entry, error)
-        return self._journal.result(entry, kind)
+        async def execute() -> Payload:
+            value = function(*args, **kwargs)
+            return self._journal.recorded(call, await value if inspect.isawaitable(value) else value, kind)
+
+        return self._await(call, lambda entry: self._result(entry, kind), execute)
+
+    def now(self) -> Coroutine[Any, Any, datetime]:
+        """See :meth:`Context.now`."""
+        return self.step("now", self._now)
+
+    def wait(self, time: float | timedelta | datetime) -> Coroutine[Any, Any, None]:
+        """See :meth:`Context.wait`."""
+        return self._await(self._wait(time), lambda _: None)
+
+    def receive(
+        self, names: str | Sequence[str], timeout: float | timedelta | datetime | None = None, *, type: Any = Any
+    ) -> Coroutine[Any, Any, Signal | None]:
+        """See :meth:`Context.receive`."""
+        return self._await(self._receive(names, timeout), lambda entry: waits.signal_in(entry, type))
+
+    @overload
+    def child(self, workflow: Child, input: object = None, *, type: type[T]) -> Coroutine[Any, Any, T]: ...
+    @overload
+    def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]: ...
+    def child(self, workflow: Child, input: object = None, *, type: Any = Any) -> Coroutine[Any, Any, Any]:
+        """See :meth:`Context.child`."""
+        return self._await(self._child(workflow, input), lambda entry: waits.output_in(entry, type))
+
+    def publish(self, name: str, value: object) -> Coroutine[Any, Any, None]:
+        """See :meth:`Context.publish`."""
+        call, execute = self._publish(name, value)
+        return self._await(call, lambda _: None, execute)
+
+    async def _await(self, call: Call, read: Callable[[Entry], T], execute: Callable[[], Any] | None = None) -> T:
+        return read(await self._journal.result(call, execute))
 
 
 class LogHandler(logging.Handler):

@@ -255,6 +255,7 @@ class Driver:
             task_types=sorted(settings.handlers),
             batches=True,
             watches_node=True,
+            reads_journals=True,
         )
         return v1.WorkRequest(register=register)
 

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, Protocol, TypeAlias
 
+from quorus._durable.entries import Entry, Suspension
 from quorus._errors import Cancelled, Released, TaskError
 from quorus._proto import Message
 from quorus._secrets.mask import Mask
 from quorus._values import Payload
 
-Result: TypeAlias = Payload | TaskError | Cancelled | Released
+Result: TypeAlias = Payload | TaskError | Cancelled | Released | Suspension
 """How a function ended. Exceptions are of exactly these classes, and their details are payloads."""
 
 
@@ -33,12 +35,15 @@ class Cancellation:
 
 
 class Job(NamedTuple):
-    """A task whose values have their secrets, and are decrypted."""
+    """A task whose values have their secrets, and are decrypted. ``key`` is empty in a worker without keys."""
 
     task: Message
     input: Payload
     checkpoint: Payload | None
     mask: Mask
+    journal: Sequence[Entry] = ()
+    undo: Sequence[Entry] = ()
+    key: bytes = b""
 
 
 class Reporter(Protocol):
@@ -52,6 +57,18 @@ class Reporter(Protocol):
 
     def store(self, checkpoint: Payload) -> Future[None]:
         """Store a checkpoint. The future may end with ``CheckpointRefused`` or ``Cancelled``."""
+
+    def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
+        """Append to the journal, which has ``offset`` entries. The future ends like that of :meth:`store`."""
+
+    def is_overdue(self) -> bool:
+        """True if the attempt was told to stop, and its grace is over."""
+
+    def private_mask(self) -> Mask:
+        """Return the mask for what was encrypted in the input."""
+
+    def now(self) -> float:
+        """Return the seconds since 1970."""
 
     def log(self, text: str) -> None:
         """Write a line to the log of the step."""

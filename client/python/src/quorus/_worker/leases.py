@@ -80,7 +80,7 @@ class _Held:
     progressed: bool = False
     outcome: Message | None = None
     checkpoint: Message | None = None
-    """The newest checkpoint, until it is known to be stored."""
+    """The newest checkpoint or append to the journal, until it is known to be stored."""
     checkpoint_number: int = 0
     checkpoint_sent: bool = False
     usage: dict[str, float] | None = None
@@ -202,7 +202,7 @@ class Leases:
         return self._heartbeat_if_due(now)
 
     def checkpoint(self, now: int, lease: bytes, number: int, payload: Message) -> list[Action]:
-        """Take a checkpoint. It replaces an earlier one that was not sent yet."""
+        """Take a checkpoint or a ``JournalAppend``. It replaces an earlier one that was not sent yet."""
         if not (held := self._running(lease)):
             return []
         held.checkpoint, held.checkpoint_number, held.checkpoint_sent = payload, number, False
@@ -396,6 +396,7 @@ class Leases:
                 held.checkpoint_sent = True
                 beat.checkpoints[lease] = held.checkpoint_number
             lines = held.lines.take() if held.lines else None
-            progress.append(v1.TaskProgress(lease=lease, checkpoint=checkpoint, logs=lines, usage=held.usage))
+            stored = {"journal" if isinstance(checkpoint, v1.JournalAppend) else "checkpoint": checkpoint}
+            progress.append(v1.TaskProgress(lease=lease, logs=lines, usage=held.usage, **stored))
             held.progressed, held.progress_sent_at, held.usage = False, now, None
         return progress

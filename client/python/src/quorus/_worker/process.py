@@ -16,15 +16,19 @@ import queue
 import signal
 import sys
 import threading
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from typing import Any
 
+from quorus._durable.entries import Entry
 from quorus._errors import Cancelled, TaskError
 from quorus._proto import v1
+from quorus._secrets.mask import Mask
 from quorus._values import Payload
+from quorus._worker import signals
 from quorus._worker.attempt import Attempt
 from quorus._worker.handler import Handler
 from quorus._worker.job import Cancellation, Job, Result, running_future
@@ -37,13 +41,14 @@ def run_in_child(attempt: Attempt, job: Job) -> Result:
     """Execute an attempt in a new process, and pass on its reports. gRPC does not survive a fork, so it is spawned."""
     spawn = multiprocessing.get_context("spawn")
     pipe, childs_end = spawn.Pipe()
-    child = spawn.Process(target=_child, args=(childs_end, attempt.handler.function), name=str(attempt))
+    arguments = (childs_end, attempt.handler.function, attempt.handler.undo)
+    child = spawn.Process(target=_child, args=arguments, name=str(attempt))
     with childs_end:
         child.start()
     # Orders come from callers that hold the driver's lock, and must not wait for a full pipe.
     orders: queue.SimpleQueue[object] = queue.SimpleQueue()
     sender = threading.Thread(target=_send_orders, args=(orders, pipe), name="quorus-child-orders", daemon=True)
-    orders.put(job._replace(task=job.task.SerializeToString()))
+    orders.put((job._replace(task=job.task.SerializeToString()), attempt.private_mask()))
     sender.start()
 
     def interrupt(is_late: bool) -> None:
@@ -82,6 +87,8 @@ def _relay(attempt: Attempt, child: BaseProcess, pipe: Connection, orders: queue
             match pipe.recv() if pipe.poll() else None:
                 case ("store", number, checkpoint):
                     attempt.store(checkpoint).add_done_callback(functools.partial(answer, number))
+                case ("append", number, offset, entries):
+                    attempt.append(offset, entries).add_done_callback(functools.partial(answer, number))
                 case ("log", text):
                     attempt.log(text)
                 case ("progress",):
@@ -109,22 +116,26 @@ def _kill(child: BaseProcess) -> None:
     child.kill()
 
 
-def _child(pipe: Connection, function: Callable[..., Any]) -> None:
+def _child(pipe: Connection, function: Callable[..., Any], undo: Sequence[str]) -> None:
     if sys.platform != "win32":
         os.setsid()
     if sys.platform == "linux":
         # The thread that watches the pipe does not run while an extension holds the interpreter's lock.
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    job: Job = pipe.recv()
-    parent = _Parent(pipe)
-    parent.send("result", Handler(function).run(job._replace(task=v1.Task.FromString(job.task)), parent))
+    job, private_mask = pipe.recv()
+    parent = _Parent(pipe, private_mask)
+    # A service manager sends SIGTERM to all processes of a service. The worker decides when this one has to stop.
+    with signals.handled(lambda: None, [signal.SIGTERM]):
+        result = Handler(function, undo=undo).run(job._replace(task=v1.Task.FromString(job.task)), parent)
+        parent.send("result", result)
 
 
 class _Parent:
     """The ``Reporter`` of a child."""
 
-    def __init__(self, pipe: Connection) -> None:
+    def __init__(self, pipe: Connection, private_mask: Mask) -> None:
         self._pipe = pipe
+        self._private_mask = private_mask
         self._sending = threading.Lock()
         self._stop = threading.Event()
         self._cancellation: Cancellation | None = None
@@ -162,10 +173,25 @@ class _Parent:
     def stop_event(self) -> threading.Event:
         return self._stop
 
+    def is_overdue(self) -> bool:
+        return False
+
+    def private_mask(self) -> Mask:
+        return self._private_mask
+
+    def now(self) -> float:
+        return time.time()
+
     def store(self, checkpoint: Payload) -> Future[None]:
+        return self._ask("store", checkpoint)
+
+    def append(self, offset: int, entries: Sequence[Entry]) -> Future[None]:
+        return self._ask("append", offset, entries)
+
+    def _ask(self, what: str, *arguments: object) -> Future[None]:
         number = next(self._numbers)
         future = self._pending[number] = running_future()
-        self.send("store", number, checkpoint)
+        self.send(what, number, *arguments)
         return future
 
     def log(self, text: str) -> None:

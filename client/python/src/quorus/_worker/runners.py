@@ -87,6 +87,7 @@ async def _execute_async(attempt: Attempt) -> None:
     assert task is not None
 
     def interrupt(is_late: bool) -> None:
+        attempt.is_late |= is_late
         # The application may have closed its loop.
         with contextlib.suppress(RuntimeError):
             loop.call_soon_threadsafe(task.cancel)
@@ -104,7 +105,11 @@ async def _execute_async(attempt: Attempt) -> None:
 def _run_loop(loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> None:
     asyncio.set_event_loop(loop)
     with contextlib.closing(loop):
-        loop.run_until_complete(stop.wait())
+        stopped = loop.create_task(stop.wait())
+        while not stopped.done():
+            # asyncio lets these out of the loop when a task that a function has created raises them.
+            with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                loop.run_until_complete(stopped)
         for task in asyncio.all_tasks(loop):
             task.cancel()
         loop.run_until_complete(asyncio.gather(*asyncio.all_tasks(loop), return_exceptions=True))

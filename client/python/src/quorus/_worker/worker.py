@@ -9,26 +9,32 @@ import logging
 import multiprocessing
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent import futures
 from typing import Any, TypeVar, overload
 
-from typing_extensions import Self
+from typing_extensions import Self, Unpack
 
 from quorus._client.nodes import Cluster, Connection
+from quorus._durable.undo import undo_handler
 from quorus._encryption import Encryption, cipher_of
 from quorus._errors import ConfigError, Unavailable
 from quorus._files import StrPath
 from quorus._secrets.provider import Resolver, Secrets
 from quorus._values import name_of
 from quorus._version import __version__
+from quorus._worker import signals
 from quorus._worker.driver import Driver, Settings
 from quorus._worker.handler import Handler
-from quorus._workflow.builder import TASK_ATTRIBUTE
+from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, undo_name
+from quorus._workflow.fields import TaskFields
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 _CONCURRENCY_MAX = 100_000
+_SAME_SIGNAL_WITHIN = 0.25
+"""A program that has started the worker may pass on a signal that the worker has got itself."""
 
 
 class Worker:
@@ -101,8 +107,28 @@ class Worker:
     @overload
     def task(self, type: F, /) -> F: ...
     @overload
-    def task(self, type: str | None = None, /, *, process: bool = False) -> Callable[[F], F]: ...
-    def task(self, type: Any = None, /, *, process: bool = False) -> Any:
+    def task(
+        self,
+        type: str | None = None,
+        /,
+        *,
+        process: bool = False,
+        undo: Sequence[Callable[..., object]] = (),
+        children: Sequence[Child] = (),
+        queue: str | None = None,
+        **fields: Unpack[TaskFields],
+    ) -> Callable[[F], F]: ...
+    def task(
+        self,
+        type: Any = None,
+        /,
+        *,
+        process: bool = False,
+        undo: Sequence[Callable[..., object]] = (),
+        children: Sequence[Child] = (),
+        queue: str | None = None,
+        **fields: Unpack[TaskFields],
+    ) -> Any:
         """Return a decorator that registers a function, and leaves it as it is.
 
         The function takes the input of the task, the context, both, or nothing. The input is converted to the type of
@@ -112,21 +138,34 @@ class Worker:
             type: The type of its tasks. Default: the name of the function.
             process: Run each attempt in a new process, which is killed if it does not stop in time. The main module
                 then needs ``if __name__ == "__main__":`` around ``worker.run()``.
+            undo: The functions that it names in ``ctx.with_undo``. The worker then also takes the type ``TYPE.undo``.
+            children: The workflows, tasks or names of workflows that it starts with ``ctx.child``.
+            queue: The queue of the steps that name the function. Default: the first one of the worker.
+            **fields: Defaults for these steps, such as ``retry`` and ``timeout``. They also apply if the function is
+                started alone.
         """
+        if unknown := fields.keys() - TaskFields.__annotations__.keys():
+            raise TypeError(f"task() got an unexpected keyword argument {min(unknown)!r}")
+        if queue is not None and queue not in self._settings.queues:
+            raise ConfigError(f"the queue {queue!r} is not among those of the worker")
 
         def register(function: F) -> F:
             name = type if isinstance(type, str) else getattr(function, "__name__", "")
             if not name:
                 raise ConfigError(f"{name_of(function)} needs a type: worker.task('TYPE')")
-            if name in self._handlers:
-                raise ConfigError(f"the type {name!r} has a function already: {name_of(self._handlers[name].function)}")
+            handlers = {name: Handler(function, process=process, undo=[undo_name(one) for one in undo])}
+            if undo:
+                handlers[f"{name}.undo"] = undo_handler(undo, process=process)
+            for taken in handlers.keys() & self._handlers.keys():
+                other = name_of(self._handlers[taken].function)
+                raise ConfigError(f"the type {taken!r} has a function already: {other}")
             if self._is_running():
                 raise RuntimeError("register all functions before the worker starts")
-            self._handlers[name] = Handler(function, process=process)
-            queue = self._settings.queues[0]
+            declaration = Declaration(name, queue or self._settings.queues[0], tuple(undo), tuple(children), fields)
+            self._handlers |= handlers
             # Methods can't have attributes. Steps name their types instead.
             with contextlib.suppress(AttributeError):
-                setattr(function, TASK_ATTRIBUTE, {"type": name} | ({} if queue == "default" else {"queue": queue}))
+                setattr(function, TASK_ATTRIBUTE, declaration)
             return function
 
         return register(type) if callable(type) else register
@@ -216,21 +255,17 @@ class Worker:
         return self._driver
 
 
-@contextlib.contextmanager
-def _stop_on_signals(driver: Driver, grace: float) -> Iterator[None]:
-    graces = iter([grace])
+def _stop_on_signals(driver: Driver, grace: float) -> contextlib.AbstractContextManager[None]:
+    times: list[float] = []
 
-    def stop(*_: object) -> None:
+    def stop() -> None:
+        times.append(time.monotonic())
+        left = grace if times[-1] - times[0] < _SAME_SIGNAL_WITHIN else 0
         # A handler can interrupt another one, so it must not take the driver's lock itself.
-        threading.Thread(target=driver.stop, args=(next(graces, 0),), name="quorus-stop", daemon=True).start()
+        threading.Thread(target=driver.stop, args=(left,), name="quorus-stop", daemon=True).start()
 
     is_main = threading.current_thread() is threading.main_thread()
-    before = {number: signal.signal(number, stop) for number in (signal.SIGINT, signal.SIGTERM) if is_main}
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+    return signals.handled(stop, [signal.SIGINT, signal.SIGTERM] if is_main else [])
 
 
 @contextlib.contextmanager

@@ -2,27 +2,44 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, ClassVar, TypeAlias, TypeVar
 
 from typing_extensions import Self, Unpack
 
 from quorus._values import name_of
-from quorus._workflow.expressions import Expr, Renderer
+from quorus._workflow.expressions import Expr, Renderer, expr
 from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, SpecFields, StepFields
 
 Task: TypeAlias = Callable[..., object] | str | Fields
 Needs: TypeAlias = "Sequence[Step | str | Fields]"
+Child: TypeAlias = "Workflow | Callable[..., object] | str"
 S = TypeVar("S", bound="Step")
 
 TASK_ATTRIBUTE = "__quorus_task__"
-"""The attribute in which a registered function has the field ``task`` of the steps that call it."""
+"""The attribute in which a registered function has its :class:`Declaration`."""
+
+FUNCTION_LABEL = "function"
+"""The label of a workflow that only calls a function."""
 
 _NOT_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 """Definitions are read as YAML, which takes these characters only as escapes."""
+
+
+@dataclass(frozen=True)
+class Declaration:
+    """What a function was registered with."""
+
+    type: str
+    queue: str
+    undo: Sequence[Callable[..., object]]
+    children: Sequence[Child]
+    fields: Fields
 
 
 class Step:
@@ -55,7 +72,15 @@ class Step:
         self, task: Task, input: object = None, *, queue: str | None = None, **fields: Unpack[CompensationFields]
     ) -> Self:
         """Undo the step with a task if the run fails later. Expressions read the step as ``self``."""
-        self._fields["compensate"] = _task_fields(task, input, queue) | fields
+        compensation = _task_fields(task, input, queue)
+        compensation.update(fields)
+        own = self._fields.get("task", {}).get("type")
+        undo = self._fields.get("compensate", {}).get("task", {})
+        if undo.get("type") == f"{own}.undo":
+            if compensation["task"]["type"] != undo["type"]:
+                raise ValueError(f"the step {self.id!r} is compensated by the undo functions of its task")
+            compensation = self._fields["compensate"] | compensation | {"task": undo | compensation["task"]}
+        self._fields["compensate"] = compensation
         return self
 
     def _render(self, renderer: Renderer) -> dict[str, Any]:
@@ -71,6 +96,7 @@ class Scope:
     def __init__(self) -> None:
         self._steps: list[Step] = []
         self._templates: list[StepTemplate] = []
+        self._children: list[Child] = []
 
     def step(
         self,
@@ -92,7 +118,15 @@ class Scope:
             needs: Steps to wait for, beside those whose results the step uses.
             **fields: Other fields of the step.
         """
-        return self._append(Step(id, needs, _task_fields(task, input, queue) | fields))
+        own = _task_fields(task, input, queue)
+        if callable(task):
+            declared = declaration_of(task)
+            own |= declared.fields
+            self._children += declared.children
+            if declared.undo:
+                undo = {name: value for name, value in own["task"].items() if name != "children"}
+                own["compensate"] = {"task": undo | {"type": f"{declared.type}.undo"}, "with": expr("self.with")}
+        return self._append(Step(id, needs, own | fields))
 
     def add(self, id: str, *, needs: Needs = (), **fields: Unpack[AnyStepFields]) -> Step:
         """Add a step of another kind, such as ``add("pause", wait={"for": "5m"})``."""
@@ -156,6 +190,13 @@ class Scope:
         for step in self._steps:
             if isinstance(step, Container):
                 step._find_templates(found)
+
+    def _find_children(self) -> Iterator[Child]:
+        """Yield what the functions of these steps start as child runs."""
+        yield from self._children
+        for scope in (*self._steps, *self._templates):
+            if isinstance(scope, Scope):
+                yield from scope._find_children()
 
     def _render_steps(self, outer: Renderer) -> list[dict[str, Any]]:
         rendered = []
@@ -302,6 +343,36 @@ class Workflow(_Definition):
         self.finally_ = Scope()
         self.on_attention = Scope()
         self._spec = spec
+        self._is_function = False
+
+    @classmethod
+    def of(
+        cls,
+        task: Callable[..., object],
+        *,
+        queue: str | None = None,
+        namespace: str | None = None,
+        **fields: Unpack[StepFields],
+    ) -> Self:
+        """Return the workflow through which a function is started alone. ``fields`` are those of its step ``main``.
+
+        Example:
+            >>> client.start(Workflow.of(checkout, retry={"max_attempts": 10}), order)
+        """
+        name = declaration_of(task).type
+        workflow = cls(name, namespace=namespace, labels={FUNCTION_LABEL: name})
+        workflow.output = workflow.step("main", task, expr("input"), queue=queue, **fields).output
+        workflow._is_function = True
+        return workflow
+
+    def _with_children(self, seen: set[str]) -> Iterator[Workflow]:
+        """Yield the workflows that its functions start, at any depth, and then this one."""
+        seen.add(self.name)
+        for scope in (self, self.finally_, self.on_attention):
+            for child in scope._find_children():
+                if not isinstance(child, str) and child_name(child) not in seen:
+                    yield from (child if isinstance(child, Workflow) else Workflow.of(child))._with_children(seen)
+        yield self
 
     def _render_spec(self) -> dict[str, Any]:
         renderer = Renderer()
@@ -317,6 +388,31 @@ class Workflow(_Definition):
         return spec
 
 
+def declaration_of(task: object) -> Declaration:
+    """Return what a function was registered with."""
+    declared = getattr(task, TASK_ATTRIBUTE, None)
+    if not isinstance(declared, Declaration):
+        raise TypeError(f"{name_of(task)} is no task: register it with @worker.task, or name its type as a text")
+    return declared
+
+
+def child_name(child: Child) -> str:
+    """Return the name of the workflow of a child run."""
+    return (
+        child if isinstance(child, str) else child.name if isinstance(child, Workflow) else declaration_of(child).type
+    )
+
+
+def undo_name(function: Callable[..., object]) -> str:
+    """Return the name under which journals know an undo function."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    name: str = getattr(function, "__name__", "")
+    if not name.isidentifier():
+        raise TypeError(f"an undo function is recorded by its name, so {name_of(function)} can't be one; use `def`")
+    return name
+
+
 def _need(need: Step | str | Fields) -> Any:
     if isinstance(need, Mapping):
         return {**need, "step": _need(need["step"])}
@@ -327,7 +423,8 @@ def _task_fields(task: Task, input: object, queue: str | None) -> dict[str, Any]
     if isinstance(task, str):
         task = {"type": task}
     elif not isinstance(task, Mapping):
-        if not hasattr(task, TASK_ATTRIBUTE):
-            raise TypeError(f"{name_of(task)} is no task: register it with @worker.task, or name its type as a text")
-        task = dict(getattr(task, TASK_ATTRIBUTE))
+        declared = declaration_of(task)
+        children = [child_name(child) for child in declared.children]
+        task = {"type": declared.type} | ({} if declared.queue == "default" else {"queue": declared.queue})
+        task = {**task, "children": children} if children else task
     return {"task": {**task, "queue": queue} if queue else task} | ({} if input is None else {"with": input})

@@ -23,6 +23,17 @@ class Retry(TypedDict, total=False):
     non_retryable: Sequence[str]
 
 
+class TaskFields(TypedDict, total=False):
+    """The fields that a registered function can set for the steps that name it."""
+
+    retry: Retry
+    timeout: Duration
+    attempt_timeout: Duration
+    schedule_timeout: Duration
+    heartbeat_timeout: Duration
+    limits: Sequence[str]
+
+
 class _CommonFields(TypedDict, total=False):
     """The fields that steps and compensations have."""
 

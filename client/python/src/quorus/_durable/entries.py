@@ -1,0 +1,91 @@
+"""The entries of a journal, and the checkpoint that holds steps in a cluster without journals."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Literal, TypeAlias
+
+from quorus._errors import TaskError
+from quorus._values import Payload, encode, to_json
+
+Kind: TypeAlias = Literal["step", "wait", "publish"]
+
+NULL = Payload(b"null")
+
+_MEMBER = "quorus.steps"
+_NAME_BYTES_MAX = 200
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A ``JournalEntry`` whose values are decrypted. Times are seconds since 1970."""
+
+    kind: Kind
+    name: str
+    call: int = 0
+    after: int = 0
+    fingerprint: bytes = b""
+    value: Payload | None = None
+    failure: TaskError | None = None
+    started_at: float = 0.0
+    ended_at: float = 0.0
+    undo: str = ""
+    signal: str = ""
+    sender: str = ""
+    child_run_id: str = ""
+
+
+@dataclass(frozen=True)
+class Wait:
+    """What a function waits for."""
+
+    seconds: float | None = None
+    until: float | None = None
+    signals: tuple[str, ...] = ()
+    child: str = ""
+    child_input: Payload | None = None
+
+
+@dataclass(frozen=True)
+class Suspension:
+    """The end of an attempt that waits. ``entry`` is the beginning of the entry that will end the wait."""
+
+    journal_length: int
+    entry: Entry
+    wait: Wait
+
+
+def fitting(name: str) -> str:
+    """Shorten a name to what an entry takes. Different names stay different."""
+    data = name.encode(errors="backslashreplace")
+    if len(data) <= _NAME_BYTES_MAX:
+        return data.decode()
+    return f"{data[: _NAME_BYTES_MAX - 17].decode(errors='ignore')}~{hashlib.sha256(data).hexdigest()[:16]}"
+
+
+def steps_in(checkpoint: Payload | None) -> list[Entry] | None:
+    """Return the steps in a checkpoint, or ``None`` if it is another kind. Those that have not ended have no value."""
+    if checkpoint is None:
+        return []
+    if not checkpoint.is_json or _MEMBER.encode() not in checkpoint.data:
+        return None
+    try:
+        return [
+            Entry("step", fitting(step["name"]), call, value=encode(step["result"]) if "result" in step else None)
+            for call, step in enumerate(json.loads(checkpoint.data)[_MEMBER], 1)
+        ]
+    except (ValueError, TypeError, KeyError, AttributeError):
+        return None
+
+
+def checkpoint_of(names: Sequence[str], entries: Sequence[Entry]) -> Payload:
+    """Return the checkpoint for the names of all calls, and the entries of those that have ended."""
+    steps = {call: b'{"name":%b}' % to_json(name).encode() for call, name in enumerate(names, 1)}
+    for entry in entries:
+        result = b"" if entry.value is None else b',"result":' + entry.value.data
+        steps[entry.call] = b'{"name":%b%b}' % (to_json(entry.name).encode(), result)
+    last = max(entry.call for entry in entries if entry.value is not None)
+    return Payload(b'{"%b":[%b]}' % (_MEMBER.encode(), b",".join(steps[call] for call in range(1, last + 1))))

@@ -1,0 +1,198 @@
+"""Finds the recorded entry of a call. No threads, no I/O.
+
+Calls of the function's own task or thread have a fixed order, so their position decides. Other tasks and threads may
+call in another order in each attempt, so their marks decide. Arguments may differ between attempts, as a time does. A
+call without an equal mark therefore gets the most similar entry, but only after the other calls had their chance.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from dataclasses import dataclass
+from typing import Literal, NoReturn
+
+from quorus._durable.entries import Entry, Kind, Wait
+from quorus._durable.marks import Mark, Origin
+from quorus._errors import TaskError
+
+PATIENCE = 10.0
+"""Seconds without a call after which a recorded call is no longer expected."""
+_PATIENCE_IN_SAME_BRANCH = 1.0
+_PATIENCE_AFTER_DIFFERENCE = 0.1
+
+_REMEDY = (
+    "A task must make the same calls in the same order in each attempt. `quorus runs retry` executes it from its "
+    "beginning, and calls all steps again"
+)
+_DISTINCT = "Give such steps names of their own, and take what differs between attempts from a step"
+
+
+@dataclass(eq=False)
+class Call:
+    """A step, a wait or a publication of this attempt.
+
+    Attributes:
+        state: A call is ``made``, then ``awaited``. Without an entry it is ``running`` and has ``ended``. At last the
+            function has ``got`` its entry.
+        is_abandoned: True if nothing waits for it any more.
+        is_new: True if no earlier attempt has recorded it, as far as is known.
+    """
+
+    kind: Kind
+    name: str
+    mark: Mark
+    undo: str = ""
+    wait: Wait | None = None
+    number: int = 0
+    after: int = 0
+    state: Literal["made", "awaited", "running", "ended", "got"] = "made"
+    entry: Entry | None = None
+    is_abandoned: bool = False
+    is_new: bool = True
+
+
+@dataclass(eq=False)
+class Slot:
+    """An entry on its way to its call. The function gets it when the cluster has stored ``needs`` entries."""
+
+    entry: Entry
+    mark: Mark | None
+    call: Call | None = None
+    needs: int = 0
+
+
+def order_changed(found: str, remedy: str = _REMEDY) -> NoReturn:
+    """Fail because the calls of this attempt are not those of an earlier one."""
+    raise TaskError("StepOrderChanged", f"{found}. {remedy}", retryable=False)
+
+
+def check_name(call: Call, entry: Entry) -> None:
+    """Fail unless an entry has the kind and the name of a call."""
+    if (call.kind, call.name) != (entry.kind, entry.name):
+        recorded = f"`{entry.name}`" if call.kind == entry.kind else f"the {entry.kind} `{entry.name}`"
+        order_changed(f"{call.kind} {call.number} is `{call.name}`, but an earlier attempt recorded {recorded} there")
+
+
+class Matching:
+    """The recorded entries that no call of this attempt has yet."""
+
+    def __init__(self, slots: list[Slot]) -> None:
+        self._missing = deque(sorted(slots, key=lambda slot: (slot.entry.after, slot.entry.call)))
+        self._by_number = {slot.entry.call: slot for slot in slots if slot.mark is None}
+        self._by_position: dict[bytes, Slot] = {}
+        self._equal: defaultdict[object, list[Slot]] = defaultdict(list)
+        for slot in self._missing:
+            if slot.mark:
+                self._equal[_key(slot.entry, slot.mark)].append(slot)
+                if slot.mark.origin is Origin.MAIN:
+                    self._by_position[slot.mark.branch] = slot
+        self._unmatched: list[Call] = []
+        self._strays: set[object] = set()
+        self._lent: set[object] = set()
+
+    def first_missing(self) -> Slot | None:
+        """Return the earliest entry whose call was not made again."""
+        while self._missing and self._missing[0].call:
+            self._missing.popleft()
+        return self._missing[0] if self._missing else None
+
+    def find(self, call: Call) -> Slot | None:
+        """Return the entry of a call that is being made, if that is certain."""
+        key, is_main = _key(call, call.mark), call.mark.origin is Origin.MAIN
+        slot = self._by_number.get(call.number) or (self._by_position.get(call.mark.branch) if is_main else None)
+        if slot:
+            check_name(call, slot.entry)
+            if slot.mark is None or _key(slot.entry, slot.mark) == key:
+                return slot
+        elif not is_main:
+            equal = self._equal[key] = [one for one in self._equal[key] if one.call is None]
+            for one in equal:
+                if one.entry.call == call.number or not _are_prompt(call, one):
+                    return one
+        if key in self._lent:
+            self._swapped(call)
+        if self.first_missing():
+            self._strays.add(key)
+            if not is_main:
+                self._unmatched.append(call)
+        if slot:
+            if any(one.call is None for one in self._equal[key]):
+                self._swapped(call)
+            self._lend(call, slot)
+        return slot
+
+    def guess(self, slot: Slot, idle: float) -> tuple[Call, Slot] | None:
+        """Return a call and its entry after ``idle`` seconds in which the call of ``slot`` has not come."""
+        entry = slot.entry
+        if slot.mark is None or slot.mark.origin is Origin.MAIN:
+            return None
+        calls = [call for call in self._unmatched if (call.kind, call.name) == (entry.kind, entry.name)]
+        if not calls:
+            for call in self._unmatched:
+                if idle >= PATIENCE and call.number == entry.call and _are_prompt(call, slot):
+                    check_name(call, entry)
+            return None
+        best = max(calls, key=lambda call: _likeness(call, slot))
+        others = (one for one in self._missing if one.call is None and one.entry.name == entry.name)
+        slot = max(others, key=lambda one: _likeness(best, one))
+        likeness = _likeness(best, slot)
+        is_tied = any(_likeness(call, slot) >= likeness and call.mark != best.mark for call in calls)
+        if is_tied or not any(likeness[:-1]):
+            if idle >= PATIENCE:
+                order_changed(f"it is not clear which call of `{entry.name}` an earlier attempt recorded", _DISTINCT)
+            return None
+        if idle < self._patience(best, slot):
+            return None
+        self._unmatched.remove(best)
+        if not likeness[0]:
+            self._lend(best, slot)
+        return best, slot
+
+    def forget(self, call: Call) -> None:
+        """Note that a call is executed, and so has no recorded entry."""
+        if call in self._unmatched:
+            self._unmatched.remove(call)
+
+    def _patience(self, call: Call, slot: Slot) -> float:
+        # All calls that the same entry has woken are there.
+        if _are_prompt(call, slot) and call.after == slot.entry.after:
+            return 0.0
+        if self._lent:
+            return min(PATIENCE, _PATIENCE_AFTER_DIFFERENCE)
+        is_same_branch = slot.mark and call.mark.branch and call.mark.branch == slot.mark.branch
+        return min(PATIENCE, _PATIENCE_IN_SAME_BRANCH) if is_same_branch else PATIENCE
+
+    def _lend(self, call: Call, slot: Slot) -> None:
+        """Note that a call gets an entry with another mark. That was wrong if a call has exactly this mark."""
+        assert slot.mark is not None
+        key = _key(slot.entry, slot.mark)
+        if key in self._strays:
+            self._swapped(call)
+        self._lent.add(key)
+
+    def _swapped(self, call: Call) -> NoReturn:
+        order_changed(f"the calls of `{call.name}` have the arguments of an earlier attempt, but in another order")
+
+
+def _key(call: Call | Entry, mark: Mark) -> object:
+    return call.kind, call.name, mark.arguments, None if mark.origin is Origin.MAIN else mark.branch
+
+
+def _are_prompt(call: Call, slot: Slot) -> bool:
+    return slot.mark is not None and call.mark.origin is slot.mark.origin is Origin.PROMPT
+
+
+def _likeness(call: Call, slot: Slot) -> tuple[int, ...]:
+    """Rank an entry for a call. The last member only breaks ties."""
+    own, other = call.mark, slot.mark
+    if other is None or other.origin is Origin.MAIN or call.kind != slot.entry.kind:
+        return ()
+    has_arguments, has_branch = own.arguments == other.arguments, own.branch == other.branch
+    return (
+        has_arguments and has_branch,
+        has_arguments and bool(own.arguments),
+        has_branch and bool(own.branch),
+        len(set(other.parts).intersection(own.parts)),
+        has_arguments or has_branch,
+        _are_prompt(call, slot) and call.number == slot.entry.call,
+    )
