@@ -139,13 +139,16 @@ class Execution:
             self.play(function)
 
     def run_threads(self, nodes):
+        # A step that refers to this object would have its counters in its fingerprint.
+        effect = self.effect
+
         def function(ctx):
             def step(id, log, fails=False):
                 seen = list(log)
 
                 def execute(_):
-                    time.sleep(self.rng.random() / 1000)
-                    return self.effect(id, seen, fails)
+                    time.sleep(random.random() / 1000)
+                    return effect(id, seen, fails)
 
                 try:
                     result = ctx.step("a", execute, id)

@@ -37,7 +37,7 @@ def receipt(who, *_):
 
 @pytest.mark.parametrize("differs", [False, True])
 def test_threads_that_call_in_another_order_get_their_own_results(differs, monkeypatch):
-    monkeypatch.setattr(matching, "_PATIENCE_IN_SAME_BRANCH", 0.05)
+    monkeypatch.setattr(matching, "_PATIENCE_SHORT", 0.05)
 
     def orders(ctx):
         first, went = "ann" if ctx.attempt == 1 else "bob", threading.Event()

@@ -17,8 +17,8 @@ from quorus._errors import TaskError
 
 PATIENCE = 10.0
 """Seconds without a call after which a recorded call is no longer expected."""
-_PATIENCE_IN_SAME_BRANCH = 1.0
-_PATIENCE_AFTER_DIFFERENCE = 0.1
+_PATIENCE_SHORT = 1.0
+_PATIENCE_SHORTEST = 0.1
 
 _REMEDY = (
     "A task must make the same calls in the same order in each attempt. `quorus runs retry` executes it from its "
@@ -157,10 +157,9 @@ class Matching:
         # All calls that the same entry has woken are there.
         if _are_prompt(call, slot) and call.after == slot.entry.after:
             return 0.0
-        if self._lent:
-            return min(PATIENCE, _PATIENCE_AFTER_DIFFERENCE)
-        is_same_branch = slot.mark and call.mark.branch and call.mark.branch == slot.mark.branch
-        return min(PATIENCE, _PATIENCE_IN_SAME_BRANCH) if is_same_branch else PATIENCE
+        is_same_branch = slot.mark is not None and bool(call.mark.branch) and call.mark.branch == slot.mark.branch
+        # The same branch is a reason to expect no better call. So are arguments that have differed before.
+        return min(PATIENCE, (PATIENCE, _PATIENCE_SHORT, _PATIENCE_SHORTEST)[is_same_branch + bool(self._lent)])
 
     def _lend(self, call: Call, slot: Slot) -> None:
         """Note that a call gets an entry with another mark. That was wrong if a call has exactly this mark."""
