@@ -120,7 +120,7 @@ export async function simulate(Journal, tree, random, crashes) {
     state.isAlive = false;
     journal.advance();
     // Nothing tells a branch that has lost a race from the code after that race. The function must then fail clearly.
-    if (/^two branches call/.test(ending?.error?.message)) return { wrong: [], events: 0, isRefused: true };
+    if (ending?.error?.message.startsWith("two branches call")) return { wrong: [], events: 0, isRefused: true };
     if (ending?.kind === "threw") wrong.push(ending.error.message);
     if (ending?.kind === "suspended") entries.push(ending.entry);
     if (ending ? ending.kind !== "suspended" : wrong.includes("the function hangs")) return { wrong, events };

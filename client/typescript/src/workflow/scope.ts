@@ -1,6 +1,6 @@
 import { ConfigurationError } from "../errors.js";
 import * as api from "../gen/quorus/v1/workflow_pb.js";
-import type { Serialized } from "../json.js";
+import { type Serialized, stringifyJson } from "../json.js";
 import { type Child, nameOfChild, type Task } from "../worker/task.js";
 import { Converter, type Fields, type Mapping } from "./definition.js";
 import { type Expression, type Ref, reference, type Template } from "./expression.js";
@@ -96,7 +96,7 @@ export class Scope {
     const queue = options.pools ? undefined : (options.queue ?? what.queue);
     const task = { type, queue, children: children.length > 0 ? children.map(nameOfChild) : undefined };
     const where = { queue, pools: options.pools, selectors: options.selectors };
-    const compensate = undo && { task: { type: `${type}.undo`, ...where }, with: reference("self.with") };
+    const compensate = undo && { task: { type: `${type}.undo`, ...where }, with: inputOfUndo(input) };
     for (const child of children) this.children.add(child);
     return this.#add(id, { retry, timeout, attemptTimeout, compensate, ...nest("task", task, options), with: input });
   }
@@ -182,6 +182,11 @@ export class Scope {
     const member = <T>(name: string) => reference<T>(`steps.${id}.${name}`, [definition]);
     return { id, output: member("output"), status: member("status"), error: member("error") };
   }
+}
+
+/** Nodes refuse `self.with` if it has a secret. The compensation then needs the expressions of the step itself. */
+function inputOfUndo(input: unknown): unknown {
+  return /\$\{.*\bsecrets\b/.test(stringifyJson(new Converter().template(input))) ? input : reference("self.with");
 }
 
 /** Moves the options that belong to the kind of a step into the mapping of that kind. */
