@@ -102,7 +102,7 @@ pub use templates::{
 };
 pub use values::{
     duration::{format_duration, parse_duration},
-    redact::{has_write_only, redact},
+    redact::{has_write_only, redact, without_write_only},
     schema_defaults::with_defaults,
     validate::{Schema, Violation},
 };

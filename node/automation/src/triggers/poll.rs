@@ -4,6 +4,7 @@
 //! Only then does it store the new cursor. The request id of the run has the number of the poll, so a new leader finds the same run, and
 //! repeats the same requests. All polls of a trigger have one run id, so they never overlap.
 
+use quorus_engine::ENCRYPTED_MARKER;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
@@ -130,8 +131,10 @@ impl Poll<'_> {
                 after.events = u32::try_from(events.len()).unwrap_or(u32::MAX);
                 let refusal = self.deliver(&events).await?.err();
                 if refusal.is_none() {
-                    // Without progress, `more` would poll without a pause for ever.
-                    after.more = more && cursor.as_ref().is_some_and(|cursor| *cursor != after.cursor);
+                    // Without progress, `more` would poll without a pause for ever. An encrypted cursor differs each time,
+                    // so only events show progress then.
+                    let moves = |cursor: &String| *cursor != after.cursor && !(events.is_empty() && cursor.contains(ENCRYPTED_MARKER));
+                    after.more = more && cursor.as_ref().is_some_and(moves);
                     after.cursor = cursor.unwrap_or(after.cursor);
                 }
                 refusal
@@ -194,7 +197,7 @@ impl Poll<'_> {
             (RunStatus::Succeeded, output, _) => {
                 Fetched::of(output.and_then(|output| serde_json::from_slice(&output.data).ok()).unwrap_or_default())
             }
-            (RunStatus::Failed, _, Some(failure)) => Err(format!("the poll failed: {}; {logs}", failure.message)),
+            (RunStatus::Failed, _, Some(failure)) => Err(format!("the poll failed: {}: {}; {logs}", failure.r#type, failure.message)),
             _ => Err(format!("the poll was stopped; {logs}")),
         })
     }

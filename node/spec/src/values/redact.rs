@@ -19,32 +19,37 @@ pub fn has_write_only(schema: &Value) -> bool {
 
 /// Replaces every part of `value` that `schema` marks as `writeOnly`.
 pub fn redact(schema: &Value, value: &mut Value) {
-    visit(schema, vec![schema], value);
+    visit(schema, vec![schema], value, false);
 }
 
-/// Hides a value if one of its schemas says so, and else looks at its parts. Each part is visited once.
-fn visit<'s>(root: &'s Value, schemas: Vec<&'s Value>, value: &mut Value) {
+/// Like [`redact`], for a value that programs read: it leaves out such members, so that nothing takes the replacement for data.
+/// In lists, they become null.
+pub fn without_write_only(schema: &Value, value: &mut Value) {
+    visit(schema, vec![schema], value, true);
+}
+
+/// Hides a value if one of its schemas says so, and returns true then. Else looks at its parts, each once.
+fn visit<'s>(root: &'s Value, schemas: Vec<&'s Value>, value: &mut Value, removes: bool) -> bool {
     let schemas = with_included(root, schemas);
     if schemas.iter().any(|schema| schema["writeOnly"] == true) {
-        *value = REDACTED.into();
-        return;
+        *value = if removes { Value::Null } else { REDACTED.into() };
+        return true;
     }
     match value {
         _ if schemas.is_empty() => {}
-        Value::Object(fields) => {
-            for (key, field) in fields {
-                let of_field = |schema: &'s Value| schema["properties"].get(key).or(schema.get("additionalProperties"));
-                visit(root, schemas.iter().copied().filter_map(of_field).collect(), field);
-            }
-        }
+        Value::Object(fields) => fields.retain(|key, field| {
+            let of_field = |schema: &'s Value| schema["properties"].get(key).or(schema.get("additionalProperties"));
+            !(visit(root, schemas.iter().copied().filter_map(of_field).collect(), field, removes) && removes)
+        }),
         Value::Array(elements) => {
             for (index, element) in elements.iter_mut().enumerate() {
                 let of_element = |schema: &'s Value| schema["prefixItems"].get(index).or(schema.get("items"));
-                visit(root, schemas.iter().copied().filter_map(of_element).collect(), element);
+                visit(root, schemas.iter().copied().filter_map(of_element).collect(), element, removes);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
+    false
 }
 
 /// These schemas, with all their references and branches. Each occurs once, because a schema may refer to itself.

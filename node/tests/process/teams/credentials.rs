@@ -69,7 +69,8 @@ async fn credentials_reach_their_hosts_and_no_history_or_log() {
     let counts = Arc::new(Counts::default());
     let server = serve(&counts).await;
     let hook = format!("{server}/hook/pl4nted-key-of-hook");
-    let settings = [ALLOWED, ("QUORUS_SECRET_HOOK", &hook), ("QUORUS_SECRET_PASSWORD", "pl4nted-password"), ("QUORUS_LOG", "debug")];
+    let with_user = format!("{server}/api").replace("://", "://robot:pl4nted%2Dpassword@");
+    let settings = [ALLOWED, ("QUORUS_SECRET_HOOK", &hook), ("QUORUS_SECRET_LOGIN", &with_user), ("QUORUS_SECRET_PASSWORD", "pl4nted-password"), ("QUORUS_LOG", "debug")];
     let cluster = Cluster::start_with(1, &settings).await;
     let user = User::admin(&cluster);
 
@@ -85,6 +86,9 @@ async fn credentials_reach_their_hosts_and_no_history_or_log() {
     user.apply(&call(&format!("url: '{server}/api', auth: {{basic: {{user: robot, password: '${{secrets.password}}'}}}}")));
     has(&user.ok("start w --id basic --wait"), &["you sent", "***"]);
 
+    user.apply(&(doc("Secret", "login", "hosts: [127.0.0.1]") + &call("url: '${secrets.login}'")));
+    has(&user.ok("start w --id in-address --wait"), &["you sent Basic ***"]);
+
     let oauth = |id: &str| {
         let client = format!("token_url: '{server}/token', client_id: {id}, client_secret: '${{secrets.password}}', scopes: [a, b]");
         call(&format!("url: '{server}/api', auth: {{oauth2: {{{client}}}}}"))
@@ -99,7 +103,7 @@ async fn credentials_reach_their_hosts_and_no_history_or_log() {
     user.apply(&oauth("stranger"));
     has(&user.fails("start w --id refused --wait"), &["QuorusHttpLogin", "invalid_client"]);
 
-    let runs = ["no-rule", "unlisted", "listed", "basic", "login", "known", "revoked", "refused"];
+    let runs = ["no-rule", "unlisted", "listed", "basic", "in-address", "login", "known", "revoked", "refused"];
     let mut texts: Vec<_> = runs.iter().map(|run| user.ok(&format!("runs history {run} -o json"))).collect();
     texts.push(cluster.log(1));
     texts.extend(cluster.disks().iter().map(|(_, bytes)| String::from_utf8_lossy(bytes).into_owned()));

@@ -1,15 +1,8 @@
 //! Tests of triggers that follow runs or poll.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::collections::BTreeSet;
 
-use quorus_client::Output;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{User, doc, exec, has, workflow};
 use crate::harness::*;
@@ -91,22 +84,21 @@ async fn a_refused_start_holds_the_cursor_of_a_poll() {
 async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_killed() {
     const EVENTS: u64 = 1_000;
     let mut cluster = Cluster::start(3).await;
-    let (there, fetched) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let source = |cluster: &Cluster| {
-        let (there, fetched) = (there.clone(), fetched.clone());
-        work(cluster, "source", 1, &Record::default(), move |context| {
-            let from = context.input::<Value>().unwrap()["from"].as_u64().unwrap();
-            let to = there.load(Ordering::SeqCst).min(from + 60);
-            fetched.fetch_max(to, Ordering::SeqCst);
-            async move { Ok(Output::from(json!({"events": (from..to).collect::<Vec<_>>(), "cursor": to, "more": true}))) }
-        })
-    };
-    let fetch = "{id: a, task: {type: work}, with: {from: '${input.cursor}'}, attempt_timeout: 2s, retry: {max_attempts: 20}}";
+    let dir = tempfile::tempdir().unwrap();
+    let [there, fetched, script] = ["there", "fetched", "fetch.sh"].map(|name| dir.path().join(name));
+    let text = r#"cd "$(dirname "$0")"; to=$(cat there); [ "$to" -le $(($1 + 60)) ] || to=$(($1 + 60)); echo "$to" >fetched
+        echo "{\"events\": [$(seq -s, "$1" $((to - 1)))], \"cursor\": $to, \"more\": true}""#;
+    std::fs::write(&script, text).unwrap();
+    let offer = |count: u64| std::fs::write(dir.path().join("new"), count.to_string()).and_then(|()| std::fs::rename(dir.path().join("new"), &there));
+    let fetched = || std::fs::read_to_string(&fetched).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0_u64);
+    let source = |cluster: &Cluster| User::admin(cluster).worker("--name source");
+    let command = format!("[sh, {}, '${{string(input.cursor)}}']", script.display());
+    let fetch = format!("{{id: a, task: {{type: exec}}, with: {{command: {command}}}, attempt_timeout: 5s, retry: {{max_attempts: 20}}}}");
     // No run id is given, so that only the id of the event prevents a second run.
     let start = |workflow: &str, n: &str| format!("start: {{workflow: {workflow}, labels: {{n: '${{{n}}}'}}, input: {{n: '${{{n}}}'}}}}");
     User::admin(&cluster).apply(
         &[
-            doc("Workflow", "fetch", &format!("steps: [{fetch}], output: '${{steps.a.output}}'")),
+            doc("Workflow", "fetch", &format!("steps: [{fetch}], output: '${{steps.a.output.json}}'")),
             workflow("first", "{id: a, set: 1}"),
             workflow("second", "{id: a, set: 1}"),
             doc(
@@ -122,9 +114,9 @@ async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_ki
         .concat(),
     );
     for round in 1..=4 {
+        offer(round * EVENTS / 4).unwrap();
         let worker = source(&cluster);
-        there.store(round * EVENTS / 4, Ordering::SeqCst);
-        eventually("events are on their way", || async { (fetched.load(Ordering::SeqCst) > round * EVENTS / 4 - 150).then_some(()) }).await;
+        eventually("events are on their way", || async { (fetched() > round * EVENTS / 4 - 150).then_some(()) }).await;
         let leader = cluster.leader_of(u32::from(round % 2 == 0)).await;
         cluster.kill(leader);
         drop(worker);
@@ -138,4 +130,23 @@ async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_ki
         let events: BTreeSet<_> = runs.iter().map(|run| run["labels"]["n"].as_str().unwrap()).collect();
         assert_eq!((runs.len(), events.len()), (1_000, 1_000), "{workflow}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_run_hands_on_no_write_only_input() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let schema = "input_schema: {type: object, properties: {password: {writeOnly: true}, day: {}}}";
+    user.apply(
+        &[
+            doc("Workflow", "first", &format!("{schema}, steps: [{{id: a, set: 1}}]")),
+            doc("Workflow", "second", "steps: [{id: a, set: 1}], output: '${input}'"),
+            doc("Trigger", "t", "after: {workflows: [first]}, start: {workflow: second, run_id: next, input: '${event.body.input}'}"),
+        ]
+        .concat(),
+    );
+    user.ok(r#"start first --wait --input {"password":"x","day":7}"#);
+    until_runs(&user, "second", 1).await;
+    user.ok("runs wait next");
+    assert_eq!(serde_json::from_str::<Value>(&user.ok("runs output next")).unwrap(), serde_json::json!({"day": 7}));
 }

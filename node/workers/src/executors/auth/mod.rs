@@ -92,6 +92,20 @@ fn authorize(attempt: &Attempt, call: &mut Call, scheme: &str, credentials: &str
     Ok(())
 }
 
+/// The user and the password of an address are sent as Basic authentication, which a server may repeat.
+fn mask_user(attempt: &Attempt, url: &Url) {
+    let [user, password] =
+        [url.username(), url.password().unwrap_or_default()].map(|part| percent_encoding::percent_decode_str(part).decode_utf8_lossy());
+    if !user.is_empty() || !password.is_empty() {
+        attempt.mask_too(&BASE64.encode(format!("{user}:{password}").as_bytes()));
+    }
+    // Without a password, the user is a token.
+    let secret = if password.is_empty() { user } else { password };
+    if secret.len() >= PART_MIN {
+        attempt.mask_too(&secret);
+    }
+}
+
 /// An address of a request.
 pub(super) struct Address {
     pub(super) url: Url,
@@ -105,6 +119,7 @@ pub(super) fn address(attempt: &Attempt, text: &str, pointer: &str) -> Result<Ad
     let Some(marked) = attempt.marked(pointer).filter(|marked| marked.contains(SECRET_MARKER)) else {
         return Ok(Address { url: outgoing::url(text)?, is_secret: false });
     };
+    http_url::parse(text).iter().for_each(|url| mask_user(attempt, url));
     let Some(secret) = secret_with_host(&marked) else { return Ok(Address { url: outgoing::url(text)?, is_secret: true }) };
     let refused = |message: String| Fault::new("QuorusSecretUnavailable", message).non_retryable().nothing_done();
     let url = http_url::parse(text).map_err(|_| refused(format!("with secret `{secret}`, the address is no http or https URL")))?;
