@@ -4,7 +4,7 @@
 #
 #   scripts/golden.sh PROGRAMS FILE
 #
-# PROGRAMS is a folder with `quorusd` and `quorus` of one release. scripts/released.sh builds it and
+# PROGRAMS is a folder with `quorusd`, `quorus` and `quorus-chaos` of one release. scripts/released.sh builds it and
 # calls this script. FILE is the archive to write.
 # The definitions of the runs are in node/tests/golden; its README describes the archive. Needs curl
 # and jq.
@@ -231,6 +231,12 @@ if ((format >= 5)); then
     quietly cluster set rules lenient --reason "the limits name no namespaces"
     until_true "the child of run elder has started" has_event elder child_started
     until_step raced "counts-rounds[1].counts-rest" waiting
+    # A durable function that has recorded a step and a value, and waits.
+    "$programs/quorus-chaos" conformance worker --queue functions >"$work/functions.log" 2>&1 &
+    children+=($!)
+    start function function
+    until_step function main awaiting
+    kill $!
 fi
 
 echo "golden: asks" >&2

@@ -18,7 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use super::features::sets;
 use super::{
-    features::{Feature, Features, admin, formats::HiddenFormats, restore::Restores, secure, settled, sickness, splits, triggers},
+    features::{
+        Feature, Features, admin, formats::HiddenFormats, functions, restore::Restores, secure, settled, sickness, splits, triggers,
+    },
     harvest::{self, ReplicaState},
     load::{crowd, random::Random, work},
     scene::{CLOCK_BOUND_MS, Scene},
@@ -209,6 +211,10 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
         outcome
             .violations
             .extend(triggers::watch_events(&mut world, &mut outcome.seen)?.into_iter().map(|what| format!("triggers: {what}")));
+    }
+    if scene.features.has(Feature::Functions) {
+        let violations = functions::watch_functions(&mut world, &mut outcome.seen)?;
+        outcome.violations.extend(violations.into_iter().map(|what| format!("functions: {what}")));
     }
     if scene.features.has(Feature::Sick) {
         let rounds = sickness::watch_progress(&mut world)?;

@@ -20,6 +20,7 @@ struct Input {
     message: String,
     retryable: bool,
     ms: u64,
+    calls: Vec<Value>,
 }
 
 impl Input {
@@ -45,6 +46,7 @@ pub(super) fn register(worker: WorkerBuilder) -> WorkerBuilder {
         .register("hold", hold)
         .register("block", block)
         .register("steps", steps)
+        .register("durable", durable)
 }
 
 async fn bench(context: TaskContext) -> Result<Output, TaskError> {
@@ -102,4 +104,47 @@ async fn steps(context: TaskContext) -> Result<Value, TaskError> {
         context.try_checkpoint(json!(results)).await?;
     }
     Ok(json!(results))
+}
+
+async fn durable(context: TaskContext) -> Result<Value, TaskError> {
+    let input: Input = context.input()?;
+    let note = |line: &str| if input.notes.as_os_str().is_empty() { Ok(()) } else { input.note(line) };
+    let file = |path: &str| Input { until: path.into(), ..Input::default() };
+    let mut results = Vec::new();
+    for call in &input.calls {
+        let mut result = Value::Null;
+        if let Some(name) = call["step"].as_str() {
+            let step = async {
+                note(name)?;
+                if let Some(until) = call["until"].as_str() {
+                    file(until).wait().await;
+                }
+                Ok(call["bytes"].as_u64().map_or_else(|| name.to_owned(), |length| random_text(length, results.len() as u64)))
+            };
+            let text = context.step(name, step).await?;
+            result = if call["bytes"].is_null() { json!(text) } else { Value::Null };
+        } else if let Some(ms) = call["wait"].as_u64() {
+            context.wait(Duration::from_millis(ms)).await?;
+        } else if let Some(names) = call["receive"].as_array() {
+            let names: Vec<_> = names.iter().filter_map(Value::as_str).collect();
+            let signal = context.receive(&names, call["ms"].as_u64().map(Duration::from_millis)).await?;
+            result = signal.map_or(Value::Null, |signal| json!({"name": signal.name, "value": signal.value}));
+        } else if let Some(workflow) = call["child"].as_str() {
+            result = context.child(workflow, &call["input"]).await?.unwrap_or_else(|failure| json!({"failed": failure.r#type}));
+        } else if let Some(name) = call["publish"].as_str() {
+            context.publish(name, &call["value"]).await?;
+        } else if let Some(until) = call["hold"].as_str() {
+            note(&format!("holding {}", context.task().attempt))?;
+            file(until).wait().await;
+        }
+        results.push(result);
+    }
+    Ok(json!(results))
+}
+
+/// A text that can be compressed no more than base64.
+fn random_text(length: u64, seed: u64) -> String {
+    use std::hash::{BuildHasher, RandomState};
+    let random = RandomState::new();
+    (0..length).map(|position| char::from(b'0' + (random.hash_one((seed, position)) % 64) as u8)).collect()
 }

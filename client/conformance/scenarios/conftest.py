@@ -22,10 +22,11 @@ def pytest_addoption(parser):
         metavar="NAME[=COMMAND]",
         help="a library to test; may be repeated (default: all of this repository)",
     )
-    parser.addoption("--long", action="store_true", help="default leases, and a task that blocks for 60 s")
+    parser.addoption("--long", action="store_true", help="default leases, a task that blocks for 60 s, and long journals")
 
 
-def pytest_configure():
+def pytest_configure(config):
+    config.addinivalue_line("markers", "long: runs only with --long")
     # Lets the fixtures stop their processes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -39,7 +40,8 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("library", chosen_libraries(metafunc.config), ids=lambda library: library.name)
 
 
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
+    items[:] = [item for item in items if config.getoption("long") or not item.get_closest_marker("long")]
     # An outage leaves the cluster with two nodes.
     items.sort(key=lambda item: "outage" in item.fixturenames)
 
@@ -95,22 +97,24 @@ class Suite:
     def result(self, library, run_id, **variables):
         return json.loads(checked(self.call(library, "result", run_id, **variables)))
 
-    def task(self, task_type, queue, **given):
-        return Task(self, task_type, queue, given)
+    def task(self, task_type, queue, *, step=None, task=None, **given):
+        """`step` and `task` have further fields of the definition."""
+        return Task(self, task_type, queue, given, step or {}, task or {})
 
 
 class Task:
     """A run of one task. The command line starts it, which is faster than most libraries."""
 
-    def __init__(self, suite, task_type, queue, given):
+    def __init__(self, suite, task_type, queue, given, of_step, of_task):
         self.cluster, self.run_id = suite.cluster, suite.name(f"{queue}-{task_type}")
         self.notes_file, self.until = suite.folder / f"{self.run_id}.notes", suite.folder / f"{self.run_id}.until"
         self.notes_file.touch()
         step = {
             "id": "only",
-            "task": {"type": task_type, "queue": queue},
+            "task": {"type": task_type, "queue": queue, **of_task},
             "with": {"notes": str(self.notes_file), "until": str(self.until), **given},
             "retry": {"max_attempts": 2, "initial_interval": "10ms"},
+            **of_step,
         }
         definition = suite.definition(self.run_id, [step], "${steps.only.output}")
         self.cluster.quorus("start", "-f", "-", "--id", self.run_id, stdin=definition)

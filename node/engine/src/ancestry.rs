@@ -43,7 +43,7 @@ impl Ancestry {
     pub fn of_child(info: &RunInfo, head: &RunHead, plan: &Plan, step: &StepId) -> Self {
         let is_cancelled_with_it = plan
             .planned(step)
-            .is_some_and(|step| matches!(&step.kind, PlannedKind::Workflow(child) if child.on_parent_close == OnParentClose::Cancel));
+            .is_some_and(|step| !matches!(&step.kind, PlannedKind::Workflow(child) if child.on_parent_close != OnParentClose::Cancel));
         // A cancellation stops neither compensations nor the steps of `finally`.
         let is_ordinary = head.status == RunStatus::Running && head.phase() == Phase::Forward && goes_forward(plan, step);
         let root = (is_cancelled_with_it && is_ordinary).then(|| {

@@ -47,6 +47,15 @@ pub enum Command {
         /// Data that the next attempt receives.
         checkpoint: Payload,
     },
+    /// A worker appends to the journal of its function.
+    Journal {
+        /// The attempt that made the calls.
+        attempt: AttemptRef,
+        /// Length of the journal before the first of the entries.
+        offset: u32,
+        /// The entries. The journal may have some of them already.
+        entries: Vec<crate::JournalEntry>,
+    },
     /// A worker reports what its attempt has used.
     ReportUsage {
         /// The attempt that reports its usage.
@@ -337,6 +346,9 @@ pub enum Rejection {
     /// The payload of a signal does not fit beside the values that the run holds.
     #[error("the run holds as many bytes of inputs, outputs and signals as the node allows (`limits.run_mib`)")]
     RunTooLarge,
+    /// Entries can't be added to a journal. The text has the reason.
+    #[error("{0}")]
+    JournalRefused(String),
     /// The step is not an approval, or does not wait for one now.
     #[error("step {0} does not wait for an approval")]
     NotAwaitingApproval(StepId),

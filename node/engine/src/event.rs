@@ -71,6 +71,17 @@ pub enum EventKind {
         /// Data that the next attempt receives.
         checkpoint: Payload,
     },
+    /// The journal of a durable function got an entry. One of the kind `Wait` ends the suspension. Since format 5.
+    StepJournaled {
+        /// The step of the function.
+        step: StepId,
+        /// Number of the attempt that made the call.
+        attempt: u32,
+        /// Sequence of the event with the entry before this one; 0 for the first.
+        previous: u64,
+        /// The new entry.
+        entry: Box<crate::JournalEntry>,
+    },
     /// An attempt ended. The events after it, or `retry_at`, say what follows.
     AttemptEnded {
         /// The step of the attempt.
@@ -79,7 +90,7 @@ pub enum EventKind {
         attempt: u32,
         /// How the attempt ended.
         outcome: Outcome,
-        /// When the next attempt starts, if there is one and it has to wait.
+        /// When the next attempt starts, if there is one and it has to wait. After a suspension: at the latest.
         retry_at: Option<Timestamp>,
         /// The step is in doubt after this attempt, although the outcome alone would not imply
         /// that.
@@ -462,6 +473,7 @@ impl Event {
             EventKind::StepQueued { step, .. }
             | EventKind::StepLeased { step, .. }
             | EventKind::StepCheckpointed { step, .. }
+            | EventKind::StepJournaled { step, .. }
             | EventKind::AttemptEnded { step, .. }
             | EventKind::StepWaiting { step, .. }
             | EventKind::StepCancelRequested { step, .. }
@@ -516,6 +528,7 @@ impl EventKind {
             | Self::ScopeStarted { input, .. }
             | Self::ChildRequested { input, .. } => input.as_ref(),
             Self::StepCheckpointed { checkpoint, .. } => Some(checkpoint),
+            Self::StepJournaled { entry, .. } => entry.value.as_ref(),
             Self::StepEnded { output, .. } | Self::RunEnded { output, .. } => output.as_ref(),
             Self::SignalReceived { payload, .. } => payload.as_ref(),
             Self::PolicyViolated { violation, .. } => return 300 + violation.message.len(),

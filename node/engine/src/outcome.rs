@@ -1,6 +1,6 @@
 //! The outcomes of an attempt, as its worker or the dispatcher reports them.
 
-use crate::{Failure, Payload};
+use crate::{Failure, Payload, Suspension};
 
 /// How an attempt ended, with the data of the report.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,6 +15,8 @@ pub enum Outcome {
     Abandoned(String),
     /// The worker gave the task back, with its last checkpoint. Counts as a preemption.
     Released(Option<Payload>),
+    /// The function waits, and a later attempt continues it. Since format 5.
+    Suspended(Box<Suspension>),
     /// The attempt was asked to stop and did, or its grace period ended.
     Cancelled {
         /// True if the worker is sure that the attempt changed nothing.
@@ -31,6 +33,7 @@ impl Outcome {
             Self::TimedOut(_) => OutcomeKind::TimedOut,
             Self::Abandoned(_) => OutcomeKind::Abandoned,
             Self::Released(_) => OutcomeKind::Released,
+            Self::Suspended(_) => OutcomeKind::Suspended,
             Self::Cancelled { .. } => OutcomeKind::Cancelled,
         }
     }
@@ -53,6 +56,8 @@ pub enum OutcomeKind {
     Released,
     /// The attempt was asked to stop and did.
     Cancelled,
+    /// The function waits.
+    Suspended,
 }
 
 impl OutcomeKind {
@@ -64,6 +69,7 @@ impl OutcomeKind {
             Self::TimedOut => "timed_out",
             Self::Abandoned => "abandoned",
             Self::Released => "released",
+            Self::Suspended => "suspended",
             Self::Cancelled => "cancelled",
         }
     }

@@ -130,6 +130,8 @@ pub mod failure_type {
     pub const ITERATION_LIMIT: &str = "QuorusIterationLimit";
     /// All steps of a race have ended, and none has succeeded.
     pub const NO_WINNER: &str = "QuorusNoWinner";
+    /// A durable function asked for a wait that is not possible.
+    pub const INVALID_WAIT: &str = "QuorusInvalidWait";
     /// A child run did not succeed.
     pub const CHILD_FAILED: &str = "QuorusChildFailed";
     /// A child run could not be started.

@@ -94,7 +94,7 @@ pub enum StepStatus {
     Queued,
     /// A worker holds the lease and executes the task.
     Leased,
-    /// A `wait` step sleeps, or the step was postponed to the next decision.
+    /// A `wait` step or a suspended function sleeps, or the step was postponed to the next decision.
     Waiting,
     /// The step waits for its next try after a failure.
     BackingOff,
@@ -292,7 +292,7 @@ pub type StepEntries = BTreeMap<StepId, Box<StepState>>;
 /// The entry of a step: its status and everything that its next decisions need.
 ///
 /// Invariants: `lease.is_some() == (status == Leased)`; `due.is_some() == (status is Waiting or
-/// BackingOff)`; deadlines are `None` once the step has ended.
+/// BackingOff)`, except that a suspended function that is `Awaiting` may be due, too; deadlines are `None` once the step has ended.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StepState {
     /// Status of the step.
@@ -370,6 +370,8 @@ pub struct StepState {
     pub pool_preemptions: u32,
     /// Usage of the step's attempts. Boxed because most steps report none.
     pub usage: Option<Box<StepUsage>>,
+    /// Set once a durable function has recorded a call or was suspended. Kept after the end of the step. Since format 5.
+    pub journal: Option<Box<crate::JournalState>>,
 }
 
 /// State of a container or an item.

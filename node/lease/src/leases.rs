@@ -8,8 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use quorus_proto::v1::{
-    CancelTask, Heartbeat, LogLine, OutcomeAck, Payload, Task, TaskOutcome, TaskProgress, TaskReleased, WorkRequest, task_outcome,
-    work_request::Message,
+    CancelTask, Heartbeat, JournalAppend, LogLine, OutcomeAck, Payload, Task, TaskOutcome, TaskProgress, TaskReleased, WorkRequest,
+    task_outcome, work_request::Message,
 };
 
 use crate::{
@@ -30,6 +30,32 @@ pub(crate) const HEARTBEAT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Log lines and usage wait this long, so that one heartbeat can carry several of them.
 const LOG_DELAY: Duration = Duration::from_secs(1);
 
+/// What an attempt stores for the next one. Both kinds travel as the checkpoint of a heartbeat, and a newer one replaces an
+/// older one that was not sent yet.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Stored {
+    /// A checkpoint.
+    Checkpoint(Payload),
+    /// All entries of the journal that are not acknowledged.
+    Journal(JournalAppend),
+}
+
+impl From<Payload> for Stored {
+    fn from(payload: Payload) -> Self {
+        Self::Checkpoint(payload)
+    }
+}
+
+impl Stored {
+    fn bytes(&self) -> usize {
+        let bytes = |payload: &Payload| payload.data.len();
+        match self {
+            Self::Checkpoint(payload) => bytes(payload),
+            Self::Journal(append) => append.entries.iter().filter_map(|entry| entry.value.as_ref()).map(bytes).sum(),
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Held {
     deadline: Moment,
@@ -37,7 +63,7 @@ struct Held {
     outcome: Option<TaskOutcome>,
     heartbeat_timeout: Duration,
     /// Number and value of the newest checkpoint, until it is known to be stored.
-    checkpoint: Option<(u64, Payload)>,
+    checkpoint: Option<(u64, Stored)>,
     /// True if the checkpoint was sent on this session. It is sent again only if no decision about
     /// it comes.
     checkpoint_sent: bool,
@@ -243,9 +269,9 @@ impl Leases {
     }
 
     /// Called when an attempt made a checkpoint. It replaces an earlier one that was not sent yet.
-    pub fn checkpoint(&mut self, now: Moment, lease: &Bytes, number: u64, payload: Payload) -> Vec<Action> {
+    pub fn checkpoint(&mut self, now: Moment, lease: &Bytes, number: u64, stored: impl Into<Stored>) -> Vec<Action> {
         let Some(held) = self.held.get_mut(lease).filter(|held| held.outcome.is_none()) else { return Vec::new() };
-        held.checkpoint = Some((number, payload));
+        held.checkpoint = Some((number, stored.into()));
         held.checkpoint_sent = false;
         self.heartbeat_by(lease.clone(), now);
         self.heartbeat_if_due(now)

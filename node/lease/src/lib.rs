@@ -29,5 +29,5 @@ mod log;
 mod tests;
 
 pub use action::{Action, StopReason};
-pub use leases::{Leases, Moment};
+pub use leases::{Leases, Moment, Stored};
 pub use log::{CUT_MARK, LOG_LINE_BYTES_MAX, cut_with_mark};

@@ -95,3 +95,12 @@ metadata: {name: follows}
 spec:
   after: {workflows: [raced]}
   start: {workflow: youngest, run_id: follower, labels: {team: "${event.body.output}"}}
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: function}
+spec:
+  steps:
+    - id: main
+      task: {type: durable, queue: functions, children: [youngest]}
+      with: {calls: [{step: one}, {publish: status, value: 1}, {wait: 1}, {receive: [go]}]}

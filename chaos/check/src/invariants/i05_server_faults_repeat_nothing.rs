@@ -47,7 +47,7 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
                 if mine.iter().any(|attempt| attempt.leased.worker.starts_with(MISBEHAVING_PREFIX)) {
                     continue;
                 }
-                let explained = |outcome: &str| matches!(outcome, "failed" | "timed_out" | "released" | "cancelled");
+                let explained = |outcome: &str| matches!(outcome, "failed" | "timed_out" | "released" | "suspended" | "cancelled");
                 let excuses = mine.iter().filter(|attempt| explained(attempt.outcome())).count();
                 let lost = mine.iter().any(|attempt| attempt.outcome() == "abandoned");
                 findings.expect(!lost && mine.len() <= 1 + excuses, || {

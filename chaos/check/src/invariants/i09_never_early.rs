@@ -169,7 +169,7 @@ fn outside(joined: &Joined<'_>, run: &RunView<'_>, step: &str, findings: &mut Fi
         let Some((ended, due)) = attempt.ended.and_then(|ended| Some((ended, due_ms(ended)?))) else { continue };
         // Only if the worker itself reported the outcome does the pause start at the worker's
         // ledger line.
-        let reported = matches!(ended.outcome.as_str(), "failed" | "released");
+        let reported = matches!(ended.outcome.as_str(), "failed" | "released" | "suspended");
         let last = executions.iter().find(|known| known.token == attempt.leased.token).filter(|_| reported);
         let next = executions.iter().find(|known| known.token > attempt.leased.token);
         let (Some(last), Some(next)) = (last, next) else { continue };
@@ -234,7 +234,7 @@ fn recorded_right(joined: &Joined<'_>, run: &RunView<'_>, step: &str, view: &Ste
                 .with([clock.event(attempt.leased)])
                 .with(execution.testimony())
         });
-        let reported = attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "succeeded" | "failed" | "released"));
+        let reported = attempt.ended.filter(|ended| matches!(ended.outcome.as_str(), "succeeded" | "failed" | "released" | "suspended"));
         let (Some(ended), Some(end)) = (reported, execution.end) else { continue };
         let behind = signed(end.mono_us) - clock.at_us(ended);
         findings.expect(behind <= slack, || {

@@ -41,7 +41,8 @@ fn check(joined: &Joined<'_>, findings: &mut Findings) {
         let view = joined.runs.get(run_uid.as_str()).and_then(|run| run.steps.get(step.as_str()));
         let attempts = view.map_or(&[][..], |view| view.attempts.as_slice());
         let attempt = attempts.iter().find(|attempt| attempt.leased.attempt == *number && attempt.leased.token == *token);
-        let by_worker = attempt.is_some_and(|attempt| matches!(attempt.outcome(), "succeeded" | "failed" | "released" | "cancelled"));
+        let by_worker =
+            attempt.is_some_and(|attempt| matches!(attempt.outcome(), "succeeded" | "failed" | "released" | "suspended" | "cancelled"));
         let remembered = view.is_some_and(|view| view.of_type(EventType::StepReopened).next().is_none()) && attempts.len() <= REMEMBERED;
         let summary = match (accepted, by_worker) {
             (true, false) => "an outcome was accepted for an attempt that had ended, or was never granted",

@@ -11,6 +11,7 @@
 //! - `sickness`: the feature in which nodes are sick but alive, and the check that a healthy majority makes progress.
 //! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
+//! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //!
 //! Invariant: a feature draws from streams of random numbers of its own, so a seed without it is not
@@ -21,6 +22,7 @@ pub(crate) mod admin;
 pub(crate) mod backup;
 pub(crate) mod changes;
 pub(crate) mod formats;
+pub(crate) mod functions;
 pub(crate) mod members;
 pub(crate) mod operator;
 pub(crate) mod regions;
@@ -58,11 +60,13 @@ pub(super) enum Feature {
     Sets,
     /// The seed has random workflows with templates and races, and triggers that poll and follow runs while leaders die.
     Triggers,
+    /// Durable functions record steps and wait, while leaders and their worker die.
+    Functions,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 9] = [
+const ALL: [(Feature, &str, u64, u64); 10] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -81,6 +85,8 @@ const ALL: [(Feature, &str, u64, u64); 9] = [
     (Feature::Sets, "sets", 19, 0),
     // Seeds 27, 50, 73 and so on.
     (Feature::Triggers, "triggers", 23, 4),
+    // Seeds 33, 62, 91 and so on.
+    (Feature::Functions, "functions", 29, 4),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

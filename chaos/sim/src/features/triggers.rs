@@ -96,10 +96,21 @@ pub(crate) async fn run(counter: Counter, scene: Arc<Scene>) -> turmoil::Result 
     }
 }
 
-fn definition((kind, name, spec): (&str, &str, &str)) -> v1::AnyDefinition {
+pub(super) fn definition((kind, name, spec): (&str, &str, &str)) -> v1::AnyDefinition {
     let text = format!("api_version: quorus/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}");
     let trigger = quorus_spec::read_resources(&text, name).first().and_then(|read| read.decode().ok()).map(Definition::Trigger);
     v1::AnyDefinition { definition: trigger.or_else(|| Some(Definition::Workflow(quorus_spec::load(&text, name).ok()?.workflow))) }
+}
+
+/// Kills the leader of a group for a moment. False if the group has none.
+pub(super) fn kill_leader(world: &mut World, group: u32, dice: &mut Rng, during: &str) -> bool {
+    let Some(machine) = harvest::elected(world, group).and_then(|node| world.machine_of(node)) else { return false };
+    let host = net::host(machine);
+    world.story.note(format_args!("{host} dies while {during}"));
+    world.take_down(&host, Some(world.elapsed() + BACK_AFTER));
+    net::set_refusing(&host, true);
+    world.disk(machine).crash_keeping(if dice.percent(50) { KEEPS_ALL } else { 0 });
+    true
 }
 
 /// Kills leaders while events are on their way. Returns the violations.
@@ -116,13 +127,9 @@ pub(crate) fn watch_events(world: &mut World, seen: &mut BTreeMap<String, u64>) 
         while world.elapsed() < end && before < EVENTS && counter.events_of("first") == before {
             world.step()?;
         }
-        let group = if dice.percent(60) { 0 } else { 1 };
-        let Some(machine) = harvest::elected(world, group).and_then(|node| world.machine_of(node)) else { continue };
-        let host = net::host(machine);
-        world.story.note(format_args!("{host} dies while triggers have events"));
-        world.take_down(&host, Some(world.elapsed() + BACK_AFTER));
-        net::set_refusing(&host, true);
-        world.disk(machine).crash_keeping(if dice.percent(50) { KEEPS_ALL } else { 0 });
+        if !kill_leader(world, if dice.percent(60) { 0 } else { 1 }, &mut dice, "triggers have events") {
+            continue;
+        }
         *seen.entry("triggers.leaders_killed".to_owned()).or_default() += u64::from(counter.events_of("second") < EVENTS);
     }
     run_until(world, GOES_ON_WITHIN, |_| Ok(COUNTED.iter().all(|workflow| counter.events_of(workflow) == EVENTS)))?;

@@ -47,6 +47,7 @@ use super::{
     scene::{self, Scene},
     story::Story,
 };
+use crate::features::functions::{self, Witness};
 use crate::features::sets::{self, Syncers};
 use crate::features::triggers::{self, Counter};
 
@@ -79,6 +80,8 @@ pub(super) struct World {
     pub(super) syncers: Syncers,
     /// The client that counts the runs of triggers.
     pub(super) counter: Counter,
+    /// What the durable functions have seen.
+    pub(super) witness: Witness,
     /// Requests changes of nodes through the API.
     pub(super) orders: Orders,
     simulation: turmoil::Sim<'static>,
@@ -150,6 +153,11 @@ impl World {
             let (given, asked) = (counter.clone(), scene.clone());
             simulation.host(triggers::HOST, move || triggers::run(given.clone(), asked.clone()));
         }
+        let witness = Witness::default();
+        if scene.features.has(Feature::Functions) {
+            let (given, asked) = (witness.clone(), scene.clone());
+            simulation.host(functions::HOST, move || functions::run(given.clone(), asked.clone()));
+        }
         let orders = Orders::default();
         if scene.moves_replicas() {
             let (given, asked, told) = (orders.clone(), scene.clone(), story.clone());
@@ -164,7 +172,8 @@ impl World {
             simulation.host(admin::HOST, move || admin::run(credentials, asked.clone(), told.clone()));
         }
         let (links, down, vacant) = (Links::default(), BTreeMap::new(), BTreeSet::new());
-        let mut world = Self { scene, machines, story, links, crowd, patient, syncers, counter, orders, simulation, stops, down, vacant };
+        let mut world =
+            Self { scene, machines, story, links, crowd, patient, syncers, counter, witness, orders, simulation, stops, down, vacant };
         if let Some(regions) = &world.scene.regions {
             world.links.set(links::PERMANENT, regions.distances());
             world.apply_links();

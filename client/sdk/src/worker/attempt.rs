@@ -125,7 +125,8 @@ fn decrypt(context: &mut TaskContext) -> Result<(), EncryptionError> {
     let Some(encryption) = &context.encryption else { return Ok(()) };
     context.reported.decrypted.get_or_init(|| context.task.input.as_ref().map(|input| encryption.mask_of(input)).unwrap_or_default());
     let mut task = Task::clone(&context.task);
-    for payload in [&mut task.input, &mut task.checkpoint] {
+    let recorded = task.journal.iter_mut().chain(&mut task.undo).map(|entry| &mut entry.value);
+    for payload in [&mut task.input, &mut task.checkpoint].into_iter().chain(recorded) {
         *payload = payload.take().map(|payload| encryption.decrypt(payload)).transpose()?;
     }
     context.task = Arc::new(task);
@@ -146,7 +147,7 @@ fn encrypted(context: &TaskContext, ending: Ending) -> Ending {
             details.map(|details| failed(TaskError::Failed(Failure { details: details.map(masked), ..failure })))
         }
         // The checkpoint was encrypted when the attempt made it.
-        Ending::Released(_) | Ending::Cancelled(_) => return ending,
+        Ending::Released(_) | Ending::Suspended(_) | Ending::Cancelled(_) => return ending,
     };
     result.unwrap_or_else(|error| failed(TaskError::failed("EncryptionFailed", error.to_string()).non_retryable()))
 }
@@ -165,7 +166,7 @@ fn masked(secrets: &Resolved, ending: Ending) -> Ending {
             ..failure
         }),
         // The checkpoint was masked when the attempt made it.
-        Ending::Released(_) | Ending::Cancelled(_) => ending,
+        Ending::Released(_) | Ending::Suspended(_) | Ending::Cancelled(_) => ending,
     }
 }
 
@@ -188,6 +189,11 @@ async fn run(function: Function, context: &TaskContext) -> Ending {
             handle.abort();
             handle.await
         }
+    };
+    let joined = match context.end_of_calls(matches!(joined, Ok(Ok(_)))) {
+        Some(Ok(wait)) => return Ending::Suspended(wait),
+        Some(Err(error)) => Ok(Err(error)),
+        None => joined,
     };
     match joined {
         Ok(Ok(output)) => succeeded(output),
@@ -253,6 +259,7 @@ fn name(ending: &Ending) -> &'static str {
         Ending::Failed(_) => "failed",
         Ending::Cancelled(_) => "cancelled",
         Ending::Released(_) => "released",
+        Ending::Suspended(_) => "suspended",
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorus_lease::{CUT_MARK, LOG_LINE_BYTES_MAX, cut_with_mark};
+use quorus_lease::{CUT_MARK, LOG_LINE_BYTES_MAX, Stored, cut_with_mark};
 use quorus_proto::v1::{Failure, LogLine, Payload, Task};
 use quorus_secrets::Mask;
 use quorus_secrets::{Cut, Resolved};
@@ -37,8 +37,8 @@ const LOG: &str = "quorus_client::worker::context";
 pub(super) enum Report {
     /// The attempt ended with this outcome, which must be sent to a node.
     Ended(quorus_proto::v1::TaskOutcome),
-    /// The attempt made a checkpoint, to be stored for the next attempt.
-    Checkpoint { lease: Bytes, number: u64, payload: Payload },
+    /// The attempt made a checkpoint or an entry of its journal, to be stored for the next attempt.
+    Checkpoint { lease: Bytes, number: u64, payload: Stored },
     /// The attempt reports progress.
     Progress { lease: Bytes },
     /// The attempt wrote a log line.
@@ -174,6 +174,12 @@ pub(super) struct Reported {
     pub(super) encryption: Mutex<Option<Encryption>>,
     /// The texts that were encrypted in the input.
     pub(super) decrypted: OnceLock<Mask>,
+    /// The calls of a durable function.
+    pub(super) calls: Mutex<super::journal::Calls>,
+    /// Held during such a call.
+    pub(super) turn: tokio::sync::Mutex<()>,
+    /// Held for reading while a checkpoint is stored, and for writing while an entry of the journal is.
+    pub(super) storing: tokio::sync::RwLock<()>,
 }
 
 /// The attempt that a function executes.
@@ -273,8 +279,22 @@ impl TaskContext {
             );
             return Err(CheckpointError::Refused(why));
         }
-        let number = self.reported.number.fetch_add(1, Ordering::Relaxed) + 1;
+        let _beside_others = self.reported.storing.read().await;
+        let number = self.next_number();
         let before = self.reported.checkpoint.lock().replace(payload.clone());
+        let stored = self.store(number, payload.into()).await;
+        // A released task takes the last checkpoint with it, so a refused one must not remain.
+        if matches!(stored, Err(CheckpointError::Refused(_))) && self.reported.number.load(Ordering::Relaxed) == number {
+            *self.reported.checkpoint.lock() = before;
+        }
+        stored
+    }
+
+    pub(super) fn next_number(&self) -> u64 {
+        self.reported.number.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(super) async fn store(&self, number: u64, payload: Stored) -> Result<(), CheckpointError> {
         let report = Report::Checkpoint { lease: self.task.lease.clone(), number, payload };
         self.reports.send(report).map_err(|_| LeaseLost)?;
         let mut checkpoints = self.checkpoints.clone();
@@ -283,14 +303,7 @@ impl TaskContext {
         let is_settled = |known: &Checkpoints| known.committed >= number || known.refused.as_ref().is_some_and(|(last, _)| *last >= number);
         let settled = checkpoints.wait_for(is_settled).await.map_err(|_| LeaseLost)?.clone();
         match settled.refused {
-            Some((_, why)) if settled.committed < number => {
-                // A released task takes the last checkpoint with it, so a refused one must not
-                // remain.
-                if self.reported.number.load(Ordering::Relaxed) == number {
-                    *self.reported.checkpoint.lock() = before;
-                }
-                Err(CheckpointError::Refused(why))
-            }
+            Some((_, why)) if settled.committed < number => Err(CheckpointError::Refused(why)),
             _ => Ok(()),
         }
     }

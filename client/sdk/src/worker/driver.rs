@@ -265,6 +265,7 @@ impl Driver {
             batches: false,
             follows_leaders: true,
             watches_node: true,
+            reads_journals: true,
         }
     }
 

@@ -45,6 +45,8 @@ use crate::{
 };
 
 const BACKOFF_INITIAL: Duration = Duration::from_millis(50);
+/// The largest message with a task, which may have a journal.
+const TASK_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Longest pause between two rounds. Leases last 30 s by default, so several rounds fit into one.
 const BACKOFF_CAP: Duration = Duration::from_secs(1);
 /// Time limit for a node to accept a stream and answer `register`.
@@ -329,7 +331,7 @@ fn rotation(view: &View, first: usize) -> Rotation {
 async fn open(node: &Node, register: RegisterWorker, silent_streams: u32) -> Result<Opened, Status> {
     let channel = node.connect().await.map_err(|error| Status::from_error(Box::new(error)))?;
     let mut service =
-        WorkerServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
+        WorkerServiceClient::new(channel).max_decoding_message_size(TASK_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
     // The channel has no limit but stays short: at most one outcome for each lease, and one
     // heartbeat for each interval.
     let (requests, mut receiver) = unbounded_channel();

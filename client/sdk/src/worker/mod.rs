@@ -10,6 +10,7 @@
 //!   what it decides.
 //! - `attempt.rs` executes one attempt: ledger, function, outcome. `registry.rs` has the functions
 //!   by task type. `price.rs` adds the price of an attempt's time to its usage.
+//! - `journal.rs` has the steps and waits of durable functions.
 //! - `driver.rs` is the main loop. It passes messages, results of attempts and the time to
 //!   [`quorus_lease::Leases`], and carries out its actions.
 //! - `state.rs` lets a worker be the same one after a restart.
@@ -25,6 +26,7 @@ mod attempt;
 mod builder;
 mod context;
 mod driver;
+mod journal;
 mod link;
 mod price;
 mod registry;
@@ -33,5 +35,6 @@ mod state;
 
 pub use builder::{Worker, WorkerBuilder, WorkerError};
 pub use context::{CancelReason, Cancellation, CheckpointError, LeaseLost, Output, TaskContext, TaskError};
+pub use journal::Received;
 pub use price::{Price, PriceError};
 pub use state::WorkerState;

@@ -186,7 +186,10 @@ fn waits_for(step: &StepState, due: String) -> String {
         }
         (Some(child), _) => format!("child {} is {}", child.run_id, run_status(child.status())),
         (None, "") => due,
-        (None, signal) => format!("signal {signal}"),
+        (None, signal) => match &step.journal {
+            Some(journal) => format!("signal {} {due}", journal.signals.join(" or ")).trim_end().to_owned(),
+            None => format!("signal {signal}"),
+        },
     }
 }
 

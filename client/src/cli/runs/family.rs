@@ -40,7 +40,8 @@ pub(super) async fn has_children(client: &Client, run: &Run) -> bool {
     }
     // A run does not list the items that have succeeded.
     let first = async { Pages::new(format!("parent={}", word(&run.run_id)), 1).next(client).await };
-    run.steps.iter().any(|step| step.scope.is_some()) && first.await.is_ok_and(|page| page.is_some_and(|page| !page.is_empty()))
+    run.steps.iter().any(|step| step.scope.is_some() || step.journal.is_some())
+        && first.await.is_ok_and(|page| page.is_some_and(|page| !page.is_empty()))
 }
 
 /// Keeps a filter short.

@@ -10,6 +10,7 @@ pub(crate) mod export;
 mod family;
 pub(crate) mod files;
 pub(crate) mod items;
+mod journal;
 pub(crate) mod lifecycle;
 pub(crate) mod lifecycle_view;
 pub(crate) mod list;
@@ -93,6 +94,8 @@ pub(crate) enum Command {
     Files(files::of_run::Args),
     /// List the items of a `for_each`, or the iterations of a `repeat`, with what was collected of each
     Items(items::Args),
+    /// List the steps and waits that a durable function has recorded, or print a value that it has published
+    Journal(journal::Args),
     /// Write the draft of a post-mortem, in Markdown
     #[command(after_help = post_mortem::EXAMPLE)]
     Report(post_mortem::Args),
@@ -141,7 +144,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         }
         Command::Describe { run: target, children } => {
             let run = get(v1::GetRunRequest { run_id: target.id, with_commands: true, ..Default::default() }, globals).await?;
-            let mut text = describe::run(&run);
+            let mut text = describe::run(&run) + &journal::described(globals, &run).await?;
             if run.dry_run {
                 text += &format!("\n{}", dry_run::Report::read(&client::connect(globals)?, &run).await?.text());
             }
@@ -159,6 +162,7 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Logs(args) => logs::run(args, globals).await,
         Command::Output { run, step } => output(globals, &run, step.as_deref()).await,
         Command::Files(args) => files::of_run::run(args, globals).await,
+        Command::Journal(args) => journal::run(args, globals).await,
         Command::Items(args) => items::run(args, globals).await,
         Command::Report(args) => post_mortem::run(args, globals).await,
         Command::Cancel { stop, no_compensate } => cancel(globals, stop, no_compensate).await,

@@ -51,6 +51,7 @@ impl View {
             EventType::StepAwaiting => self.enter(event, StepStatus::Awaiting),
             EventType::ScopeStarted | EventType::ScopeReopened | EventType::ChildRequested => self.enter(event, StepStatus::Running),
             EventType::ScopeRetried => self.enter(event, StepStatus::BackingOff),
+            EventType::AttemptEnded if event.journal.is_some() => self.enter(event, event.step_status()),
             EventType::AttemptEnded if event.due_at.is_some() => self.enter(event, StepStatus::BackingOff),
             EventType::StepEnded => drop(self.active.remove(&event.step)),
             EventType::RunEnded => self.active.clear(),

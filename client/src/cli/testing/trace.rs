@@ -81,6 +81,7 @@ impl Trace {
             EventKind::StepQueued { queue, .. } => self.line(event, &step, &format!("waits in queue {queue}")),
             EventKind::StepCancelRequested { .. } => self.line(event, &step, "was asked to stop"),
             EventKind::StepCheckpointed { .. } => self.line(event, &step, "checkpointed"),
+            EventKind::StepJournaled { entry, .. } => self.line(event, &step, &format!("recorded {}", entry.name)),
             EventKind::StepAwaiting { .. } => self.line(event, &step, "waits for somebody"),
             EventKind::SignalConsumed { signal, .. } => self.line(event, &step, &format!("took signal {}", signal.name)),
             EventKind::ApprovalRecorded { approval, .. } => {

@@ -101,7 +101,7 @@ fn here(context: &ServiceContext) -> Vec<v1::WorkerInfo> {
             incarnation: shown_incarnation(&worker.incarnation),
             node_id: context.node_id,
             queues: worker.queues,
-            labels: worker.labels,
+            labels: worker.labels.into_iter().filter(|(name, _)| name != quorus_node_leader::dispatch::READS_JOURNALS).collect(),
             capacity: worker.capacity,
             in_use: worker.in_use,
             since: Some(to_proto::time(Timestamp(now.0.saturating_sub(age)))),

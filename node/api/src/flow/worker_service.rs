@@ -5,7 +5,7 @@ use std::{pin::Pin, sync::Arc};
 
 use futures::Stream;
 use quorus_node_base::backlog::without_yield;
-use quorus_node_leader::dispatch::{NAMESPACES, Times, bound_incarnation};
+use quorus_node_leader::dispatch::{NAMESPACES, READS_JOURNALS, Times, bound_incarnation, with_journal};
 use quorus_node_request::{
     admission::Admission,
     caller,
@@ -56,6 +56,10 @@ impl WorkerService for Workers {
         };
         check(&register)?;
         bind(&mut register)?;
+        register.labels.remove(READS_JOURNALS);
+        if register.reads_journals {
+            register.labels = with_journal(register.labels);
+        }
 
         let (worker, responses) = mpsc::unbounded_channel();
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);

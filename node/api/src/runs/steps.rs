@@ -209,6 +209,8 @@ impl StepsView<'_> {
             }),
             compensation: compensation_of(self.run, id, state).map_or(v1::CompensationState::Unspecified, undoing).into(),
             in_doubt: state.in_doubt,
+            signal: state.suspension().and_then(|wait| wait.signals.first().cloned()).unwrap_or_default(),
+            journal: state.journal.as_deref().map(|journal| Box::new(quorus_node_request::wire::journal::state(journal))),
             usage: state.usage.as_ref().map(|usage| usage.total.clone()).unwrap_or_default(),
             ..v1::StepState::default()
         }

@@ -16,7 +16,7 @@ use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
 use quorus_node_leader::dispatch::{LinkService, Times};
 use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
-    wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, errors},
+    wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, TASK_BYTES_MAX, errors},
 };
 use quorus_node_service::ServiceContext;
 use quorus_node_workers::gateway::ShortenOutcomes;
@@ -180,7 +180,7 @@ impl Server {
             }),
         };
         let workers =
-            WorkerServiceServer::new(workers).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
+            WorkerServiceServer::new(workers).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(TASK_BYTES_MAX);
         let links = DispatchServiceServer::new(LinkService::new(api.dispatcher.clone(), api.system.marks().clone()));
         let mut builder = transport::builder()
             .initial_stream_window_size(STREAM_WINDOW)
@@ -214,7 +214,7 @@ impl Server {
             .add_service(api.port.service())
             .add_service(api.permits.service())
             .add_service(NodeServiceServer::new(prober))
-            .add_service(links.max_decoding_message_size(LINK_BYTES_MAX).max_encoding_message_size(LINK_BYTES_MAX))
+            .add_service(links.max_decoding_message_size(LINK_BYTES_MAX).max_encoding_message_size(TASK_BYTES_MAX))
             .add_service(api.host.services());
         let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
         Ok(Running { stop, task, health: Health(Some(health)) })

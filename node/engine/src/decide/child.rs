@@ -63,6 +63,8 @@ pub(super) fn ended(decider: &mut Decider<'_, '_, '_>, step: &StepId, child: Run
     // recorded. That clears what the run owes.
     if waits && is_unrepaired {
         decider.replace_child(&instance);
+    } else if waits && instance.step.kind.task().is_some() {
+        decider.child_of_function_ended(&instance, ended);
     } else if waits {
         decider.after_child(&instance, ended);
     }
@@ -82,7 +84,7 @@ impl<'d> Decider<'_, 'd, '_> {
     /// True if a child run may start now. The rules are those for an attempt: not while the run is
     /// paused, and only compensations once the budget is used up. If it may not start, the step is
     /// postponed.
-    fn may_begin_child(&mut self, instance: &Instance<'d>) -> bool {
+    pub(super) fn may_begin_child(&mut self, instance: &Instance<'d>) -> bool {
         let spent = self.spent(instance);
         let waits = self.draft.head().paused_by.is_some() || spent.is_some();
         let sleeps = self.draft.current(instance).is_some_and(|state| state.due.is_some());
@@ -158,7 +160,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// Derives a unique id for a child run from the random id of the parent, the seed of the
     /// decision, the step and the try. The event records it.
-    fn child_uid(&self, instance: &Instance<'d>, attempt: u32) -> RunUid {
+    pub(super) fn child_uid(&self, instance: &Instance<'d>, attempt: u32) -> RunUid {
         let parent = self.draft.run.info().uid.0;
         let words = [parent as u64, (parent >> 64) as u64, self.context.seed, self.draft.head().seq, u64::from(attempt)];
         let bytes = instance.id.as_str().bytes().map(u64::from);
@@ -205,11 +207,7 @@ impl<'d> Decider<'_, 'd, '_> {
             };
         }
         let cancel = self.draft.current(instance).and_then(|state| state.child.as_ref()).and_then(|child| child.cancel.clone());
-        // While the run needs attention, its steps may not start either. That does not mean that
-        // they are being stopped.
-        let is_put_off =
-            instance.scope.is_none() && self.is_held_back(instance) && matches!(self.phase(&None), Phase::Forward | Phase::Observing);
-        let is_stopping = !self.draft.may_begin(instance) && !is_put_off;
+        let is_stopping = self.is_stopping(instance);
         let failure = match (cancel, status) {
             (Some(_), _) if is_stopping => return self.end(instance, End { failure, ..End::of(StepStatus::Cancelled) }),
             // The step is not being stopped, so only its own timeout can have cancelled the child
@@ -232,6 +230,14 @@ impl<'d> Decider<'_, 'd, '_> {
             }
             None => self.fail_step(instance, failure),
         }
+    }
+
+    pub(super) fn is_stopping(&self, instance: &Instance<'d>) -> bool {
+        // While the run needs attention, its steps may not start either. That does not mean that
+        // they are being stopped.
+        let is_put_off =
+            instance.scope.is_none() && self.is_held_back(instance) && matches!(self.phase(&None), Phase::Forward | Phase::Observing);
+        !self.draft.may_begin(instance) && !is_put_off
     }
 
     fn child_output(&self, instance: &Instance<'d>, value: Option<&Payload>) -> Result<Option<Payload>, Failure> {

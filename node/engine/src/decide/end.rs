@@ -67,7 +67,7 @@ impl<'d> Decider<'_, 'd, '_> {
             return false;
         }
         let Some(state) = self.draft.current(instance) else { return false };
-        let done = status == StepStatus::Succeeded || state.in_doubt;
+        let done = status == StepStatus::Succeeded || state.in_doubt || state.journal.is_some();
         let undoable = match &instance.step.kind {
             PlannedKind::Group(_) | PlannedKind::ForEach(_) | PlannedKind::Repeat(_) => {
                 if instance.item.is_none() && instance.step.compensation.is_some() {
@@ -100,5 +100,5 @@ impl<'d> Decider<'_, 'd, '_> {
 
 /// True if the step did its work or may have done it, or if it is a container that was started.
 pub(super) fn has_acted(state: &StepState) -> bool {
-    state.status == StepStatus::Succeeded || state.in_doubt || state.scope.is_some()
+    state.status == StepStatus::Succeeded || state.in_doubt || state.journal.is_some() || state.scope.is_some()
 }

@@ -101,6 +101,7 @@ impl<'d> Decider<'_, 'd, '_> {
     fn wake(&mut self, instance: &Instance<'d>, state: &StepState) {
         let is_wait = matches!(instance.step.kind, PlannedKind::Wait(_));
         match (state.status, &instance.step.kind) {
+            _ if state.suspension().is_some() => self.on_due(instance),
             (StepStatus::Waiting, _) if instance.item.is_some() || is_postponed(state) => self.activate(instance),
             // The step was postponed after it had asked for the child run of its last try.
             (StepStatus::Waiting, PlannedKind::Workflow(_)) => self.activate(instance),

@@ -116,6 +116,7 @@ impl<'d> Decider<'_, 'd, '_> {
             Command::Lease { step, worker } => task::lease::lease(self, step, worker),
             Command::Complete { attempt, outcome } => task::complete::complete(self, attempt, outcome),
             Command::Checkpoint { attempt, checkpoint } => task::checkpoint::checkpoint(self, attempt, checkpoint),
+            Command::Journal { attempt, offset, entries } => task::journal::append(self, attempt, *offset, entries),
             Command::ReportUsage { attempt, usage, ended } => budget::report_usage(self, attempt, usage, *ended),
             Command::Abandon { attempt, reason } => give_up::abandon(self, attempt, reason),
             Command::AttemptTimeout { attempt } => give_up::time_out(self, attempt, failure_type::ATTEMPT_TIMEOUT),

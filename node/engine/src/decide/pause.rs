@@ -103,7 +103,8 @@ impl<'d> Decider<'_, 'd, '_> {
             if self.is_held_back(&instance) {
                 continue;
             }
-            let queue = self.draft.current(&instance).filter(|state| state.status == StepStatus::Queued).map(|state| state.queue.clone());
+            let is_offered = |state: &&crate::StepState| state.status == StepStatus::Queued && state.journal.is_none();
+            let queue = self.draft.current(&instance).filter(is_offered).map(|state| state.queue.clone());
             let Some((queue, task)) = queue.zip(instance.step.kind.task()) else { continue };
             if let Some(spent) = self.spent(&instance) {
                 self.hold_for_budget(spent);

@@ -48,7 +48,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let waiting: Vec<_> = waiting.take_while(|(name, ..)| *name == first.0).map(|(_, _, step)| step.clone()).collect();
         for step in waiting {
             let Some(instance) = Instance::of(self.draft.run.plan(), &step) else { continue };
-            let PlannedKind::Signal(signal) = &instance.step.kind else { continue };
+            let PlannedKind::Signal(signal) = &instance.step.kind else { return self.receive(&instance, key) };
             self.draft.begin_step();
             match self.matches(&instance, signal, key) {
                 Ok(true) => return self.take(&instance, key),
@@ -64,9 +64,7 @@ impl<'d> Decider<'_, 'd, '_> {
         if !signal.buffered {
             return;
         }
-        let first = SignalKey { name: signal.name.as_str().into(), seq: 0 };
-        let unread = self.draft.index.unread.from(Bound::Included(&first)).map(|(key, _)| key);
-        let unread: Vec<_> = unread.take_while(|key| *key.name == *signal.name).cloned().collect();
+        let unread: Vec<_> = self.unread(&signal.name).cloned().collect();
         for key in unread {
             match self.matches(instance, signal, &key) {
                 Ok(true) => return self.take(instance, &key),
@@ -74,6 +72,12 @@ impl<'d> Decider<'_, 'd, '_> {
                 Err(failure) => return self.fail_step(instance, failure),
             }
         }
+    }
+
+    /// The signals with this name that no step has taken, oldest first.
+    pub(super) fn unread(&self, name: &str) -> impl Iterator<Item = &SignalKey> {
+        let first = SignalKey { name: name.into(), seq: 0 };
+        self.draft.index.unread.from(Bound::Included(&first)).map(|(key, _)| key).take_while(move |key| key.name == first.name)
     }
 
     fn take(&mut self, instance: &Instance<'d>, key: &SignalKey) {

@@ -53,6 +53,8 @@ pub struct TaskDefinition {
     pub pools: Vec<PoolDefinition>,
     /// How many of a worker's slots the task takes. `None` means 1.
     pub slots: Option<u32>,
+    /// The workflows that a durable function may start as child runs.
+    pub children: Vec<String>,
 }
 
 /// A worker pool: one of the queues in which a task is tried.

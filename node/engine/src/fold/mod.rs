@@ -60,6 +60,10 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             state.checkpoint = Some(checkpoint.clone());
             state.checkpoint_attempt = *attempt;
         }
+        EventKind::StepJournaled { step, attempt, previous: _, entry } => {
+            let seq = head.seq;
+            step::journaled(state.step(step)?, seq, *attempt, entry);
+        }
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => {
             let state = state.step(step)?;
             step::attempt_ended(state, *attempt, outcome, *retry_at);

@@ -2,8 +2,8 @@
 //! that the invariants of [`StepState`] hold.
 
 use crate::{
-    Failure, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus, Timestamp, Token, WorkerId,
-    failure_type,
+    Failure, JournalEntry, JournalKind, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus,
+    Timestamp, Token, WorkerId, failure_type,
 };
 
 /// Stores the values that only the first event of a generation has.
@@ -104,7 +104,31 @@ pub(super) fn attempt_ended(state: &mut StepState, attempt: u32, outcome: &Outco
                 state.checkpoint_attempt = attempt;
             }
         }
+        Outcome::Suspended(wait) => {
+            (state.failures, state.preemptions, state.pool_preemptions, state.failure) = (0, 0, 0, None);
+            if !wait.signals.is_empty() {
+                state.status = StepStatus::Awaiting;
+            } else if retry_at.is_some() {
+                state.status = StepStatus::Waiting;
+            }
+            state.journal.get_or_insert_default().wait = Some((**wait).clone());
+        }
         Outcome::Cancelled { nothing_done } => state.in_doubt |= !nothing_done,
+    }
+}
+
+pub(super) fn journaled(state: &mut StepState, seq: u64, attempt: u32, entry: &JournalEntry) {
+    let journal = state.journal.get_or_insert_default();
+    journal.length += 1;
+    journal.bytes += entry.bytes();
+    (journal.last, journal.attempt) = (seq, attempt);
+    match entry.kind {
+        JournalKind::Step => {}
+        JournalKind::Publish => drop(journal.published.insert(entry.name.clone(), seq)),
+        JournalKind::Wait => {
+            journal.wait = None;
+            (state.status, state.due, state.child, state.failure) = (StepStatus::Pending, None, None, None);
+        }
     }
 }
 
@@ -123,6 +147,11 @@ pub(super) fn ended(
     state.skip = skip;
     if status == StepStatus::Succeeded {
         state.in_doubt = false;
+    }
+    if let Some(journal) = &mut state.journal {
+        journal.wait = None;
+        // The calls that the function has made keep their effects.
+        state.in_doubt |= matches!(status, StepStatus::Failed | StepStatus::Cancelled);
     }
     // An ended step has no timers, and needs no data for further attempts.
     state.lease = None;

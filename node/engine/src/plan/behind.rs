@@ -44,6 +44,15 @@ impl PlannedChild {
     }
 }
 
+/// The workflows that a step of this kind may start, each with its version.
+fn started(kind: &PlannedKind, pinned: &BTreeMap<String, u64>) -> Vec<(String, Option<u64>)> {
+    match kind {
+        PlannedKind::Workflow(child) => vec![(child.name.clone(), child.version(pinned))],
+        PlannedKind::Task(task) => task.children.iter().map(|name| (name.clone(), None)).collect(),
+        _ => Vec::new(),
+    }
+}
+
 /// The approvals behind each step of a plan, including those in further child workflows. `pinned`
 /// has the versions that were fixed when the run was started. `find` looks up a version of a
 /// workflow, or the latest one.
@@ -57,9 +66,11 @@ pub fn approvals_behind<E>(
 ) -> Result<ApprovalsBehind, E> {
     let mut behind = ApprovalsBehind::new();
     for step in &plan.steps {
-        let PlannedKind::Workflow(child) = &step.kind else { continue };
+        let mut next = started(&step.kind, pinned);
+        if next.is_empty() {
+            continue;
+        }
         let (mut asked, mut seen) = (WorkflowApprovals::default(), BTreeSet::new());
-        let mut next = vec![(child.name.clone(), child.version(pinned))];
         while let Some(workflow) = next.pop() {
             if seen.contains(&workflow) {
                 continue;
@@ -77,8 +88,7 @@ pub fn approvals_behind<E>(
             for step in plan.steps.iter().filter(|step| step.role == Role::Body) {
                 match &step.kind {
                     PlannedKind::Approval(approval) if !asked.approvals.contains(approval) => asked.approvals.push(approval.clone()),
-                    PlannedKind::Workflow(child) => next.push((child.name.clone(), child.version(&BTreeMap::new()))),
-                    _ => {}
+                    kind => next.extend(started(kind, &BTreeMap::new())),
                 }
             }
         }

@@ -38,6 +38,8 @@ pub struct PlannedTask {
     pub pools: Vec<PlannedPool>,
     /// How many of a worker's slots the task takes, from 1 to [`SLOTS_MAX`].
     pub slots: u32,
+    /// The workflows that a durable function may start as child runs.
+    pub children: Vec<String>,
     /// Set if nodes execute the task themselves.
     pub builtin: Option<BuiltIn>,
     /// True for gates, and for requests such as GET. They leave nothing that could be undone.

@@ -84,7 +84,8 @@ pub(crate) struct EntrySummary {
     failing: bool,
     is_unhandled: bool,
     undo: u64,
-    awaits: Option<String>,
+    /// Names of the signals that the entry waits for.
+    awaits: Vec<String>,
     /// Also set for an entry from an earlier generation.
     sizes: Sizes,
 }
@@ -111,8 +112,8 @@ impl EntrySummary {
             failing: !is_final && matches!(phase, Some(crate::Phase::Compensating | crate::Phase::Compensated)),
             undo: if (is_final || pends) && state.end_seq > 0 && !states.is_undone(&instance.id, state) { state.end_seq } else { 0 },
             awaits: match &instance.step.kind {
-                PlannedKind::Signal(signal) if state.status == StepStatus::Awaiting => Some(signal.name.clone()),
-                _ => None,
+                PlannedKind::Signal(signal) if state.status == StepStatus::Awaiting => vec![signal.name.clone()],
+                _ => state.suspension().map(|wait| wait.signals.clone()).unwrap_or_default(),
             },
         }
     }
@@ -263,6 +264,7 @@ impl Index<'_> {
             EventKind::StepQueued { .. }
             | EventKind::StepLeased { .. }
             | EventKind::StepCheckpointed { .. }
+            | EventKind::StepJournaled { .. }
             | EventKind::AttemptEnded { .. }
             | EventKind::StepWaiting { .. }
             | EventKind::StepCancelRequested { .. }
@@ -340,10 +342,10 @@ impl Index<'_> {
         }
         if before.awaits != after.awaits {
             let key = |name: &String| (name.clone(), place.1, instance.id.clone());
-            if let Some(name) = &before.awaits {
+            for name in &before.awaits {
                 self.awaiting.remove(&key(name));
             }
-            if let Some(name) = &after.awaits {
+            for name in &after.awaits {
                 self.awaiting.insert(key(name), ());
             }
         }

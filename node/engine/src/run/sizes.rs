@@ -45,7 +45,8 @@ impl Sizes {
     pub(crate) fn of(state: &StepState) -> Self {
         let is_open = state.status.is_open();
         let details = state.failure.as_ref().and_then(|failure| failure.details.as_ref());
-        let values = [state.input.as_ref(), state.checkpoint.as_ref(), state.output.as_ref(), details];
+        let for_child = state.suspension().and_then(|wait| wait.child_input.as_ref());
+        let values = [state.input.as_ref(), state.checkpoint.as_ref(), state.output.as_ref(), details, for_child];
         Self {
             open: usize::from(is_open),
             working: open_bytes(state),

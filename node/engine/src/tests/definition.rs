@@ -103,6 +103,7 @@ fn kind(word: &str, args: &Args) -> Kind {
             queue: text("queue"),
             priority: args.get("priority").map_or(0, |text| text.parse().unwrap()),
             slots: args.get("slots").map(|text| text.parse().unwrap()),
+            children: args.get("children").map(str::to_owned).into_iter().collect(),
             pools: args.get("pools").map(|pools| pools.split(',').map(pool).collect()).unwrap_or_default(),
             ..TaskDefinition::default()
         }),

@@ -38,7 +38,10 @@ pub(super) fn check(world: &World) {
 
 fn entry(run: &Run, id: &StepId, state: &StepState) {
     assert_eq!(state.lease.is_some(), state.status == StepStatus::Leased, "{id}: {state:?}");
-    assert_eq!(state.due.is_some(), matches!(state.status, StepStatus::Waiting | StepStatus::BackingOff), "{id}: {state:?}");
+    let has_timeout = state.suspension().is_some_and(|wait| wait.time.is_some());
+    let sleeps = has_timeout || matches!(state.status, StepStatus::Waiting | StepStatus::BackingOff);
+    assert_eq!(state.due.is_some(), sleeps, "{id}: {state:?}");
+    assert!(state.suspension().is_none() || matches!(state.status, StepStatus::Waiting | StepStatus::Awaiting | StepStatus::Running));
     assert!(state.failures <= state.attempt && state.checkpoint_attempt <= state.attempt, "{id}: {state:?}");
     assert!(run.planned(id).is_some(), "{id} is in the plan");
     if state.status.is_final() {
@@ -76,7 +79,8 @@ fn wakers(run: &Run) {
             }
             StepStatus::Waiting | StepStatus::BackingOff => assert!(state.due.is_some(), "{id}"),
             StepStatus::Awaiting => {
-                assert!(matches!(run.planned(id).unwrap().kind, PlannedKind::Signal(_) | PlannedKind::Approval(_)), "{id}");
+                let receives = state.suspension().is_some_and(|wait| !wait.signals.is_empty());
+                assert!(receives || matches!(run.planned(id).unwrap().kind, PlannedKind::Signal(_) | PlannedKind::Approval(_)), "{id}");
             }
             StepStatus::Running if state.child.is_some() => {
                 let child = state.child.as_ref().unwrap();

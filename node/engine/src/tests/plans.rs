@@ -121,7 +121,12 @@ fn steps(shapes: &[Shape], count: &mut usize) -> Vec<StepDefinition> {
 }
 
 fn task(queue: &str) -> Kind {
-    Kind::Task(TaskDefinition { task_type: "work".to_owned(), queue: queue.to_owned(), ..TaskDefinition::default() })
+    Kind::Task(TaskDefinition {
+        task_type: "work".to_owned(),
+        queue: queue.to_owned(),
+        children: vec!["other".to_owned()],
+        ..TaskDefinition::default()
+    })
 }
 
 fn step(shape: &Shape, id: String, needs: Vec<String>, count: &mut usize) -> StepDefinition {

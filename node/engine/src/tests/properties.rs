@@ -36,6 +36,8 @@ enum Move {
     Skip(prop::sample::Index),
     Compensate,
     Use(prop::sample::Index, u8),
+    Record(prop::sample::Index),
+    Suspend(prop::sample::Index, u8),
 }
 
 fn moves() -> impl Strategy<Value = Move> {
@@ -61,6 +63,8 @@ fn moves() -> impl Strategy<Value = Move> {
         1 => step().prop_map(Move::Skip),
         1 => Just(Move::Compensate),
         3 => (step(), 0..4_u8).prop_map(|(step, amount)| Move::Use(step, amount)),
+        1 => step().prop_map(Move::Record),
+        4 => (step(), 0..5_u8).prop_map(|(step, how)| Move::Suspend(step, how)),
         1 => prop::bool::weighted(0.1).prop_map(|yes| if yes { Move::Terminate } else { Move::Advance }),
     ]
 }
@@ -87,6 +91,10 @@ impl World {
         all[index.index(all.len())].clone()
     }
 
+    fn journal_length(&self, step: &StepId) -> u32 {
+        self.run.step(step).and_then(|state| state.journal.as_ref()).map_or(0, |journal| journal.length)
+    }
+
     fn make(&mut self, step: &Move) {
         match step {
             Move::Lease(at) => {
@@ -106,6 +114,29 @@ impl World {
             Move::Checkpoint(at, value) => {
                 let attempt = self.attempt(&self.step_at(*at));
                 let _ = self.act(&Command::Checkpoint { attempt, checkpoint: Payload::json(&json!(value)) });
+            }
+            Move::Record(at) => {
+                let step = self.step_at(*at);
+                let (attempt, offset) = (self.attempt(&step), self.journal_length(&step));
+                let command = Command::Journal { attempt, offset, entries: vec![crate::JournalEntry::default()] };
+                if self.act(&command).is_ok() {
+                    assert!(self.act(&command).unwrap().events.is_empty(), "appended twice, recorded once");
+                }
+            }
+            Move::Suspend(at, how) => {
+                let step = self.step_at(*at);
+                let time = [Some(5_000), Some(0), Some(5_000)].get(usize::from(*how)).copied().flatten();
+                let known = self.run.plan().signals.keys().next().cloned().unwrap_or_else(|| "go".to_owned());
+                let wait = crate::Suspension {
+                    journal_length: self.journal_length(&step),
+                    time: time.map(|millis| crate::WaitTime::For(crate::Millis(millis))),
+                    signals: matches!(how, 2 | 3).then_some(known).into_iter().collect(),
+                    child: if *how == 4 { "other".to_owned() } else { String::new() },
+                    ..Default::default()
+                };
+                if self.run.planned(&step).and_then(|planned| planned.kind.task()).is_some_and(|task| !task.children.is_empty()) {
+                    self.complete(&step, &Outcome::Suspended(Box::new(wait)));
+                }
             }
             Move::GiveUp(at, how) => {
                 let step = self.step_at(*at);

@@ -154,6 +154,11 @@ impl Script {
                 Command::ReportUsage { attempt, usage: usage.collect(), ended: args.flag("ended") }
             }
             "checkpoint" => Command::Checkpoint { attempt, checkpoint: payload(args.at(1)) },
+            "record" => {
+                let entry = |name: &String| crate::JournalEntry { name: name.clone(), ..Default::default() };
+                let offset = args.get("offset").map_or(0, |text| text.parse().unwrap());
+                Command::Journal { attempt, offset, entries: args.positional[1..].iter().map(entry).collect() }
+            }
             "abandon" => Command::Abandon { attempt, reason: plain(args.at(1)) },
             "attempt_timeout" => Command::AttemptTimeout { attempt },
             "heartbeat_timeout" => Command::HeartbeatTimeout { attempt },
@@ -392,6 +397,14 @@ fn outcome(word: &str, args: &Args) -> Outcome {
             retry_after: args.get("retry_after").map(duration),
         }),
         "release" => Outcome::Released(args.positional.get(1).map(|text| payload(text))),
+        "suspend" => Outcome::Suspended(Box::new(crate::Suspension {
+            journal_length: args.get("length").map_or(0, |text| text.parse().unwrap()),
+            entry: crate::JournalEntry { name: args.at(1).to_owned(), ..Default::default() },
+            time: args.get("for").map(duration).map(crate::WaitTime::For),
+            signals: args.get("signals").map(|names| names.split(',').map(str::to_owned).collect()).unwrap_or_default(),
+            child: args.get("child").unwrap_or_default().to_owned(),
+            child_input: None,
+        })),
         "stopped" => Outcome::Cancelled { nothing_done: args.flag("nothing_done") },
         other => panic!("no command {other}"),
     }

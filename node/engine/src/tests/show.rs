@@ -18,6 +18,11 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::StepCheckpointed { step, attempt, checkpoint } => {
             format!("{step} checkpointed attempt {attempt}{}", value("as", Some(checkpoint)))
         }
+        EventKind::StepJournaled { step, attempt: _, previous, entry } => {
+            let signal = if entry.signal.is_empty() { String::new() } else { format!(" by signal {}", entry.signal) };
+            let result = value("with", entry.value.as_ref()) + &failure(entry.failure.as_ref());
+            format!("{step} recorded {:?} {} after event {previous}{signal}{result}", entry.kind, entry.name)
+        }
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => {
             let doubt = if *in_doubt { ", in doubt" } else { "" };
             format!("{step} attempt {attempt} {}{}{doubt}", self::outcome(outcome), at("retry at", *retry_at))
@@ -178,6 +183,7 @@ fn outcome(outcome: &Outcome) -> String {
         Outcome::TimedOut(failure) => format!("timed out{}", self::failure(Some(failure))),
         Outcome::Abandoned(reason) => format!("abandoned because: {reason}"),
         Outcome::Released(checkpoint) => format!("released{}", value("at", checkpoint.as_ref())),
+        Outcome::Suspended(wait) => format!("suspended in {}", wait.entry.name),
         Outcome::Cancelled { nothing_done } => format!("cancelled{}", if *nothing_done { ", nothing done" } else { "" }),
     }
 }

@@ -13,7 +13,7 @@ use quorus_engine::{
 use quorus_node_base::observe::{handles, names};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
-    store::Timer,
+    store::{ShardStore, StoreError, Timer},
     system::{SecretBook, SloBook},
 };
 use quorus_proto::v1;
@@ -44,6 +44,9 @@ pub(super) struct Effects<'a> {
     /// True if the cluster is in the mode `secure`.
     pub is_secure: bool,
     pub objectives: Arc<SloBook>,
+    pub store: &'a ShardStore,
+    /// True if the format of the cluster has journals.
+    pub has_journals: bool,
 }
 
 /// A leased attempt whose task may not use a secret or a limit that it names. The run actor has to fail the
@@ -54,8 +57,7 @@ impl Effects<'_> {
     /// Carries out the effects of applied events. `self.run` is the state after all of them, so a
     /// step that was queued or leased and then ended within these events has no effect. Returns the
     /// refused attempts.
-    #[must_use]
-    pub(super) fn of_events(&self, uid: RunUid, events: &[Event], draw: &mut CreditDraw<'_>) -> Vec<Refused> {
+    pub(super) fn of_events(&self, uid: RunUid, events: &[Event], draw: &mut CreditDraw<'_>) -> Result<Vec<Refused>, StoreError> {
         let mut refused = Vec::new();
         let current = uid == self.run.info().uid;
         for event in events {
@@ -80,7 +82,7 @@ impl Effects<'_> {
                     let attempt = AttemptRef { step: step.clone(), attempt: *attempt, token: *token };
                     match credit {
                         Some(credit) if current && self.is_leased(step, *token) => match self.refusal(step) {
-                            None => self.lease(attempt, slots, credit),
+                            None => self.lease(attempt, slots, credit)?,
                             Some(failure) => {
                                 self.dispatcher.release(credit);
                                 refused.push((attempt, failure));
@@ -124,6 +126,7 @@ impl Effects<'_> {
                 // These events have no effect of their own. What follows from them is in other
                 // events, or in the outbox of the run: see `outbox`.
                 EventKind::StepCheckpointed { .. }
+                | EventKind::StepJournaled { .. }
                 | EventKind::RunFailing { .. }
                 | EventKind::RunCancelRequested { .. }
                 | EventKind::PhaseChanged { scope: Some(_), .. }
@@ -155,7 +158,7 @@ impl Effects<'_> {
                         None => self.dispatcher.closed(uid, step),
                     }
                     self.arm(uid, Some(step), TimerKind::Due, *retry_at);
-                    handles::ATTEMPTS.with([label(outcome)]).increment(1);
+                    handles::ATTEMPTS.with([outcome.kind().name()]).increment(1);
                     if current && self.run.step(step).is_some_and(|state| follows_failure(state, *attempt)) {
                         metrics::counter!(names::RETRIES).increment(1);
                     }
@@ -181,7 +184,7 @@ impl Effects<'_> {
                 }
             }
         }
-        refused
+        Ok(refused)
     }
 
     /// Returns the failure to record if the task of this step may not use a secret or a limit that it names.
@@ -199,18 +202,17 @@ impl Effects<'_> {
 
     /// Pushes the task of a lease to its worker again, if the step still has this lease. If the
     /// attempt was asked to stop, the worker must not begin it: the task is taken back instead.
-    #[must_use]
-    pub(super) fn redeliver(&self, step: &StepId, token: Token, session: SessionKey) -> Option<Refused> {
-        let name = self.lease_name(step).filter(|name| name.attempt.token == token)?;
-        let state = self.run.step(step)?;
+    pub(super) fn redeliver(&self, step: &StepId, token: Token, session: SessionKey) -> Result<Option<Refused>, StoreError> {
+        let name = self.lease_name(step).filter(|name| name.attempt.token == token);
+        let Some((name, state)) = name.zip(self.run.step(step)) else { return Ok(None) };
         if state.cancel_deadline.is_some() {
             self.dispatcher.take_back(&name, session, self.cancel_grace);
         } else if let Some(failure) = self.refusal(step) {
-            return Some((name.attempt, failure));
-        } else if let Some(task) = self.task(state, &name) {
+            return Ok(Some((name.attempt, failure)));
+        } else if let Some(task) = self.task(state, &name)? {
             self.dispatcher.redeliver(&name, session, task);
         }
-        None
+        Ok(None)
     }
 
     fn each_queued(&self, mut act: impl FnMut(&StepId)) {
@@ -233,11 +235,10 @@ impl Effects<'_> {
     }
 
     /// Pushes the task of a new lease to the worker whose credit the decision has spent.
-    fn lease(&self, attempt: AttemptRef, slots: u32, Credit { session, worker, share, .. }: Credit) {
+    fn lease(&self, attempt: AttemptRef, slots: u32, Credit { session, worker, share, .. }: Credit) -> Result<(), StoreError> {
         let name = LeaseName { shard: self.shard, key: self.key.clone(), uid: self.run.info().uid, attempt, slots };
-        let Some(state) = self.run.step(&name.attempt.step) else { return };
-        let Some(lease) = &state.lease else { return };
-        let Some(task) = self.task(state, &name) else { return };
+        let Some(state) = self.run.step(&name.attempt.step) else { return Ok(()) };
+        let Some((lease, task)) = state.lease.as_ref().zip(self.task(state, &name)?) else { return Ok(()) };
         if let Some((ready, started)) = state.ready_at.zip(state.started_at) {
             handles::SCHEDULE_TO_START.record(seconds_between(ready, started));
         }
@@ -246,10 +247,33 @@ impl Effects<'_> {
         let mut entry = LeaseEntry::new(name, worker, duration, lease.attempt_deadline, heartbeat);
         entry.share = share;
         self.dispatcher.leased(self.term, entry, session, task);
+        Ok(())
     }
 
-    fn task(&self, state: &StepState, name: &LeaseName) -> Option<v1::Task> {
-        task::task(self.run.plan(), self.run.info(), state, name, &self.secrets, self.traces)
+    fn task(&self, state: &StepState, name: &LeaseName) -> Result<Option<v1::Task>, StoreError> {
+        let Some(mut task) = task::task(self.run.plan(), self.run.info(), state, name, &self.secrets, self.traces) else { return Ok(None) };
+        task.has_journal = self.has_journals;
+        task.journal = self.journal(&name.attempt.step)?;
+        if let Some(undone) = name.attempt.step.undoes() {
+            task.undo = self.journal(&undone)?.into_iter().filter(|entry| !entry.undo.is_empty()).collect();
+        }
+        Ok(Some(task))
+    }
+
+    /// Reads the journal of a step from the history, oldest entry first.
+    fn journal(&self, step: &StepId) -> Result<Vec<v1::JournalEntry>, StoreError> {
+        let Some(state) = self.run.step(step).and_then(|state| state.journal.as_ref()) else { return Ok(Vec::new()) };
+        let uid = self.run.info().uid;
+        let events = self.store.journal(uid, step, state.last, usize::MAX, usize::MAX)?;
+        // With a part of its journal, a function would repeat recorded steps.
+        if events.len() != state.length as usize {
+            return Err(StoreError::Missing { what: "entries of a journal", uid });
+        }
+        let entry = |(_, event): &(u64, Event)| match &event.kind {
+            EventKind::StepJournaled { entry, .. } => Some(quorus_node_request::wire::journal::for_worker(entry)),
+            _ => None,
+        };
+        Ok(events.iter().rev().filter_map(entry).collect())
     }
 
     fn is_leased(&self, step: &StepId, token: Token) -> bool {
@@ -325,7 +349,7 @@ fn seconds_between(from: Timestamp, to: Timestamp) -> f64 {
 /// message.
 fn not_from_the_worker(outcome: &Outcome) -> Option<&'static str> {
     match outcome {
-        Outcome::Succeeded(_) | Outcome::Failed(_) | Outcome::Released(_) => None,
+        Outcome::Succeeded(_) | Outcome::Failed(_) | Outcome::Released(_) | Outcome::Suspended(_) => None,
         Outcome::TimedOut(_) => Some("the attempt timed out"),
         Outcome::Abandoned(_) => Some("the lease was lost"),
         Outcome::Cancelled { .. } => Some("the attempt was cancelled"),
@@ -337,18 +361,7 @@ fn permit_end(outcome: &Outcome) -> PermitEnd {
     match outcome {
         Outcome::Succeeded(_) => PermitEnd::Succeeded,
         Outcome::Failed(_) | Outcome::TimedOut(_) => PermitEnd::Failed,
-        Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Cancelled { .. } => PermitEnd::Neutral,
-    }
-}
-
-fn label(outcome: &Outcome) -> &'static str {
-    match outcome {
-        Outcome::Succeeded(_) => "succeeded",
-        Outcome::Failed(_) => "failed",
-        Outcome::TimedOut(_) => "timed_out",
-        Outcome::Abandoned(_) => "abandoned",
-        Outcome::Released(_) => "released",
-        Outcome::Cancelled { .. } => "cancelled",
+        Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => PermitEnd::Neutral,
     }
 }
 
@@ -434,8 +447,10 @@ mod tests {
             secrets: Arc::default(),
             is_secure: false,
             objectives: Arc::default(),
+            store: &ShardStore::new(quorus_node_state::store::testing::disk_with([]), 1),
+            has_journals: true,
         };
-        assert!(effects.redeliver(&step, Token(2), SessionKey { link: 0, session: 1 }).is_none());
+        assert!(effects.redeliver(&step, Token(2), SessionKey { link: 0, session: 1 }).unwrap().is_none());
         let told = responses.try_recv().ok().and_then(|response| response.message);
         let Some(Message::Cancel(cancel)) = &told else { panic!("{told:?}") };
         let attempt = AttemptRef { step: step.clone(), attempt: 1, token: Token(2) };

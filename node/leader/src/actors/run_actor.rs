@@ -183,7 +183,7 @@ impl RunState {
         }
         turn.crash_point(CrashPoint::LeaseApplied, CrashPoint::OutcomeApplied);
         turn.batches.iter_mut().for_each(|batch| self.with.traces.applied(std::mem::take(&mut batch.traced)));
-        self.act(&turn, &mut draw);
+        self.act(&turn, &mut draw)?;
         drop(draw);
         if turn.batches.is_empty() {
             self.with.led.answer(decided);
@@ -369,12 +369,12 @@ impl RunState {
     }
 
     /// Carries out the effects of a turn whose events are applied.
-    fn act(&mut self, turn: &Turn, draw: &mut CreditDraw<'_>) {
-        let Some(run) = &self.run else { return };
+    fn act(&mut self, turn: &Turn, draw: &mut CreditDraw<'_>) -> Result<(), StoreError> {
+        let Some(run) = &self.run else { return Ok(()) };
         let effects = self.effects(run);
         let mut refused = Vec::new();
         for batch in &turn.batches {
-            refused.extend(effects.of_events(batch.uid, &batch.events, draw));
+            refused.extend(effects.of_events(batch.uid, &batch.events, draw)?);
             self.with.outbox.tell(&self.with.key, run, batch.uid, &batch.events);
             batch.usage.iter().for_each(|(meter, _)| self.with.meters.changed(meter));
             batch.first_end.iter().for_each(FirstEnd::measure);
@@ -383,7 +383,7 @@ impl RunState {
             }
         }
         for (step, token, session) in &turn.redeliveries {
-            refused.extend(effects.redeliver(step, *token, *session));
+            refused.extend(effects.redeliver(step, *token, *session)?);
         }
         for (attempt, failure) in refused {
             self.ask_itself(run, Command::Complete { attempt, outcome: Outcome::Failed(failure) });
@@ -397,6 +397,7 @@ impl RunState {
         }
         // The run has migrated to another workflow version. Load it again, to get the new plan.
         self.loaded &= !migrated;
+        Ok(())
     }
 
     /// Puts a command into the run's own mailbox, for its next turn.
@@ -418,6 +419,8 @@ impl RunState {
             secrets: self.with.context.system.secrets(),
             is_secure: self.with.context.system.is_secure(),
             objectives: self.with.context.system.objectives(),
+            store: &self.with.store,
+            has_journals: self.with.context.system.format() >= quorus_node_state::formats::Format::V5,
         }
     }
 

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::secrets;
 use crate::{
-    dispatch::{Dispatcher, LeaseName, Selectors, WaitingTask},
+    dispatch::{Dispatcher, LeaseName, Selectors, WaitingTask, with_journal},
     traces::Traces,
 };
 
@@ -56,6 +56,9 @@ pub(crate) fn task(
         // A restarted step may still be in doubt because of its earlier generation. Its idempotency key is new, so
         // the worker is only warned if an earlier attempt had this key.
         in_doubt: state.in_doubt && state.failures + state.preemptions > 0,
+        has_compensation: planned.compensation.is_some(),
+        // The caller adds what comes from the history.
+        ..v1::Task::default()
     })
 }
 
@@ -89,6 +92,7 @@ pub(crate) fn waiting<'i>(
 ) -> WaitingTask {
     let task = plan.and_then(|plan| plan.planned(&address.step)).and_then(|step| step.kind.task());
     let selectors = match task {
+        _ if state.journal.is_some() => with_journal(task.map(|task| task.selectors.clone()).unwrap_or_default()).into(),
         Some(task) if !task.selectors.is_empty() => task.selectors.clone().into(),
         _ => Selectors::default(),
     };

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use quorus_engine::Rejection;
 use quorus_engine::{Command, Outcome, Payload, Usage};
-use quorus_node_request::wire::{errors::reason, from_proto};
+use quorus_node_request::wire::{errors::reason, from_proto, journal};
 use quorus_proto::{
     peer::{self, LinkRequest, LinkResponse, link_request, link_response},
     v1,
@@ -98,13 +98,20 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         if let Some(led) = dispatcher.shards().get(name.shard).filter(|_| is_held && !progress.usage.is_empty()) {
             report_usage(&led, &name, progress.usage, false);
         }
-        let Some(checkpoint) = progress.checkpoint else { continue };
-        // Current gateways refuse such a checkpoint and tell the worker. Older gateways let it
-        // through.
-        if checkpoint.data.len() > Payload::BYTES_MAX {
-            tracing::warn!(run = %name.key, step = %name.attempt.step, bytes = checkpoint.data.len(), "a checkpoint is too large to be stored");
-            continue;
-        }
+        let attempt = name.attempt.clone();
+        let command = match (progress.journal, progress.checkpoint) {
+            (Some(append), _) => {
+                Command::Journal { attempt, offset: append.offset, entries: append.entries.into_iter().map(journal::from_worker).collect() }
+            }
+            // Current gateways refuse such a checkpoint and tell the worker. Older gateways let it
+            // through.
+            (None, Some(checkpoint)) if checkpoint.data.len() > Payload::BYTES_MAX => {
+                tracing::warn!(run = %name.key, step = %name.attempt.step, bytes = checkpoint.data.len(), "a checkpoint is too large to be stored");
+                continue;
+            }
+            (None, Some(checkpoint)) => Command::Checkpoint { attempt, checkpoint: from_proto::payload(checkpoint) },
+            (None, None) => continue,
+        };
         with_checkpoint.insert(progress.lease.clone());
         // A renewal also acknowledges the checkpoint, so it is sent only after the checkpoint is
         // committed.
@@ -114,10 +121,15 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
             let (link, session, heartbeat_id) = (link.clone(), renew.session, renew.heartbeat_id);
             let reply = Reply::new(move |result| match result {
                 Ok(_) => drop(link.send(renewed_leases(session, heartbeat_id, vec![progress.lease], Vec::new()))),
-                Err(Refusal::Rejected(Rejection::RunTooLarge)) => drop(link.send(no_room(session, heartbeat_id, progress.lease))),
+                Err(Refusal::Rejected(Rejection::RunTooLarge)) => {
+                    let message = "the checkpoint does not fit: its run holds as much as `limits.run_mib` allows".to_owned();
+                    drop(link.send(no_room(session, heartbeat_id, progress.lease, message)));
+                }
+                Err(Refusal::Rejected(Rejection::JournalRefused(why))) => {
+                    drop(link.send(no_room(session, heartbeat_id, progress.lease, why)))
+                }
                 Err(_) => {}
             });
-            let command = Command::Checkpoint { attempt: name.attempt.clone(), checkpoint: from_proto::payload(checkpoint) };
             let request = Request { uid: Some(name.uid), ask: Ask::Command(command), credit: None, reply, permit: None };
             dispatcher.shards().deliver(name.shard, &name.key, request);
         }
@@ -223,8 +235,7 @@ fn renewed_leases(session: u64, heartbeat_id: u64, renewed: Vec<Bytes>, lost: Ve
     LinkResponse { message: Some(link_response::Message::Renewed(renewed)) }
 }
 
-fn no_room(session: u64, heartbeat_id: u64, lease: Bytes) -> LinkResponse {
-    let message = "the checkpoint does not fit: its run holds as much as `limits.run_mib` allows".to_owned();
+fn no_room(session: u64, heartbeat_id: u64, lease: Bytes, message: String) -> LinkResponse {
     let refusal = Some(v1::CheckpointRefused { lease, heartbeat_id, reason: reason::PAYLOAD_TOO_LARGE.to_owned(), message });
     LinkResponse { message: Some(link_response::Message::Refused(peer::RefusedCheckpoint { session, refusal })) }
 }

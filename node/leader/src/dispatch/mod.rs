@@ -55,6 +55,6 @@ pub use permits::{PermitEnd, Permits};
 pub use presence::{Absence, QueueWorkers};
 pub use service::LinkService;
 pub use sessions::{LinkSender, Session, Sessions};
-pub use sub_queue::{NAMESPACES, Selectors, SubQueue, fits, knows, may_serve};
+pub use sub_queue::{NAMESPACES, READS_JOURNALS, Selectors, SubQueue, fits, knows, may_serve, with_journal};
 pub use ticker::Ticker;
 pub use waiting::{AGE, Depth, PRIORITIES, Waiting, WaitingTask};

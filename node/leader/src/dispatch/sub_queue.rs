@@ -15,6 +15,15 @@ pub const NAMESPACES: &str = "quorus.namespaces";
 /// others can take the task.
 const NAMESPACE: &str = "quorus.namespace";
 
+/// Label that the gateway gives to workers which read journals. Others would call the recorded steps of a function again.
+pub const READS_JOURNALS: &str = "quorus.reads-journals";
+
+/// What a task with a journal demands of workers, beside its own selectors.
+pub fn with_journal(mut selectors: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    selectors.insert(READS_JOURNALS.to_owned(), true.to_string());
+    selectors
+}
+
 /// Names the waiting tasks of one queue that have the same type, and demand the same worker labels and slots. A worker that can take
 /// one of these tasks can take all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

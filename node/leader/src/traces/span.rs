@@ -60,8 +60,9 @@ pub(super) fn of_event(trace: &RunTrace, info: &RunInfo, head: &RunHead, state: 
             span.attributes.extend(state.worker.as_ref().map(|worker| text("quorus.worker", &worker.name)));
             Some(span)
         }
-        // The spans of the child run need this one as their parent, so it ends at once.
-        EventKind::ChildRequested { step, attempt, run_id, workflow, .. } => {
+        // The spans of the child run need this one as their parent, so it ends at once. The child of a function has the span
+        // of the suspended attempt as its parent.
+        EventKind::ChildRequested { step, attempt, run_id, workflow, .. } if state.is_none_or(|state| state.journal.is_none()) => {
             let mut span = span(trace, info, Subject::Attempt(step, *attempt), event.time, event.time, None);
             describe_step(&mut span, step);
             span.attributes.push(number("quorus.attempt", u64::from(*attempt)));
@@ -127,7 +128,7 @@ fn problem_of(outcome: &Outcome) -> Option<Problem<'_>> {
     match outcome {
         Outcome::Failed(failure) | Outcome::TimedOut(failure) => Some(Problem { kind: &failure.kind, message: &failure.message }),
         Outcome::Abandoned(reason) => Some(Problem { kind: failure_type::ABANDONED, message: reason }),
-        Outcome::Succeeded(_) | Outcome::Released(_) | Outcome::Cancelled { .. } => None,
+        Outcome::Succeeded(_) | Outcome::Released(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => None,
     }
 }
 

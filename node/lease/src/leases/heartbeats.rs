@@ -1,5 +1,6 @@
 //! Heartbeats: which leases and checkpoints are in each, and what the answers mean.
 
+use super::Stored;
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
@@ -117,7 +118,7 @@ impl Leases {
             if checkpoint.is_none() && !held.progressed && held.logs.is_empty() && held.usage.is_empty() {
                 continue;
             }
-            let bytes = checkpoint.as_ref().map_or(0, |(_, payload)| payload.data.len()) + held.logs.bytes();
+            let bytes = checkpoint.as_ref().map_or(0, |(_, stored)| stored.bytes()) + held.logs.bytes();
             if bytes > room {
                 left.push(lease.clone());
                 continue;
@@ -129,8 +130,13 @@ impl Leases {
                 held.checkpoint_sent = true;
                 beat.checkpoints.insert(lease.clone(), *number);
             }
-            let (checkpoint, logs) = (checkpoint.map(|(_, payload)| payload), held.logs.take());
-            progress.push(TaskProgress { lease: lease.clone(), checkpoint, logs, usage: std::mem::take(&mut held.usage) });
+            let (checkpoint, journal) = match checkpoint {
+                Some((_, Stored::Checkpoint(payload))) => (Some(payload), None),
+                Some((_, Stored::Journal(append))) => (None, Some(append)),
+                None => (None, None),
+            };
+            let (logs, usage) = (held.logs.take(), std::mem::take(&mut held.usage));
+            progress.push(TaskProgress { lease: lease.clone(), checkpoint, journal, logs, usage });
         }
         for lease in left {
             self.heartbeat_by(lease, now);

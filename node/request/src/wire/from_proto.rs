@@ -53,6 +53,7 @@ pub fn outcome(result: Option<v1::task_outcome::Result>) -> Option<Outcome> {
         Result::Failed(reported) => Outcome::Failed(failure(reported)),
         Result::Cancelled(cancelled) => Outcome::Cancelled { nothing_done: cancelled.nothing_done },
         Result::Released(released) => Outcome::Released(released.checkpoint.map(payload)),
+        Result::Suspended(wait) => Outcome::Suspended(Box::new(super::journal::suspension(*wait))),
     })
 }
 

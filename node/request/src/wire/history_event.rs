@@ -37,6 +37,13 @@ pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
             wire.attempt = *attempt;
             wire.payload = Some(payload(checkpoint));
         }
+        EventKind::StepJournaled { step, attempt, entry, .. } => {
+            of_step(&mut wire, EventType::StepJournaled, step);
+            wire.attempt = *attempt;
+            wire.payload = entry.value.as_ref().map(payload);
+            wire.failure = entry.failure.as_ref().map(failure);
+            wire.journal = Some(Box::new(super::journal::for_history(entry)));
+        }
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, .. } => {
             of_step(&mut wire, EventType::AttemptEnded, step);
             wire.attempt = *attempt;
@@ -312,6 +319,12 @@ fn outcome_into(wire: &mut v1::HistoryEvent, outcome: &Outcome) {
         Outcome::Released(checkpoint) => {
             wire.payload = checkpoint.as_ref().map(payload);
             ("released", v1::StepStatus::Queued)
+        }
+        Outcome::Suspended(wait) => {
+            wire.journal = Some(Box::new(super::journal::for_history(&wait.entry)));
+            wire.payload = wait.child_input.as_ref().map(payload);
+            wire.signal = wait.signals.join(", ");
+            ("suspended", if wait.signals.is_empty() { v1::StepStatus::Waiting } else { v1::StepStatus::Awaiting })
         }
         Outcome::Cancelled { .. } => ("cancelled", v1::StepStatus::Cancelled),
     };

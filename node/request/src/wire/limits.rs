@@ -14,6 +14,8 @@ pub const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// so it must be allowed to be larger: otherwise one large message would break the link again and
 /// again.
 pub const LINK_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024 * 1024;
+/// The largest message with a task, in bytes. A compensation has its own journal, and a part of the journal that it undoes.
+pub const TASK_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Longest id or name, in characters.
 pub const NAME_CHARS_MAX: usize = 200;
 /// Maximum number of labels of a start request.

@@ -10,6 +10,7 @@ mod details;
 pub mod errors;
 pub mod from_proto;
 pub mod history_event;
+pub mod journal;
 pub mod limits;
 mod request_context;
 pub mod room;
@@ -18,7 +19,7 @@ pub(crate) mod size_limit;
 pub mod to_proto;
 pub mod value_location;
 
-pub use limits::{CAPACITY_MAX, LINK_BYTES_MAX, MESSAGE_BYTES_MAX};
+pub use limits::{CAPACITY_MAX, LINK_BYTES_MAX, MESSAGE_BYTES_MAX, TASK_BYTES_MAX};
 pub use request_context::{CALLER_METADATA, RequestContext, given_reason, is_sent_on};
 pub use same_name::SameName;
 pub use size_limit::SizeLimit;

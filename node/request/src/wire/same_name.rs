@@ -1,7 +1,7 @@
 //! Enums whose values have the same names in the engine and in messages. Each name is listed only
 //! here, for both directions, and for stored messages as well as for those of the API.
 
-use quorus_engine::{AttentionCause, OnConflict, OutcomeKind, Repair, RunStatus, SkipCause, StepStatus};
+use quorus_engine::{AttentionCause, JournalKind, OnConflict, OutcomeKind, Repair, RunStatus, SkipCause, StepStatus};
 use quorus_proto::{log, v1};
 
 /// An enum of the engine with the same names as the enum `M` of the messages.
@@ -41,7 +41,8 @@ same_names!(RunStatus in [log::RunStatus, v1::RunStatus] {
 same_names!(StepStatus in [log::StepStatus, v1::StepStatus] {
     Pending, Queued, Leased, Waiting, BackingOff, Succeeded, Failed, Skipped, Cancelled, Running, Awaiting
 });
-same_names!(OutcomeKind in [log::OutcomeKind] { Succeeded, Failed, TimedOut, Abandoned, Released, Cancelled });
+same_names!(OutcomeKind in [log::OutcomeKind] { Succeeded, Failed, TimedOut, Abandoned, Released, Cancelled, Suspended });
+same_names!(JournalKind in [log::JournalKind, v1::JournalKind] { Step, Wait, Publish });
 same_names!(SkipCause in [log::SkipCause] { If, Upstream, UpstreamFailure, RunOn, Operator, DryRun, DryRunStop });
 same_names!(AttentionCause in [log::AttentionCause] { Hold, NoReturn, CompensationFailed, CompensationTimeout });
 same_names!(Repair in [log::Repair] { Retry, RestartFrom, Skip, Compensate, Migrate });

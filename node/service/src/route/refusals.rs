@@ -25,7 +25,7 @@ fn code_of(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::Paused | Rejection::HeldBack(_) => (Code::FailedPrecondition, reason::RUN_PAUSED),
         Rejection::UnknownSignal(_) => (Code::InvalidArgument, reason::UNKNOWN_SIGNAL),
         Rejection::TooManySignals => (Code::ResourceExhausted, reason::TOO_MANY_SIGNALS),
-        Rejection::RunTooLarge => (Code::ResourceExhausted, reason::PAYLOAD_TOO_LARGE),
+        Rejection::RunTooLarge | Rejection::JournalRefused(_) => (Code::ResourceExhausted, reason::PAYLOAD_TOO_LARGE),
         Rejection::NotAwaitingApproval(_) | Rejection::CantSkip { .. } => (Code::FailedPrecondition, reason::STEP_NOT_WAITING),
         Rejection::NotAnApprover { .. } | Rejection::StarterExcluded(_) => (Code::PermissionDenied, reason::NOT_AN_APPROVER),
         Rejection::ApproversLost { .. } => (Code::FailedPrecondition, reason::APPROVERS_LOST),

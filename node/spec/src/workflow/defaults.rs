@@ -145,6 +145,10 @@ impl Copier<'_> {
                 task.slots = default.slots;
                 fields.push("task.slots".to_owned());
             }
+            if task.children.is_empty() && !default.children.is_empty() {
+                task.children.clone_from(&default.children);
+                fields.push("task.children".to_owned());
+            }
             for (name, value) in &default.selectors {
                 if !task.selectors.contains_key(name) {
                     task.selectors.insert(name.clone(), value.clone());

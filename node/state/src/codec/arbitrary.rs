@@ -14,6 +14,8 @@ use quorus_engine::{
     Timestamp, Token, Usage, WorkerId,
 };
 
+mod journal;
+
 fn text() -> impl Strategy<Value = String> {
     "[a-z0-9._\\-é\\x00]{0,8}"
 }
@@ -103,6 +105,7 @@ fn outcome() -> impl Strategy<Value = Outcome> {
         failure().prop_map(Outcome::TimedOut),
         text().prop_map(Outcome::Abandoned),
         option::of(payload()).prop_map(Outcome::Released),
+        journal::suspension().prop_map(|wait| Outcome::Suspended(Box::new(wait))),
         any::<bool>().prop_map(|nothing_done| Outcome::Cancelled { nothing_done }),
     ]
 }
@@ -315,54 +318,57 @@ pub(crate) fn step_state() -> impl Strategy<Value = StepState> {
     let outcomes = (any::<u32>(), vec(recorded_outcome(), 0..3));
     let scopes = (any::<bool>(), any::<u32>(), any::<u64>(), option::of(scope()), option::of(child()));
     let people = (vec(approval(), 0..3), any::<bool>(), any::<u32>(), any::<u32>());
-    (step_status(), counts, times, rest, payloads, outcomes, scopes, people, option::of(step_usage())).prop_map(
-        |(
-            status,
-            (generation, attempt, failures, preemptions, in_doubt),
-            times,
-            (queue, priority, lease, worker, failure, skip),
-            (input, checkpoint, output),
-            (checkpoint_attempt, outcomes),
-            (handled, epoch, end_seq, scope, child),
-            (approvals, no_return, pool, pool_preemptions),
-            usage,
-        )| StepState {
-            status,
-            generation,
-            attempt,
-            failures,
-            preemptions,
-            in_doubt,
-            ready_at: times[0],
-            started_at: times[1],
-            ended_at: times[2],
-            queue,
-            priority,
-            input,
-            lease,
-            worker,
-            checkpoint,
-            due: times[3],
-            step_deadline: times[4],
-            schedule_deadline: times[5],
-            cancel_deadline: times[6],
-            output,
-            failure,
-            skip,
-            checkpoint_attempt,
-            outcomes,
-            handled,
-            epoch,
-            end_seq,
-            scope,
-            child: child.map(Box::new),
-            approvals,
-            no_return,
-            pool,
-            pool_preemptions,
-            usage: usage.map(Box::new),
-        },
-    )
+    (step_status(), counts, times, rest, payloads, outcomes, scopes, people, option::of(step_usage()), option::of(journal::state()))
+        .prop_map(
+            |(
+                status,
+                (generation, attempt, failures, preemptions, in_doubt),
+                times,
+                (queue, priority, lease, worker, failure, skip),
+                (input, checkpoint, output),
+                (checkpoint_attempt, outcomes),
+                (handled, epoch, end_seq, scope, child),
+                (approvals, no_return, pool, pool_preemptions),
+                usage,
+                journal,
+            )| StepState {
+                status,
+                generation,
+                attempt,
+                failures,
+                preemptions,
+                in_doubt,
+                ready_at: times[0],
+                started_at: times[1],
+                ended_at: times[2],
+                queue,
+                priority,
+                input,
+                lease,
+                worker,
+                checkpoint,
+                due: times[3],
+                step_deadline: times[4],
+                schedule_deadline: times[5],
+                cancel_deadline: times[6],
+                output,
+                failure,
+                skip,
+                checkpoint_attempt,
+                outcomes,
+                handled,
+                epoch,
+                end_seq,
+                scope,
+                child: child.map(Box::new),
+                approvals,
+                no_return,
+                pool,
+                pool_preemptions,
+                usage: usage.map(Box::new),
+                journal: journal.map(Box::new),
+            },
+        )
 }
 
 fn recorded_outcome() -> impl Strategy<Value = RecordedOutcome> {
@@ -542,5 +548,6 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
     ];
     kinds.extend(scope_events());
     kinds.extend(life_events());
+    kinds.push(journal::event().boxed());
     (time(), Union::new(kinds)).prop_map(|(time, kind)| Event { time, kind })
 }

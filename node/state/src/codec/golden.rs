@@ -51,6 +51,26 @@ fn failure() -> Failure {
     }
 }
 
+fn suspension() -> quorus_engine::Suspension {
+    let entry = quorus_engine::JournalEntry {
+        kind: quorus_engine::JournalKind::Wait,
+        name: "reply".into(),
+        call: 3,
+        after: 2,
+        fingerprint: Bytes::from_static(b"f"),
+        value: Some(payload()),
+        failure: Some(failure()),
+        started_at: Some(Timestamp(1)),
+        ended_at: Some(Timestamp(2)),
+        undo: "release".into(),
+        signal: "go".into(),
+        sender: "ada".into(),
+        child_run_id: "child-1".into(),
+    };
+    let (time, signals) = (Some(quorus_engine::WaitTime::For(Millis(5))), vec!["go".into()]);
+    quorus_engine::Suspension { journal_length: 2, entry, time, signals, child: "ship".into(), child_input: Some(payload()) }
+}
+
 fn principal() -> Principal {
     Principal { subject: "ada".into(), roles: vec!["ops".into()], issuer: "idp".into(), verified: true, ..Principal::default() }
 }
@@ -165,7 +185,10 @@ fn events() -> Vec<(&'static str, EventKind)> {
 /// Events of scopes, approvals, child runs and the like, and later fields of the other events.
 fn later_events() -> Vec<(&'static str, EventKind)> {
     let step = || "regions[3].deploy".into();
+    let outcome = Outcome::Suspended(Box::new(suspension()));
     vec![
+        ("step_journaled_v5", EventKind::StepJournaled { step: step(), attempt: 2, previous: 9, entry: Box::new(suspension().entry) }),
+        ("attempt_suspended_v5", EventKind::AttemptEnded { step: step(), attempt: 2, outcome, retry_at: None, in_doubt: false }),
         (
             "step_ended_v2",
             EventKind::StepEnded {
@@ -467,6 +490,9 @@ fn state_keeps_its_bytes() {
         ..step
     };
     check("state_step_v2", &encode_step(step.clone()));
+    let (published, wait) = ([("status".to_owned(), 7)].into(), Some(suspension()));
+    let journal = quorus_engine::JournalState { length: 2, bytes: 300, last: 9, attempt: 1, published, wait };
+    check("state_step_v5", &encode_step(StepState { journal: Some(Box::new(journal)), ..step.clone() }));
     let of_attempts = StepUsage { total: usage(4.5), attempt: 2, of_attempt: usage(1.5) };
     check("state_step_v3", &encode_step(StepState { usage: Some(Box::new(of_attempts)), ..step }));
 

@@ -16,6 +16,7 @@ mod error;
 mod event;
 mod head;
 mod info;
+mod journal;
 mod lifecycle;
 mod named;
 mod outcome;

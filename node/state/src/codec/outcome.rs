@@ -14,6 +14,7 @@ pub(super) fn outcome_to_proto(value: &Outcome) -> log::Outcome {
         Outcome::Released(checkpoint) => {
             outcome::Kind::Released(outcome::Released { checkpoint: checkpoint.as_ref().map(payload_to_proto) })
         }
+        Outcome::Suspended(wait) => outcome::Kind::Suspended(Box::new(super::journal::suspension_to_proto(wait))),
         Outcome::Cancelled { nothing_done } => outcome::Kind::Cancelled(outcome::Stopped { nothing_done: *nothing_done }),
     };
     log::Outcome { kind: Some(kind) }
@@ -26,6 +27,7 @@ pub(super) fn outcome_from_proto(proto: log::Outcome) -> Result<Outcome, CodecEr
         outcome::Kind::TimedOut(failure) => Outcome::TimedOut(failure_from_proto(failure)),
         outcome::Kind::Abandoned(abandoned) => Outcome::Abandoned(abandoned.reason),
         outcome::Kind::Released(released) => Outcome::Released(released.checkpoint.map(payload_from_proto)),
+        outcome::Kind::Suspended(wait) => Outcome::Suspended(Box::new(super::journal::suspension_from_proto(*wait)?)),
         outcome::Kind::Cancelled(stopped) => Outcome::Cancelled { nothing_done: stopped.nothing_done },
     })
 }

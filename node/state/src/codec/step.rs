@@ -70,6 +70,7 @@ fn to_proto(step: StepState) -> log::StepState {
         pool: step.pool,
         pool_preemptions: step.pool_preemptions,
         usage: step.usage.as_deref().map(step_usage_to_proto),
+        journal: step.journal.map(|journal| Box::new(super::journal::state_to_proto(*journal))),
     }
 }
 
@@ -111,6 +112,7 @@ pub fn decode_step(bytes: Bytes) -> Result<StepState, CodecError> {
         pool: proto.pool,
         pool_preemptions: proto.pool_preemptions,
         usage: proto.usage.map(step_usage_from_proto).map(Box::new),
+        journal: proto.journal.map(|journal| super::journal::state_from_proto(*journal)).transpose()?.map(Box::new),
     })
 }
 

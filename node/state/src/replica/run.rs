@@ -285,6 +285,9 @@ pub(super) fn write_info(group: GroupId, run: &RunInfo, batch: &mut Batch) {
 fn detach(step: &mut StepState) -> bool {
     let details = step.failure.as_mut().and_then(|failure| failure.details.as_mut());
     let of_scope = step.scope.as_mut().and_then(|scope| scope.failure.as_mut()).and_then(|failure| failure.details.as_mut());
+    if step.journal.as_ref().is_some_and(|journal| journal.wait.is_some()) {
+        return false;
+    }
     let payloads = [step.input.as_mut(), step.checkpoint.as_mut(), step.output.as_mut(), details, of_scope];
     let mut bytes = 0;
     for payload in payloads.into_iter().flatten() {

@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Event, RunUid};
+use quorus_engine::{Event, EventKind, RunUid, StepId};
 use quorus_proto::log;
 use quorus_raft::GroupId;
 
@@ -64,13 +64,8 @@ pub fn page_within(
         return Ok(events);
     }
     reader.visit(&(key(group, uid, from), end), |key, value| {
-        let mut key = KeyReader::new(key)?;
-        key.uid()?;
-        let last = key.number()?;
-        key.end()?;
-        let chunk: log::HistoryChunk = codec::decode("history", Bytes::copy_from_slice(value))?;
-        let first = last.saturating_sub(chunk.events.len() as u64) + 1;
-        for (sequence, bytes) in (first..).zip(chunk.events).filter(|(sequence, _)| *sequence >= from) {
+        let (first, chunk) = chunk(key, value)?;
+        for (sequence, bytes) in (first..).zip(chunk).filter(|(sequence, _)| *sequence >= from) {
             if events.len() == limit || (bytes.len() > room && !events.is_empty()) {
                 return Ok(ControlFlow::Break(()));
             }
@@ -80,6 +75,49 @@ pub fn page_within(
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(events)
+}
+
+/// Returns entries of a step's journal, newest first, beginning with the event `from`. There are at most `limit`, with at
+/// most `bytes_max` bytes, but at least one. There are none if that event is no entry of this journal.
+pub(crate) fn journal(
+    reader: &(impl Reader + ?Sized),
+    (group, uid, of): (GroupId, RunUid, &StepId),
+    from: u64,
+    limit: usize,
+    bytes_max: usize,
+) -> Result<Vec<(u64, Event)>, StoreError> {
+    let (_, end) = range(group, uid);
+    let (mut entries, mut next, mut room) = (Vec::new(), from, bytes_max);
+    // The entries of one append are in one chunk, which is read once.
+    let mut read = (u64::MAX, Vec::new());
+    while next > 0 && entries.len() < limit {
+        if next < read.0 {
+            reader.visit(&(key(group, uid, next), end.clone()), |key, value| {
+                read = chunk(key, value)?;
+                Ok(ControlFlow::Break(()))
+            })?;
+        }
+        let bytes = next.checked_sub(read.0).and_then(|position| read.1.get(usize::try_from(position).ok()?));
+        let Some(bytes) = bytes.filter(|bytes| bytes.len() <= room || entries.is_empty()) else { break };
+        room = room.saturating_sub(bytes.len());
+        let event = codec::decode_event(bytes.clone())?;
+        let previous = match &event.kind {
+            EventKind::StepJournaled { step, previous, .. } if step == of => *previous,
+            _ => break,
+        };
+        entries.push((std::mem::replace(&mut next, previous), event));
+    }
+    Ok(entries)
+}
+
+/// The sequence of the first event of a stored chunk, and its encoded events.
+fn chunk(key: &[u8], value: &[u8]) -> Result<(u64, Vec<Bytes>), StoreError> {
+    let mut key = KeyReader::new(key)?;
+    key.uid()?;
+    let last = key.number()?;
+    key.end()?;
+    let chunk: log::HistoryChunk = codec::decode("history", Bytes::copy_from_slice(value))?;
+    Ok((last.saturating_sub(chunk.events.len() as u64) + 1, chunk.events))
 }
 
 #[cfg(test)]

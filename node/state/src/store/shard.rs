@@ -279,6 +279,15 @@ impl ShardStore {
         history::page_within(self.disk(), self.group, uid, from_sequence, limit, bytes_max)
     }
 
+    /// Returns events with the entries of a step's journal, newest first, beginning with the sequence `from`. The limits are
+    /// those of [`Self::history_within`].
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn journal(&self, uid: RunUid, step: &StepId, from: u64, limit: usize, bytes_max: usize) -> Result<Vec<(u64, Event)>, StoreError> {
+        history::journal(self.disk(), (self.group, uid, step), from, limit, bytes_max)
+    }
+
     /// Returns at most `limit` timers following `after` that are due at `until` or earlier,
     /// earliest first.
     ///

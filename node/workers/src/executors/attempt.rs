@@ -226,6 +226,7 @@ impl Attempt {
                 details: failure.details.map(|details| self.masked(details)),
                 ..failure
             }),
+            Ending::Suspended(wait) => Ending::Suspended(wait),
             Ending::Released(released) => {
                 Ending::Released(v1::TaskReleased { checkpoint: released.checkpoint.map(|checkpoint| self.masked(checkpoint)) })
             }

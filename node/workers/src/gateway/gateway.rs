@@ -199,7 +199,7 @@ impl Gateway {
 
     async fn link_once(&self, node: u64, peers: &Peers, backoff: &mut Backoff) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let mut client = DispatchServiceClient::new(peers.channel(node)?)
-            .max_decoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX)
+            .max_decoding_message_size(quorus_node_request::wire::TASK_BYTES_MAX)
             .max_encoding_message_size(quorus_node_request::wire::LINK_BYTES_MAX);
         let (requests, receiver) = mpsc::unbounded_channel();
         let hello = link_request::Message::Hello(LinkHello { node_id: self.node_id });

@@ -7,6 +7,7 @@
 //! Invariant: a checked outcome fits into a message between nodes
 //! ([`quorus_node_request::wire::MESSAGE_BYTES_MAX`]). So does the progress of one attempt in a checked heartbeat.
 
+use quorus_node_request::wire::limits::{NAME_CHARS_MAX, is_name};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -50,6 +51,13 @@ pub(super) fn outcome(outcome: v1::TaskOutcome) -> (v1::TaskOutcome, Option<v1::
             });
             Ending::Released(v1::TaskReleased { checkpoint })
         }
+        Ending::Suspended(wait) => match check_wait(&wait) {
+            Ok(()) => Ending::Suspended(wait),
+            Err(why) => {
+                let (kind, message) = (failure_type::INVALID_WAIT.to_owned(), format!("the wait is not possible: {why}"));
+                Ending::Failed(v1::Failure { r#type: kind, message, non_retryable: true, ..v1::Failure::default() })
+            }
+        },
         Ending::Cancelled(cancelled) => Ending::Cancelled(cancelled),
     });
     (v1::TaskOutcome { lease, result, usage }, refused)
@@ -71,12 +79,65 @@ pub(super) fn heartbeat(heartbeat: &mut v1::Heartbeat) -> Vec<v1::CheckpointRefu
             progress.checkpoint = None;
             refused.push(refusal(&progress.lease, heartbeat.id, &fault));
         }
+        let has_checkpoint = progress.checkpoint.is_some();
+        if let Some(message) = progress.journal.as_mut().and_then(|append| check_append(append, has_checkpoint).err()) {
+            (progress.journal, progress.checkpoint) = (None, None);
+            let (lease, reason) = (progress.lease.clone(), reason::INVALID_ARGUMENT.to_owned());
+            refused.push(v1::CheckpointRefused { lease, heartbeat_id: heartbeat.id, reason, message });
+        }
     }
     for ends in &mut heartbeat.stream_ends {
         cut_with_mark(&mut ends.stdout, STREAM_END_BYTES_MAX);
         cut_with_mark(&mut ends.stderr, STREAM_END_BYTES_MAX);
     }
     refused
+}
+
+/// Checks the entries of an append, and makes their failures fit for storage.
+fn check_append(append: &mut v1::JournalAppend, has_checkpoint: bool) -> Result<(), String> {
+    /// The 3 MiB that the API promises, and room for a library that counts a little differently.
+    const BYTES_MAX: usize = 4 * 1024 * 1024;
+    if has_checkpoint {
+        return Err("a checkpoint and entries of the journal can't be stored together".to_owned());
+    }
+    for entry in &mut append.entries {
+        check_call(entry)?;
+        if !matches!(entry.kind(), v1::JournalKind::Step | v1::JournalKind::Publish) {
+            return Err(format!("the entry `{}` is neither a step nor a published value", entry.name));
+        }
+        entry.value.iter().try_for_each(check).map_err(|fault| format!("the value of `{}` {fault}", entry.name))?;
+        entry.failure = entry.failure.take().map(reported);
+    }
+    if prost::Message::encoded_len(append) > BYTES_MAX { Err("an append has at most 3 MiB".to_owned()) } else { Ok(()) }
+}
+
+fn check_wait(wait: &v1::TaskSuspended) -> Result<(), String> {
+    wait.entry.iter().try_for_each(check_call)?;
+    if let Some(v1::task_suspended::Time::Until(time)) = &wait.time {
+        check_time(time)?;
+    }
+    if let Some(name) = wait.signals.iter().chain(Some(&wait.child).filter(|child| !child.is_empty())).find(|name| !is_name(name)) {
+        let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
+        return Err(format!("{shown:?} is no name of a signal or a workflow: use letters, digits, `.`, `_` and `-`"));
+    }
+    wait.child_input.iter().try_for_each(check).map_err(|fault| format!("the input of the child run {fault}"))
+}
+
+fn check_call(entry: &v1::JournalEntry) -> Result<(), String> {
+    const FINGERPRINT_BYTES_MAX: usize = 32;
+    if entry.name.len().max(entry.undo.len()) > NAME_CHARS_MAX {
+        return Err(format!("the name of a call, and that of its undo, has at most {NAME_CHARS_MAX} bytes"));
+    }
+    if entry.fingerprint.len() > FINGERPRINT_BYTES_MAX {
+        return Err(format!("a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes"));
+    }
+    entry.started_at.iter().chain(&entry.ended_at).try_for_each(check_time)
+}
+
+/// Later times can't be shown as JSON.
+fn check_time(time: &prost_types::Timestamp) -> Result<(), String> {
+    const YEAR_10000: i64 = 253_402_300_800;
+    if (0..YEAR_10000).contains(&time.seconds) { Ok(()) } else { Err("a time must be between the years 1970 and 9999".to_owned()) }
 }
 
 fn check(payload: &v1::Payload) -> Result<(), PayloadFault> {
@@ -194,6 +255,7 @@ mod tests {
     #[test]
     fn a_checkpoint_that_can_not_be_kept_is_refused_and_the_rest_of_its_heartbeat_counts() {
         let progress = |lease: &'static str, checkpoint| v1::TaskProgress {
+            journal: None,
             lease: lease.into(),
             checkpoint: Some(checkpoint),
             usage: [("usd".to_owned(), 1.0), ("tokens".to_owned(), f64::NAN)].into(),

@@ -213,10 +213,11 @@ async fn history(client: &Client, run: &RunName) -> Result<Vec<Event>, Error> {
 /// False for events that only tell how the engine works, or that the next event repeats.
 fn matters(event: &v1::HistoryEvent) -> bool {
     match event.r#type() {
-        EventType::AttemptEnded => event.outcome != "succeeded",
+        EventType::AttemptEnded => !matches!(event.outcome.as_str(), "succeeded" | "suspended"),
         EventType::PhaseChanged => event.step.is_empty(),
         EventType::StepQueued
         | EventType::StepCheckpointed
+        | EventType::StepJournaled
         | EventType::UsageReported
         | EventType::ChildStarted
         | EventType::ParentNotified

@@ -3,6 +3,8 @@
 
 mod whole_run;
 
+use quorus_engine::Suspension;
+use quorus_node_leader::dispatch::with_journal;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -158,6 +160,9 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
         _ if run.head.spent.is_some() && quorus_engine::goes_forward(plan, id) => "the budget is used up; then ",
         _ => "",
     };
+    if let Some(wait) = state.suspension() {
+        return (suspended(plan, run, id, state, wait, held), wait.entry.started_at);
+    }
     match state.status {
         StepStatus::Queued => {
             let what = match flow.paused_queues.get(&state.queue) {
@@ -198,12 +203,27 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
     }
 }
 
+/// What a suspended function waits for. `held` says what holds up the run.
+fn suspended(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState, wait: &Suspension, held: &str) -> String {
+    let signals = wait.signals.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(" or ");
+    let what = match state.status {
+        StepStatus::Running => inside(plan, run, id, state),
+        StepStatus::Awaiting if state.due.is_some() => format!("a signal {signals}, or its timeout"),
+        StepStatus::Awaiting => format!("a signal {signals}"),
+        _ if wait.child.is_empty() => "time to pass".to_owned(),
+        _ => format!("{held}the start of its child run"),
+    };
+    format!("{what}; the function is suspended in {:?}, and needs no worker meanwhile", wait.entry.name)
+}
+
 /// Says which worker a queued step needs, and whether such a worker is connected.
 fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, step: &PlannedStep, state: &StepState) -> String {
     let (selectors, slots, task_type) = match &step.kind {
         PlannedKind::Task(task) => (task.selectors.clone(), task.slots, task.task_type.clone()),
         _ => (BTreeMap::new(), 1, String::new()),
     };
+    let has_selectors = !selectors.is_empty();
+    let selectors = if state.journal.is_some() { with_journal(selectors) } else { selectors };
     let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots, task_type };
     let QueueWorkers { of_queue, other_types, of_type, fitting, too_few_slots } =
         dispatcher.workers_for(&sub_queue.of_namespace(namespace));
@@ -232,7 +252,13 @@ fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, st
             "a worker for queue {queue:?} with {slots} slots: the largest has {most}; start one with a concurrency of {slots} or more"
         );
     }
-    if fitting.is_empty() && sub_queue.selectors.is_empty() {
+    if fitting.is_empty() && !has_selectors && state.journal.is_some() {
+        return format!(
+            "a worker for queue {queue:?} that reads journals and has a key for the namespace {namespace:?}: \
+             none of the {of_type} that {fit} is one; libraries before 0.4.0 read no journals"
+        );
+    }
+    if fitting.is_empty() && !has_selectors {
         return format!(
             "a worker for queue {queue:?} whose key is for the namespace {namespace:?}: none of the {of_type} that {fit} has one"
         );

@@ -66,7 +66,7 @@ fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
             @if let Some(budget) = &run.budget { "used " (text::budget(budget)) } @else if !run.usage.is_empty() { "used " (rounded_usage(run)) }
         },
         html! { @if run.unread_signals > 0 { (text::plural(run.unread_signals as usize, "unread signal")) } },
-        html! { @if run.steps.iter().any(|step| step.child.is_some()) { a href=(runs(format!("parent={}", run.run_id))) { "child runs" } } },
+        html! { @if run.steps.iter().any(|step| step.child.is_some() || step.journal.is_some()) { a href=(runs(format!("parent={}", run.run_id))) { "child runs" } } },
         html! { @for (name, value) in &run.labels { span class="chip" { bdi { (name) "=" (value) } } } },
     ];
     facts.into_iter().filter(|fact| !fact.0.is_empty()).collect()

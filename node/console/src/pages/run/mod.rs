@@ -3,7 +3,7 @@
 //! - The head: `head.rs`. `story.rs` says what has happened, `undone.rs` what was undone, and `comparison.rs` what earlier
 //!   runs tell.
 //! - The views: `graph.rs` and `items.rs`, `timeline/`, `steps.rs`, `history.rs`, `logs.rs` and `data.rs`.
-//! - The panel: `panel.rs` and `sections.rs`. `selection.rs` chooses its step, and `trace.rs` finds the step's events.
+//! - The panel: `panel.rs`, `sections.rs` and `journal.rs`. `selection.rs` chooses its step, and `trace.rs` finds the step's events.
 //! - For all parts: `definition.rs` has the plan, and `rollback.rs` how far each step is undone.
 //! - `ansi.rs`: the colours in log lines. `version.rs`: finds out cheaply whether the browser has the current page.
 //!
@@ -20,6 +20,7 @@ mod graph;
 mod head;
 mod history;
 mod items;
+mod journal;
 mod logs;
 mod panel;
 pub(crate) mod rollback;
@@ -71,10 +72,12 @@ struct Subject<'p> {
 impl Subject<'_> {
     /// Reads up to `count` events, from the one with the sequence `from` on.
     async fn history(&self, visitor: &Visitor, from: &str, count: u32) -> Result<v1::GetRunHistoryResponse, Status> {
+        Ok(visitor.api.runs().get_run_history(self.history_request(from, count)).await?.into_inner())
+    }
+
+    fn history_request(&self, from: &str, count: u32) -> v1::GetRunHistoryRequest {
         let (namespace, run_id, run_uid) = (self.namespace.to_owned(), self.run_id.to_owned(), self.run_uid.clone());
-        let request =
-            v1::GetRunHistoryRequest { namespace, run_id, run_uid, page_size: count, page_token: from.to_owned(), max_staleness: None };
-        Ok(visitor.api.runs().get_run_history(request).await?.into_inner())
+        v1::GetRunHistoryRequest { namespace, run_id, run_uid, page_size: count, page_token: from.to_owned(), ..Default::default() }
     }
 
     /// Reads up to `count` items of a loop, from the position `from` on.

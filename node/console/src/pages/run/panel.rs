@@ -38,6 +38,8 @@ pub(super) struct Panel {
     section: Section,
     /// `None` unless the section is the log.
     log: Option<Result<Log, Status>>,
+    /// `None` unless the section is the journal.
+    journal: Option<Result<v1::GetRunHistoryResponse, Status>>,
 }
 
 /// What a panel needs of its page.
@@ -71,6 +73,11 @@ impl Panel {
         }
         let asked = asked.filter(|asked| Section::of(&selected).contains(asked));
         let executed = selected.worker_step();
+        let asked = asked.or((may_see && sections::calls(executed) > 0).then_some(Section::Journal));
+        let mut journal = None;
+        if may_see && asked == Some(Section::Journal) {
+            journal = Some(super::journal::read(visitor, subject, context.params, &executed.step).await);
+        }
         let mut log = None;
         if may_see && is_executed(executed) && asked.is_none_or(|asked| asked == Section::Log) {
             let read = Log::read(visitor, context.params, &subject.run_uid, &executed.step).await;
@@ -83,12 +90,12 @@ impl Panel {
             () => Section::Details,
         });
         let rollbacks = Rollbacks::new(context.run, context.plan(), &selected.unlisted());
-        Ok(Some(Self { selected, rollbacks, section, log: log.filter(|_| section == Section::Log) }))
+        Ok(Some(Self { selected, rollbacks, section, journal, log: log.filter(|_| section == Section::Log) }))
     }
 
     pub(super) fn show(&self, context: &Context<'_>, buttons: &Markup) -> Markup {
         let Context { params, run, hidden, .. } = *context;
-        let Self { selected, rollbacks, section, log } = self;
+        let Self { selected, rollbacks, section, log, journal } = self;
         let tabs = html! {
             @for tab in Section::of(selected) {
                 a data-swap href=(params.with("step", &selected.step.step).with("show", tab.name()).link("run"))
@@ -100,7 +107,13 @@ impl Panel {
             (Some(Ok(log)), _) => log.show(selected.worker_step().status() == StepStatus::Leased),
             (Some(Err(status)), _) => missing(status),
             (None, Some(why)) if section.is_data() => not_permitted(why),
-            (None, _) => html! { div class="scroll section" tabindex="0" { (section.show(params, run, selected)) } },
+            (None, _) => match journal {
+                Some(Err(status)) => missing(status),
+                Some(Ok(page)) => {
+                    html! { div class="scroll section" tabindex="0" { (super::journal::show(params, &selected.step.step, page)) } }
+                }
+                None => html! { div class="scroll section" tabindex="0" { (section.show(params, run, selected)) } },
+            },
         };
         layout(&head(context, selected, rollbacks, buttons), &tabs, &tools, &body)
     }
@@ -131,7 +144,7 @@ fn layout(head: &Markup, tabs: &Markup, tools: &Markup, body: &Markup) -> Markup
 
 /// True if a worker or a node has executed the step, so that it has attempts and can have a log.
 pub(super) fn is_executed(step: &StepState) -> bool {
-    step.attempt > 0 && step.scope.is_none() && step.child.is_none() && step.kind != "item"
+    step.attempt > 0 && step.scope.is_none() && (step.child.is_none() || step.journal.is_some()) && step.kind != "item"
 }
 
 fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, buttons: &Markup) -> Markup {
@@ -186,7 +199,9 @@ fn outer(params: &Params, step: &StepState) -> Option<Markup> {
 /// What a step waits for, and links to what belongs to it.
 fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollbacks: &Rollbacks) -> Vec<Markup> {
     let Context { params, run, explained, may_approve, .. } = *context;
-    let waits = explained.waiting.iter().find(|waiting| waiting.step == step.step && waiting.status() == StepStatus::Pending);
+    let is_suspended = step.journal.as_ref().is_some_and(|journal| !journal.wait.is_empty());
+    let waits =
+        explained.waiting.iter().find(|waiting| waiting.step == step.step && (is_suspended || waiting.status() == StepStatus::Pending));
     let undo_id = StepId::from(step.step.as_str()).compensation();
     let undo = run.steps.iter().chain(in_item).find(|undo| undo.step == undo_id.as_str() && has_begun(undo));
     let question = step.approval.as_ref().map(|approval| approval.description.as_str()).unwrap_or_default();
@@ -247,7 +262,7 @@ mod tests {
             hidden,
             may_approve: true,
         };
-        Panel { rollbacks: Rollbacks::new(context.run, &[], &selected.unlisted()), selected, section, log: None }
+        Panel { rollbacks: Rollbacks::new(context.run, &[], &selected.unlisted()), selected, section, log: None, journal: None }
             .show(&context, &Markup::default())
     }
 

@@ -22,6 +22,7 @@ use crate::{
 /// A value of the parameter `show`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
+    Journal,
     Log,
     Input,
     Output,
@@ -31,7 +32,7 @@ pub(super) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 6] = [Self::Log, Self::Input, Self::Output, Self::Attempts, Self::Files, Self::Details];
+    const ALL: [Self; 7] = [Self::Journal, Self::Log, Self::Input, Self::Output, Self::Attempts, Self::Files, Self::Details];
 
     pub(super) fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|section| section.name() == name)
@@ -39,6 +40,7 @@ impl Section {
 
     pub(super) fn name(self) -> &'static str {
         match self {
+            Self::Journal => "journal",
             Self::Log => "log",
             Self::Input => "input",
             Self::Output => "output",
@@ -52,6 +54,7 @@ impl Section {
     pub(super) fn of(selected: &Selected) -> Vec<Self> {
         let (step, executed) = (&selected.step, selected.worker_step());
         let has = |section: &Self| match section {
+            Self::Journal => calls(executed) > 0,
             Self::Log | Self::Attempts => is_executed(executed),
             Self::Input => step.ready_at.is_some() && (executed.attempt > 0 || step.status() == StepStatus::Queued || step.child.is_some()),
             Self::Output => result(step).or(result(executed)).or(executed.checkpoint.as_ref()).is_some(),
@@ -68,6 +71,7 @@ impl Section {
 
     pub(super) fn title(self, selected: &Selected) -> Markup {
         let count = match self {
+            Self::Journal => calls(selected.worker_step()),
             Self::Attempts => selected.worker_step().attempt as usize,
             Self::Files => files(selected.worker_step()).len(),
             _ => 0,
@@ -80,7 +84,7 @@ impl Section {
         let executed = selected.worker_step();
         html! {
             @match self {
-                Self::Log => {}
+                Self::Journal | Self::Log => {}
                 Self::Input => {
                     @let input = trace.input(&step.step).or(trace.input(&executed.step));
                     (input.and_then(readable_input).map_or_else(|| value_or_none(input), json))
@@ -95,6 +99,11 @@ impl Section {
             }
         }
     }
+}
+
+/// The number of entries in the journal of a step.
+pub(super) fn calls(step: &StepState) -> usize {
+    step.journal.as_ref().map_or(0, |journal| journal.length as usize)
 }
 
 /// The output of a step, or else the details of its failure.
@@ -185,7 +194,7 @@ fn details(step: &StepState) -> Markup {
         |time: Option<&prost_types::Timestamp>| html! { @if time.is_some() { (text::time(time)) " " span class="quiet" { (when(time)) } } };
     let rows = vec![
         ("Approvals", approval.unwrap_or_default()),
-        ("Signal", plain(&step.signal)),
+        ("Signal", plain(&step.journal.as_ref().map_or_else(|| step.signal.clone(), |journal| journal.signals.join(" or ")))),
         ("Child run", html! { @if let Some(child) = &step.child { (child.run_id) } }),
         ("Ready", time(step.ready_at.as_ref())),
         ("Started", time(step.started_at.as_ref())),

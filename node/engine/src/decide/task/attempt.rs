@@ -6,6 +6,7 @@
 //! | failed, timed out (attempt, heartbeat) | yes, unless not retryable |
 //! | abandoned | leased again at once; counts as a preemption |
 //! | released | leased again, with back-off unless the checkpoint advanced; counts as a preemption |
+//! | suspended | leased again after its wait; resets the counts of failures and preemptions |
 //! | cancelled | no |
 //!
 //! `fold` decides whether the outcome leaves the step in doubt. A step that was asked to stop is
@@ -31,6 +32,8 @@ enum Next {
     Retry(Millis),
     /// Queue the task in the next pool at once.
     Move,
+    /// Wait for what the function has named, at most until this time.
+    Suspend(Option<crate::Timestamp>),
 }
 
 impl<'d> Decider<'_, 'd, '_> {
@@ -41,6 +44,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let next = self.next(instance, task, state, &outcome);
         let retry_at = match &next {
             Next::Retry(delay) if delay.0 > 0 => Some(self.context.now.plus(*delay)),
+            Next::Suspend(due) => *due,
             Next::Retry(_) | Next::Succeed(_) | Next::Fail(_) | Next::Cancel(_) | Next::Move => None,
         };
         let lifts = reports_nothing_done(&outcome);
@@ -51,7 +55,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let in_doubt = matches!(outcome, Outcome::Released(_)) && (is_call || matches!(next, Next::Fail(_)));
         self.push(EventKind::AttemptEnded { step: instance.id.clone(), attempt, outcome, retry_at, in_doubt });
         let after = self.draft.current(instance);
-        if lifts && after.is_some_and(|after| after.no_return && !after.in_doubt && after.preemptions == 0) {
+        if lifts && after.is_some_and(|after| after.no_return && !after.in_doubt && after.preemptions == 0 && after.journal.is_none()) {
             self.push(EventKind::NoReturnLifted { step: instance.id.clone() });
         }
         match next {
@@ -60,6 +64,7 @@ impl<'d> Decider<'_, 'd, '_> {
             Next::Cancel(failure) => self.end(instance, End { failure, ..End::of(StepStatus::Cancelled) }),
             Next::Retry(_) if retry_at.is_some() => {}
             Next::Retry(_) => self.schedule(instance, task, GenerationStart::default()),
+            Next::Suspend(_) => self.begin_wait(instance),
             Next::Move => {
                 self.push(EventKind::PoolChanged { step: instance.id.clone(), pool: pool + 1 });
                 self.schedule(instance, task, GenerationStart::default());
@@ -84,7 +89,8 @@ impl<'d> Decider<'_, 'd, '_> {
                     (false, _) => Next::Fail(failure.clone()),
                 }
             }
-            Outcome::Abandoned(_) | Outcome::Released(_) if stopping => Next::Cancel(None),
+            Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Suspended(_) if stopping => Next::Cancel(None),
+            Outcome::Suspended(wait) => Next::Suspend(self.wakes_at(wait)),
             Outcome::Abandoned(_) => preempted(task, state).unwrap_or(Next::Retry(Millis(0))),
             Outcome::Released(checkpoint) => match preempted(task, state) {
                 Some(next) => next,
@@ -143,12 +149,14 @@ fn reports_nothing_done(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Failed(failure) => failure.nothing_done,
         Outcome::Cancelled { nothing_done } => *nothing_done,
-        Outcome::Succeeded(_) | Outcome::TimedOut(_) | Outcome::Abandoned(_) | Outcome::Released(_) => false,
+        Outcome::Succeeded(_) | Outcome::TimedOut(_) | Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::Suspended(_) => false,
     }
 }
 
-/// True if the attempt made progress: it stored a checkpoint, or returned one that differs from the
+/// True if the attempt made progress: it added to its journal, stored a checkpoint, or returned one that differs from the
 /// stored one.
 fn has_advanced(state: &StepState, checkpoint: Option<&Payload>) -> bool {
-    state.checkpoint_attempt == state.attempt || checkpoint.is_some_and(|checkpoint| state.checkpoint.as_ref() != Some(checkpoint))
+    state.journal.as_ref().is_some_and(|journal| journal.attempt == state.attempt)
+        || state.checkpoint_attempt == state.attempt
+        || checkpoint.is_some_and(|checkpoint| state.checkpoint.as_ref() != Some(checkpoint))
 }

@@ -24,6 +24,7 @@ pub(in crate::decide) fn complete(decider: &mut Decider<'_, '_, '_>, attempt: &A
                 Outcome::Released(checkpoint) if instance.goes_forward() && !decider.can_keep(checkpoint.as_ref()) => {
                     Outcome::Released(None)
                 }
+                Outcome::Suspended(wait) => decider.suspension(&instance, wait),
                 outcome => outcome,
             };
             decider.end_attempt(&instance, outcome);
@@ -61,7 +62,7 @@ fn within_bounds(outcome: &Outcome) -> Outcome {
         Outcome::TimedOut(failure) => Outcome::TimedOut(cut(failure)),
         Outcome::Abandoned(reason) => Outcome::Abandoned(shortened(reason)),
         Outcome::Released(checkpoint) => Outcome::Released(checkpoint.clone().filter(fits)),
-        Outcome::Succeeded(_) | Outcome::Cancelled { .. } => outcome.clone(),
+        Outcome::Succeeded(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => outcome.clone(),
     }
 }
 

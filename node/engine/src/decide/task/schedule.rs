@@ -24,7 +24,9 @@ impl<'d> Decider<'_, 'd, '_> {
         let queue = self.queue(instance, task);
         let spent = self.spent(instance);
         let waits = self.draft.head().paused_by.is_some() || self.is_held_back(instance) || spent.is_some();
-        let worker = if waits { None } else { self.context.credits.take(queue, instance.step, task, self.draft.run.info()) };
+        // Only the queue knows which workers read journals.
+        let has_journal = self.draft.current(instance).is_some_and(|state| state.journal.is_some());
+        let worker = if waits || has_journal { None } else { self.context.credits.take(queue, instance.step, task, self.draft.run.info()) };
         match worker {
             Some(worker) => self.lease(instance, task, worker, first),
             None => self.push(EventKind::StepQueued {

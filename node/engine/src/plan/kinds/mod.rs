@@ -96,6 +96,7 @@ impl Compiler<'_> {
             selectors: std::collections::BTreeMap::new(),
             pools: Vec::<PlannedPool>::new(),
             slots: 1,
+            children: Vec::new(),
             starts: String::new(),
             builtin: Some(builtin),
             only_reads: builtin == BuiltIn::Gate,

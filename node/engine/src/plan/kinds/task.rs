@@ -2,6 +2,7 @@
 
 use super::{AttemptFields, PRIORITY, SCHEDULE, TASK_ATTEMPT};
 use crate::plan::check_fields::zero;
+use crate::plan::check_names::name;
 use crate::plan::check_names::{no_expression, word};
 use crate::plan::expressions::{Compiler, ExpressionPosition};
 use crate::plan::task::{COMMAND_TASK, CONTAINER_TASK, PlannedPool, PlannedTask, SLOTS_MAX};
@@ -51,6 +52,7 @@ impl Compiler<'_> {
             selectors: task.selectors.clone(),
             pools,
             slots: task.slots.unwrap_or(1),
+            children: task.children.clone(),
             starts: String::new(),
             builtin: None,
             only_reads: false,
@@ -83,6 +85,9 @@ impl Compiler<'_> {
         if let Some(slots) = task.slots.filter(|slots| !(1..=SLOTS_MAX).contains(slots)) {
             let hint = format!("1 to {SLOTS_MAX}; the default is 1");
             self.error(format!("{path}.slots"), "invalid-slots", format!("a task can't take {slots} slots"), &hint);
+        }
+        for (index, child) in task.children.iter().enumerate() {
+            name(&format!("{path}.children[{index}]"), "the workflow's name", child, "invalid-name", &mut self.problems);
         }
         if !task.pools.is_empty() && !task.queue.is_empty() {
             let message = "a task has either a `queue` or `pools`";

@@ -164,7 +164,7 @@ impl DeliveryContext {
             run_uid: uid_bytes(child.uid),
             workflow: child.workflow.clone(),
             version: child.version.unwrap_or(0),
-            input: state.input.as_ref().map(to_proto::payload),
+            input: state.child_input().map(to_proto::payload),
             parent: Some(v1::RunParent {
                 namespace: info.namespace.clone(),
                 run_id: info.run_id.clone(),

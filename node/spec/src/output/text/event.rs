@@ -1,7 +1,7 @@
 //! Describes the events of a run's history.
 
 use quorus_engine::{PolicyVerdict, Principal};
-use quorus_proto::v1::{EventType, HistoryEvent, PolicyViolation, StepStatus};
+use quorus_proto::v1::{EventType, HistoryEvent, JournalEntry, JournalKind, PolicyViolation, StepStatus};
 
 use super::{amount, budget, failure, run_status, step_status, time, usage};
 
@@ -17,6 +17,12 @@ pub fn event(event: &HistoryEvent) -> String {
         EventType::StepQueued => "queued".to_owned(),
         EventType::StepLeased => format!("{attempt} on {}", event.worker),
         EventType::StepCheckpointed => format!("{attempt} made a checkpoint"),
+        EventType::StepJournaled => event.journal.as_ref().map(|entry| recorded(entry, &because(why))).unwrap_or_default(),
+        EventType::AttemptEnded if event.journal.is_some() => {
+            let name = event.journal.as_ref().map(|entry| entry.name.as_str()).unwrap_or_default();
+            let signal = if event.signal.is_empty() { String::new() } else { format!(" for the signal {}", event.signal) };
+            format!("{attempt} suspended in {name:?}{signal}{}", due.map(|due| format!(" until {due}")).unwrap_or_default())
+        }
         EventType::AttemptEnded => {
             let next = due.map(|due| format!(", next at {due}")).unwrap_or_default();
             format!("{attempt} {}{}{next}", event.outcome, because(why))
@@ -36,6 +42,30 @@ pub fn event(event: &HistoryEvent) -> String {
         EventType::RunEnded => format!("{}{}", run_status(event.run_status()), because(why)),
         EventType::Unspecified => "something that this version does not know".to_owned(),
         _ => lifecycle(event, because, why, due),
+    }
+}
+
+/// The kind of a durable function's call, with the signal or the child run that ended it.
+pub fn call(entry: &JournalEntry) -> String {
+    match entry.kind() {
+        JournalKind::Publish => "publish".to_owned(),
+        JournalKind::Wait if !entry.child_run_id.is_empty() => format!("run {}", entry.child_run_id),
+        JournalKind::Wait if entry.signal.is_empty() => "wait".to_owned(),
+        JournalKind::Wait if entry.sender.is_empty() => format!("signal {}", entry.signal),
+        JournalKind::Wait => format!("signal {} from {}", entry.signal, entry.sender),
+        JournalKind::Step | JournalKind::Unspecified => "step".to_owned(),
+    }
+}
+
+/// What an entry of a journal says. `why` is its failure, with the words that join it.
+fn recorded(entry: &JournalEntry, why: &str) -> String {
+    let (name, ended) = (&entry.name, if why.is_empty() { "succeeded" } else { "failed" });
+    match entry.kind() {
+        JournalKind::Publish => format!("published {name:?}"),
+        JournalKind::Wait if !entry.signal.is_empty() => format!("received the signal {}", entry.signal),
+        JournalKind::Wait if entry.child_run_id.is_empty() && why.is_empty() => format!("the time of {name:?} has come"),
+        JournalKind::Wait => format!("child run {name:?} {ended}{why}"),
+        JournalKind::Step | JournalKind::Unspecified => format!("step {name:?} {ended}{why}"),
     }
 }
 

@@ -29,7 +29,7 @@ use quorus_proto::{
 pub use colours::{after_colour, without_colours};
 pub use command::{command_line, namespace_option, shell_word, with_secret_names, with_secrets_masked};
 pub use dry_run::{Would, would};
-pub use event::{event, violation};
+pub use event::{call, event, violation};
 pub use groups::{ShardGroup, groups_summary, shard_groups, shard_names, shard_numbers};
 pub use moves::{move_progress, move_reason, moved_shards};
 pub use policy::{override_scope, policy_mode, policy_point};

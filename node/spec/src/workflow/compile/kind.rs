@@ -68,6 +68,7 @@ impl Compiler {
             priority: task.priority,
             selectors: task.selectors.clone(),
             slots: task.slots,
+            children: task.children.clone(),
         }
     }
 

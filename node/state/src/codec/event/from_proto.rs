@@ -46,6 +46,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             attempt: event.attempt,
             checkpoint: event.checkpoint.map(payload_from_proto).unwrap_or_default(),
         },
+        Kind::StepJournaled(event) => crate::codec::journal::journaled_from_proto(*event)?,
         Kind::AttemptEnded(event) => EventKind::AttemptEnded {
             step: step(event.step),
             attempt: event.attempt,

@@ -42,6 +42,12 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
             attempt: *attempt,
             checkpoint: Some(payload_to_proto(checkpoint)),
         }),
+        EventKind::StepJournaled { step, attempt, previous, entry } => Kind::StepJournaled(Box::new(log::StepJournaled {
+            step: text(step),
+            attempt: *attempt,
+            previous: *previous,
+            entry: Some(crate::codec::journal::entry_to_proto(entry)),
+        })),
         EventKind::AttemptEnded { step, attempt, outcome, retry_at, in_doubt } => Kind::AttemptEnded(log::AttemptEnded {
             step: text(step),
             attempt: *attempt,

@@ -362,6 +362,10 @@ fn outcome(variant: u8) -> Outcome {
         4 if variant.is_multiple_of(3) => Outcome::Failed(Failure { nothing_done: true, non_retryable: true, ..failure }),
         0..=3 => Outcome::Succeeded(Some(payload(variant.into()))),
         4 | 5 => Outcome::Failed(failure),
+        6 if variant.is_multiple_of(3) => {
+            let time = Some(quorus_engine::WaitTime::For(Millis(u64::from(variant / 128) * 1_000)));
+            Outcome::Suspended(Box::new(quorus_engine::Suspension { time, ..Default::default() }))
+        }
         6 => Outcome::Released(Some(payload(5))),
         _ => Outcome::Failed(Failure { non_retryable: true, ..failure }),
     }

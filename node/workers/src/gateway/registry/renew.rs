@@ -70,6 +70,7 @@ impl WorkerRegistry {
                 // into one, with the newest value of each field.
                 Some(known) => {
                     known.checkpoint = news.checkpoint.or(known.checkpoint.take());
+                    known.journal = news.journal.or(known.journal.take());
                     known.usage.extend(news.usage);
                 }
                 None => drop(progress.insert(news.lease.clone(), news)),

@@ -279,7 +279,7 @@ impl Try {
 
     fn end_attempt(&mut self, event: &HistoryEvent, at_ms: i64) {
         let kind = match event.outcome.as_str() {
-            "succeeded" => Kind::Succeeded,
+            "succeeded" | "suspended" => Kind::Succeeded,
             "abandoned" | "released" | "cancelled" => Kind::Stopped,
             _ => Kind::Failed,
         };
@@ -289,7 +289,10 @@ impl Try {
             bar.words = text::brief(&format!("{}: {why}", bar.words), WORDS_MAX);
         }
         row.close(at_ms, kind);
-        if event.due_at.is_some() {
+        if event.journal.is_some() {
+            row.status = event.step_status();
+            self.open(&event.step, at_ms, Kind::Waiting, if event.signal.is_empty() { TIME } else { SIGNAL }.to_owned());
+        } else if event.due_at.is_some() {
             row.status = StepStatus::BackingOff;
             self.open(&event.step, at_ms, Kind::Waiting, RETRY.to_owned());
         }
