@@ -7,7 +7,7 @@ import os
 import threading
 
 import pytest
-from support import failure_of, log_of
+from support import PATIENCE, failure_of, log_of
 
 import quorus
 from quorus._encryption import cipher_of
@@ -42,6 +42,27 @@ def test_a_secret_is_in_the_input_and_in_nothing_that_leaves(worker, start, monk
     log = log_of(run, "KeyError")
     assert "the step `login` has a secret" in log
     assert "hunter2" not in log + caplog.text + str([(event, event.value) for event in run.watch()])
+
+
+def test_steps_are_undone_although_the_input_has_a_secret(worker, client, name, monkeypatch):
+    monkeypatch.setenv("QUORUS_SECRET_API_TOKEN", "hunter2")
+    undone = []
+
+    def release(seat):
+        undone.append(seat)
+
+    @worker.task(undo=[release])
+    def book(order, ctx):
+        ctx.with_undo(release).step("seat", lambda: order["seat"])
+
+    worker.start()
+    workflow = quorus.Workflow(name)
+    seat = workflow.add("seat", set="12A")
+    booked = workflow.step("book", book, {"seat": seat.output, "token": quorus.expr("secrets.api_token")})
+    workflow.add("stop", fail={"type": "Stop", "message": "no trip"}, needs=[booked])
+    client.apply(workflow)
+    assert client.start(workflow).wait(timeout=PATIENCE).status == "failed"
+    assert undone == ["12A"]
 
 
 def test_a_missing_secret_names_its_variable(worker, start):

@@ -13,12 +13,12 @@ from pathlib import Path
 from urllib.parse import parse_qs
 
 import pytest
-from support import PATIENCE
+from support import PATIENCE, until
 
 import quorus
-from quorus import StepTemplate, Workflow, expr
+from quorus import StepTemplate, Trigger, Workflow, expr
 from quorus._proto import v1
-from quorus._workflow import fields
+from quorus._workflow import fields, trigger
 
 RELEASE = """
 api_version: quorus/v1
@@ -188,6 +188,61 @@ def test_a_shared_template_is_used_by_name(client, quorus_cluster, name, tmp_pat
     assert client.start(workflow, 21).result(timeout=PATIENCE) == 42
 
 
+def test_a_poll_starts_a_run_whose_end_triggers_another(client, quorus_cluster, name, tmp_path):
+    fetch, first, second = Workflow(f"{name}-fetch"), Workflow(f"{name}-first"), Workflow(f"{name}-second")
+    fetch.output = {
+        "events": fetch.add("get", set=[{"id": 1}, {"id": expr("input.cursor"), "note": expr("input.note")}]).output
+    }
+    first.output = first.add("copy", set=expr("input")).output
+    second.output = second.add("copy", set=expr("input")).output
+    body = expr("event.body")
+    after = Trigger(
+        f"{name}-after",
+        after={"workflows": [first], "status": ["succeeded"]},
+        start={"workflow": second.name, "run_id": f"{name}-{body.output.id}", "input": [body.output, "${text}"]},
+    )
+    poll = Trigger(
+        f"{name}-poll",
+        poll={
+            "workflow": fetch,
+            "every": timedelta(minutes=90),
+            "first_cursor": 7,
+            "input": {"note": "${kept}", "a": 1.5},
+        },
+        filter=f"{body.id} > 1",
+        event_id=body.id,
+        start={"workflow": first, "on_conflict": "use_existing", "labels": {"note": f"n{body.id}"}},
+    )
+    posted = Trigger(
+        f"{name}-posted",
+        format="cloud_events",
+        auth={"signature": [{"env": "HOOK_SECRET"}]},
+        signal={
+            "run_id": body.id,
+            "name": "go",
+            "payload": {"if_": None},
+            "start": {"workflow": second, "workflow_version": 1},
+        },
+    )
+    for definition in (fetch, first, second, after, poll, posted):
+        assert client.apply(definition).changed
+    until(lambda: list(client.list_runs(f"workflow={second.name}")))
+    assert client.run(f"{name}-7").result(timeout=PATIENCE) == [{"id": 7, "note": "${kept}"}, "${text}"]
+
+    assert [run.labels["note"] for run in client.list_runs(f"workflow={first.name}")] == ["n7"]
+
+    # The command line reads the same definition from the JSON.
+    for built in (after, poll, posted):
+        (tmp_path / "trigger.json").write_text(built.to_json())
+        command = [Path(os.environ["QUORUS_PROGRAMS"]) / "quorus", "apply", "-f", tmp_path / "trigger.json"]
+        subprocess.run(command, env={"QUORUS_ENDPOINTS": quorus_cluster.endpoints[0]}, check=True, timeout=PATIENCE)
+        assert not client.apply(built).changed
+    with pytest.raises(quorus.ApiError, match="event_id"):
+        client.apply(Trigger(name, poll={"workflow": fetch}, start={"workflow": first}))
+    with pytest.raises(ValueError, match="`every` is 'often'"):
+        client.apply(Trigger(name, poll={"workflow": fetch, "every": "often"}))
+
+
 def test_a_race_and_a_carried_value(client, name):
     workflow = Workflow(name)
     race = workflow.group("race").configure(race=True)
@@ -287,6 +342,10 @@ def test_python_cannot_compute_with_an_expression():
         (fields.AnyStepFields, v1.Step, {"id", "needs", "group", "for_each", "repeat", "use", "timeout_expression"}),
         (fields.CompensationFields, v1.Compensation, {"with", "task", "http", "gate", "emit"}),
         (fields.SpecFields, v1.WorkflowSpec, {"steps", "finally", "on_attention", "templates"}),
+        (trigger.TriggerFields, v1.TriggerSpec, set()),
+        (trigger.Poll, v1.Poll, set()),
+        (trigger.EventRun, v1.EventRun, set()),
+        (trigger.EventSignal, v1.EventSignal, set()),
     ],
 )
 def test_the_typed_fields_are_those_of_the_language(typed, message, others):

@@ -55,4 +55,5 @@ export type {
   TaskStepOptions,
   UseOptions,
 } from "./workflow/scope.js";
+export { Trigger, type TriggerOptions } from "./workflow/trigger.js";
 export { StepTemplate, type StepTemplateOptions, Workflow, type WorkflowOptions } from "./workflow/workflow.js";

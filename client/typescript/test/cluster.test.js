@@ -20,6 +20,7 @@ import {
   task,
   TaskError,
   text,
+  Trigger,
   Workflow,
 } from "quorus-sdk";
 import { WorkerAdminService } from "quorus-sdk/api/worker_admin";
@@ -484,6 +485,46 @@ test("credentials of requests have expressions", async (t) => {
   assert.deepEqual([form.client_id, form.scope, form.audience], ["ada", "ada", "ada"]);
   assert.deepEqual([seen["/basic"], seen["/oauth2"]], [`Basic ${btoa("ada:${kept}")}`, "Bearer token"]);
   assert.match(seen["/aws"], /^AWS4-HMAC-SHA256 Credential=ada\//);
+});
+
+test("a poll starts a run, whose end triggers another", async () => {
+  const [fetch, first, second] = ["fetch", "first", "second"].map((name) => new Workflow(name));
+  const events = [{ id: 1 }, { id: fetch.input.cursor, note: fetch.input.note }];
+  fetch.returns({ events: fetch.step("get", { set: events }).output });
+  for (const workflow of [first, second]) workflow.returns(workflow.step("copy", { set: workflow.input }).output);
+  const body = expr("event.body");
+  const triggers = [
+    new Trigger("after", {
+      after: { workflows: [first], status: ["succeeded"] },
+      start: { workflow: "second", runId: text`second-${body.output.id}`, input: [body.output, "${text}"] },
+    }),
+    new Trigger("poll", {
+      poll: { workflow: fetch, every: "1h30m", firstCursor: 7, input: { note: "${kept}", a: 1.5 } },
+      filter: expr`${body.id} > 1`,
+      eventId: body.id,
+      start: { workflow: first, onConflict: "use_existing", labels: { note: text`n${body.id}` } },
+    }),
+    new Trigger("posted", {
+      format: "cloud_events",
+      auth: { signature: [{ env: "HOOK_SECRET" }] },
+      signal: { runId: body.id, name: "go", payload: [null], start: { workflow: second, workflowVersion: 1 } },
+    }),
+  ];
+  for (const definition of [fetch, first, second, ...triggers]) assert.ok((await client.apply(definition)).changed);
+  await until(async () => (await client.listRuns("workflow=second").next()).value);
+  assert.deepEqual(await client.run("second-7").result(), [{ id: 7, note: "${kept}" }, "${text}"]);
+  assert.equal((await client.listRuns("workflow=first").next()).value.labels.note, "n7");
+
+  // The command line reads the same definition from the JSON.
+  const file = join(temporaryFolder(), "trigger.json");
+  for (const trigger of triggers) {
+    writeFileSync(file, JSON.stringify(trigger));
+    await runProgram(program("quorus"), ["apply", "-f", file], { env: { QUORUS_ENDPOINTS: cluster.endpoints.join() } });
+    assert.equal((await client.apply(trigger)).changed, false);
+  }
+  const wrong = (poll) => client.apply(new Trigger("wrong", { poll, start: { workflow: first } }));
+  await assert.rejects(wrong({ workflow: fetch }), { name: "ApiError", message: /event_id/ });
+  await assert.rejects(wrong({ workflow: fetch, every: "often" }), { name: "ConfigurationError", message: /often/ });
 });
 
 test("a refusal has its reason, and all mistakes of a workflow", async () => {

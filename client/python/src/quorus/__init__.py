@@ -33,6 +33,7 @@ from quorus._worker.worker import Worker
 from quorus._workflow.builder import Container, Scope, Step, StepTemplate, Workflow
 from quorus._workflow.expressions import Expr, expr
 from quorus._workflow.fields import Retry
+from quorus._workflow.trigger import Trigger
 
 __all__ = [
     "ApiError",
@@ -74,6 +75,7 @@ __all__ = [
     "StepState",
     "StepTemplate",
     "TaskError",
+    "Trigger",
     "Unavailable",
     "Violation",
     "Worker",

@@ -7,10 +7,12 @@ import { Encryption } from "../encryption.js";
 import { ApiError, ConfigurationError, QuorusError, type Violation } from "../errors.js";
 import { RunSchema } from "../gen/quorus/v1/common_pb.js";
 import { ConflictPolicy, ReusePolicy, RunService } from "../gen/quorus/v1/run_pb.js";
+import { TriggerService } from "../gen/quorus/v1/trigger_pb.js";
 import { type Problem, WorkflowService } from "../gen/quorus/v1/workflow_pb.js";
 import { type Serialized, stringifyJson, unicodeEscape } from "../json.js";
 import { activeTrace } from "../tracing.js";
 import { isTask, nameOfChild, type Task } from "../worker/task.js";
+import { Trigger } from "../workflow/trigger.js";
 import { Workflow, workflowOf } from "../workflow/workflow.js";
 import { RunHandle } from "./run-handle.js";
 import { type CallOptions, Session } from "./session.js";
@@ -48,6 +50,7 @@ export interface StartOptions extends CallOptions {
 /** The result of {@link Client.apply}. */
 export interface Applied {
   readonly name: string;
+  /** 0 for a trigger, which has no versions. */
   readonly version: number;
   /** The SHA-256 of the definition. It is the same for YAML and for code. */
   readonly digest: string;
@@ -94,12 +97,20 @@ export class Client implements Disposable {
   /**
    * Makes a new version of a workflow, unless the latest has the same content. A string is a definition in YAML or
    * JSON, and names its namespace itself. A task gets a workflow of its name, in which it runs alone. The `children`
-   * of tasks are applied first, unless they are only named.
+   * of tasks are applied first, unless they are only named. A trigger is stored without the workflows that it names.
    *
    * @throws {ApiError} with the reason `INVALID_WORKFLOW`, and all mistakes in `violations`.
    */
-  apply(workflow: AnyWorkflow | Task<never> | string, options: CallOptions = {}): Promise<Applied> {
-    return this.#applyAll(workflow, new Set(), options);
+  apply(what: AnyWorkflow | Trigger | Task<never> | string, options: CallOptions = {}): Promise<Applied> {
+    return what instanceof Trigger ? this.#applyTrigger(what, options) : this.#applyAll(what, new Set(), options);
+  }
+
+  async #applyTrigger(trigger: Trigger, options: CallOptions): Promise<Applied> {
+    const session = this.#session;
+    const request = { trigger: trigger.toMessage(session.namespace), principal: session.principal };
+    const answer = await session.call(TriggerService.method.applyTrigger, request, options);
+    const warnings = answer.warnings.map((problem) => violationOf(problem, false));
+    return { name: trigger.name, version: 0, digest: answer.trigger?.digest ?? "", changed: answer.changed, warnings };
   }
 
   async #applyAll(

@@ -3,6 +3,7 @@
 
 import type { DescField, DescMessage } from "@bufbuild/protobuf";
 import { ConfigurationError } from "../errors.js";
+import * as triggers from "../gen/quorus/v1/trigger_pb.js";
 import * as api from "../gen/quorus/v1/workflow_pb.js";
 import { escape, type Expression, sourceOf, type Template } from "./expression.js";
 
@@ -46,6 +47,7 @@ const CONDITIONS = new Set<DescField>([
   api.GateStepSchema.field.failIf,
   api.HttpQuerySchema.field.value,
   api.RepeatStepSchema.field.until,
+  triggers.TriggerSpecSchema.field.filter,
 ]);
 
 /** Texts in which a node looks for `${...}`. So is the description of an approval. */
@@ -76,6 +78,11 @@ const TEXTS = new Set<DescField>([
   api.SignalTargetSchema.field.workflow,
   api.FailStepSchema.field.type,
   api.FailStepSchema.field.message,
+  triggers.TriggerSpecSchema.field.eventId,
+  triggers.EventRunSchema.field.runId,
+  triggers.EventRunSchema.field.labels,
+  triggers.EventSignalSchema.field.runId,
+  triggers.EventSignalSchema.field.name,
 ]);
 
 /** A mapping of the workflow language, with the names that YAML has. */

@@ -116,7 +116,8 @@ export class StepTemplate<Input = unknown, Filled = Input, Output = unknown> ext
   }
 }
 
-function definitionOf(kind: string, given: Mapping, namespace: string | undefined, spec: Mapping): Json {
+/** @internal */
+export function definitionOf(kind: string, given: Mapping, namespace: string | undefined, spec: Mapping): Json {
   const metadata = { ...given, namespace: namespace === "default" ? undefined : namespace };
   return parseJson(stringifyJson({ api_version: "quorus/v1", kind, metadata, spec }));
 }

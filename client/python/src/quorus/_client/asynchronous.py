@@ -24,6 +24,7 @@ from quorus._errors import ApiError, ConfigError, QuorusError, RunFailed
 from quorus._files import StrPath, read_text
 from quorus._proto import Message, method, word
 from quorus._workflow.builder import FUNCTION_LABEL, Workflow
+from quorus._workflow.trigger import Trigger
 
 T = TypeVar("T")
 
@@ -67,8 +68,10 @@ class AsyncClient:
         """Close the connections."""
         await self._session.transport.close()
 
-    async def apply(self, workflow: Workflow | Callable[..., object] | str | os.PathLike[str]) -> Applied:
+    async def apply(self, workflow: Workflow | Trigger | Callable[..., object] | str | os.PathLike[str]) -> Applied:
         """See :meth:`Client.apply`."""
+        if isinstance(workflow, Trigger):
+            return await self._apply_trigger(workflow)
         workflow = Workflow.of(workflow) if callable(workflow) else workflow
         if isinstance(workflow, Workflow):
             namespace = workflow.namespace or self._session.namespace
@@ -81,6 +84,14 @@ class AsyncClient:
         else:
             source = {"text": workflow}
         return await self._apply(source)
+
+    async def _apply_trigger(self, trigger: Trigger) -> Applied:
+        namespace = trigger.namespace or self._session.namespace
+        answer = await self._session.call("TriggerService/ApplyTrigger", trigger=trigger._to_message(namespace))
+        warnings = [models.violation_from(problem) for problem in answer.warnings]
+        for warning in warnings:
+            logger.warning("trigger %s: %s", trigger.name, warning)
+        return Applied(trigger.name, namespace, 0, answer.trigger.digest, answer.changed, warnings)
 
     async def _apply_built(self, workflow: Workflow, namespace: str) -> Applied:
         if workflow._is_function:

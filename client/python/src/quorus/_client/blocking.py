@@ -14,6 +14,7 @@ from quorus._client.models import Applied, Event, JournalEntry, Logs, Principal,
 from quorus._encryption import Encryption
 from quorus._files import StrPath
 from quorus._workflow.builder import Workflow
+from quorus._workflow.trigger import Trigger
 
 T = TypeVar("T")
 
@@ -74,13 +75,14 @@ class Client:
         """Close the connections."""
         background.run(self._client.close())
 
-    def apply(self, workflow: Workflow | Callable[..., object] | str | os.PathLike[str]) -> Applied:
+    def apply(self, workflow: Workflow | Trigger | Callable[..., object] | str | os.PathLike[str]) -> Applied:
         """Make a new version of a workflow, unless the cluster has this definition already.
 
         Args:
             workflow: A workflow built in code, the text of one in YAML or JSON, or the ``Path`` of such a file.
                 Texts and files name their namespace themselves. A registered function stands for
                 :meth:`Workflow.of` it. The ``children`` of functions are applied, too, unless they are names.
+                A :class:`Trigger` is stored without the workflows that it names.
 
         Raises:
             ApiError: With the reason ``INVALID_WORKFLOW``, and each mistake in ``violations``.

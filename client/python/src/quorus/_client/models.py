@@ -29,6 +29,7 @@ class Applied:
     """The version of a workflow that is in force after ``apply``.
 
     Attributes:
+        version: 0 for a trigger, which has no versions.
         digest: The SHA-256 of the definition. It does not depend on how the definition was written.
         changed: False if the cluster had this definition already.
         warnings: What is allowed, but deserves a look.

@@ -125,7 +125,7 @@ class Scope:
             self._children += declared.children
             if declared.undo:
                 undo = {name: value for name, value in own["task"].items() if name != "children"}
-                own["compensate"] = {"task": undo | {"type": f"{declared.type}.undo"}, "with": expr("self.with")}
+                own["compensate"] = {"task": undo | {"type": f"{declared.type}.undo"}, "with": _undo_input(input)}
         return self._append(Step(id, needs, own | fields))
 
     def add(self, id: str, *, needs: Needs = (), **fields: Unpack[AnyStepFields]) -> Step:
@@ -233,18 +233,14 @@ class Container(Step, Scope):
         return super()._render(renderer) | {self._kind: own}
 
 
-class _Definition(Scope, ABC):
-    """What workflows and templates have in common."""
+class Definition(ABC):
+    """What workflows, templates and triggers have in common."""
 
     _KIND: ClassVar[str]
 
-    def __init__(
-        self, name: str, namespace: str | None, output: object, labels: Mapping[str, str] | None, **texts: str | None
-    ) -> None:
-        super().__init__()
+    def __init__(self, name: str, namespace: str | None, labels: Mapping[str, str] | None, **texts: str | None) -> None:
         self.name = name
         self.namespace = namespace
-        self.output = output
         self._metadata = {"labels": labels and dict(labels)} | texts
 
     def __repr__(self) -> str:
@@ -265,12 +261,23 @@ class _Definition(Scope, ABC):
     @abstractmethod
     def _render_spec(self) -> dict[str, Any]: ...
 
+
+class _WithSteps(Definition, Scope):
+    """What workflows and templates have in common."""
+
+    def __init__(
+        self, name: str, namespace: str | None, output: object, labels: Mapping[str, str] | None, **texts: str | None
+    ) -> None:
+        Definition.__init__(self, name, namespace, labels, **texts)
+        Scope.__init__(self)
+        self.output = output
+
     def _render_body(self, renderer: Renderer, fields: Fields) -> dict[str, Any]:
         output = {} if self.output is None else renderer.fields({"output": self.output})
         return renderer.fields(fields) | {"steps": self._render_steps(renderer)} | output
 
 
-class StepTemplate(_Definition):
+class StepTemplate(_WithSteps):
     """Steps with parameters, which they read as ``expr("input")``. :meth:`Scope.use` executes them.
 
     Example:
@@ -311,7 +318,7 @@ class StepTemplate(_Definition):
         return self._render_body(Renderer(in_template=True), {"input_schema": self._input_schema})
 
 
-class Workflow(_Definition):
+class Workflow(_WithSteps):
     """A workflow built in code. It gives the same definition as its YAML form.
 
     Example:
@@ -411,6 +418,13 @@ def undo_name(function: Callable[..., object]) -> str:
     if not name.isidentifier():
         raise TypeError(f"an undo function is recorded by its name, so {name_of(function)} can't be one; use `def`")
     return name
+
+
+def _undo_input(input: object) -> object:
+    """Nodes refuse ``self.with`` if it has a secret. The compensation then needs the expressions of the step itself."""
+    renderer = Renderer()
+    renderer.fields({"with": input})
+    return input if renderer.reads_secrets else expr("self.with")
 
 
 def _need(need: Step | str | Fields) -> Any:

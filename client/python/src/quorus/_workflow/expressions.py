@@ -16,6 +16,7 @@ _EMBEDDED = re.compile(f"{_OPEN}(.*?){_CLOSE}", re.DOTALL)
 _QUOTED = re.compile(r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*["]""")
 _PATH = re.compile(r"\w+(\.\w+|\[\w*\])*")
 _STEP = re.compile(r"(?<![\w.])steps\.(\w+)")
+_SECRETS = re.compile(r"(?<![\w.])secrets\b")
 _PARAMETER = re.compile(rf"{_OPEN}input\.\w+{_CLOSE}")
 _KEYWORDS = frozenset({"in", "true", "false", "null"})
 
@@ -81,6 +82,7 @@ class Renderer:
     def __init__(self, *, in_template: bool = False) -> None:
         self.in_template = in_template
         self.read_steps: list[str] = []
+        self.reads_secrets = False
 
     def fields(self, fields: Mapping[str, Any], parent: str = "") -> dict[str, Any]:
         """Convert the fields of a mapping of the language. ``if_`` stands for ``if``, and so on."""
@@ -95,9 +97,7 @@ class Renderer:
         if parent == "queries":
             return self.fields(value)
         if name in _CONDITIONS or (parent, name) == ("repeat", "until"):
-            if not isinstance(value, str | Expr):
-                raise TypeError(f"`{name}` is an expression, such as 'input.cents > 100', but it is {value!r}")
-            return self._noted(value._source if isinstance(value, Expr) else _condition(value))
+            return self._expression(name, value)
         if name in ("input_schema", "output_schema"):
             return _schema(value)
         if name == "signals":
@@ -109,6 +109,11 @@ class Renderer:
         if name not in _DATA and isinstance(value, list | tuple):
             return [self._field(name, element, parent) for element in value]
         return self._data(value)
+
+    def _expression(self, name: str, value: Any) -> str:
+        if not isinstance(value, str | Expr):
+            raise TypeError(f"`{name}` is an expression, such as 'input.cents > 100', but it is {value!r}")
+        return self._noted(value._source if isinstance(value, Expr) else _condition(value))
 
     def _data(self, value: Any, verbatim: str = "") -> Any:
         if isinstance(value, str | Expr):
@@ -140,7 +145,9 @@ class Renderer:
         yield last.replace("${", "$${")
 
     def _noted(self, source: str) -> str:
-        self.read_steps += _STEP.findall(_QUOTED.sub("", source))
+        code = _QUOTED.sub("", source)
+        self.read_steps += _STEP.findall(code)
+        self.reads_secrets |= bool(_SECRETS.search(code))
         return source
 
 
