@@ -182,3 +182,30 @@ def test_a_task_and_its_watch_outlive_a_frozen_node():
             finally:
                 os.kill(cluster.pids[node], signal.SIGCONT)
     assert sequences == list(range(1, len(sequences) + 1))
+
+
+@pytest.mark.parametrize(
+    ("metadata", "namespace"),
+    [
+        ("{name: NAME, labels: {namespace: x}}", "shop"),
+        ("# namespace: x\n  labels:\n    namespace: x\n  name: NAME", "shop"),
+        ("\n  name: NAME\n\n  namespace: default", "default"),
+        ("{description: 'it''s {', name: NAME, 'namespace': default}", "default"),
+    ],
+)
+def test_a_text_gets_the_namespace_of_the_client(quorus_cluster, name, metadata, namespace):
+    text = f"---\napi_version: quorus/v1\nkind: Workflow\nmetadata: {metadata.replace('NAME', name)}\nspec:\n  steps:\n"
+    with quorus_cluster.client(namespace="shop") as shop:
+        assert shop.apply(text + "  - {id: a, set: 1}").namespace == namespace
+        with pytest.raises(quorus.ApiError) as refused:
+            shop.apply(text + "  - {id: a, set: 1, needs: [b]}")
+    assert refused.value.violations[0].description.startswith(f"{len(text.splitlines()) + 1}:")
+
+
+def test_a_hidden_value_is_no_result(client, name):
+    # The node sends the same payload to a caller who may not see the output.
+    workflow = quorus.Workflow(name)
+    workflow.output = workflow.add("a", set="[redacted]").output
+    client.apply(workflow)
+    with pytest.raises(quorus.ApiError, match="may not see data"):
+        client.start(workflow).result()

@@ -292,3 +292,32 @@ def test_a_blocking_decorator_may_wrap_an_async_function(runs_it):
         return asyncio.run(work(*arguments)) if runs_it else work(*arguments)
 
     assert play(wrapper, 3).result() == -3
+
+
+def test_a_wait_ends_before_the_year_10000():
+    assert play(lambda ctx: ctx.wait(datetime(1960, 1, 1, tzinfo=timezone.utc))).elapsed == timedelta()
+    for late in (datetime.max.replace(tzinfo=timezone.utc), timedelta(days=3_000_000)):
+        for call in (lambda ctx, at: ctx.wait(at), lambda ctx, at: ctx.receive("a", at)):
+            failure = play(lambda ctx: call(ctx, late)).failure  # noqa: B023
+            assert (failure.type, failure.message) == ("InvalidStep", "a wait can't end after the year 9999")
+
+
+def test_a_failed_undo_needs_attention(task):
+    def release(seat):
+        if seat == "a":
+            raise KeyError(seat)
+
+    @task(undo=[release])
+    def book(ctx):
+        for seat in "ab":
+            ctx.with_undo(release).step(seat, str.lower, seat)
+        raise quorus.TaskError("Full", "no trip", retryable=False)
+
+    @task(children=[book])
+    def parent(ctx):
+        ctx.child(book)
+
+    played = play(book)
+    assert (played.status, played.undone) == ("needs_attention", ["b"])
+    assert (played.failure.type, played.undo_failure.type) == ("Full", "KeyError")
+    assert play(parent).status == "waiting"

@@ -65,6 +65,37 @@ def test_steps_are_undone_although_the_input_has_a_secret(worker, client, name, 
     assert undone == ["12A"]
 
 
+def test_steps_are_undone_although_a_parameter_is_a_secret(worker, client, name, monkeypatch):
+    monkeypatch.setenv("QUORUS_SECRET_API_TOKEN", "hunter2")
+    undone = []
+
+    def release(_, order):
+        undone.append(order)
+
+    @worker.task(undo=[release])
+    def book(order, ctx):
+        ctx.with_undo(release).step("seat", lambda: order["seat"])
+
+    worker.start()
+    template, workflow = quorus.StepTemplate("booking"), quorus.Workflow(name)
+    seats = template.for_each("seats", ["12A"])
+    seats.step("book", book, {"seat": quorus.expr("item"), "token": quorus.expr("input.token")})
+    booked = workflow.use("booked", template, {"token": quorus.expr("secrets.api_token")})
+    workflow.add("stop", fail={"type": "Stop", "message": "no trip"}, needs=[booked])
+    client.apply(workflow)
+    assert client.start(workflow).wait(timeout=PATIENCE).status == "failed"
+    assert undone == [{"seat": "12A", "token": "hunter2"}]
+
+
+def test_a_child_gets_no_masked_secret(worker, start, monkeypatch):
+    monkeypatch.setenv("QUORUS_SECRET_API_TOKEN", "hunter2")
+    worker.task("work")(lambda token, ctx: ctx.child("other", {"token": token}))
+    worker.start()
+    failure = failure_of(start("work", given="secrets.api_token"))
+    assert failure.type == "InvalidStep"
+    assert "must name the secret itself" in failure.message
+
+
 def test_a_missing_secret_names_its_variable(worker, start):
     worker.task("work")(lambda token: token)
     worker.start()

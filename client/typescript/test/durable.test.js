@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { inspect } from "node:util";
 import { context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
-import { ChildFailed, Encryption, expr, task, TaskError, Workflow } from "quorus-sdk";
+import { ChildFailed, Encryption, expr, StepTemplate, task, TaskError, Workflow } from "quorus-sdk";
 import { DevCluster, play } from "quorus-sdk/testing";
 import { subscriptionTask } from "../build/examples/subscription.js";
 import { gate, library, program, quiet, run as runProgram, startTask, until } from "./helpers.js";
@@ -293,4 +293,52 @@ test("a blocked event loop does not use up the time of a call", async () => {
   const result = cluster.client({ timeoutMs: 1000 }).run(run.id).result();
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100);
   assert.equal(await result, "done");
+});
+
+test("a secret is masked in each caught failure, and refused for a child", async () => {
+  const messages = [];
+  const leaky = task("leaky", { queue: "leaky", children: [kid] }, async (token, ctx) => {
+    for (const error of [new Error(token), Object.freeze(new TaskError("Frozen", token))]) {
+      await ctx.step("fail", () => Promise.reject(error)).catch(({ message }) => messages.push(message));
+    }
+    await ctx.wait(new Date("1960-01-01"));
+    await ctx.child(kid, { token });
+  });
+  await cluster.worker({ tasks: [leaky], logger: quiet, secrets: { values: { token: "MARKER-token" } } });
+  const run = await startTask(client, leaky, null, { with: expr("secrets.token") });
+  await assert.rejects(run.result(), /InvalidStep.*must name the secret itself/);
+  assert.deepEqual(messages, ["***", "***", "***", "***"]);
+});
+
+test("an undo repeats the parameters of a template, which may be secrets", () => {
+  const template = new StepTemplate("booking");
+  template.step("plain", durable, { token: template.input.token });
+  template.step("timed", durable, { token: template.input.token, at: expr("now") });
+  const [plain, timed] = template.steps;
+  assert.deepEqual([plain.compensate.with, timed.compensate.with], [plain.with, "${self.with}"]);
+});
+
+test("a text gets the namespace of the client", async () => {
+  const shop = cluster.client({ namespace: "shop" });
+  const spec = { steps: [{ id: "a", set: 1 }] };
+  const head = "# a text\napi_version: quorus/v1\nkind: Workflow\nmetadata:";
+  const yaml = (metadata) => `${head} ${metadata}\nspec: ${JSON.stringify(spec)}`;
+  const cases = [
+    [shop, "flow", yaml("{name: flow, labels: {namespace: x}}")],
+    [shop, "block", yaml("\n  labels:\n    namespace: x\n  name: block")],
+    [shop, "json", JSON.stringify({ api_version: "quorus/v1", kind: "Workflow", spec, metadata: { name: "json" } })],
+    [client, "own", yaml("\n  name: own\n  namespace: default")],
+  ];
+  for (const [owner, name, text] of cases) {
+    await shop.apply(text);
+    await (await owner.start(name)).result();
+  }
+  await assert.rejects(shop.apply(yaml("\n  name: bad").replace('"set"', '"sett"')), / 6:\d+: /);
+});
+
+test("a hidden value is no result", async () => {
+  // The node sends the same payload to a caller who may not see the output.
+  const flow = new Workflow("redacted");
+  await client.apply(flow.returns(flow.step("a", { set: "[redacted]" }).output));
+  await assert.rejects((await client.start(flow)).result(), { code: "PERMISSION_DENIED" });
 });

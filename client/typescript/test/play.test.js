@@ -204,3 +204,27 @@ test("children are played or replaced, and a function may wait for ever", async 
   assert.deepEqual(published, { woke: ["1970-01-01T01:30:00.000Z"], failed: [[true, "RangeError"]] });
   await assert.rejects(playing(parent), /not among the `children`/);
 });
+
+test("a wait ends between the years 1970 and 9999", async () => {
+  assert.equal((await playing((_, ctx) => ctx.wait(new Date("1960-01-01")))).status, "succeeded");
+  for (const late of [new Date(8.64e15), "3000000d"]) {
+    for (const call of [(_, ctx) => ctx.wait(late), (_, ctx) => ctx.receive("a", late)]) {
+      const { failure } = await playing(call);
+      assert.deepEqual([failure.type, failure.message], ["InvalidStep", "a wait can't end after the year 9999"]);
+    }
+  }
+});
+
+test("a failed undo needs attention", async () => {
+  const release = (seat) => assert.equal(seat, "b");
+  const book = task("book", { undo: [release] }, async (_, ctx) => {
+    for (const name of "ab") await ctx.step({ name, undo: release }, () => name);
+    throw new TaskError("Full", "no trip", { retryable: false });
+  });
+  const { status, undone, failure, undoFailure } = await play(book, null);
+  assert.deepEqual(
+    [status, undone, failure.type, undoFailure.type],
+    ["needs_attention", ["b"], "Full", "AssertionError"],
+  );
+  assert.equal((await playing((_, ctx) => ctx.child(book), {}, { children: [book] })).status, "waiting");
+});

@@ -16,6 +16,7 @@ import { Trigger } from "../workflow/trigger.js";
 import { Workflow, workflowOf } from "../workflow/workflow.js";
 import { RunHandle } from "./run-handle.js";
 import { type CallOptions, Session } from "./session.js";
+import { asWritten, inNamespace } from "./source.js";
 import type { Run } from "./views.js";
 
 /** Options of a {@link Client}. */
@@ -96,8 +97,9 @@ export class Client implements Disposable {
 
   /**
    * Makes a new version of a workflow, unless the latest has the same content. A string is a definition in YAML or
-   * JSON, and names its namespace itself. A task gets a workflow of its name, in which it runs alone. The `children`
-   * of tasks are applied first, unless they are only named. A trigger is stored without the workflows that it names.
+   * JSON. One that names no namespace gets that of the client. A task gets a workflow of its name, in which it runs
+   * alone. The `children` of tasks are applied first, unless they are only named. A trigger is stored
+   * without the workflows that it names.
    *
    * @throws {ApiError} with the reason `INVALID_WORKFLOW`, and all mistakes in `violations`.
    */
@@ -144,8 +146,8 @@ export class Client implements Disposable {
   async #applyOne(workflow: AnyWorkflow | string, options: CallOptions): Promise<Applied> {
     const session = this.#session;
     const isText = typeof workflow === "string";
-    const text = isText ? workflow : sourceOf(workflow, session.namespace);
-    const definition = { case: "source", value: { text } } as const;
+    const placed = isText ? inNamespace(workflow, session.namespace) : { text: sourceOf(workflow, session.namespace) };
+    const definition = { case: "source", value: { text: placed.text } } as const;
     try {
       const request = { definition, principal: session.principal };
       const answer = await session.call(WorkflowService.method.applyWorkflow, request, options);
@@ -155,14 +157,18 @@ export class Client implements Disposable {
         version: Number(answer.workflow?.version),
         digest: answer.workflow?.digest ?? "",
         changed: answer.changed,
-        warnings: answer.warnings.map((problem) => violationOf(problem, isText)),
+        warnings: asWritten(
+          placed,
+          answer.warnings.map((problem) => violationOf(problem, isText)),
+        ),
       };
     } catch (error) {
       if (!(error instanceof ApiError && error.reason === "INVALID_WORKFLOW")) throw error;
       // An error has room for only a few mistakes. The plan has all.
       const plan = await session.call(WorkflowService.method.planWorkflow, { definition }, options).catch(() => {});
       const planned = plan?.problems.filter(({ warning }) => !warning).map((problem) => violationOf(problem, isText));
-      const violations = planned && planned.length >= error.violations.length ? planned : error.violations;
+      const all = planned && planned.length >= error.violations.length ? planned : error.violations;
+      const violations = asWritten(placed, all);
       if (violations.length === 0) throw error;
       const lines = violations.map(({ field, description }) => `\n  ${field && `${field}: `}${description}`);
       throw new ApiError(error.code, `the workflow is not valid:${lines.join("")}`, {

@@ -1,10 +1,11 @@
 import { randomUUID } from "node:crypto";
-import { QuorusError } from "../errors.js";
-import { type Run as RunMessage, RunSchema, RunStatus } from "../gen/quorus/v1/common_pb.js";
+import { ApiError, QuorusError } from "../errors.js";
+import { type Payload, type Run as RunMessage, RunSchema, RunStatus } from "../gen/quorus/v1/common_pb.js";
 import { JournalKind } from "../gen/quorus/v1/journal_pb.js";
 import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
 import { LogService, StepLogLineSchema } from "../gen/quorus/v1/log_pb.js";
 import { EventType, type HistoryEvent, HistoryEventSchema, RunService } from "../gen/quorus/v1/run_pb.js";
+import { asBuffer } from "../payload.js";
 import type { CallOptions, Session } from "./session.js";
 import type { Failure, JournalEntry, LogLine, Run, RunEvent } from "./views.js";
 import { watchRun } from "./watch.js";
@@ -65,11 +66,13 @@ export class RunHandle<Output = unknown> {
    * Waits for the end of the run, and returns its output; `null` if the workflow has none.
    *
    * @throws {RunFailedError} if the run did not succeed.
+   * @throws {ApiError} with the code `PERMISSION_DENIED` if the node hides the output from the caller.
    * @throws {EncryptionError} if the client has keys, but not that of the output.
    */
   async result(options: CallOptions = {}): Promise<Output> {
     const run = await this.#ended(options);
     if (run.status !== RunStatus.SUCCEEDED) throw new RunFailedError(await this.#whole(run, options));
+    checkShown(run.output);
     return (run.output ? await this.#session.value(run.output, options) : null) as Output;
   }
 
@@ -97,6 +100,7 @@ export class RunHandle<Output = unknown> {
   ): Promise<Value | undefined> {
     const { events } = await this.#history({ published: name, journalOf: options.step }, options);
     const event = events.find((one) => publishes(one, name));
+    checkShown(event?.payload);
     return event && ((await this.#session.view(HistoryEventSchema, event, options)).payload as Value);
   }
 
@@ -108,6 +112,7 @@ export class RunHandle<Output = unknown> {
     for await (const { events } of this.#watch(1n, options)) {
       for (const event of events) {
         if (!publishes(event, name) || (options.step && event.step !== options.step)) continue;
+        checkShown(event.payload);
         yield (await this.#session.view(HistoryEventSchema, event, options)).payload as Value;
       }
     }
@@ -210,6 +215,12 @@ export class RunHandle<Output = unknown> {
     }
     return this.#session.view(RunSchema, run, options);
   }
+}
+
+/** Refuses the text that a node sends in place of a value that the caller may not see. */
+function checkShown(payload: Payload | undefined): void {
+  if (payload?.encoding !== "" || !asBuffer(payload.data).equals(Buffer.from('"[redacted]"'))) return;
+  throw new ApiError("PERMISSION_DENIED", "the node hides this value, because the caller may not see data of runs");
 }
 
 function publishes({ type, journal }: HistoryEvent, name: string): boolean {

@@ -3,7 +3,7 @@
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { messageOf } from "../errors.js";
 import { stringifyJson } from "../json.js";
-import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX } from "../payload.js";
+import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX, toPayload } from "../payload.js";
 import { inStepSpan } from "../tracing.js";
 import type { Attempt } from "../worker/attempt.js";
 import type { Calls, StepName } from "../worker/context.js";
@@ -17,6 +17,8 @@ import { type Duration, endOf } from "./time.js";
 
 const NAME_BYTES_MAX = 200;
 const SIGNALS_MAX = 16;
+/** Nodes refuse times from here on. */
+const YEAR_10000_MS = Date.UTC(10_000, 0);
 /** Limits the time that a call needs to describe its arguments. */
 const ARGUMENT_PARTS_MAX = 64;
 const ARGUMENT_LENGTH_MAX = 256;
@@ -65,14 +67,20 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
   }
 
   /** A value that is refused has had no effect yet. */
-  function sendable(value: unknown, what: string): Encoded {
+  function sendable(value: unknown, what: string, protect = (plain: Encoded) => attempt.mask.value(plain)): Encoded {
     try {
-      const encoded = attempt.mask.value(encode(value));
+      const encoded = protect(encode(value));
       if (byteLength(encoded) <= PAYLOAD_BYTES_MAX) return encoded;
     } catch (error) {
       throw invalidStep(`${what}: ${messageOf(error)}`);
     }
     throw invalidStep(`${what} has more than ${PAYLOAD_BYTES_MAX} bytes`);
+  }
+
+  /** A child would take the mask for the value. */
+  function withoutSecret(plain: Encoded): Encoded {
+    if (Buffer.compare(toPayload(attempt.mask.value(plain)).data, toPayload(plain).data) === 0) return plain;
+    throw new Error("it has a secret; the child's definition must name the secret itself");
   }
 
   function step(given: string | StepName, body: (...args: never) => unknown, args: unknown[]): Request {
@@ -107,12 +115,11 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
     };
   }
 
-  const wait = (name: string, until: Wait, read: Request["read"]): Request => ({
-    kind: "wait",
-    name: nameOf(name, "a wait"),
-    wait: until,
-    read,
-  });
+  const wait = (name: string, until: Wait, read: Request["read"]): Request => {
+    const endMs = until.untilMs ?? attempt.now() + (until.forMs ?? 0);
+    if (endMs >= YEAR_10000_MS) throw invalidStep("a wait can't end after the year 9999");
+    return { kind: "wait", name: nameOf(name, "a wait"), wait: until, read };
+  };
 
   return {
     step: (name, body, ...args) => call(() => step(name, body, args)),
@@ -136,7 +143,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
     child: (workflow: Child, input?: unknown) =>
       call(() => {
         const child = nameOf(nameOfChild(workflow), "a child");
-        const childInput = sendable(input, `the input of the child \`${child}\``);
+        const childInput = sendable(input, `the input of the child \`${child}\``, withoutSecret);
         const request = wait(`child ${child}`, { child, childInput }, (entry) => {
           const { failure, childRunId: runId } = entry;
           if (!failure) return valueOf(entry);

@@ -50,6 +50,15 @@ export function asStepFailed(thrown: unknown): Error & { readonly type: string }
   return new StepFailed("Error", message, { cause: thrown });
 }
 
+/** @internal Gives the error of a step the masked texts that later attempts get. */
+export function asRecorded(error: Error, { type, message, nonRetryable }: Failed): Error {
+  const isSet = Object.entries({ type, message }).every(
+    ([name, value]) =>
+      Reflect.get(error, name) === value || Reflect.defineProperty(error, name, { value, writable: true }),
+  );
+  return isSet ? error : new StepFailed(type, message, { retryable: !nonRetryable, cause: error });
+}
+
 /** @internal */
 export function detailsOf({ details }: Failed): unknown {
   return details === undefined ? undefined : decode(details);

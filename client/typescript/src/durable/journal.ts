@@ -10,7 +10,7 @@ import { Answer } from "./answer.js";
 import { branch, called, whereabouts } from "./branches.js";
 import type { Checkpointed } from "./checkpointed.js";
 import type { Entry, Failed, Kind, Suspension, Wait } from "./entry.js";
-import { asStepFailed, invalidStep, orderChanged } from "./errors.js";
+import { asRecorded, asStepFailed, invalidStep, orderChanged } from "./errors.js";
 import { Matcher, twinsMessage } from "./matching.js";
 
 /** A loop that catches all errors would never end. After so many refused calls, the function gets no more answers. */
@@ -233,8 +233,9 @@ export class Journal {
       const value = await execute();
       this.#executed.push({ open, entry: { ...open.entry, value, endedMs: this.#recorder.now() } });
     } catch (thrown) {
-      const error = asStepFailed(thrown);
-      const entry = { ...open.entry, undo: undefined, failure: this.#recorder.failureOf(error) };
+      const original = asStepFailed(thrown);
+      const entry = { ...open.entry, undo: undefined, failure: this.#recorder.failureOf(original) };
+      const error = asRecorded(original, entry.failure);
       const failed = { open, entry: { ...entry, endedMs: this.#recorder.now() }, error };
       this.#unseen.add(failed);
       open.answer.whenAwaited(() => {

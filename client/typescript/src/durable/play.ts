@@ -41,8 +41,8 @@ export interface PlayOptions {
 
 /** The result of {@link play}. */
 export interface Played<Output = unknown> {
-  /** `waiting` if the function waits for a signal that is not among the `signals`. */
-  readonly status: "succeeded" | "failed" | "cancelled" | "waiting";
+  /** `waiting` if the function waits for a signal that is not among the `signals`. `needs_attention` if an undo has failed. */
+  readonly status: "succeeded" | "failed" | "cancelled" | "waiting" | "needs_attention";
   readonly output: Output | undefined;
   readonly failure: { readonly type: string; readonly message: string; readonly details: unknown } | undefined;
   readonly journal: readonly JournalEntry[];
@@ -50,6 +50,8 @@ export interface Played<Output = unknown> {
   readonly published: Readonly<Record<string, readonly unknown[]>>;
   /** The names of the steps that were undone, in the order of the undoing. */
   readonly undone: readonly string[];
+  /** Why an undo has failed for good. */
+  readonly undoFailure: Played["failure"];
   readonly logs: readonly string[];
   /** The time at the end. Only waits move the clock. */
   readonly endedAt: Date;
@@ -59,7 +61,6 @@ export interface Played<Output = unknown> {
  * Runs a function with its journal in memory, and skips the time of its waits. It needs no node. As in a cluster, each
  * wait ends an attempt, failed attempts are repeated, and steps are undone after a failure or a cancellation.
  *
- * @throws {QuorusError} if an undo fails for good.
  * @example
  * const { output, published } = await play(remind, "ada", { signals: [{ name: "reply", value: "yes", at: "2d" }] });
  */
@@ -78,14 +79,15 @@ export async function play<Input, Output>(
     if (!Object.hasOwn(published, name)) published[name] = [];
     published[name]!.push(value);
   }
-  const failure = outcome?.kind === "failed" ? outcome.failure : undefined;
+  const shown = (failure: Failed) => ({ type: failure.type, message: failure.message, details: detailsOf(failure) });
   return {
-    status: outcome?.kind ?? "waiting",
+    status: run.undoFailure ? "needs_attention" : (outcome?.kind ?? "waiting"),
     output: outcome?.kind === "succeeded" ? (decode(outcome.output) as never) : undefined,
-    failure: failure && { type: failure.type, message: failure.message, details: detailsOf(failure) },
+    failure: outcome?.kind === "failed" ? shown(outcome.failure) : undefined,
     journal,
     published,
     undone: run.undone,
+    undoFailure: run.undoFailure && shown(run.undoFailure),
     logs: stage.logs,
     endedAt: new Date(stage.nowMs),
   };
@@ -130,6 +132,7 @@ class Run implements Host {
   readonly isStopping = false;
   readonly journal: Entry[] = [];
   undone: string[] = [];
+  undoFailure: Failed | undefined;
   readonly #stage: Stage;
   readonly #task: Task<never>;
   readonly #input: Encoded;
@@ -154,11 +157,9 @@ class Run implements Host {
     if (!outcome || outcome.kind === "succeeded" || undo.length === 0) return outcome;
     const compensation = new Run(this.#stage, undoTaskOf(this.#task), this.#input, this.#id, undo);
     const ended = await compensation.play();
-    if (ended?.kind === "failed") {
-      const { type, message } = ended.failure;
-      throw new QuorusError(`an undo of \`${this.#task.type}\` has failed: ${type}: ${message}`);
-    }
-    this.undone = undo.map(({ name }) => name).toReversed();
+    if (ended?.kind === "failed") this.undoFailure = ended.failure;
+    const names = undo.map(({ name }) => name).toReversed();
+    this.undone = names.slice(0, compensation.journal.length);
     return outcome;
   }
 
@@ -275,9 +276,11 @@ class Run implements Host {
       );
     }
     const childRunId = `${this.#id}-${this.journal.length + 1}`;
-    const outcome = await new Run(this.#stage, task, input, childRunId).play();
-    if (!outcome) return "never";
-    if (outcome.kind === "cancelled") return undefined;
+    const child = new Run(this.#stage, task, input, childRunId);
+    const outcome = await child.play();
+    if (outcome?.kind === "cancelled") return undefined;
+    // A run that needs attention has not ended, so its parent goes on waiting.
+    if (!outcome || child.undoFailure) return "never";
     return outcome.kind === "succeeded"
       ? { childRunId, value: outcome.output }
       : { childRunId, failure: outcome.failure };

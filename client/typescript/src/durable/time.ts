@@ -16,9 +16,9 @@ export function millisecondsOf(duration: Duration): number {
   throw new InvalidValueError(`\`${duration}\` is no duration, expected milliseconds or a text such as "1h30m"`);
 }
 
-/** @internal */
+/** @internal Nodes refuse a time before 1970. It has passed, like the first time that they take. */
 export function endOf(time: Duration | Date): { forMs: number } | { untilMs: number } {
   if (!(time instanceof Date)) return { forMs: millisecondsOf(time) };
   if (Number.isNaN(time.getTime())) throw new InvalidValueError("the time is an invalid Date");
-  return { untilMs: time.getTime() };
+  return { untilMs: Math.max(time.getTime(), 0) };
 }

@@ -176,6 +176,8 @@ export class Attempt implements Recorder {
       details = undefined;
       note = ` (details left out: ${messageOf(problem)})`;
     }
+    // The error of a step has the note already.
+    if (String(error.message).endsWith(note)) note = "";
     const retryAfterMs = own?.retryAfterMs ?? 0;
     return {
       // Workflows match the type, so it must not depend on the input.

@@ -184,9 +184,14 @@ export class Scope {
   }
 }
 
-/** Nodes refuse `self.with` if it has a secret. The compensation then needs the expressions of the step itself. */
+/**
+ * Nodes refuse `self.with` if it has a secret. The compensation then needs the expressions of the step itself.
+ * In a template, `input` may have a secret, too. But `now` and `carried` change after the step.
+ */
 function inputOfUndo(input: unknown): unknown {
-  return /\$\{.*\bsecrets\b/.test(stringifyJson(new Converter().template(input))) ? input : reference("self.with");
+  const json = stringifyJson(new Converter().template(input));
+  const reads = (root: string) => new RegExp(`\\$\\{.*(?<![\\w.])${root}\\b`).test(json);
+  return reads("secrets") || (reads("input") && !reads("(now|carried)")) ? input : reference("self.with");
 }
 
 /** Moves the options that belong to the kind of a step into the mapping of that kind. */

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 import os
 import uuid
@@ -17,6 +18,7 @@ from quorus._client import models
 from quorus._client.models import Applied, Event, JournalEntry, Logs, Principal, Run
 from quorus._client.nodes import Cluster, Connection
 from quorus._client.session import Session
+from quorus._client.source import Placed, in_namespace
 from quorus._client.transport import Transport
 from quorus._durable.entries import fitting
 from quorus._encryption import Encryption, cipher_of
@@ -78,12 +80,12 @@ class AsyncClient:
             self._started.clear()
             return [await self._apply_built(one, namespace) for one in workflow._with_children(set())][-1]
         if isinstance(workflow, os.PathLike):
-            source = {"text": read_text(workflow), "name": os.fspath(workflow)}
+            text, name = read_text(workflow), os.fspath(workflow)
         elif "\n" not in workflow and workflow.endswith((".yaml", ".yml", ".json")):
             raise ValueError(f"a str is the text of a definition; to apply the file, pass Path({workflow!r})")
         else:
-            source = {"text": workflow}
-        return await self._apply(source)
+            text, name = workflow, ""
+        return await self._apply(in_namespace(text, self._session.namespace), name)
 
     async def _apply_trigger(self, trigger: Trigger) -> Applied:
         namespace = trigger.namespace or self._session.namespace
@@ -106,7 +108,7 @@ class AsyncClient:
                         f"the workflow {workflow.name!r} was not made for a function, so it is not replaced; start it "
                         "by its name, or give the task another type"
                     )
-        return await self._apply({"text": workflow.to_json(namespace), "name": workflow.name})
+        return await self._apply(Placed(workflow.to_json(namespace)), workflow.name)
 
     async def _apply_for_start(self, workflow: Workflow, namespace: str) -> ApiError | None:
         """Apply the workflow of a function, unless this client has done so. Return the refusal if it may not."""
@@ -123,15 +125,18 @@ class AsyncClient:
             self._started[namespace, workflow.name] = texts
         return None
 
-    async def _apply(self, source: Mapping[str, str]) -> Applied:
+    async def _apply(self, placed: Placed, name: str) -> Applied:
+        source = {"text": placed.text, "name": name}
         try:
             answer = await self._session.call("WorkflowService/ApplyWorkflow", source=source)
         except ApiError as error:
             if error.reason == "INVALID_WORKFLOW" and "listed" in error.metadata:
                 await self._add_all_mistakes(error, source)
+            error.violations = placed.as_written(error.violations)
             raise
         self._revision = max(self._revision, answer.revision)
         applied = models.applied_from(answer)
+        applied = dataclasses.replace(applied, warnings=placed.as_written(applied.warnings))
         for warning in applied.warnings:
             logger.warning("workflow %s: %s", applied.name, warning)
         return applied
@@ -228,7 +233,7 @@ class AsyncRunHandle:
         run = await self._ended(timeout)
         if word(run, "status") != "succeeded":
             raise RunFailed(models.run_from(run, self._session.read))
-        return self._session.read(run.output, type)
+        return self._session.read(_shown(run.output), type)
 
     async def wait(self, *, timeout: float | None = None) -> Run:
         """See :meth:`RunHandle.wait`."""
@@ -263,7 +268,7 @@ class AsyncRunHandle:
         for event in (await self._history(published=fitting(name), journal_of=step)).events:
             if _publishes(event, name):
                 await self._session.fetch([event.payload])
-                return self._session.read(event.payload, type)
+                return self._session.read(_shown(event.payload), type)
         return None
 
     async def follow(self, name: str, type: Any = Any, *, step: str = "") -> AsyncGenerator[Any, None]:
@@ -273,7 +278,7 @@ class AsyncRunHandle:
                 for event in answer.events:
                     if _publishes(event, name) and step in ("", event.step):
                         await self._session.fetch([event.payload])
-                        yield self._session.read(event.payload, type)
+                        yield self._session.read(_shown(event.payload), type)
 
     async def journal(self, step: str = "main") -> list[JournalEntry]:
         """See :meth:`RunHandle.journal`."""
@@ -319,6 +324,13 @@ class AsyncRunHandle:
 
     async def _change(self, name: str, /, **fields: Any) -> None:
         await self._session.call(name, run_id=self.id, **fields)
+
+
+def _shown(payload: Message) -> Message:
+    """Refuse the text that a node sends in place of a value that the caller may not see."""
+    if payload.data == b'"[redacted]"' and not payload.encoding:
+        raise ApiError("PERMISSION_DENIED", "the node hides this value, because the caller may not see data of runs")
+    return payload
 
 
 def _publishes(event: Message, name: str) -> bool:

@@ -80,7 +80,7 @@ class Client:
 
         Args:
             workflow: A workflow built in code, the text of one in YAML or JSON, or the ``Path`` of such a file.
-                Texts and files name their namespace themselves. A registered function stands for
+                One that names no namespace gets that of the client. A registered function stands for
                 :meth:`Workflow.of` it. The ``children`` of functions are applied, too, unless they are names.
                 A :class:`Trigger` is stored without the workflows that it names.
 

@@ -28,7 +28,7 @@ from quorus._worker.job import Cancellation, Job, Result, running_future
 from quorus._workflow.builder import TASK_ATTRIBUTE, Child, Declaration, Workflow, child_name, undo_name
 
 T = TypeVar("T")
-Status: TypeAlias = Literal["succeeded", "failed", "cancelled", "waiting"]
+Status: TypeAlias = Literal["succeeded", "failed", "cancelled", "waiting", "needs_attention"]
 
 _ATTEMPTS_MAX = 1000
 
@@ -48,7 +48,7 @@ class Played:
     """How a function has ended in :func:`play`.
 
     Attributes:
-        status: ``waiting`` if it waits for a signal that never comes.
+        status: ``waiting`` if it waits for a signal that never comes. ``needs_attention`` if an undo has failed.
         output: The result as plain JSON values.
         published: All values by their names, oldest first.
         undone: The names of the calls that were undone, in that order.
@@ -75,7 +75,9 @@ class Played:
     def result(self, type: Any = Any) -> Any:
         """Return the output, converted to ``type``. Raises ``AssertionError`` unless the function has succeeded."""
         if self.status != "succeeded":
-            raise AssertionError("\n".join([f"the status is {self.status}: {self.failure}", *self.logs]))
+            raise AssertionError(
+                "\n".join([f"the status is {self.status}: {self.undo_failure or self.failure}", *self.logs])
+            )
         return decode(encode(self.output), type)
 
 
@@ -220,6 +222,8 @@ class _Run:
             return "succeeded", ended
         if undo := [entry for entry in self.memory.journal if entry.undo]:
             self.undo_ended = self._attempts(undo_handler(declared.undo), self.undoing, "main.undo", {}, undo)
+        if isinstance(self.undo_ended, TaskError):
+            return "needs_attention", None if is_cancelled else ended
         return ("cancelled", None) if is_cancelled else ("failed", ended)
 
     def _attempts(
@@ -287,7 +291,11 @@ class _Run:
             raise ValueError(f"the workflow {name!r} can't be played; give it a stub: children={{{name!r}: OUTPUT}}")
         if isinstance(stub, TaskError):
             return failure_of(stub)
-        return _Run(self._world, stub, input, run_id, []).to_end()[1] if callable(stub) else encode(stub)
+        if not callable(stub):
+            return encode(stub)
+        status, ended = _Run(self._world, stub, input, run_id, []).to_end()
+        # A run that needs attention has not ended, so its parent goes on waiting.
+        return None if status == "needs_attention" else ended
 
 
 def _execute(handler: Handler, job: Job, memory: _Memory) -> Result:

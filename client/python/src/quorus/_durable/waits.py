@@ -15,6 +15,8 @@ from quorus._values import Payload, decode
 Time: TypeAlias = float | timedelta | datetime
 
 _SIGNALS_MAX = 16
+_LAST_TIME = 253_402_300_799.999
+"""The last millisecond of the year 9999. Nodes refuse later times."""
 
 
 class Signal(NamedTuple):
@@ -37,6 +39,11 @@ def timed(time: Time) -> Wait:
     if not math.isfinite(seconds) or seconds > timedelta.max.total_seconds():
         raise ValueError(f"a wait can't take {seconds} seconds")
     return Wait(seconds=max(seconds, 0.0))
+
+
+def is_too_late(wait: Wait, now: float) -> bool:
+    """True if the time of a wait is after the year 9999."""
+    return (now + (wait.seconds or 0) if wait.until is None else wait.until) > _LAST_TIME
 
 
 def for_signals(names: str | Sequence[str], timeout: Time | None) -> Wait:

@@ -148,14 +148,22 @@ class BaseContext:
         return datetime.fromtimestamp(self._reporter.now(), timezone.utc)
 
     def _wait(self, time: waits.Time) -> Call:
-        return self._journal.make("wait", "wait", (), wait=waits.timed(time))
+        return self._timed("wait", waits.timed(time))
 
     def _receive(self, names: str | Sequence[str], timeout: waits.Time | None) -> Call:
         wait = waits.for_signals(names, timeout)
-        return self._journal.make("wait", ", ".join(wait.signals), (), wait=wait)
+        return self._timed(", ".join(wait.signals), wait)
+
+    def _timed(self, name: str, wait: Wait) -> Call:
+        if waits.is_too_late(wait, self._reporter.now()):
+            self._journal.fail("InvalidStep", "a wait can't end after the year 9999")
+        return self._journal.make("wait", name, (), wait=wait)
 
     def _child(self, workflow: Child, input: object) -> Call:
         wait = Wait(child=child_name(workflow), child_input=None if input is None else encode(input))
+        if wait.child_input and self._job.mask.payload(wait.child_input) != wait.child_input:
+            remedy = "the child's definition must name the secret itself"
+            self._journal.fail("InvalidStep", f"the input of the child `{wait.child}` has a secret; {remedy}")
         return self._journal.make("wait", wait.child, [input], self._undo, wait)
 
     def _publish(self, name: str, value: object) -> tuple[Call, Callable[[], Payload]]:

@@ -421,10 +421,14 @@ def undo_name(function: Callable[..., object]) -> str:
 
 
 def _undo_input(input: object) -> object:
-    """Nodes refuse ``self.with`` if it has a secret. The compensation then needs the expressions of the step itself."""
+    """Nodes refuse ``self.with`` if it has a secret. The compensation then needs the expressions of the step itself.
+
+    In a template, ``input`` may have a secret, too. But ``now`` and ``carried`` change after the step.
+    """
     renderer = Renderer()
     renderer.fields({"with": input})
-    return input if renderer.reads_secrets else expr("self.with")
+    roots = renderer.read_roots
+    return input if "secrets" in roots or roots == {"input"} else expr("self.with")
 
 
 def _need(need: Step | str | Fields) -> Any:

@@ -16,7 +16,7 @@ _EMBEDDED = re.compile(f"{_OPEN}(.*?){_CLOSE}", re.DOTALL)
 _QUOTED = re.compile(r"""'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*["]""")
 _PATH = re.compile(r"\w+(\.\w+|\[\w*\])*")
 _STEP = re.compile(r"(?<![\w.])steps\.(\w+)")
-_SECRETS = re.compile(r"(?<![\w.])secrets\b")
+_ROOTS = re.compile(r"(?<![\w.])(?:secrets|input|now|carried)\b")
 _PARAMETER = re.compile(rf"{_OPEN}input\.\w+{_CLOSE}")
 _KEYWORDS = frozenset({"in", "true", "false", "null"})
 
@@ -82,7 +82,7 @@ class Renderer:
     def __init__(self, *, in_template: bool = False) -> None:
         self.in_template = in_template
         self.read_steps: list[str] = []
-        self.reads_secrets = False
+        self.read_roots: set[str] = set()
 
     def fields(self, fields: Mapping[str, Any], parent: str = "") -> dict[str, Any]:
         """Convert the fields of a mapping of the language. ``if_`` stands for ``if``, and so on."""
@@ -147,7 +147,7 @@ class Renderer:
     def _noted(self, source: str) -> str:
         code = _QUOTED.sub("", source)
         self.read_steps += _STEP.findall(code)
-        self.reads_secrets |= bool(_SECRETS.search(code))
+        self.read_roots.update(_ROOTS.findall(code))
         return source
 
 
