@@ -50,7 +50,7 @@ lint)
     install
     oxlint --deny-warnings
     prettier --check --log-level warn .
-    (cd "$examples" && oxlint --deny-warnings --config "$library/.oxlintrc.json" && prettier --check --log-level warn .)
+    (cd "$examples" && oxlint --deny-warnings --config "$library/.oxlintrc.json" && prettier --check --log-level warn --print-width 120 .)
     # The scripts of the web console are checked with the same tools. Their types are in comments.
     cd ../../node/console
     tsc
@@ -60,7 +60,7 @@ lint)
 test)
     install
     shift
-    files=(test/*.test.js build/examples/*.test.js)
+    files=(test/*.test.js build/examples/*.test.mjs)
     patterns=()
     if (($#)); then
         # Files without such a test would start their clusters for nothing.

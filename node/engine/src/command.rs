@@ -384,7 +384,7 @@ pub enum Rejection {
     #[error("the claims of {0} are not verified, and the cluster does not allow unverified approvals")]
     Unverified(String),
     /// The run is still active. This repair needs a run that has ended or needs attention.
-    #[error("the run is {0:?}: only a run that has ended or needs attention is repaired like this")]
+    #[error("{}", why_active(*.0))]
     RunActive(RunStatus),
     /// The run has no failed or undone steps to retry.
     #[error("the run is {0:?}: nothing failed and nothing was undone")]
@@ -435,6 +435,15 @@ pub enum Rejection {
     /// The run did not ask for this answer, such as a slot that it never requested.
     #[error("the run does not wait for that answer")]
     UnexpectedAnswer,
+}
+
+fn why_active(status: RunStatus) -> String {
+    match status {
+        RunStatus::NeedsAttention => {
+            "the run needs attention for a cause that this repair does not settle; retry it, or skip its step".to_owned()
+        }
+        _ => format!("the run is {status:?}: only a run that has ended or needs attention is repaired like this"),
+    }
 }
 
 /// The newest format of stored data, for a [`Context`] without a cluster.

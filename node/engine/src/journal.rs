@@ -103,6 +103,8 @@ pub struct JournalState {
     pub length: u32,
     /// Size of the entries.
     pub bytes: u64,
+    /// Number of the waits that have ended. Each has led to an attempt that is no retry.
+    pub waits: u32,
     /// Sequence of the event with the last entry; 0 if there is none.
     pub last: u64,
     /// Number of the attempt that the last entry belongs to.

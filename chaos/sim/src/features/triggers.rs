@@ -102,9 +102,10 @@ pub(super) fn definition((kind, name, spec): (&str, &str, &str)) -> v1::AnyDefin
     v1::AnyDefinition { definition: trigger.or_else(|| Some(Definition::Workflow(quorus_spec::load(&text, name).ok()?.workflow))) }
 }
 
-/// Kills the leader of a group for a moment. False if the group has none.
+/// Kills the leader of group 0 or of a shard for a moment. False if there is none.
 pub(super) fn kill_leader(world: &mut World, group: u32, dice: &mut Rng, during: &str) -> bool {
-    let Some(machine) = harvest::elected(world, group).and_then(|node| world.machine_of(node)) else { return false };
+    let of_system = || harvest::elected(world, group).and_then(|node| world.machine_of(node));
+    let Some(machine) = (if group == 0 { of_system() } else { world.leaders().get(&group).copied() }) else { return false };
     let host = net::host(machine);
     world.story.note(format_args!("{host} dies while {during}"));
     world.take_down(&host, Some(world.elapsed() + BACK_AFTER));

@@ -129,7 +129,7 @@ impl<'d> Drawing<'d> {
             Some((run, state)) if text::is_copied(run.progress.run, state) => text::step_kind(run.progress.run, state),
             _ => step.kind.as_str(),
         };
-        let attempts = state.map_or(0, |state| state.attempt);
+        let attempts = state.map_or(0, quorus_spec::text::tries);
         let content = html! {
             (look.as_ref().map_or_else(|| icon(symbol(&step.kind)), |look| look.tone.icon()))
             b { (if step.role == "guard" { "guard" } else { &step.step }) }

@@ -102,7 +102,11 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
         EventKind::StepReopened { step, generation, epoch, in_doubt, keeps_child } => {
             let state_of_step = state.step(step)?;
             let (was_final, bound) = (state_of_step.status.is_final(), state_of_step.no_return);
+            // A compensation that is tried again must not repeat what it has undone.
+            let is_same_undoing = state_of_step.epoch == *epoch && step.undoes().is_some();
+            let journal = state_of_step.journal.take().filter(|_| is_same_undoing);
             scope::step_reopened(state_of_step, *generation, *epoch, *in_doubt, *keeps_child);
+            state_of_step.journal = journal;
             let head = state.head()?;
             head.steps_ended = head.steps_ended.saturating_sub(u32::from(was_final && step.is_plain()));
             head.no_return = head.no_return.saturating_sub(u32::from(bound));

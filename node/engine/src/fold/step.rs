@@ -126,6 +126,7 @@ pub(super) fn journaled(state: &mut StepState, seq: u64, attempt: u32, entry: &J
         JournalKind::Step => {}
         JournalKind::Publish => drop(journal.published.insert(entry.name.clone(), seq)),
         JournalKind::Wait => {
+            journal.waits += 1;
             journal.wait = None;
             (state.status, state.due, state.child, state.failure) = (StepStatus::Pending, None, None, None);
         }

@@ -68,6 +68,7 @@ pub fn state(journal: &JournalState) -> v1::JournalState {
     v1::JournalState {
         length: journal.length,
         bytes: journal.bytes,
+        waits: journal.waits,
         published: journal.published.keys().cloned().collect(),
         wait: journal.wait.as_ref().map(|wait| wait.entry.name.clone()).unwrap_or_default(),
         signals: journal.wait.as_ref().map(|wait| wait.signals.clone()).unwrap_or_default(),

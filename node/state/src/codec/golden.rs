@@ -491,7 +491,7 @@ fn state_keeps_its_bytes() {
     };
     check("state_step_v2", &encode_step(step.clone()));
     let (published, wait) = ([("status".to_owned(), 7)].into(), Some(suspension()));
-    let journal = quorus_engine::JournalState { length: 2, bytes: 300, last: 9, attempt: 1, published, wait };
+    let journal = quorus_engine::JournalState { length: 2, bytes: 300, waits: 1, last: 9, attempt: 1, published, wait };
     check("state_step_v5", &encode_step(StepState { journal: Some(Box::new(journal)), ..step.clone() }));
     let of_attempts = StepUsage { total: usage(4.5), attempt: 2, of_attempt: usage(1.5) };
     check("state_step_v3", &encode_step(StepState { usage: Some(Box::new(of_attempts)), ..step }));

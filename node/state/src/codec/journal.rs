@@ -77,11 +77,11 @@ pub(super) fn suspension_from_proto(proto: log::Suspension) -> Result<Suspension
 }
 
 pub(super) fn state_to_proto(journal: JournalState) -> log::JournalState {
-    let JournalState { length, bytes, last, attempt, published, wait } = journal;
-    log::JournalState { length, bytes, last, attempt, published, wait: wait.as_ref().map(suspension_to_proto) }
+    let JournalState { length, bytes, waits, last, attempt, published, wait } = journal;
+    log::JournalState { length, bytes, waits, last, attempt, published, wait: wait.as_ref().map(suspension_to_proto) }
 }
 
 pub(super) fn state_from_proto(proto: log::JournalState) -> Result<JournalState, CodecError> {
-    let log::JournalState { length, bytes, last, attempt, published, wait } = proto;
-    Ok(JournalState { length, bytes, last, attempt, published, wait: wait.map(suspension_from_proto).transpose()? })
+    let log::JournalState { length, bytes, waits, last, attempt, published, wait } = proto;
+    Ok(JournalState { length, bytes, waits, last, attempt, published, wait: wait.map(suspension_from_proto).transpose()? })
 }

@@ -115,6 +115,10 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     for act in ACTS {
         ask(&cluster, act).unwrap();
     }
+    if ends.contains(&ENDS_SINCE_5) {
+        assert_eq!(ask(&cluster, "runs journal function").unwrap()["events"].as_array().unwrap().len(), 3);
+        ask(&cluster, "runs cancel function").unwrap();
+    }
     let child = ask(&cluster, "runs list --parent child").unwrap()["runs"][0]["run_id"].as_str().unwrap().to_owned();
     ask(&cluster, &format!("runs signal {child} paid --payload {{\"amount\":7}}")).unwrap();
 

@@ -70,7 +70,13 @@ async fn credentials_reach_their_hosts_and_no_history_or_log() {
     let server = serve(&counts).await;
     let hook = format!("{server}/hook/pl4nted-key-of-hook");
     let with_user = format!("{server}/api").replace("://", "://robot:pl4nted%2Dpassword@");
-    let settings = [ALLOWED, ("QUORUS_SECRET_HOOK", &hook), ("QUORUS_SECRET_LOGIN", &with_user), ("QUORUS_SECRET_PASSWORD", "pl4nted-password"), ("QUORUS_LOG", "debug")];
+    let settings = [
+        ALLOWED,
+        ("QUORUS_SECRET_HOOK", &hook),
+        ("QUORUS_SECRET_LOGIN", &with_user),
+        ("QUORUS_SECRET_PASSWORD", "pl4nted-password"),
+        ("QUORUS_LOG", "debug"),
+    ];
     let cluster = Cluster::start_with(1, &settings).await;
     let user = User::admin(&cluster);
 
@@ -86,7 +92,7 @@ async fn credentials_reach_their_hosts_and_no_history_or_log() {
     user.apply(&call(&format!("url: '{server}/api', auth: {{basic: {{user: robot, password: '${{secrets.password}}'}}}}")));
     has(&user.ok("start w --id basic --wait"), &["you sent", "***"]);
 
-    user.apply(&(doc("Secret", "login", "hosts: [127.0.0.1]") + &call("url: '${secrets.login}'")));
+    user.apply(&[doc("Secret", "login", "hosts: [127.0.0.1]"), call("url: '${secrets.login}'")].concat());
     has(&user.ok("start w --id in-address --wait"), &["you sent Basic ***"]);
 
     let oauth = |id: &str| {

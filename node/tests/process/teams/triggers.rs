@@ -89,7 +89,9 @@ async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_ki
     let text = r#"cd "$(dirname "$0")"; to=$(cat there); [ "$to" -le $(($1 + 60)) ] || to=$(($1 + 60)); echo "$to" >fetched
         echo "{\"events\": [$(seq -s, "$1" $((to - 1)))], \"cursor\": $to, \"more\": true}""#;
     std::fs::write(&script, text).unwrap();
-    let offer = |count: u64| std::fs::write(dir.path().join("new"), count.to_string()).and_then(|()| std::fs::rename(dir.path().join("new"), &there));
+    let offer = |count: u64| {
+        std::fs::write(dir.path().join("new"), count.to_string()).and_then(|()| std::fs::rename(dir.path().join("new"), &there))
+    };
     let fetched = || std::fs::read_to_string(&fetched).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0_u64);
     let source = |cluster: &Cluster| User::admin(cluster).worker("--name source");
     let command = format!("[sh, {}, '${{string(input.cursor)}}']", script.display());

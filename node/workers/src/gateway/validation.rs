@@ -22,8 +22,9 @@ use quorus_proto::{
 /// Failure types with this prefix are reserved for nodes.
 const RESERVED: &str = "Quorus";
 /// Reserved failure types that workers may use, too: the client library reports missing secrets,
-/// and [`super::oversized`] reports outputs that are too large.
-const OF_BOTH: [&str; 2] = [failure_type::SECRET_UNAVAILABLE, failure_type::OUTPUT_TOO_LARGE];
+/// and [`super::oversized`] reports outputs that are too large. A durable function passes on the failure of its child run.
+const OF_BOTH: [&str; 4] =
+    [failure_type::SECRET_UNAVAILABLE, failure_type::OUTPUT_TOO_LARGE, failure_type::CHILD_FAILED, failure_type::CHILD_REFUSED];
 /// Prefix that is put before a reserved failure type if a worker may not use it.
 const OF_WORKER: &str = "Worker.";
 /// Longest text of a failure, in bytes; the rest is cut off. The engine keeps 8 KiB, which leaves

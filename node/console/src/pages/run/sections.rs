@@ -135,7 +135,7 @@ fn attempt(Attempt { leased, ended }: &Attempt<'_>) -> Markup {
             li { (when(leased.time.as_ref())) }
             li { (duration(leased.time.as_ref(), ended.and_then(|end| end.time.as_ref()))) }
             li { "on " bdi { (leased.worker) } }
-            @if let Some(pause) = ended.and_then(|end| text::between(end.time.as_ref(), end.due_at.as_ref())) { li { "next after " (text::span(pause)) } }
+            @if let Some(pause) = ended.and_then(|end| text::between(end.time.as_ref(), end.due_at.as_ref())) { li { @if ended.is_some_and(|end| end.journal.is_some()) { "waits for up to " } @else { "next after " } (text::span(pause)) } }
         }
         @if !why.is_empty() { p { bdi { (text::brief(&ansi::plain(&why), 500)) } } }
     }

@@ -77,7 +77,7 @@ fn detail(params: &Params, step: &StepState) -> Markup {
     }
     match step.status() {
         StepStatus::Leased => html! { "on " (step.worker) @if step.attempt > 1 { ", attempt " (step.attempt) } },
-        StepStatus::Succeeded => html! { @if step.attempt > 1 { (step.attempt) " attempts" } },
+        StepStatus::Succeeded => html! { @if text::tries(step) > 1 { (text::tries(step)) " attempts" } },
         StepStatus::Skipped if step.failure.is_none() => plain(&why_skipped(step).unwrap_or_default()),
         StepStatus::Waiting | StepStatus::Awaiting if step.due_at.is_some() => html! { "due " (when(step.due_at.as_ref())) },
         StepStatus::BackingOff => html! { "attempt " (step.attempt + 1) " " (when(step.due_at.as_ref())) "; " (failure()) },

@@ -118,7 +118,7 @@ impl Story<'_> {
         let Some(step) = cause(self.run) else { return html! { "Failed" } };
         html! {
             "Failed at " (self.link(step))
-            @if step.attempt > 1 { " after " (step.attempt) " attempts" }
+            @if text::tries(step) > 1 { " after " (text::tries(step)) " attempts" }
             @if let Some(child) = &step.child { ", in its " a href=(self.params.to_run(&child.run_id, &child.run_uid).link("run")) { "child run" } }
         }
     }

@@ -179,7 +179,7 @@ fn outcome(column: &Column<'_>, state: &StepState) -> (Tone, String) {
         StepStatus::Succeeded if failed_items(state) > 0 => {
             (Tone::Unsure, format!("{} failed", text::plural(failed_items(state) as usize, "item")))
         }
-        StepStatus::Succeeded if state.attempt > 1 => (Tone::Retrying, format!("succeeded in attempt {}", state.attempt)),
+        StepStatus::Succeeded if quorus_spec::text::tries(state) > 1 => (Tone::Retrying, format!("succeeded in attempt {}", state.attempt)),
         _ => (tone, words),
     }
 }

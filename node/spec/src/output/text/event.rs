@@ -17,7 +17,7 @@ pub fn event(event: &HistoryEvent) -> String {
         EventType::StepQueued => "queued".to_owned(),
         EventType::StepLeased => format!("{attempt} on {}", event.worker),
         EventType::StepCheckpointed => format!("{attempt} made a checkpoint"),
-        EventType::StepJournaled => event.journal.as_ref().map(|entry| recorded(entry, &because(why))).unwrap_or_default(),
+        EventType::StepJournaled => recorded(event.journal.as_deref().unwrap_or(&JournalEntry::default()), &because(why)),
         EventType::AttemptEnded if event.journal.is_some() => {
             let name = event.journal.as_ref().map(|entry| entry.name.as_str()).unwrap_or_default();
             let signal = if event.signal.is_empty() { String::new() } else { format!(" for the signal {}", event.signal) };

@@ -179,6 +179,11 @@ pub fn hold(reason: &str, is_superseded: bool) -> String {
     if is_superseded { reason.to_owned() } else { format!("{reason}. `quorus restore release` ends that") }
 }
 
+/// The attempts of a step, without those that only continued a durable function after a wait.
+pub fn tries(step: &quorus_proto::v1::StepState) -> u32 {
+    step.attempt.saturating_sub(step.journal.as_ref().map_or(0, |journal| journal.waits))
+}
+
 /// A payload as one line, cut to `max` characters.
 pub fn payload(payload: &Payload, max: usize) -> String {
     if payload.encoding == REFERENCE_ENCODING {

@@ -48,8 +48,16 @@ pub(super) fn suspension() -> impl Strategy<Value = Suspension> {
 }
 
 pub(super) fn state() -> impl Strategy<Value = JournalState> {
-    (any::<[u32; 2]>(), any::<[u64; 2]>(), btree_map(text(), any::<u64>(), 0..3), option::of(suspension()))
-        .prop_map(|([length, attempt], [bytes, last], published, wait)| JournalState { length, bytes, last, attempt, published, wait })
+    (any::<[u32; 3]>(), any::<[u64; 2]>(), btree_map(text(), any::<u64>(), 0..3), option::of(suspension()))
+        .prop_map(|([length, waits, attempt], [bytes, last], published, wait)| JournalState {
+            length,
+            waits,
+            bytes,
+            last,
+            attempt,
+            published,
+            wait,
+        })
         .boxed()
 }
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { play } from "quorus-sdk/testing";
-import { type Action, agentTask } from "./agent.js";
+import { type Action, agentTask } from "./agent.mjs";
 
 test("an agent uses tools, sleeps for a day, and asks a person", async () => {
   const script: Action[] = [

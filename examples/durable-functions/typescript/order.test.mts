@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { TaskError } from "quorus-sdk";
 import { play, type PlayOptions } from "quorus-sdk/testing";
-import { orderTask, type Shop } from "./order.js";
+import { orderTask, type Shop } from "./order.mjs";
 
 async function order(options: PlayOptions, changes: Partial<Shop> = {}) {
   const effects: string[] = [];

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { play } from "quorus-sdk/testing";
-import { subscriptionTask } from "./subscription.js";
+import { subscriptionTask } from "./subscription.mjs";
 
 test("a year is billed, with a new price from July", async () => {
   const bills: number[] = [];
