@@ -11,7 +11,7 @@ import { inspect } from "node:util";
 import { context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
 import { ChildFailed, Encryption, expr, StepTemplate, task, TaskError, Workflow } from "quorus-sdk";
 import { DevCluster, play } from "quorus-sdk/testing";
-import { subscriptionTask } from "../build/examples/subscription.js";
+import { subscriptionTask } from "../build/examples/subscription.mjs";
 import { gate, library, program, quiet, run as runProgram, startTask, until } from "./helpers.js";
 
 // One worker with one slot serves most tests.
