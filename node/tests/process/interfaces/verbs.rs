@@ -153,8 +153,8 @@ async fn people_repair_runs_one_by_one_and_many_at_a_time() {
     shows(&cluster, &["deadletters", "list"], &["hold", "Broken: step second failed: it broke"]);
     shows(&cluster, &["runs", "list", "--workflow", "held", "--status", "needs_attention", "--count"], &["6"]);
 
-    // Commands for single runs. The first may have ended by the time of the answer.
-    shows(&cluster, &["runs", "skip", "a", "second", "--reason", "not needed", "--value", "{\"x\": 1}"], &["run a is "]);
+    // Commands for single runs.
+    shows(&cluster, &["runs", "skip", "a", "second", "--reason", "not needed", "--value", "{\"x\": 1}"], &["run a is running"]);
     type_in(&cluster, OK, &["runs", "wait", "a"]);
     shows(&cluster, &["runs", "output", "a", "--step", "second"], &["\"x\": 1"]);
     shows(&cluster, &["runs", "migrate", "b", "--dry-run"], &["can be moved to version 1"]);
