@@ -14,7 +14,7 @@ from typing_extensions import Self, Unpack
 
 from quorus._values import name_of
 from quorus._workflow.expressions import Expr, Renderer, expr
-from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, SpecFields, StepFields
+from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, Metadata, StepFields, WorkflowFields
 
 Task: TypeAlias = Callable[..., object] | str | Fields
 Needs: TypeAlias = "Sequence[Step | str | Fields]"
@@ -238,10 +238,12 @@ class Definition(ABC):
 
     _KIND: ClassVar[str]
 
-    def __init__(self, name: str, namespace: str | None, labels: Mapping[str, str] | None, **texts: str | None) -> None:
+    def __init__(self, name: str, fields: Fields) -> None:
         self.name = name
-        self.namespace = namespace
-        self._metadata = {"labels": labels and dict(labels)} | texts
+        self._spec = dict(fields)
+        self.namespace: str | None = self._spec.pop("namespace", None)
+        self._metadata = {field: self._spec.pop(field) for field in Metadata.__annotations__ if field in self._spec}
+        self._metadata["labels"] = dict(self._metadata.get("labels") or {})
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.name!r}>"
@@ -265,12 +267,10 @@ class Definition(ABC):
 class _WithSteps(Definition, Scope):
     """What workflows and templates have in common."""
 
-    def __init__(
-        self, name: str, namespace: str | None, output: object, labels: Mapping[str, str] | None, **texts: str | None
-    ) -> None:
-        Definition.__init__(self, name, namespace, labels, **texts)
+    def __init__(self, name: str, fields: Fields) -> None:
+        Definition.__init__(self, name, fields)
         Scope.__init__(self)
-        self.output = output
+        self.output: object = self._spec.pop("output", None)
 
     def _render_body(self, renderer: Renderer, fields: Fields) -> dict[str, Any]:
         output = {} if self.output is None else renderer.fields({"output": self.output})
@@ -301,13 +301,11 @@ class StepTemplate(_WithSteps):
         input_schema: Any = None,
         output: object = None,
         shared_with: Sequence[str] | None = None,
-        namespace: str | None = None,
-        labels: Mapping[str, str] | None = None,
-        owner: str | None = None,
-        runbook: str | None = None,
-        description: str | None = None,
+        **metadata: Unpack[Metadata],
     ) -> None:
-        super().__init__(name, namespace, output, labels, owner=owner, runbook=runbook, description=description)
+        super().__init__(name, {**metadata, "output": output})
+        if self._spec:
+            raise TypeError(f"a StepTemplate has no argument `{next(iter(self._spec))}`")
         self._input_schema = input_schema
         self._shared_with = shared_with
 
@@ -334,22 +332,10 @@ class Workflow(_WithSteps):
 
     _KIND = "Workflow"
 
-    def __init__(
-        self,
-        name: str,
-        *,
-        namespace: str | None = None,
-        labels: Mapping[str, str] | None = None,
-        owner: str | None = None,
-        runbook: str | None = None,
-        description: str | None = None,
-        **spec: Unpack[SpecFields],
-    ) -> None:
-        output = spec.pop("output", None)
-        super().__init__(name, namespace, output, labels, owner=owner, runbook=runbook, description=description)
+    def __init__(self, name: str, **fields: Unpack[WorkflowFields]) -> None:
+        super().__init__(name, fields)
         self.finally_ = Scope()
         self.on_attention = Scope()
-        self._spec = spec
         self._is_function = False
 
     @classmethod

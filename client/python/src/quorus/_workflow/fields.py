@@ -12,6 +12,16 @@ Duration: TypeAlias = timedelta | str
 Fields: TypeAlias = Mapping[str, Any]
 
 
+class Metadata(TypedDict, total=False):
+    """The fields of a definition's ``metadata`` beside its name."""
+
+    namespace: str | None
+    labels: Mapping[str, str] | None
+    owner: str | None
+    runbook: str | None
+    description: str | None
+
+
 class Retry(TypedDict, total=False):
     """What to do when an attempt fails."""
 
@@ -97,3 +107,7 @@ class SpecFields(TypedDict, total=False):
     expect: Fields
     constants: Fields
     defaults: Fields
+
+
+class WorkflowFields(Metadata, SpecFields):
+    """The arguments of a workflow beside its name."""

@@ -6,14 +6,14 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Literal, Required, TypedDict
+from typing import Any, Literal, TypedDict
 
-from typing_extensions import Unpack
+from typing_extensions import Required, Unpack
 
 from quorus._proto import v1
 from quorus._workflow.builder import Definition, Workflow
 from quorus._workflow.expressions import Expr, Renderer
-from quorus._workflow.fields import Duration
+from quorus._workflow.fields import Duration, Metadata
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
@@ -86,6 +86,10 @@ class TriggerFields(TypedDict, total=False):
     signal: EventSignal
 
 
+class _Arguments(Metadata, TriggerFields):
+    pass
+
+
 class Trigger(Definition):
     """Starts or signals runs for events: posted ones (``auth``), ends of runs (``after``), or those of a ``poll``.
 
@@ -98,19 +102,8 @@ class Trigger(Definition):
 
     _KIND = "Trigger"
 
-    def __init__(
-        self,
-        name: str,
-        *,
-        namespace: str | None = None,
-        labels: Mapping[str, str] | None = None,
-        owner: str | None = None,
-        runbook: str | None = None,
-        description: str | None = None,
-        **spec: Unpack[TriggerFields],
-    ) -> None:
-        super().__init__(name, namespace, labels, owner=owner, runbook=runbook, description=description)
-        self._spec = spec
+    def __init__(self, name: str, **fields: Unpack[_Arguments]) -> None:
+        super().__init__(name, fields)
 
     def _render_spec(self) -> dict[str, Any]:
         return _TriggerRenderer().fields(self._spec)
