@@ -277,3 +277,23 @@ def test_a_blocked_event_loop_does_not_count_against_a_call(quorus_cluster, monk
             await client.call("RunService/ListRuns")
 
     asyncio.run(main())
+
+
+def test_each_attempt_catches_a_failure_as_it_is_recorded(worker, start, monkeypatch):
+    monkeypatch.setenv("QUORUS_SECRET_TOKEN", "open-sesame")
+    seen = []
+
+    def fail(token):
+        raise quorus.TaskError("QuorusDown", "long " * 2000, details={"token": token})
+
+    @worker.task
+    def catching(token, ctx):
+        try:
+            ctx.step("fail", fail, token)
+        except quorus.StepFailed as error:
+            seen.append((error.type, error.details, error.message))
+        ctx.wait(0)
+
+    worker.start()
+    start(catching, given="secrets.token").result(timeout=PATIENCE)
+    assert seen == [("QuorusDown", {"token": "***"}, seen[-1][2])] * 2

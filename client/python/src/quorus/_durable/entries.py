@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
+from quorus._durable.tags import without_tags
 from quorus._errors import TaskError
 from quorus._values import Payload, encode, to_json
 
@@ -74,18 +75,28 @@ def steps_in(checkpoint: Payload | None) -> list[Entry] | None:
         return None
     try:
         return [
-            Entry("step", fitting(step["name"]), call, value=encode(step["result"]) if "result" in step else None)
+            Entry("step", fitting(step["name"]), call, value=_result_in(step))
             for call, step in enumerate(json.loads(checkpoint.data)[_MEMBER], 1)
         ]
     except (ValueError, TypeError, KeyError, AttributeError):
         return None
 
 
+def _result_in(step: dict[str, object]) -> Payload | None:
+    return encode(step.get("tagged", step["result"])) if "result" in step else None
+
+
+def _members_for(value: Payload) -> bytes:
+    """Workers of 0.3.0 read ``result``, and know no tags. So a result that has tags is also stored as ``tagged``."""
+    plain = without_tags(value)
+    return b',"result":' + plain.data + (b"" if plain == value else b',"tagged":' + value.data)
+
+
 def checkpoint_of(names: Sequence[str], entries: Sequence[Entry]) -> Payload:
     """Return the checkpoint for the names of all calls, and the entries of those that have ended."""
     steps = {call: b'{"name":%b}' % to_json(name).encode() for call, name in enumerate(names, 1)}
     for entry in entries:
-        result = b"" if entry.value is None else b',"result":' + entry.value.data
+        result = b"" if entry.value is None else _members_for(entry.value)
         steps[entry.call] = b'{"name":%b%b}' % (to_json(entry.name).encode(), result)
     last = max(entry.call for entry in entries if entry.value is not None)
     return Payload(b'{"%b":[%b]}' % (_MEMBER.encode(), b",".join(steps[call] for call in range(1, last + 1))))

@@ -20,7 +20,7 @@ from contextvars import ContextVar
 from typing import Any, NoReturn
 
 from quorus import _tracing
-from quorus._durable import results
+from quorus._durable import results, tags, timers
 from quorus._durable.entries import NULL, Entry, Kind, Suspension, Wait, checkpoint_of, fitting, steps_in
 from quorus._durable.failures import class_digest, failure_of, step_failed
 from quorus._durable.marks import Mark, Marker, Origin
@@ -29,6 +29,7 @@ from quorus._durable.rules import ABANDONED, Rules, entry_of
 from quorus._errors import Cancelled, CheckpointRefused, StepFailed, Suspended, TaskError
 from quorus._values import Payload
 from quorus._worker.job import Job, Reporter
+from quorus._worker.lines import TEXT_BYTES_MAX, cut
 
 _APPEND_BYTES = 1024 * 1024
 """Encryption makes values larger, and an append may have 3 MiB."""
@@ -39,6 +40,7 @@ _THREAD_TURN = 0.02
 _LOOK_EVERY = 0.05
 
 _current_step: ContextVar[str | None] = ContextVar("quorus_step", default=None)
+_current_journal: ContextVar[Journal | None] = ContextVar("quorus_journal", default=None)
 
 
 class Journal:
@@ -139,7 +141,7 @@ class Journal:
             plain, is_equal = results.record(value, kind)
         except (TypeError, ValueError, RecursionError) as error:
             self.fail("InvalidOutput", f"the result of the step `{call.name}` can't be recorded: {error}")
-        masked = self._job.mask.payload(plain)
+        masked = tags.masked(plain, self._job.mask)
         if masked != plain:
             self._reporter.log(f"the result of the step `{call.name}` has a secret, which is replaced by ***")
         elif not is_equal:
@@ -163,7 +165,9 @@ class Journal:
         elif isinstance(error, Exception) and error is not self.mistake:
             failure, hidden = failure_of(error), self._reporter.private_mask()
             failure.type = self._job.mask.text(failure.type)
-            failure.message = hidden.text(self._job.mask.text(failure.message))
+            failure.message = cut(hidden.text(self._job.mask.text(failure.message)), TEXT_BYTES_MAX)
+            if isinstance(failure.details, Payload):
+                failure.details = self._job.mask.payload(failure.details)
             mark = call.mark._replace(error=class_digest(error))
             self._ended(call, dataclasses.replace(entry, failure=failure, fingerprint=mark.pack(), undo=""), error)
         else:
@@ -374,11 +378,16 @@ class AsyncJournal(Journal):
         self._turns_left = 0
         self._is_settling = False
         self._timer: asyncio.TimerHandle | None = None
+        self._waiting: dict[Call, asyncio.Task[Any]] = {}
+        _current_journal.set(self)
         self._settle()
 
     async def result(self, call: Call, execute: Callable[[], Any] | None = None) -> Entry:
         """See :meth:`BlockingJournal.result`. ``execute`` may return an awaitable."""
         loop, event, step = asyncio.get_running_loop(), asyncio.Event(), None
+        if call.wait and (task := asyncio.current_task()):
+            with self._lock:
+                self._waiting[call] = task
         self._awaited(call, functools.partial(_call_on, loop, event.set))
         try:
             while True:
@@ -396,6 +405,7 @@ class AsyncJournal(Journal):
         finally:
             with self._lock:
                 del self._wakers[call]
+                self._waiting.pop(call, None)
 
     def _start(self, call: Call, execute: Callable[[], Any]) -> asyncio.Task[None]:
         async def run() -> None:
@@ -488,8 +498,22 @@ class AsyncJournal(Journal):
         _call_on(self._loop, self._settle)
 
     def _suspend(self) -> None:
+        with self._checked():
+            for call, task in self._waiting.items():
+                self._check_timers(call, task)
         if self._main:
             self._main.cancel()
+
+    def _check_timers(self, call: Call, task: asyncio.Task[Any]) -> None:
+        """Fail if a timer was meant to end the wait. One that may have another purpose is only logged."""
+        assert call.wait is not None
+        due = timers.before_end_of(call.wait, self._reporter.now(), task.get_loop())
+        why = f"can't end the wait `{call.name}`, because the attempt ends first. {timers.REMEDY}"
+        if timers.has_timeout(task, due):
+            raise TaskError("InvalidStep", f"a timeout of asyncio {why}", retryable=False)
+        contexts = (timer._context for timer in due if timers.is_sleep(timer))
+        if any(one.get(_current_journal) is self and one.get(_current_step) is None for one in contexts):
+            self._reporter.log(f"a pending asyncio.sleep {why}")
 
 
 def check_readable(entry: Entry, job: Job) -> None:

@@ -1,29 +1,18 @@
-"""Records the results of steps so that they come back equal.
-
-What JSON or a node can't keep is wrapped, as in ``{"quorus.bytes": "iVBO"}``: bytes that are no text, floats that are
-not finite, and integers beyond 64 bits.
-"""
+"""Records the results of steps so that they come back equal: by their annotation, or else with tags."""
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import dataclasses
 import functools
 import json
-import math
 import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from quorus._durable import tags
 from quorus._values import Payload, adapter, decode, explained, key_text, result_type, simplify, to_json
 
-_UNWRAP: dict[str, Callable[[str], object]] = {
-    "quorus.bytes": base64.b64decode,
-    "quorus.float": float,
-    "quorus.int": int,
-}
-_WRAPPED = re.compile(rb'\{"quorus\.(bytes|float|int)":')
 _LONG_NUMBER = re.compile(rb"\d{19}")
 
 
@@ -51,6 +40,8 @@ def _hides(kind: Any) -> bool:
 def record(value: object, kind: Any) -> tuple[Payload, bool]:
     """Return the JSON for a result, and whether it comes back equal. Raises like ``to_json`` if it has none."""
     usable: Payload | None = None
+    # Each form reads the value again.
+    value = list(value) if isinstance(value, Iterator) else value
     problem: Exception | None = None
     for form in _forms(value, kind):
         try:
@@ -70,10 +61,10 @@ def record(value: object, kind: Any) -> tuple[Payload, bool]:
 
 def restore(payload: Payload, kind: Any) -> Any:
     """Convert a recorded result to a type. Raises like ``decode``."""
-    if not _WRAPPED.search(payload.data):
+    if not tags.may_have_tags(payload):
         return decode(payload, kind)
-    value = json.loads(payload.data, object_hook=_unwrapped)
-    if kind is Any:
+    value = tags.restore(payload)
+    if kind is Any or (kind is Payload and isinstance(value, Payload)):
         return value
     with explained(kind):
         return adapter(kind).validate_python(value, strict=False)
@@ -92,43 +83,30 @@ def _forms(value: object, kind: Any) -> Iterator[Callable[[], bytes]]:
         wrapped()
         return adapter(kind).dump_json(value, by_alias=by_alias, round_trip=True, warnings=False)
 
-    yield plain
-    yield wrapped
+    def tagged() -> bytes:
+        return to_json(tags.tagged(value)).encode()
+
     if kind is not Any and kind is not Payload:
+        yield plain
+        yield wrapped
         yield from (functools.partial(annotated, by_alias) for by_alias in (True, False))
+    yield tagged
 
 
 def _has_huge_number(data: bytes) -> bool:
     numbers: list[str] = []
     json.loads(data, parse_int=numbers.append)
-    return any(_is_huge(int(number)) for number in numbers)
-
-
-def _is_huge(number: int) -> bool:
-    return not -(2**63) <= number < 2**64
+    return any(tags.is_huge(int(number)) for number in numbers)
 
 
 def _wrapped(value: Any) -> Any:
-    if isinstance(value, bytes | bytearray):
-        return {"quorus.bytes": base64.b64encode(value).decode()}
-    if isinstance(value, float) and not math.isfinite(value):
-        return {"quorus.float": str(float(value))}
-    if isinstance(value, int) and _is_huge(value):
-        return {"quorus.int": str(int(value))}
-    if value is None or isinstance(value, str | int | float):
-        return value
+    """Convert a value to JSON values for its annotation. Only bytes, and numbers that JSON lacks, get tags."""
+    if value is None or isinstance(value, str | int | float | bytes | bytearray):
+        return tags.tagged(value)
     if isinstance(value, dict):
-        return {key_text(key): _wrapped(member) for key, member in value.items()}
+        return tags.escaped({key_text(key): _wrapped(member) for key, member in value.items()})
     if isinstance(value, list | tuple | set | frozenset):
         return [_wrapped(member) for member in value]
     if hasattr(type(value), "model_fields") and not dataclasses.is_dataclass(value):
         return _wrapped(value.model_dump(by_alias=True, round_trip=True))
     return _wrapped(simplify(value))
-
-
-def _unwrapped(members: dict[str, Any]) -> Any:
-    if len(members) == 1:
-        ((name, text),) = members.items()
-        if name in _UNWRAP and isinstance(text, str):
-            return _UNWRAP[name](text)
-    return members

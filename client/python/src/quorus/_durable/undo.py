@@ -62,9 +62,11 @@ class _Undo:
 def _arguments(function: Callable[..., object], entry: Entry, ctx: BaseContext) -> Iterator[object]:
     value = entry.value or NULL
     check_readable(entry, ctx._job)
+    # The output of a child run has no tags.
+    read = results.restore if entry.kind == "step" else decode
     for role, kind in _parameters(function):
         try:
-            yield results.restore(value, kind) if role == "result" else decode(ctx._job.input, kind) if role else ctx
+            yield read(value, kind) if role == "result" else decode(ctx._job.input, kind) if role else ctx
         except ValueError as error:
             raise TaskError("InvalidInput", f"the {role} for `{entry.undo}` does not fit: {error}") from None
 

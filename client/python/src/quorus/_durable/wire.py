@@ -26,8 +26,10 @@ def entry_from(entry: Message, cipher: Cipher | None) -> Entry:
     failure = None
     if entry.HasField("failure"):
         given = entry.failure
+        # Nodes put a prefix before a type that is reserved for them. The first attempt has got it without.
+        is_renamed = word(entry, "kind") == "step" and given.type.startswith("Worker.Quorus")
         failure = TaskError(
-            given.type,
+            given.type.removeprefix("Worker.") if is_renamed else given.type,
             given.message,
             retryable=not given.non_retryable,
             nothing_done=given.nothing_done,

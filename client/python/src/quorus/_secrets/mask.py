@@ -29,6 +29,7 @@ class Mask:
         needles = {form for value in values for text in _texts(value) for form in _forms(text)}
         # The longest come first, so that a value is masked as a whole even if it contains another one.
         self._needles = sorted(needles, key=lambda needle: (-len(needle.encode()), needle))
+        self.is_empty = not needles
 
     def text(self, text: str) -> str:
         """Mask a text."""
@@ -38,7 +39,7 @@ class Mask:
 
     def payload(self, payload: Payload) -> Payload:
         """Mask a payload. JSON stays JSON, and what has no secret stays byte for byte."""
-        if not self._needles:
+        if self.is_empty:
             return payload
         data = payload.data
         for needle in self._needles:
@@ -47,19 +48,20 @@ class Mask:
         if payload.is_json and (data != payload.data or b"\\" in data):
             try:
                 value = json.loads(payload.data)
-                masked = self._value(value)
+                masked = self.value(value)
                 data = payload.data if masked == value else to_json(masked).encode()
             except ValueError:
                 pass
         return Payload(data, payload.encoding)
 
-    def _value(self, value: Any) -> Any:
+    def value(self, value: Any) -> Any:
+        """Mask plain JSON values. A number that has a secret becomes a text."""
         if isinstance(value, str):
             return self.text(value)
         if isinstance(value, list):
-            return [self._value(element) for element in value]
+            return [self.value(element) for element in value]
         if isinstance(value, dict):
-            return {self.text(name): self._value(member) for name, member in value.items()}
+            return {self.text(name): self.value(member) for name, member in value.items()}
         if value is None or isinstance(value, bool):
             return value
         masked = self.text(str(value))

@@ -20,11 +20,10 @@ from quorus._values import Payload
 from quorus._worker.handler import Handler
 from quorus._worker.job import Cancellation, Job, Result, running_future
 from quorus._worker.leases import Action, Leases
-from quorus._worker.lines import LINE_BYTES_MAX, cut
+from quorus._worker.lines import LINE_BYTES_MAX, TEXT_BYTES_MAX, cut
 
 logger = logging.getLogger("quorus.worker")
 
-_TEXT_BYTES_MAX = 8 * 1024
 _NO_MASK = Mask()
 
 
@@ -155,8 +154,8 @@ class Attempt:
     def _failure(self, error: TaskError) -> Message:
         decrypted = self.private_mask()
         # Workflows match the type, so it must not depend on the input.
-        kind = cut(self._mask.text(error.type), _TEXT_BYTES_MAX)
-        message = cut(decrypted.text(self._mask.text(error.message)), _TEXT_BYTES_MAX)
+        kind = cut(self._mask.text(error.type), TEXT_BYTES_MAX)
+        message = cut(decrypted.text(self._mask.text(error.message)), TEXT_BYTES_MAX)
         # After the encryption, so that the encrypted fields keep their values.
         details = decrypted.payload(self._outgoing(error.details)) if isinstance(error.details, Payload) else None
         if details and len(details.data) > PAYLOAD_BYTES_MAX:

@@ -7,6 +7,8 @@ from collections import deque
 from quorus._proto import Message
 
 LINE_BYTES_MAX = 4 * 1024
+TEXT_BYTES_MAX = 7 * 1024
+"""Of the type and the message of a failure. The cluster stores no more."""
 
 _CUT_MARK = "… [cut]"
 _PART_BYTES = 128 * 1024
