@@ -21,6 +21,7 @@ export type {
 } from "./client/views.js";
 export type { ConnectionOptions } from "./connection/settings.js";
 export { ChildFailed, StepFailed } from "./durable/errors.js";
+export type { Recorded } from "./durable/results.js";
 export type { Duration } from "./durable/time.js";
 export { Encryption, type EncryptionOptions } from "./encryption.js";
 export {

@@ -1,6 +1,6 @@
 // What the compiler must accept and refuse. It is compiled with the samples of the manual, and never run.
 
-import { Client, type Context, expr, type Expression, StepTemplate, task, Workflow } from "quorus-sdk";
+import { Client, type Context, expr, type Expression, type Json, StepTemplate, task, Workflow } from "quorus-sdk";
 import { z } from "zod";
 
 const Order = z.object({ cents: z.number(), tags: z.array(z.string()).default([]) });
@@ -88,5 +88,45 @@ export async function durable(ctx: Context, client: Client): Promise<[number, st
   return [await ctx.child(ship, { receipt: "r" }), seat, at, (await ctx.receive<string>(["a", "b"])).value];
 }
 
+class Account {
+  cents = 0;
+  close(): void {}
+}
+class Point {
+  x = 0;
+}
+interface Tree {
+  at: Date;
+  children: Tree[];
+  parent?: Tree;
+}
+
+export async function results(ctx: Context, tree: Tree, json: Json): Promise<unknown> {
+  const all = await ctx.step("all", async () => ({ tree, json, ids: new Map([[1n, new Set([Buffer.alloc(1)])]]) }));
+  const kept: { tree: Tree; json: Json; ids: Map<bigint, Set<Buffer>> } = all;
+  const point: Point = await ctx.step("point", () => new Point());
+  const url: string = await ctx.step("url", () => new URL("https://example.org"));
+  const nothing: undefined = await ctx.step("nothing", () => undefined);
+  await ctx.step("loose", (): [unknown, Record<string, unknown>, { name: string; message: string }] => JSON.parse(""));
+  await ctx.step("branded", () => "a" as string & { readonly brand: unique symbol });
+  await ctx.step("throws", () => Promise.reject(new Error()));
+  // @ts-expect-error: a function
+  await ctx.step("function", () => () => 1);
+  // @ts-expect-error: a symbol
+  await ctx.step("symbol", async () => ({ id: Symbol() }));
+  // @ts-expect-error: its methods would be lost
+  await ctx.step("account", async () => new Account());
+  // @ts-expect-error: also deep inside
+  await ctx.step("nested", (id: number) => ({ by: new Map([[id, [new Account(), null]]]) }), 1);
+  // @ts-expect-error: a promise that nothing awaits
+  await ctx.step("promises", () => [Promise.resolve(1)]);
+  // @ts-expect-error: an error
+  await ctx.step("error", () => ({ error: new Error() }));
+  return [kept, point, url, nothing];
+}
+
 // A helper of a program may pass any result on.
 export const logged = <T>(ctx: Context, name: string, call: () => Promise<T>) => ctx.step(name, call);
+export const boxed = <T extends { id: string }>(ctx: Context, one: T) => ctx.step(one.id, () => ({ all: [one] }));
+export const passed = <A extends unknown[], T>(ctx: Context, call: (...args: A) => T, ...args: A) =>
+  ctx.step("a", call, ...args);

@@ -6,6 +6,8 @@ export class Answer extends Promise<unknown> {
   static override readonly [Symbol.species] = Promise;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
+  /** Called while code takes the promise, for example with `await` or in `Promise.race`. */
+  onTaken: (() => void) | undefined;
   #isAwaited = false;
   #onAwaited: (() => void) | undefined;
 
@@ -14,6 +16,11 @@ export class Answer extends Promise<unknown> {
     super((...given) => (settlers = given));
     [this.resolve, this.reject] = settlers;
     super.then(undefined, () => {});
+  }
+
+  override get ["constructor"](): typeof Answer {
+    this.onTaken?.();
+    return Answer;
   }
 
   whenAwaited(act: () => void): void {

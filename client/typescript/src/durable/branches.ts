@@ -31,6 +31,8 @@ let current: Trail | undefined;
 let fresh: Trail | undefined;
 let isInReaction = false;
 let isHooked = false;
+/** Counts the stretches of code that run without an `await`. */
+let stretch = 0;
 
 function hook(): void {
   isHooked = true;
@@ -50,6 +52,7 @@ function hook(): void {
       if (current && waker?.journal === current.journal && waker.number > current.number) current = waker;
       fresh = undefined;
       isInReaction = true;
+      stretch++;
     },
     after: leave,
   });
@@ -78,6 +81,11 @@ export function whereabouts(journal: object): { previous: Trail | undefined; fol
   return { previous, follows: previous !== undefined && previous === fresh, path: indexes().join() };
 }
 
+/** The journal of the function whose code runs, unless that is a step or a callback. */
+export function running(): { journal: object | undefined; stretch: number } {
+  return { journal: current?.journal, stretch };
+}
+
 /** The running code has made a call, and gets this promise for it. */
 export function called(trail: Trail, answer: Tagged): void {
   current = fresh = trail;
@@ -87,15 +95,19 @@ export function called(trail: Trail, answer: Tagged): void {
 }
 
 function indexes(): number[] {
+  return callSites(FRAMES_MAX).flatMap((site) => site.getPromiseIndex() ?? []);
+}
+
+/** The innermost frames of the stack. */
+export function callSites(limit: number): NodeJS.CallSite[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
   const holder: { stack?: unknown } = {};
   try {
     // A program may have frozen `Error`.
-    Reflect.set(Error, "stackTraceLimit", FRAMES_MAX);
+    Reflect.set(Error, "stackTraceLimit", limit);
     Reflect.set(Error, "prepareStackTrace", (_: Error, sites: NodeJS.CallSite[]) => sites);
     Error.captureStackTrace(holder);
-    const sites = Array.isArray(holder.stack) ? (holder.stack as NodeJS.CallSite[]) : [];
-    return sites.flatMap((site) => site.getPromiseIndex() ?? []);
+    return Array.isArray(holder.stack) ? (holder.stack as NodeJS.CallSite[]) : [];
   } finally {
     Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
     Reflect.set(Error, "prepareStackTrace", prepareStackTrace);

@@ -2,20 +2,20 @@
 
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { messageOf } from "../errors.js";
-import { stringifyJson } from "../json.js";
 import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX, toPayload } from "../payload.js";
+import type { Mask } from "../secrets/mask.js";
 import { inStepSpan } from "../tracing.js";
 import type { Attempt } from "../worker/attempt.js";
 import type { Calls, StepName } from "../worker/context.js";
 import { TaskError } from "../worker/errors.js";
 import { type Child, nameOfChild, type Task } from "../worker/task.js";
 import { cut } from "../worker/text.js";
-import type { Entry, Wait } from "./entry.js";
+import { type Entry, NAME_BYTES_MAX, type Wait } from "./entry.js";
 import { ChildFailed, detailsOf, invalidStep, StepFailed } from "./errors.js";
 import type { Request } from "./journal.js";
+import { record, restore } from "./results.js";
 import { type Duration, endOf } from "./time.js";
 
-const NAME_BYTES_MAX = 200;
 const SIGNALS_MAX = 16;
 /** Nodes refuse times from here on. */
 const YEAR_10000_MS = Date.UTC(10_000, 0);
@@ -94,10 +94,9 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       } finally {
         scope.isOver = true;
       }
-      const json = resultAsJson(name, value);
-      const masked = attempt.mask.json(json);
-      if (masked !== json) attempt.log(`the result of the step \`${name}\` has a secret, which is masked`);
-      return masked;
+      const { json, hadSecret } = recorded(name, value, attempt.mask);
+      if (hadSecret) attempt.log(`the result of the step \`${name}\` has a secret, which is masked`);
+      return json;
     };
     return {
       kind: "step",
@@ -109,8 +108,10 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       execute: AsyncResource.bind(execute),
       read(entry) {
         const { failure } = entry;
-        if (!failure) return valueOf(entry);
-        throw new StepFailed(failure.type, failure.message, { retryable: false, details: detailsOf(failure) });
+        if (!failure) return resultOf(entry);
+        // Nodes put a prefix before a type that is reserved for them. The first attempt has got it without.
+        const type = failure.type.replace(/^Worker\.(?=Quorus)/, "");
+        throw new StepFailed(type, failure.message, { retryable: false, details: detailsOf(failure) });
       },
     };
   }
@@ -124,7 +125,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
   return {
     step: (name, body, ...args) => call(() => step(name, body, args)),
 
-    now: () => call(() => ({ ...step("now", () => new Date(attempt.now()), []), read: dateOf })),
+    now: () => call(() => ({ ...step("now", () => new Date(attempt.now()).toISOString(), []), read: dateOf })),
 
     wait: (time: Duration | Date) => call(() => wait("wait", endOf(time), () => undefined)),
 
@@ -169,9 +170,14 @@ function dateOf(entry: Entry): Date {
   return new Date(valueOf(entry) as string);
 }
 
-function resultAsJson(name: string, value: unknown): string {
+/** The result of a step. One that has returned nothing has no value. */
+export function resultOf({ value }: Entry): unknown {
+  return typeof value === "string" ? restore(value) : value && decode(value);
+}
+
+function recorded(name: string, value: unknown, mask: Mask): ReturnType<typeof record> {
   try {
-    return stringifyJson(value);
+    return record(value, mask);
   } catch (error) {
     const message = `the result of the step \`${name}\`: ${messageOf(error)}`;
     throw new TaskError("InvalidOutput", message, { retryable: false, cause: error });

@@ -2,10 +2,13 @@
 // format 5 still needs it. A step without a result was running, or has thrown.
 //
 //   {"quorus.steps": [{"name": "reserve", "result": 7}, {"name": "charge"}, {"name": "mail", "result": null}]}
+//
+// Workers of 0.3.0 read `result`, and know no tags. So a result that has tags is also stored as `tagged`.
 
 import { stringifyJson } from "../json.js";
 import type { Entry } from "./entry.js";
 import { orderChanged } from "./errors.js";
+import { withoutTags } from "./results.js";
 
 const KEY = "quorus.steps";
 
@@ -19,7 +22,7 @@ export class Checkpointed {
   constructor(checkpoint?: unknown) {
     const stored = (checkpoint as { [KEY]?: unknown } | null | undefined)?.[KEY];
     const hasSteps = Array.isArray(stored) && stored.every((step) => typeof step?.name === "string");
-    for (const { name, result } of hasSteps ? stored : []) {
+    for (const { name, result: plain, tagged: result = plain } of hasSteps ? stored : []) {
       this.#steps.push({ name, result: result === undefined ? undefined : stringifyJson(result) });
     }
     this.isForeign = checkpoint !== undefined && !hasSteps;
@@ -42,9 +45,11 @@ export class Checkpointed {
   with(entries: readonly Entry[]): string {
     for (const { call, value } of entries) this.#steps[call - 1]!.result = value as string;
     const kept = this.#steps.slice(0, this.#steps.findLastIndex(({ result }) => result !== undefined) + 1);
-    const texts = kept.map(
-      ({ name, result }) => `{"name":${JSON.stringify(name)}${result ? `,"result":${result}` : ""}}`,
-    );
+    const texts = kept.map(({ name, result }) => {
+      const plain = result && withoutTags(result);
+      const tagged = plain === result ? "" : `,"tagged":${result}`;
+      return `{"name":${JSON.stringify(name)}${plain ? `,"result":${plain}` : ""}${tagged}}`;
+    });
     return `{"${KEY}":[${texts.join(",")}]}`;
   }
 }

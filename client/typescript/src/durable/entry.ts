@@ -2,6 +2,9 @@
 
 import type { Encoded } from "../payload.js";
 
+/** Longer names of calls are cut. */
+export const NAME_BYTES_MAX = 200;
+
 /** Why an attempt, a step of a function or a child run has failed. */
 export interface Failed {
   readonly type: string;

@@ -12,6 +12,7 @@ import type { Checkpointed } from "./checkpointed.js";
 import type { Entry, Failed, Kind, Suspension, Wait } from "./entry.js";
 import { asRecorded, asStepFailed, invalidStep, orderChanged } from "./errors.js";
 import { Matcher, twinsMessage } from "./matching.js";
+import { ignoredTimer, racingStretch, timerMessage, watchTimers } from "./timers.js";
 
 /** A loop that catches all errors would never end. After so many refused calls, the function gets no more answers. */
 const REFUSALS_MAX = 100;
@@ -54,6 +55,8 @@ interface Open {
   readonly request: Request;
   readonly answer: Answer;
   readonly entry: Entry;
+  /** Of a wait: when it has entered a race. */
+  race?: { readonly stretch: number; readonly got: number };
 }
 
 /** A call that was executed, and is not in the journal yet. */
@@ -127,6 +130,7 @@ export class Journal {
   run(main: () => unknown): Promise<Ending> {
     return new Promise((finish) => {
       this.#finish = finish;
+      watchTimers(this);
       this.#inTurn(() => {
         branch({ journal: this, number: 0 }, async () => main()).then(
           (value) => this.end({ kind: "returned", value }),
@@ -203,9 +207,24 @@ export class Journal {
     if (isTwin) this.#recorder.log(twinsMessage(name));
     const entry = { kind, name, call: number, after, fingerprint, undo, startedMs, endedMs: startedMs };
     const open = { request, answer, entry };
+    if (request.wait && !recorded) answer.onTaken = () => this.#noteRace(open);
     if (value !== undefined) this.#answer(open, { ...entry, value });
     else if (recorded) this.#takers.set(recorded, open);
     else this.#held.push(open);
+  }
+
+  #noteRace(open: Open): void {
+    const stretch = racingStretch();
+    if (stretch !== undefined) open.race = { stretch, got: this.#got };
+  }
+
+  /** Fails if a timer was meant to end the wait. One that may have another purpose is only logged. */
+  #checkTimers({ entry, request, race }: Open): void {
+    // An entry that the function has got since then may have won the race.
+    const racedIn = race?.got === this.#got ? race.stretch : undefined;
+    const timer = ignoredTimer(this, request.wait ?? {}, this.#recorder.now(), racedIn);
+    if (timer?.isRival) this.fail(invalidStep(timerMessage(entry.name, timer.ms)));
+    else if (timer) this.#recorder.log(timerMessage(entry.name, timer.ms));
   }
 
   #executeHeld(): void {
@@ -398,6 +417,8 @@ export class Journal {
         this.#recordFailure();
         return this.advance();
       }
+      this.#checkTimers(this.#wait);
+      if (this.#mistake) return this.end({ kind: "threw", error: this.#mistake });
       const { entry, request } = this.#wait;
       this.#ending = { kind: "suspended", journalLength: this.#entries.length, entry, wait: request.wait ?? {} };
     }

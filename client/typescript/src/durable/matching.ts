@@ -54,7 +54,7 @@ interface Call extends Made {
 }
 
 /** The first byte is "T". Then come flags, place, ordinal, position, from, path and arguments: 32 bytes. */
-const FINGERPRINT = /^540([0-7])(\w{24})(\w{4})(\w{4})(\w{8})(\w{8})(\w{12})$/;
+const FINGERPRINT = /^54[01]([0-7])(\w{24})(\w{4})(\w{4})(\w{8})(\w{8})(\w{12})$/;
 const COUNT_MAX = 0xffff;
 const NO_PATH = hash("", 4);
 
@@ -186,6 +186,15 @@ export class Matcher {
     call.recorded = recorded;
     return recorded.entry;
   }
+}
+
+/** Flags the entry of an encrypted result. Its value can't show that: a step may pass on a text that it can't decrypt. */
+export function asEncrypted(fingerprint: string): string {
+  return fingerprint.replace(/^540/, "541");
+}
+
+export function isEncrypted(fingerprint: string): boolean {
+  return fingerprint.startsWith("541") && FINGERPRINT.test(fingerprint);
 }
 
 export function twinsMessage(name: string): string {

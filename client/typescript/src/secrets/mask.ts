@@ -1,7 +1,7 @@
 import { replaceScalars, unicodeEscape } from "../json.js";
 import { asBuffer, type Encoded, RawValue } from "../payload.js";
 
-const MASK = "***";
+export const MASK = "***";
 /** Shorter values, lines and base64 forms would also match unrelated text. In bytes. */
 const VALUE_MIN = 4;
 const LINE_MIN = 8;
@@ -31,12 +31,12 @@ export class Mask {
   }
 
   /** JSON stays JSON: a number that contains a value becomes a string. */
-  json(json: string): string {
+  json(json: string, isSpared = (_text: string) => false): string {
     if (this.#needles.length === 0) return json;
     return replaceScalars(json, (token) => {
       const text: string = token.startsWith('"') ? JSON.parse(token) : token;
       const masked = this.text(text);
-      return masked === text ? token : JSON.stringify(masked);
+      return masked === text || isSpared(text) ? token : JSON.stringify(masked);
     });
   }
 

@@ -1,11 +1,13 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { format } from "node:util";
-import { callsOf, MIXED } from "../durable/calls.js";
+import { callsOf, MIXED, resultOf } from "../durable/calls.js";
 import { Checkpointed } from "../durable/checkpointed.js";
 import type { Entry, Failed } from "../durable/entry.js";
 import { invalidStep } from "../durable/errors.js";
 import { Journal, type Recorder } from "../durable/journal.js";
+import { asEncrypted, isEncrypted } from "../durable/matching.js";
+import { NOTHING } from "../durable/results.js";
 import type { Encryption } from "../encryption.js";
 import { messageOf } from "../errors.js";
 import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX } from "../payload.js";
@@ -18,7 +20,7 @@ import { cut } from "./text.js";
 
 const LOG_LINE_BYTES_MAX = 4 * 1024;
 /** Of the type and the message of a failure. The cluster stores no more. */
-const TEXT_BYTES_MAX = 8 * 1024;
+const TEXT_BYTES_MAX = 7 * 1024;
 const APPEND_BYTES_MAX = 3 * 1024 * 1024;
 /** At least the size of an entry without its value and its failure. */
 const ENTRY_BYTES = 600;
@@ -122,6 +124,9 @@ export class Attempt implements Recorder {
   /** Decrypts what earlier attempts have stored. */
   restore(): void {
     const { checkpoint, journal, undo } = this.task;
+    if (!this.#host.encryption && [...journal, ...undo].some(({ fingerprint }) => isEncrypted(fingerprint))) {
+      throw new Error("the journal is encrypted, and this worker has no keys");
+    }
     const decrypt = (value: Encoded | undefined) => value && (this.#host.encryption?.decrypt(value) ?? value);
     const decryptEntry = ({ value, failure, ...entry }: Entry): Entry => ({
       ...entry,
@@ -265,14 +270,16 @@ export class Attempt implements Recorder {
     let append = { offset, entries: [] as Entry[], bytes: 0 };
     for (const entry of entries) {
       const { kind, name, failure } = entry;
-      const value = entry.value && this.#seal(entry.value, `the result of \`${name}\``, kind === "step");
+      const plain = kind === "step" && entry.value === NOTHING ? undefined : entry.value;
+      const value = plain && this.#seal(plain, `the result of \`${name}\``, kind === "step");
+      const fingerprint = kind === "step" && value !== plain ? asEncrypted(entry.fingerprint) : entry.fingerprint;
       const parts = [value, failure?.type, failure?.message, failure?.details];
       const bytes = parts.reduce((sum, part) => sum + byteLength(part ?? ""), ENTRY_BYTES);
       if (append.bytes + bytes > APPEND_BYTES_MAX) {
         await this.#send(append);
         append = { offset: append.offset + append.entries.length, entries: [], bytes: 0 };
       }
-      append.entries.push({ ...entry, value });
+      append.entries.push({ ...entry, value, fingerprint });
       append.bytes += bytes;
     }
     await this.#send(append);
@@ -365,12 +372,13 @@ export function contextOf(attempt: Attempt, defined: Task<never>): Context {
 /** The task that undoes the steps of another one. It is a durable function itself, so each step is undone once. */
 export function undoTaskOf({ type, queue, input, undo = {} }: Task<never>): Task<never> {
   const handler = async (given: never, ctx: Context) => {
-    for (const { name, value = "null", undo: undoName = "" } of attempts.get(ctx)!.undo.toReversed()) {
+    for (const entry of attempts.get(ctx)!.undo.toReversed()) {
+      const { name, undo: undoName = "" } = entry;
       await ctx.step(`undo ${name}`, async () => {
         // Another worker may have it, so the failure is retried.
         if (!Object.hasOwn(undo, undoName))
           throw new TaskError("InvalidStep", `\`${type}\` has no undo \`${undoName}\``);
-        await undo[undoName]!(decode(value) as never, given, ctx);
+        await undo[undoName]!(resultOf(entry) as never, given, ctx);
       });
     }
   };

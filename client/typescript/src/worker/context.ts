@@ -1,3 +1,4 @@
+import type { Recordable, Recorded } from "../durable/results.js";
 import type { Duration } from "../durable/time.js";
 import type { Serialized } from "../json.js";
 import type { Workflow } from "../workflow/workflow.js";
@@ -25,17 +26,17 @@ export interface Calls {
   /**
    * Calls a function, and records its result. A later attempt gets this result, and does not call the function again.
    *
-   * @returns the result as it was recorded, also in the first attempt.
+   * @returns the result as it was recorded, also in the first attempt. Dates, maps, sets and bytes come back equal.
    * @throws {StepFailed} if the step fails. The failure is recorded if the function catches it and goes on.
    * @example
    * const seat = await ctx.step({ name: "reserve", undo: release }, reserve, order);
    * const receipt = await ctx.step("charge", () => bank.charge(order, `${ctx.idempotencyKey}/charge`));
    */
   step<Args extends unknown[], Result>(
-    name: string | StepName<NoInfer<Serialized<Awaited<Result>>>>,
-    call: (...args: Args) => Result,
+    name: string | StepName<NoInfer<Recorded<Awaited<Result>>>>,
+    call: ((...args: Args) => Result) & NoInfer<Recordable<Awaited<Result>>>,
     ...args: Args
-  ): Promise<Serialized<Awaited<Result>>>;
+  ): Promise<Recorded<Awaited<Result>>>;
 
   /** The current time, recorded as a step. */
   now(): Promise<Date>;
