@@ -1,34 +1,224 @@
 package quorus
 
+// This file connects an attempt with its journal. The rules are in internal/journal.
+
 import (
 	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"quorus.invalid/go/internal/journal"
+	"quorus.invalid/go/internal/payload"
+	"quorus.invalid/go/internal/secret"
 	"quorus.invalid/go/quorusv1"
 )
 
-// durableOptions are the options of a task that concern durable functions.
-type durableOptions struct{}
+const (
+	maxAppendBytes = 3 << 20
+	// entryOverhead covers the bytes around an entry in an append.
+	entryOverhead   = 64
+	journalPatience = 10 * time.Second
+	suspensionDelay = 25 * time.Millisecond
+)
+
+var errMixed = journal.Invalid("a task can't use both Checkpoint and the calls of a durable function, such as Step")
 
 // durableState is the journal of an attempt.
-type durableState struct{}
-
-// undoTask returns the task that undoes the steps of d, or nil.
-func (d *definition) undoTask() *definition { return nil }
+type durableState struct {
+	journal       *journal.Journal
+	now           func() time.Time
+	ownCheckpoint atomic.Bool
+	// needsUndo is known when the function has ended.
+	needsUndo bool
+}
 
 // runFunction calls main, and returns its output before it is masked. The error may be a *suspension.
-func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*quorusv1.Payload, error)) (output *quorusv1.Payload, err error) {
-	err = guarded(func() (err error) {
-		output, err = main(ctx)
-		return err
-	})
-	return output, err
+func (a *attempt) runFunction(ctx context.Context, main func(context.Context) (*quorusv1.Payload, error)) (*quorusv1.Payload, error) {
+	config := journal.Config{
+		HasJournal: a.task.HasJournal, Append: a.appendEntries, Store: a.storeOlder, Failure: a.stepFailure,
+		Now: time.Now, Log: a.log, Ended: ErrNoAttempt, Patience: journalPatience, Settle: suspensionDelay,
+	}
+	if played, ok := a.host.(journal.Host); ok {
+		config.Now, config.CountGoroutines = played.Now, true
+	}
+	var err error
+	if config.Entries, err = a.decryptEntries(a.task.Journal); err != nil {
+		return nil, err
+	}
+	if a.lastCheckpoint != nil {
+		var hasSteps bool
+		config.Older, hasSteps = journal.ParseOlder(a.lastCheckpoint.Data)
+		a.durable.ownCheckpoint.Store(!hasSteps)
+	}
+	a.durable.now, a.durable.journal = config.Now, journal.New(config)
+	ending := a.durable.journal.Run(ctx, func(ctx context.Context) (any, error) { return main(ctx) })
+	a.durable.needsUndo = ending.NeedsUndo
+	err = withoutTypedNil(publicError(ending.Err))
+	_, crashed := err.(*panicError)
+	switch {
+	case ending.Suspended != nil:
+		return nil, &suspension{ending.Suspended}
+	case ending.Interrupted && !crashed && !errors.Is(err, ErrNothingDone):
+		// A function that takes the stop for a failure of its step would end in another way than without the stop.
+		return nil, context.Cause(ctx)
+	case err != nil:
+		return nil, err
+	}
+	return ending.Value.(*quorusv1.Payload), nil
+}
+
+// publicError converts the errors of package journal.
+func publicError(err error) error {
+	switch e := err.(type) {
+	case *journal.Mistake:
+		return &TaskError{Type: e.Type, Message: e.Message, NonRetryable: !e.Retryable}
+	case *journal.Panic:
+		crash := panicErrorOf(e.Value)
+		crash.stack = string(e.Stack)
+		return crash
+	}
+	return err
+}
+
+func (a *attempt) decryptEntries(entries []*journal.Entry) ([]*journal.Entry, error) {
+	if a.keys == nil {
+		return entries, nil
+	}
+	plain := make([]*journal.Entry, len(entries))
+	for i, entry := range entries {
+		value, err := a.keys.Decrypt(entry.Value)
+		if err == nil {
+			_, err = a.keys.Decrypt(entry.Failure.GetDetails())
+		}
+		if err != nil {
+			return nil, decryptionFailed(err)
+		}
+		plain[i] = withValue(entry, value)
+	}
+	return plain, nil
+}
+
+func withValue(entry *journal.Entry, value *quorusv1.Payload) *journal.Entry {
+	if entry.Value == value {
+		return entry
+	}
+	entry = proto.CloneOf(entry)
+	entry.Value = value
+	return entry
+}
+
+// appendEntries also works after the attempt was told to stop: a step that has ended must be recorded.
+func (a *attempt) appendEntries(offset int, entries []*journal.Entry) error {
+	var batch []*journal.Entry
+	size := 0
+	send := func() error {
+		if len(batch) == 0 {
+			return nil
+		}
+		next := &quorusv1.JournalAppend{Offset: uint32(offset), Entries: batch}
+		offset, batch, size = offset+len(batch), nil, 0
+		return a.store(context.WithoutCancel(a.ctx), nil, next)
+	}
+	for _, entry := range entries {
+		if entry.Value != nil {
+			sealed, err := a.seal(entry.Value, fmt.Sprintf("the result of `%s`", entry.Name), entry.Kind == kindStep)
+			if err != nil {
+				if err := send(); err != nil {
+					return err
+				}
+				return refusal(err)
+			}
+			entry = withValue(entry, sealed)
+		}
+		bytes := proto.Size(entry) + entryOverhead
+		if size+bytes > maxAppendBytes {
+			if err := send(); err != nil {
+				return err
+			}
+		}
+		batch, size = append(batch, entry), size+bytes
+	}
+	return send()
+}
+
+func (a *attempt) storeOlder(steps []journal.OlderStep) error {
+	text, err := journal.EncodeOlder(steps)
+	if err != nil {
+		return refusal(err)
+	}
+	sealed, err := a.seal(payload.JSON(text), "the checkpoint", true)
+	if err != nil {
+		return refusal(err)
+	}
+	return a.store(context.WithoutCancel(a.ctx), sealed, nil)
+}
+
+// contextErrors keep their identity in the journal, by the type of their failure.
+var contextErrors = map[string]error{"Canceled": context.Canceled, "DeadlineExceeded": context.DeadlineExceeded}
+
+func (a *attempt) stepFailure(err error) *quorusv1.Failure {
+	err = withoutTypedNil(publicError(err))
+	if crash, ok := err.(*panicError); ok {
+		a.log(crash.message + "\n" + crash.stack)
+	}
+	failure := a.failureOf(err)
+	for _, name := range []string{"DeadlineExceeded", "Canceled"} {
+		if failure.Type == "Error" && errors.Is(err, contextErrors[name]) {
+			failure.Type = name
+		}
+	}
+	return failure
 }
 
 // beforeCheckpoint returns an error if the function may not store a checkpoint of its own.
-func (a *attempt) beforeCheckpoint() error { return nil }
+func (a *attempt) beforeCheckpoint() error {
+	a.durable.ownCheckpoint.Store(true)
+	if j := a.durable.journal; j != nil && j.Used() {
+		return a.fail(errMixed)
+	}
+	return nil
+}
+
+// fail fails the attempt, even if the function ignores the error that this returns.
+func (a *attempt) fail(mistake error) error { return publicError(a.durable.journal.Fail(mistake)) }
 
 // needsUndo reports whether the journal has a step that a compensation must undo.
-func (a *attempt) needsUndo() bool { return false }
+func (a *attempt) needsUndo() bool {
+	for _, entry := range a.task.Journal {
+		if entry.Undo != "" {
+			return true
+		}
+	}
+	return a.durable.needsUndo
+}
 
 // isRecorded reports whether err is a failure that the journal has.
-func (a *attempt) isRecorded(err error) bool { return false }
+func (a *attempt) isRecorded(err error) bool {
+	failed, _ := errors.AsType[*StepError](err)
+	return failed != nil && failed.recorded != nil && failed.recorded()
+}
+
+func init() {
+	journal.PlayableOf = func(given any) (*journal.Playable, error) {
+		task, _ := given.(AnyTask)
+		tasks, err := definitionsOf([]AnyTask{task})
+		if err != nil {
+			return nil, err
+		}
+		options := task.definition().durable
+		playable := &journal.Playable{Type: task.Type(), Retry: options.retry.message(), Children: map[string]any{}}
+		for _, child := range options.children {
+			playable.Children[child.name] = child.task
+		}
+		shared := &tools{tasks: tasks, secrets: &secret.Store{}, logger: slog.New(slog.DiscardHandler)}
+		playable.Execute = func(ctx context.Context, task *quorusv1.Task, host journal.Host) *quorusv1.TaskOutcome {
+			return newAttempt(ctx, task, host, shared).execute()
+		}
+		return playable, nil
+	}
+}
