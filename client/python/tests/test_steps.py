@@ -57,10 +57,10 @@ def test_each_attempt_gets_the_same_typed_results(worker, start):
     run = start(checkout, attempts=3)
     run.result()
     assert calls == ["charge", "mail", "mail"]
-    assert seen == [[Receipt(2**60 + 1), [1, None]]] * 3
+    assert seen == [[Receipt(2**60 + 1), (1, None)]] * 3
     assert [(entry.name, entry.value) for entry in run.journal("work")] == [
         ("charge", {"number": 2**60 + 1}),
-        ("pair", [1, None]),
+        ("pair", {"quorus.tuple": [1, None]}),
         ("mail", None),
     ]
 

@@ -261,7 +261,7 @@ test("ctx.step calls again only what has no result, also among concurrent steps"
         return value;
       });
     const first = await step("first", { at: new Date(0), id: 2n ** 60n });
-    assert.equal(typeof first.at, "string");
+    assert.deepEqual(first.at, new Date(0));
     // In attempt 1, the second step is still running when the first one fails the function.
     return [first, ...(await Promise.all([step("flaky", 1), step("nothing", nextTurn())]))];
   });
