@@ -202,10 +202,22 @@ def test_a_text_gets_the_namespace_of_the_client(quorus_cluster, name, metadata,
     assert refused.value.violations[0].description.startswith(f"{len(text.splitlines()) + 1}:")
 
 
-def test_a_hidden_value_is_no_result(client, name):
-    # The node sends the same payload to a caller who may not see the output.
-    workflow = quorus.Workflow(name)
-    workflow.output = workflow.add("a", set="[redacted]").output
-    client.apply(workflow)
-    with pytest.raises(quorus.ApiError, match="may not see data"):
-        client.start(workflow).result()
+def test_a_text_with_any_form_of_yaml_gets_the_namespace(quorus_cluster, name):
+    text = f"api_version: quorus/v1\nkind: Workflow\nmetadata: !!map\n  ? name\n  : {name}\nspec:\n  steps:\n"
+    with quorus_cluster.client(namespace="shop") as shop:
+        applied = shop.apply(text + "  - {id: a, set: 1}")
+        assert (applied.namespace, applied.version, applied.changed) == ("shop", 1, True)
+        with pytest.raises(quorus.ApiError) as refused:
+            shop.apply(text + "".join(f"  - {{id: a{number}, set: 1, needs: [b]}}\n" for number in range(90)))
+    assert len(refused.value.violations) == 90
+
+
+def test_a_value_may_be_the_text_that_stands_for_hidden_ones(client, worker, start):
+    @worker.task
+    def censor(ctx):
+        ctx.publish("text", "[redacted]")
+        return "[redacted]"
+
+    worker.start()
+    run = start(censor)
+    assert [run.result(timeout=PATIENCE), run.state("text"), *run.follow("text")] == ["[redacted]"] * 3

@@ -4,10 +4,24 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Metadata, Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { Client, Worker } from "quorus-sdk";
 import { ClusterService } from "quorus-sdk/api/cluster";
+import { RunStatus } from "quorus-sdk/api/common";
+import { JournalKind } from "quorus-sdk/api/journal";
 import { QueueService } from "quorus-sdk/api/queue";
+import { EventType, RunService } from "quorus-sdk/api/run";
 import { WorkerService } from "quorus-sdk/api/worker";
+import { WorkflowService } from "quorus-sdk/api/workflow";
 
 const { listQueues, pauseQueue } = QueueService.method;
+const { getRun, getRunHistory, watchRun } = RunService.method;
+const METHODS = [
+  listQueues,
+  pauseQueue,
+  ClusterService.method.listNodes,
+  WorkflowService.method.applyWorkflow,
+  getRun,
+  getRunHistory,
+  watchRun,
+];
 const SERVING = Buffer.of(8, 1);
 
 /** A node of this cluster that records its calls. `answers` has a function for each method, by name. */
@@ -26,7 +40,7 @@ async function mockNode(t, cluster, answers = {}) {
     server.register(path, handler, Buffer.from, Buffer.from, "unary");
   };
   serve("/grpc.health.v1.Health/Check", answers.health ?? (() => SERVING));
-  for (const { parent, name, localName, input, output } of [listQueues, pauseQueue, ClusterService.method.listNodes]) {
+  for (const { parent, name, localName, input, output } of METHODS) {
     serve(`/${parent.typeName}/${name}`, async (bytes) => {
       calls.push(localName);
       return toBinary(output, create(output, await answers[localName]?.(fromBinary(input, bytes))));
@@ -144,4 +158,25 @@ test("a key is sent without encryption only to a loopback address", async (t) =>
   await assert.rejects(client.call(listQueues, {}), { name: "ConfigurationError", message: /https:\/\// });
   await clientOf(t, [node], { key: "quorus_ab_cd" }).call(listQueues, {});
   assert.deepEqual(node.calls, ["listQueues"]);
+});
+
+test("a node that ignores the namespace gets only a dry run", async (t) => {
+  const dryRuns = [];
+  const applyWorkflow = ({ dryRun }) => (dryRuns.push(dryRun), { workflow: { workflow: { metadata: { name: "a" } } } });
+  const nodes = [await mockNode(t, "old", { applyWorkflow })];
+  await assert.rejects(clientOf(t, nodes, { namespace: "shop" }).apply("metadata: {name: a}"), /not applied.*upgrade/);
+  await clientOf(t, nodes).apply("metadata: {name: a}");
+  assert.deepEqual(dryRuns, [true, false]);
+});
+
+test("a hidden value is no result", async (t) => {
+  const payload = { data: Buffer.from('"[redacted]"') };
+  const run = { status: RunStatus.SUCCEEDED, output: payload, dataHidden: true };
+  const journal = { kind: JournalKind.PUBLISH, name: "a" };
+  const answer = () => ({ run, events: [{ sequence: 1n, type: EventType.STEP_JOURNALED, journal, payload }] });
+  const node = await mockNode(t, "one", { getRun: answer, getRunHistory: answer, watchRun: answer });
+  const handle = clientOf(t, [node]).run("a");
+  for (const read of [() => handle.result(), () => handle.state("a"), () => handle.follow("a").next()]) {
+    await assert.rejects(read, { code: "PERMISSION_DENIED" });
+  }
 });

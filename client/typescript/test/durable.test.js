@@ -327,6 +327,7 @@ test("a text gets the namespace of the client", async () => {
     [shop, "flow", yaml("{name: flow, labels: {namespace: x}}")],
     [shop, "block", yaml("\n  labels:\n    namespace: x\n  name: block")],
     [shop, "json", JSON.stringify({ api_version: "quorus/v1", kind: "Workflow", spec, metadata: { name: "json" } })],
+    [shop, "tagged", yaml("!!map\n  ? name\n  : tagged")],
     [client, "own", yaml("\n  name: own\n  namespace: default")],
   ];
   for (const [owner, name, text] of cases) {
@@ -336,9 +337,40 @@ test("a text gets the namespace of the client", async () => {
   await assert.rejects(shop.apply(yaml("\n  name: bad").replace('"set"', '"sett"')), / 6:\d+: /);
 });
 
-test("a hidden value is no result", async () => {
-  // The node sends the same payload to a caller who may not see the output.
-  const flow = new Workflow("redacted");
-  await client.apply(flow.returns(flow.step("a", { set: "[redacted]" }).output));
-  await assert.rejects((await client.start(flow)).result(), { code: "PERMISSION_DENIED" });
+test("a value may be the text that stands for hidden ones, and may have a long name", async () => {
+  const [name, text] = ["long ".repeat(50), "[redacted]"];
+  const run = await execute((_, ctx) => ctx.publish(name, text).then(() => text));
+  const got = [await run.result(), await run.state(name), (await run.follow(name).next()).value];
+  assert.deepEqual(got, [text, text, text]);
+});
+
+test("results come back equal from a node, and encrypted ones only to a worker with keys", async () => {
+  const [values, got] = [[undefined, null, new Map([[1n, { card: new Date(0) }]])], []];
+  const sealed = task("sealed", { queue: "sealed", retry: { ...retry, maxAttempts: 2 } }, async (_, ctx) => {
+    got.push(await Promise.all(values.map((value) => ctx.step("make", () => value))));
+    await ctx.wait(0);
+    await ctx.receive("go");
+  });
+  const encryption = Encryption.fromText(`k:${randomBytes(32).toString("base64")}`, { fields: ["card"] });
+  const knowing = await cluster.worker({ tasks: [sealed], logger: quiet, encryption });
+  const run = await client.start(sealed, null);
+  await until(() => got.length === 2);
+  await suspended(run);
+  await knowing.stop();
+  assert.doesNotMatch(inspect(await run.journal(), { depth: null }), /card|quorus\.map/);
+  await cluster.worker({ tasks: [sealed], logger: quiet });
+  await run.signal("go");
+  await assert.rejects(run.result(), /DecryptionFailed.*has no keys/);
+  assert.deepEqual(got, [values, values]);
+});
+
+test("each attempt catches the same failure, also if nodes change it", async () => {
+  const seen = [];
+  const run = await execute(async (_, ctx) => {
+    const fail = () => Promise.reject(new TaskError("QuorusDown", "long ".repeat(2000)));
+    await ctx.step("fail", fail).catch(({ type, message }) => seen.push([type, message]));
+    await ctx.wait(0);
+  });
+  await run.result();
+  assert.deepEqual(seen, [seen[1], seen[0]]);
 });

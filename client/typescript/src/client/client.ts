@@ -16,7 +16,6 @@ import { Trigger } from "../workflow/trigger.js";
 import { Workflow, workflowOf } from "../workflow/workflow.js";
 import { RunHandle } from "./run-handle.js";
 import { type CallOptions, Session } from "./session.js";
-import { asWritten, inNamespace } from "./source.js";
 import type { Run } from "./views.js";
 
 /** Options of a {@link Client}. */
@@ -146,29 +145,40 @@ export class Client implements Disposable {
   async #applyOne(workflow: AnyWorkflow | string, options: CallOptions): Promise<Applied> {
     const session = this.#session;
     const isText = typeof workflow === "string";
-    const placed = isText ? inNamespace(workflow, session.namespace) : { text: sourceOf(workflow, session.namespace) };
-    const definition = { case: "source", value: { text: placed.text } } as const;
-    try {
-      const request = { definition, principal: session.principal };
+    // A workflow that was built in code names its namespace.
+    const namespace = isText ? session.namespace : "default";
+    const text = isText ? workflow : sourceOf(workflow, session.namespace);
+    const definition = { case: "source", value: { text } } as const;
+    const send = async (dryRun: boolean) => {
+      const request = { definition, namespace, dryRun, principal: session.principal };
       const answer = await session.call(WorkflowService.method.applyWorkflow, request, options);
+      if (namespace === "default" || answer.workflow?.workflow?.metadata?.namespace) return answer;
+      const cause = `the node is older than 0.4.0, and ignores the client's namespace \`${namespace}\``;
+      const effect = `the workflow was ${dryRun ? "not applied" : "applied in `default`"}`;
+      throw new ConfigurationError(
+        `${cause}, so ${effect}. Write \`namespace\` into its \`metadata\`, or upgrade the nodes`,
+      );
+    };
+    try {
+      // Nodes of 0.3.0 ignore the namespace. While a cluster is upgraded, one may get only the second call.
+      if (namespace !== "default") await send(true);
+      const answer = await send(false);
       if (answer.revision > this.#revision) this.#revision = answer.revision;
       return {
         name: answer.workflow?.workflow?.metadata?.name ?? "",
         version: Number(answer.workflow?.version),
         digest: answer.workflow?.digest ?? "",
         changed: answer.changed,
-        warnings: asWritten(
-          placed,
-          answer.warnings.map((problem) => violationOf(problem, isText)),
-        ),
+        warnings: answer.warnings.map((problem) => violationOf(problem, isText)),
       };
     } catch (error) {
       if (!(error instanceof ApiError && error.reason === "INVALID_WORKFLOW")) throw error;
       // An error has room for only a few mistakes. The plan has all.
       const plan = await session.call(WorkflowService.method.planWorkflow, { definition }, options).catch(() => {});
       const planned = plan?.problems.filter(({ warning }) => !warning).map((problem) => violationOf(problem, isText));
-      const all = planned && planned.length >= error.violations.length ? planned : error.violations;
-      const violations = asWritten(placed, all);
+      // A plan takes no namespace, so it may find other templates, and other mistakes.
+      const areSame = namespace === "default" || error.message.includes(` ${planned?.length} mistakes`);
+      const violations = areSame && planned && planned.length >= error.violations.length ? planned : error.violations;
       if (violations.length === 0) throw error;
       const lines = violations.map(({ field, description }) => `\n  ${field && `${field}: `}${description}`);
       throw new ApiError(error.code, `the workflow is not valid:${lines.join("")}`, {

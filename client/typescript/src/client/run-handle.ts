@@ -1,17 +1,19 @@
 import { randomUUID } from "node:crypto";
+import { NAME_BYTES_MAX } from "../durable/entry.js";
 import { ApiError, QuorusError } from "../errors.js";
 import { type Payload, type Run as RunMessage, RunSchema, RunStatus } from "../gen/quorus/v1/common_pb.js";
 import { JournalKind } from "../gen/quorus/v1/journal_pb.js";
 import { LifecycleService } from "../gen/quorus/v1/lifecycle_pb.js";
 import { LogService, StepLogLineSchema } from "../gen/quorus/v1/log_pb.js";
 import { EventType, type HistoryEvent, HistoryEventSchema, RunService } from "../gen/quorus/v1/run_pb.js";
-import { asBuffer } from "../payload.js";
+import { cut } from "../worker/text.js";
 import type { CallOptions, Session } from "./session.js";
 import type { Failure, JournalEntry, LogLine, Run, RunEvent } from "./views.js";
 import { watchRun } from "./watch.js";
 
 /** No event has a later sequence, so a watch from here gets only the end of the run. */
 const AFTER_ALL_EVENTS = 2n ** 64n - 1n;
+const REDACTED = Buffer.from('"[redacted]"');
 
 /** A run failed, was cancelled or was terminated. */
 export class RunFailedError extends QuorusError {
@@ -72,7 +74,7 @@ export class RunHandle<Output = unknown> {
   async result(options: CallOptions = {}): Promise<Output> {
     const run = await this.#ended(options);
     if (run.status !== RunStatus.SUCCEEDED) throw new RunFailedError(await this.#whole(run, options));
-    checkShown(run.output);
+    await this.#checkShown(run.output, run.runUid, options);
     return (run.output ? await this.#session.value(run.output, options) : null) as Output;
   }
 
@@ -98,9 +100,9 @@ export class RunHandle<Output = unknown> {
     name: string,
     options: CallOptions & { step?: string } = {},
   ): Promise<Value | undefined> {
-    const { events } = await this.#history({ published: name, journalOf: options.step }, options);
+    const { events } = await this.#history({ published: cut(name, NAME_BYTES_MAX), journalOf: options.step }, options);
     const event = events.find((one) => publishes(one, name));
-    checkShown(event?.payload);
+    await this.#checkShown(event?.payload, this.uid, options);
     return event && ((await this.#session.view(HistoryEventSchema, event, options)).payload as Value);
   }
 
@@ -112,7 +114,7 @@ export class RunHandle<Output = unknown> {
     for await (const { events } of this.#watch(1n, options)) {
       for (const event of events) {
         if (!publishes(event, name) || (options.step && event.step !== options.step)) continue;
-        checkShown(event.payload);
+        await this.#checkShown(event.payload, this.uid, options);
         yield (await this.#session.view(HistoryEventSchema, event, options)).payload as Value;
       }
     }
@@ -178,6 +180,12 @@ export class RunHandle<Output = unknown> {
     await this.#session.call(RunService.method.terminateRun, this.#change(options), options);
   }
 
+  /** Refuses the text that a node sends in place of a value that the caller may not see. */
+  async #checkShown(payload: Payload | undefined, runUid: string | undefined, options: CallOptions): Promise<void> {
+    if (!payload || !REDACTED.equals(payload.data) || !(await this.#read(runUid, "", options)).dataHidden) return;
+    throw new ApiError("PERMISSION_DENIED", "the node hides this value, because the caller may not see data of runs");
+  }
+
   #change({ reason }: ChangeOptions) {
     return { namespace: this.#session.namespace, runId: this.id, principal: this.#session.principal, reason };
   }
@@ -217,12 +225,10 @@ export class RunHandle<Output = unknown> {
   }
 }
 
-/** Refuses the text that a node sends in place of a value that the caller may not see. */
-function checkShown(payload: Payload | undefined): void {
-  if (payload?.encoding !== "" || !asBuffer(payload.data).equals(Buffer.from('"[redacted]"'))) return;
-  throw new ApiError("PERMISSION_DENIED", "the node hides this value, because the caller may not see data of runs");
-}
-
 function publishes({ type, journal }: HistoryEvent, name: string): boolean {
-  return type === EventType.STEP_JOURNALED && journal?.kind === JournalKind.PUBLISH && journal.name === name;
+  return (
+    type === EventType.STEP_JOURNALED &&
+    journal?.kind === JournalKind.PUBLISH &&
+    journal.name === cut(name, NAME_BYTES_MAX)
+  );
 }

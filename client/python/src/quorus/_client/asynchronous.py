@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import logging
 import os
 import uuid
@@ -18,7 +17,6 @@ from quorus._client import models
 from quorus._client.models import Applied, Event, JournalEntry, Logs, Principal, Run
 from quorus._client.nodes import Cluster, Connection
 from quorus._client.session import Session
-from quorus._client.source import Placed, in_namespace
 from quorus._client.transport import Transport
 from quorus._durable.entries import fitting
 from quorus._encryption import Encryption, cipher_of
@@ -85,7 +83,7 @@ class AsyncClient:
             raise ValueError(f"a str is the text of a definition; to apply the file, pass Path({workflow!r})")
         else:
             text, name = workflow, ""
-        return await self._apply(in_namespace(text, self._session.namespace), name)
+        return await self._apply(text, name, self._session.namespace)
 
     async def _apply_trigger(self, trigger: Trigger) -> Applied:
         namespace = trigger.namespace or self._session.namespace
@@ -108,7 +106,7 @@ class AsyncClient:
                         f"the workflow {workflow.name!r} was not made for a function, so it is not replaced; start it "
                         "by its name, or give the task another type"
                     )
-        return await self._apply(Placed(workflow.to_json(namespace)), workflow.name)
+        return await self._apply(workflow.to_json(namespace), workflow.name)
 
     async def _apply_for_start(self, workflow: Workflow, namespace: str) -> ApiError | None:
         """Apply the workflow of a function, unless this client has done so. Return the refusal if it may not."""
@@ -125,27 +123,38 @@ class AsyncClient:
             self._started[namespace, workflow.name] = texts
         return None
 
-    async def _apply(self, placed: Placed, name: str) -> Applied:
-        source = {"text": placed.text, "name": name}
+    async def _apply(self, text: str, name: str, namespace: str = "default") -> Applied:
+        """Apply a text. It gets the namespace unless it names one."""
+        source = {"text": text, "name": name}
         try:
-            answer = await self._session.call("WorkflowService/ApplyWorkflow", source=source)
+            # Nodes of 0.3.0 ignore the namespace. While a cluster is upgraded, one may get only the second call.
+            for dry_run in (False,) if namespace == "default" else (True, False):
+                answer = await self._session.call(
+                    "WorkflowService/ApplyWorkflow", source=source, namespace=namespace, dry_run=dry_run
+                )
+                if namespace != "default" and not answer.workflow.workflow.metadata.namespace:
+                    raise ConfigError(
+                        f"the node is older than 0.4.0, and ignores the client's namespace {namespace!r}, so the "
+                        f"workflow was {'not applied' if dry_run else 'applied in `default`'}; write `namespace` into "
+                        "its `metadata`, or upgrade the nodes"
+                    )
         except ApiError as error:
             if error.reason == "INVALID_WORKFLOW" and "listed" in error.metadata:
-                await self._add_all_mistakes(error, source)
-            error.violations = placed.as_written(error.violations)
+                await self._add_all_mistakes(error, source, namespace)
             raise
         self._revision = max(self._revision, answer.revision)
         applied = models.applied_from(answer)
-        applied = dataclasses.replace(applied, warnings=placed.as_written(applied.warnings))
         for warning in applied.warnings:
             logger.warning("workflow %s: %s", applied.name, warning)
         return applied
 
-    async def _add_all_mistakes(self, error: ApiError, source: Mapping[str, str]) -> None:
+    async def _add_all_mistakes(self, error: ApiError, source: Mapping[str, str], namespace: str) -> None:
         with contextlib.suppress(QuorusError):
             plan = await self._session.call("WorkflowService/PlanWorkflow", source=source)
             mistakes = [models.violation_from(problem) for problem in plan.problems if not problem.warning]
-            if len(mistakes) > len(error.violations):
+            # A plan takes no namespace, so it may find other templates, and other mistakes.
+            are_same = namespace == "default" or f" {len(mistakes)} mistakes" in error.message
+            if are_same and len(mistakes) > len(error.violations):
                 error.message, error.violations = f"the workflow has {len(mistakes)} mistakes", mistakes
                 del error.metadata["listed"]
 
@@ -233,7 +242,7 @@ class AsyncRunHandle:
         run = await self._ended(timeout)
         if word(run, "status") != "succeeded":
             raise RunFailed(models.run_from(run, self._session.read))
-        return self._session.read(_shown(run.output), type)
+        return await self._shown(run.output, type, run.run_uid)
 
     async def wait(self, *, timeout: float | None = None) -> Run:
         """See :meth:`RunHandle.wait`."""
@@ -268,7 +277,7 @@ class AsyncRunHandle:
         for event in (await self._history(published=fitting(name), journal_of=step)).events:
             if _publishes(event, name):
                 await self._session.fetch([event.payload])
-                return self._session.read(_shown(event.payload), type)
+                return await self._shown(event.payload, type, self.uid)
         return None
 
     async def follow(self, name: str, type: Any = Any, *, step: str = "") -> AsyncGenerator[Any, None]:
@@ -278,7 +287,7 @@ class AsyncRunHandle:
                 for event in answer.events:
                     if _publishes(event, name) and step in ("", event.step):
                         await self._session.fetch([event.payload])
-                        yield self._session.read(_shown(event.payload), type)
+                        yield await self._shown(event.payload, type, self.uid)
 
     async def journal(self, step: str = "main") -> list[JournalEntry]:
         """See :meth:`RunHandle.journal`."""
@@ -291,6 +300,15 @@ class AsyncRunHandle:
                     entries.append(models.entry_from(event, self._session.read))
             if not (token := page.next_page_token):
                 return entries[::-1]
+
+    async def _shown(self, payload: Message, kind: Any, uid: str) -> Any:
+        """Convert a value. Refuse the text that a node sends in place of one that the caller may not see."""
+        if payload.data == b'"[redacted]"':
+            answer = await self._session.call("RunService/GetRun", run_id=self.id, run_uid=uid)
+            if answer.run.data_hidden:
+                message = "the node hides this value, because the caller may not see data of runs"
+                raise ApiError("PERMISSION_DENIED", message)
+        return self._session.read(payload, kind)
 
     async def _history(self, **fields: Any) -> Message:
         return await self._session.call("RunService/GetRunHistory", run_id=self.id, run_uid=self.uid, **fields)
@@ -324,13 +342,6 @@ class AsyncRunHandle:
 
     async def _change(self, name: str, /, **fields: Any) -> None:
         await self._session.call(name, run_id=self.id, **fields)
-
-
-def _shown(payload: Message) -> Message:
-    """Refuse the text that a node sends in place of a value that the caller may not see."""
-    if payload.data == b'"[redacted]"' and not payload.encoding:
-        raise ApiError("PERMISSION_DENIED", "the node hides this value, because the caller may not see data of runs")
-    return payload
 
 
 def _publishes(event: Message, name: str) -> bool:

@@ -1,0 +1,41 @@
+"""Answers that a node for development does not give."""
+
+import grpc
+import pytest
+from test_silence import mock_node, unary
+
+import quorus
+from quorus._proto import v1
+
+
+def test_a_node_that_ignores_the_namespace_gets_only_a_dry_run():
+    dry_runs = []
+
+    def apply(request, _):
+        dry_runs.append(v1.ApplyWorkflowRequest.FromString(request).dry_run)
+        return v1.ApplyWorkflowResponse(workflow={"workflow": {"metadata": {"name": "a"}}}).SerializeToString()
+
+    with mock_node({"ApplyWorkflow": grpc.unary_unary_rpc_method_handler(apply)}) as address:
+        with quorus.Client([address], namespace="shop") as shop, pytest.raises(quorus.ConfigError, match="upgrade"):
+            shop.apply("metadata: {name: a}")
+        with quorus.Client([address]) as client:
+            client.apply("metadata: {name: a}")
+    assert dry_runs == [True, False]
+
+
+def test_a_hidden_value_is_no_result():
+    hidden = {"data": b'"[redacted]"'}
+    run = {"status": "RUN_STATUS_SUCCEEDED", "output": hidden, "data_hidden": True}
+    journal = {"kind": "JOURNAL_KIND_PUBLISH", "name": "a"}
+    events = [{"sequence": 1, "type": "EVENT_TYPE_STEP_JOURNALED", "journal": journal, "payload": hidden}]
+    watched = v1.WatchRunResponse(run=run, events=events, whole_run=True).SerializeToString()
+    handlers = {
+        "GetRun": unary(v1.GetRunResponse(run=run).SerializeToString),
+        "GetRunHistory": unary(v1.GetRunHistoryResponse(events=events).SerializeToString),
+        "WatchRun": grpc.unary_stream_rpc_method_handler(lambda *_: iter([watched])),
+    }
+    with mock_node(handlers) as address, quorus.Client([address]) as client:
+        handle = client.run("a")
+        for read in (handle.result, lambda: handle.state("a"), lambda: list(handle.follow("a"))):
+            with pytest.raises(quorus.ApiError, match="may not see data"):
+                read()
