@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Builds and checks the Go library in client/go.
 #
-#   scripts/go.sh install           finds or installs Go, and builds the program of the conformance suite
+#   scripts/go.sh find              finds or installs Go, or fails
+#   scripts/go.sh install           also builds the program of the conformance suite
 #   scripts/go.sh generate          generates the package quorusv1 from proto/
 #   scripts/go.sh lint              gofmt, go vet and staticcheck, and whether go.mod and the generated code are current
+#   scripts/go.sh licences          prints MODULE|LICENCE for each module that the library is compiled with
 #   scripts/go.sh test [NAME...]    the tests with the race detector, or those whose names contain a NAME
 #   scripts/go.sh test-install      uses the library from a module outside of the checkout
 #   scripts/go.sh program ARGS...   runs the program of the conformance suite
@@ -32,7 +34,7 @@ find_go() {
         exit 1
     fi
     unset GOROOT
-    export PATH=$folder:$PATH
+    export PATH=$folder:$PATH CC=${CC:-cc}
 }
 
 generate() { # generate FOLDER
@@ -40,6 +42,7 @@ generate() { # generate FOLDER
 }
 
 case ${1:-} in
+find) find_go ;;
 install)
     find_go
     CGO_ENABLED=0 go -C "$library" build -o "$program" ./internal/conformance
@@ -50,6 +53,11 @@ generate)
     generate "$library/quorusv1"
     ;;
 lint)
+    if ! (find_go); then
+        echo "  skipped: there is no Go"
+        [[ -z ${QUORUS_SKIP_NOTHING:-} ]] || exit 1
+        exit 0
+    fi
     find_go
     unformatted=$(gofmt -l "${modules[@]}")
     if [[ -n $unformatted ]]; then
@@ -68,6 +76,20 @@ lint)
         exit 1
     fi
     ;;
+licences)
+    find_go
+    go -C "$library" list -deps -test -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./... | sort -u |
+        while read -r module folder; do
+            # Modules don't declare their licence, so a sentence of its text stands for it.
+            case $(cat "$folder"/LICEN[CS]E* | tr -s '[:space:]' ' ') in
+            *"GNU "* | *"Mozilla Public"*) echo "$module|" ;;
+            *"Apache License"*"Version 2.0"*) echo "$module|Apache-2.0" ;;
+            *"Permission is hereby granted, free of charge"*) echo "$module|MIT" ;;
+            *"Redistribution and use in source and binary forms"*"Neither the name"*) echo "$module|BSD-3-Clause" ;;
+            *) echo "$module|" ;;
+            esac
+        done
+    ;;
 test)
     find_go
     shift
@@ -76,7 +98,7 @@ test)
     for module in "${modules[@]}"; do
         # The race detector needs cgo. Tests use programs that Go's cache does not know, so each run is a new one.
         CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go -C "$module" test -race -vet=off -count=1 -v -run "$pattern" ./... |
-            sed -E '/^(=== |PASS$|\? |testing: warning: no tests)/d' || status=1
+            sed -E '/^(=== | +--- PASS|PASS$|\? |testing: warning: no tests)|no tests to run]$/d' || status=1
     done
     exit "$status"
     ;;
@@ -85,7 +107,7 @@ test-install)
     exec go -C "$library" test -count=1 -v -tags install ./e2e/install
     ;;
 *)
-    echo "usage: scripts/go.sh install | generate | lint | test [NAME...] | test-install | program ARGS..." >&2
+    echo "usage: scripts/go.sh find | install | generate | lint | licences | test [NAME...] | test-install | program ARGS..." >&2
     exit 2
     ;;
 esac

@@ -14,6 +14,7 @@ import (
 	"quorus.invalid/go/internal/crypt"
 	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/internal/secret"
+	"quorus.invalid/go/internal/steplog"
 	"quorus.invalid/go/quorusv1"
 )
 
@@ -236,4 +237,14 @@ func AddUsage(ctx context.Context, unit string, amount float64) {
 	case amount > 0:
 		a.host.AddUsage(a.mask.Text(unit), amount)
 	}
+}
+
+// Logger returns a logger that writes to the log of the step, from the level Info on.
+// Secrets and decrypted values are masked. Outside of an attempt, it returns [slog.Default].
+func Logger(ctx context.Context) *slog.Logger {
+	a := attemptOf(ctx)
+	if a == nil {
+		return slog.Default()
+	}
+	return slog.New(steplog.NewHandler(a.log))
 }

@@ -5,13 +5,44 @@ import (
 	"fmt"
 	"time"
 
+	"quorus.invalid/go/internal/conn"
 	"quorus.invalid/go/internal/crypt"
 	"quorus.invalid/go/internal/payload"
+	"quorus.invalid/go/internal/session"
+)
+
+// An APIError is the failure of a call. It has these fields:
+//
+//	Code       codes.Code        // the class of the failure, as in gRPC
+//	Reason     string            // a stable word such as "RUN_NOT_FOUND"; docs/errors.md lists them
+//	Message    string            // a sentence for people
+//	Violations []Violation       // the mistakes of a request that is not valid
+//	Metadata   map[string]string // further facts about some reasons
+//	RetryAfter time.Duration     // the delay that the node asks for
+type APIError = conn.APIError
+
+// A Violation is one mistake in a request or a definition, with the texts Field, Reason and Description.
+type Violation = conn.Violation
+
+// Classes of an [APIError], for [errors.Is].
+var (
+	// ErrUnavailable says that no node answered in time, or that all were too busy. The call may have taken effect.
+	ErrUnavailable = conn.ErrUnavailable
+	// ErrNotFound says that a run, a workflow or something else does not exist.
+	ErrNotFound = conn.ErrNotFound
+	// ErrAlreadyExists says that an id is taken.
+	ErrAlreadyExists = conn.ErrAlreadyExists
+	// ErrPermissionDenied says that the key does not allow this.
+	ErrPermissionDenied = conn.ErrPermissionDenied
+	// ErrUnauthenticated says that the key is missing, unknown, expired or revoked.
+	ErrUnauthenticated = conn.ErrUnauthenticated
 )
 
 var (
+	// ErrClosed says that the client was closed.
+	ErrClosed = conn.ErrClosed
 	// ErrInvalidConfig says that a setting or a task can't be used.
-	ErrInvalidConfig = errors.New("invalid configuration")
+	ErrInvalidConfig = conn.ErrInvalidConfig
 	// ErrInvalidValue says that a value can't be written as JSON without loss, or does not fit its target.
 	ErrInvalidValue = payload.ErrInvalid
 	// ErrUnknownKey says that a value was encrypted with a key that this program does not have.
@@ -24,11 +55,11 @@ var (
 var (
 	// ErrCancelled says that the cluster wants the attempt to stop, for example because its run was cancelled.
 	// Its outcome still counts.
-	ErrCancelled = errors.New("the attempt was asked to stop")
+	ErrCancelled = session.ErrCancelled
 	// ErrLeaseLost says that another attempt may begin at any time, so this one must stop having effects at once.
-	ErrLeaseLost = errors.New("the lease of the attempt has ended")
+	ErrLeaseLost = session.ErrLeaseLost
 	// ErrShutdown says that the worker stops. The task is released for another worker.
-	ErrShutdown = errors.New("the worker is stopping")
+	ErrShutdown = session.ErrShutdown
 )
 
 // Errors that the function of a task may return, also wrapped or joined with others.
@@ -89,5 +120,5 @@ func joinTexts(first, second string) string {
 }
 
 func invalidConfig(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrInvalidConfig, fmt.Errorf(format, args...))
+	return conn.InvalidConfig(format, args...)
 }
