@@ -101,6 +101,10 @@ func (j *Journal) start(ctx context.Context, branch *Branch, function func(conte
 		goroutine := currentGoroutine()
 		j.mu.Lock()
 		j.branches[goroutine] = branch
+		if len(j.held) > 0 {
+			// They may overtake this branch.
+			j.advance()
+		}
 		j.mu.Unlock()
 		var value any
 		var err error

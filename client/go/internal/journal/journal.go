@@ -21,6 +21,9 @@ import (
 	"quorus.invalid/go/quorusv1"
 )
 
+// branchPatience is how long branches are kept in the recorded order while one of them makes no call.
+const branchPatience = 100 * time.Millisecond
+
 // Entry is the end of one call.
 type Entry = quorusv1.JournalEntry
 
@@ -261,12 +264,9 @@ func (j *Journal) advance() {
 		j.refuseParked(stopped)
 	}
 	switch {
-	case !stopped && !j.replay.done():
-		// Without a parked call, the function waits for something else, and that may take any time.
-		if j.returned || len(j.held) > 0 || j.replay.waiting > 0 {
-			j.after(j.config.Patience, j.losePatience)
-		}
 	case j.running > 0 || j.appending:
+	case !stopped && !j.replay.done():
+		j.awaitRecordedCalls()
 	case j.returned || j.mistake != nil:
 		j.finish()
 	case !stopped && len(j.waits) > 0:
@@ -287,6 +287,32 @@ func (j *Journal) after(delay time.Duration, act func()) {
 			j.advance()
 		}
 	})
+}
+
+func (j *Journal) awaitRecordedCalls() {
+	switch {
+	case !j.returned && len(j.held) == 0 && j.replay.waiting == 0:
+		// The function waits for something else, and that may take any time.
+	case !j.replay.hasLoose && !j.replay.unordered:
+		// Branches are right in any order, and a semaphore of the function may demand another one.
+		j.after(branchPatience, func() { j.replay.unordered = true })
+	default:
+		j.after(j.config.Patience, j.losePatience)
+	}
+}
+
+// mayOvertake reports whether new calls are executed before all recorded ones were made again. A branch that has
+// recorded calls is late, and may wait for a semaphore that the new ones hold.
+func (j *Journal) mayOvertake() bool {
+	if j.replay.hasLoose || !j.replay.unordered {
+		return false
+	}
+	for _, branch := range j.branches {
+		if !branch.parked && j.replay.expects(branch.id) {
+			return true
+		}
+	}
+	return false
 }
 
 func (j *Journal) losePatience() {
@@ -353,7 +379,7 @@ func (j *Journal) handOver() {
 }
 
 func (j *Journal) releaseHeld() {
-	if j.returned || !j.replay.done() || j.acked < j.barrier {
+	if len(j.held) == 0 || j.returned || j.acked < j.barrier || !j.replay.done() && !j.mayOvertake() {
 		return
 	}
 	for _, c := range j.held {

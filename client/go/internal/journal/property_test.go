@@ -26,7 +26,7 @@ type node struct {
 }
 
 // generate returns a sequence of nodes. Of the parts that run side by side, only one may wait.
-func generate(r *rand.Rand, site string, depth int, mayWait bool) []node {
+func generate(r *rand.Rand, site string, depth int, mayWait, plain bool) []node {
 	nodes := make([]node, 1+r.IntN(3))
 	for i := range nodes {
 		n := node{site: fmt.Sprintf("%s.%d", site, i)}
@@ -35,13 +35,16 @@ func generate(r *rand.Rand, site string, depth int, mayWait bool) []node {
 			kinds = append(kinds, "wait")
 		}
 		if depth > 0 {
-			kinds = append(kinds, "futures", "goroutines", "race")
+			kinds = append(kinds, "futures", "race")
+		}
+		if depth > 0 && plain {
+			kinds = append(kinds, "goroutines")
 		}
 		switch n.kind = kinds[r.IntN(len(kinds))]; n.kind {
 		case "futures", "goroutines", "race":
 			for p := range 2 + r.IntN(2) {
 				waits := mayWait && p == 0 && n.kind != "race"
-				n.parts = append(n.parts, generate(r, fmt.Sprintf("%s/%d", n.site, p), depth-1, waits))
+				n.parts = append(n.parts, generate(r, fmt.Sprintf("%s/%d", n.site, p), depth-1, waits, plain))
 			}
 		}
 		nodes[i] = n
@@ -59,6 +62,8 @@ type world struct {
 	serial   int
 	failures int
 	problems []string
+	// slots limits the steps that run side by side, if it is not nil.
+	slots chan struct{}
 }
 
 func (w *world) intN(n int) int {
@@ -85,6 +90,10 @@ func digest(parts ...string) string {
 // step returns a value that names its site, and all that its goroutine has seen before. So a result for another call
 // is found, and so is one that depends on a failure or a winner that was not kept.
 func (w *world) step(ctx context.Context, j *Journal, n node, name, seen string) (string, error) {
+	if w.slots != nil {
+		w.slots <- struct{}{}
+		defer func() { <-w.slots }()
+	}
 	want := n.site + " after " + seen + " #"
 	result, err := j.Call(ctx, Request{Kind: stepKind, Name: name, HidesArgs: true, Execute: func(context.Context) (*quorusv1.Payload, error) {
 		w.pause()
@@ -241,11 +250,15 @@ func (w *world) run(nodes []node) {
 
 // check plays a random function without a crash, and then with one at each of its appends.
 func check(t *testing.T, seed uint64) (problems []string) {
-	nodes := generate(rand.New(rand.NewPCG(seed, 0)), "f", 2, true)
+	limited := seed%3 == 2
+	nodes := generate(rand.New(rand.NewPCG(seed, 0)), "f", 2, true, !limited)
 	// The test fails if a goroutine is left in the bubble.
 	synctest.Test(t, func(*testing.T) {
 		for crashAt := 0; len(problems) == 0; crashAt++ {
 			w := &world{random: rand.New(rand.NewPCG(seed, uint64(crashAt))), crashAt: crashAt}
+			if limited {
+				w.slots = make(chan struct{}, 1)
+			}
 			w.run(nodes)
 			for _, problem := range w.problems {
 				problems = append(problems, fmt.Sprintf("seed %d, crash at %d: %s", seed, crashAt, problem))

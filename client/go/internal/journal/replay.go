@@ -77,7 +77,10 @@ type replay struct {
 	waiting int
 	// looseLeft counts the entries of loose calls that were not made again.
 	looseLeft int
+	hasLoose  bool
+	// If unordered is true, entries are handed over in the order of called.
 	unordered bool
+	called    []int
 }
 
 type recorded struct {
@@ -115,7 +118,7 @@ func newReplay(entries []*Entry) replay {
 			branch.foreign[mark.position] = i
 		}
 		if mark.loose {
-			branch.hasLoose = true
+			branch.hasLoose, r.hasLoose = true, true
 			r.looseLeft++
 		} else {
 			branch.own = append(branch.own, i)
@@ -151,6 +154,7 @@ func (r *replay) match(c *call, mark fingerprint) (bool, *Mistake) {
 			return false, orderChanged("an earlier attempt called `%s` with another input", c.entry.Name)
 		}
 		r.entries[i].call, c.index = c, i
+		r.called = append(r.called, i)
 		r.waiting++
 		if r.entries[i].mark.loose {
 			r.looseLeft--
@@ -177,9 +181,10 @@ func (r *replay) next() *call {
 	}
 	i := r.first
 	if r.unordered {
-		for r.entries[i].handed || r.entries[i].call == nil {
-			i++
+		for r.entries[r.called[0]].handed {
+			r.called = r.called[1:]
 		}
+		i = r.called[0]
 	} else if r.byAfter = r.skipCalled(r.byAfter); r.entries[i].call == nil || len(r.byAfter) > 0 && int(r.entries[r.byAfter[0]].After) <= i {
 		return nil
 	}
@@ -187,6 +192,12 @@ func (r *replay) next() *call {
 	r.handed++
 	r.waiting--
 	return r.entries[i].call
+}
+
+// expects reports whether the goroutine of a branch has recorded calls that it has not made again.
+func (r *replay) expects(id branchID) bool {
+	branch := r.branches[id]
+	return branch != nil && len(r.skipCalled(branch.own)) > 0
 }
 
 func (r *replay) done() bool { return r.handed == len(r.entries) }
