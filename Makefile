@@ -67,6 +67,8 @@ test-libraries: setup ## The long checks of the libraries and the HTTP API: defa
 	$(CARGO) build $(WORKSPACE) --bins
 	@scripts/python.sh install
 	@scripts/typescript.sh test-install
+	@scripts/go.sh install
+	@scripts/go.sh test-install
 	@scripts/conformance.sh pytest --quiet --long
 	@scripts/schemathesis.sh
 	@node/tests/openapi/generated.sh

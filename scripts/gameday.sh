@@ -88,7 +88,7 @@ long)
 libraries)
     shift
     libraries=("$@")
-    ((${#libraries[@]})) || libraries=(rust python typescript)
+    ((${#libraries[@]})) || libraries=(rust python typescript go)
     for library in "${libraries[@]}"; do
         program="quorus-chaos conformance"
         if [[ $library != rust ]]; then

@@ -5,12 +5,6 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-if cargo deny --version >/dev/null 2>&1; then
-    # Advisories are not checked here. They need the network and change from day to day, so they
-    # belong to a scheduled job and not to the checks of a commit.
-    exec cargo deny --log-level error check licenses bans sources
-fi
-
 allowed=$(awk '/^allow = \[/ { list = 1; next } list && /^\]/ { exit } list' deny.toml | grep -o '"[^"]*"' | tr -d '"')
 
 # Turns a licence expression into arithmetic, in which an allowed licence is 1 and any other is 0.
@@ -31,14 +25,32 @@ accepted() {
     [[ -n $arithmetic ]] && ((arithmetic))
 }
 
-bad=0
-count=0
-while IFS='|' read -r package licence; do
-    count=$((count + 1))
-    if ! accepted "$licence"; then
-        echo "  $package: licence '${licence:-none stated}' is not on the list in deny.toml" >&2
-        bad=1
-    fi
-done < <(cargo tree --workspace --locked --edges normal,build,dev --prefix none --format '{p}|{l}' | sed 's/ (\*)$//; s/ (proc-macro)//' | grep . | sort -u)
-echo "  $count packages checked (without cargo-deny: licences only)"
-((count > 0 && bad == 0))
+# Reads lines PACKAGE|LICENCE.
+check() { # check WHAT
+    local package licence bad=0 count=0
+    while IFS='|' read -r package licence; do
+        count=$((count + 1))
+        if ! accepted "$licence"; then
+            echo "  $package: licence '${licence:-none stated}' is not on the list in deny.toml" >&2
+            bad=1
+        fi
+    done
+    echo "  $count $1"
+    ((count > 0 && bad == 0))
+}
+
+if scripts/go.sh find; then
+    scripts/go.sh licences | check "Go modules checked"
+else
+    echo "  skipped: the Go modules, because there is no Go"
+    [[ -z ${QUORUS_SKIP_NOTHING:-} ]] || exit 1
+fi
+
+if cargo deny --version >/dev/null 2>&1; then
+    # Advisories are not checked here. They need the network and change from day to day, so they
+    # belong to a scheduled job and not to the checks of a commit.
+    exec cargo deny --log-level error check licenses bans sources
+fi
+
+cargo tree --workspace --locked --edges normal,build,dev --prefix none --format '{p}|{l}' | sed 's/ (\*)$//; s/ (proc-macro)//' | grep . | sort -u |
+    check "packages checked (without cargo-deny: licences only)"

@@ -28,6 +28,7 @@ remedy() { # remedy NAME: prints nothing if this machine has it
     celspec) [[ -n ${QUORUS_CEL_SPEC:-} ]] || echo "set QUORUS_CEL_SPEC to a folder with string_ext.textproto and encoders_ext.textproto of cel-spec" ;;
     curl) has curl || echo "apt-get install curl" ;;
     git) has git || echo "apt-get install git" ;;
+    go) scripts/go.sh find 2>/dev/null || echo "put Go 1.26 or later, or micromamba, into PATH, and run scripts/go.sh install" ;;
     mcp) [[ -f $npm/mcp/installed ]] || echo "scripts/mcp.sh" ;;
     mounts) [[ $EUID -eq 0 && -w /dev/fuse ]] || echo "run as root, on Linux with /dev/fuse" ;;
     namespaces) { has ip nsenter && unshare --net true 2>/dev/null; } || echo "apt-get install iproute2, and run as root" ;;
@@ -77,6 +78,7 @@ install() {
     scripts/mcp.sh
     scripts/python.sh install
     scripts/chart.sh install
+    scripts/go.sh find
     has opa || scripts/opa.sh >/dev/null
     has tofu || scripts/conda.sh opentofu tofu opentofu >/dev/null
     has weed || scripts/seaweedfs.sh >/dev/null

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests of the workspace, with nextest if it can be had, else with cargo test. Then runs three
-# more suites side by side, and installs what they need: python, typescript and conformance.
+# Runs the tests of the workspace, with nextest if it can be had, else with cargo test. Then runs four
+# more suites side by side, and installs what they need: python, typescript, go and conformance.
 #
 #   scripts/test.sh [--quick] [NAME...]
 #
@@ -32,17 +32,32 @@ suites=()
 selected=()
 for name in "$@"; do
     case ${name%%:*} in
-    python | typescript | conformance) suites+=("$name") ;;
+    python | typescript | go | conformance) suites+=("$name") ;;
     *) selected+=("$name") ;;
     esac
 done
-[[ -n $quick || $# -gt 0 ]] || suites=(python typescript conformance)
+[[ -n $quick || $# -gt 0 ]] || suites=(python typescript go conformance)
+
+notes=()
+libraries=(python typescript go)
+if [[ ${suites[*]:-} =~ (^| )(go|conformance) ]]; then
+    remedy=$(scripts/needs.sh remedy go)
+    if [[ -n $remedy && -n ${QUORUS_SKIP_NOTHING:-} ]]; then
+        echo "test: go is missing, and no test may be skipped: $remedy" >&2
+        exit 1
+    elif [[ -n $remedy ]]; then
+        count=$(grep -rhE --include='*_test.go' '^func (Test|Example)' client/go examples | wc -l)
+        notes+=("test: $count skipped without go, and its conformance scenarios; to run them: $remedy")
+        libraries=(python typescript)
+        export QUORUS_MISSING_LIBRARIES=go
+    fi
+fi
 
 # They run after the tests of the workspace: those use all cores, and some count on a leader that stays.
 run_suites() {
     local suite name logs index failed=0 pids=()
     scripts/cargo build --workspace --locked --bins || return
-    for suite in python typescript conformance; do
+    for suite in "${libraries[@]}" conformance; do
         # The conformance suite needs the libraries.
         if [[ ${suites[*]%%:*} =~ $suite|conformance ]]; then "scripts/$suite.sh" install || return; fi
     done
@@ -50,14 +65,15 @@ run_suites() {
     echo "test: running ${suites[*]}"
     for index in "${!suites[@]}"; do
         IFS=: read -r suite name <<<"${suites[index]}"
+        [[ $suite != "${QUORUS_MISSING_LIBRARIES:-}" ]] || continue
         # Without a trap, a command in the background ignores Ctrl-C.
         (
             trap - INT
             exec "scripts/$suite.sh" test ${name:+"$name"}
         ) >"$logs/$index" 2>&1 &
-        pids+=($!)
+        pids[index]=$!
     done
-    for index in "${!suites[@]}"; do
+    for index in "${!pids[@]}"; do
         name=passed
         wait "${pids[index]}" || name=FAILED failed=1
         cat "$logs/$index"
@@ -69,6 +85,7 @@ run_suites() {
 
 if ((${#suites[@]} && $# && ${#selected[@]} == 0)); then
     run_suites
+    ((${#notes[@]} == 0)) || printf '%s\n' "${notes[@]}"
     exit
 fi
 
@@ -86,7 +103,6 @@ needs() {
 
 needs=$(needs)
 filters=(${selected[@]+"${selected[@]}"})
-notes=()
 refused=
 names=$(cut -d' ' -f1 <<<"$needs" | sort -u)
 for need in $names; do

@@ -26,6 +26,7 @@ if [[ ${1:-} != --quick ]]; then
     gate shell-scripts scripts/shell.sh
     gate python scripts/python.sh lint
     gate typescript scripts/typescript.sh lint
+    gate go scripts/go.sh lint
     gate chart scripts/chart.sh
     gate planted-bugs scripts/planted.sh check
     gate licences scripts/licences.sh

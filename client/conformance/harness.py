@@ -23,6 +23,7 @@ COMMANDS = {
     "rust": [str(PROGRAMS / "quorus-chaos"), "conformance"],
     "python": [str(ROOT / "scripts/python.sh"), "program"],
     "typescript": [str(ROOT / "scripts/typescript.sh"), "program"],
+    "go": [str(ROOT / "scripts/go.sh"), "program"],
 }
 # Seconds after which a wait has failed, even on a busy machine.
 PATIENCE = 120

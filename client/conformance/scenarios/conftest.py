@@ -12,6 +12,8 @@ import pytest
 from harness import COMMANDS, PROGRAMS, Cluster, Library, Process, checked, run, until
 
 SECRET = 'pa"ss/wörd-17'
+# scripts/test.sh names the libraries that this machine can't build.
+MISSING = os.environ.get("QUORUS_MISSING_LIBRARIES", "").split()
 
 
 def pytest_addoption(parser):
@@ -32,12 +34,14 @@ def pytest_configure(config):
 
 
 def chosen_libraries(config):
-    return config.getoption("library") or [Library.parse(name) for name in COMMANDS]
+    return config.getoption("library") or [Library.parse(name) for name in COMMANDS if name not in MISSING]
 
 
 def pytest_generate_tests(metafunc):
     if "library" in metafunc.fixturenames:
-        metafunc.parametrize("library", chosen_libraries(metafunc.config), ids=lambda library: library.name)
+        skip = pytest.mark.skip(reason="the library can't be built here")
+        missing = [pytest.param(Library.parse(name), marks=skip) for name in MISSING]
+        metafunc.parametrize("library", chosen_libraries(metafunc.config) + missing, ids=lambda library: library.name)
 
 
 def pytest_collection_modifyitems(config, items):

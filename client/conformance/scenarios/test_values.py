@@ -22,6 +22,15 @@ def relay(suite):
     return suite.apply(steps, value)
 
 
+def test_one_workflow_has_steps_in_all_libraries(suite, relay):
+    value = {"order": 2**53 + 1}
+    run_id = suite.start(suite.libraries[0], relay, value)
+    assert suite.result(suite.libraries[-1], run_id) == {"status": "succeeded", "output": value}
+    queues = {worker["name"]: worker["queues"] for worker in suite.cluster.read("workers", "list")["workers"]}
+    steps = suite.cluster.read("runs", "describe", run_id)["steps"]
+    assert [queues[step["worker"]] for step in steps] == [[library.name] for library in suite.libraries]
+
+
 def test_numbers_and_texts_stay_exact(suite, relay, library):
     value = {
         "integers": [0, 2**53 - 1, 2**53 + 1, -(2**53) - 1, 2**63 - 1, -(2**63), 2**64 - 1],

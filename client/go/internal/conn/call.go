@@ -117,6 +117,10 @@ func (n *Nodes) newTries(ctx context.Context, limits Limits) *tries {
 
 // interruption is nil unless the caller has given up, or the nodes are closed.
 func (t *tries) interruption() error {
+	// gRPC may notice the deadline a moment before the context does.
+	if deadline, ok := t.ctx.Deadline(); ok && time.Until(deadline) <= 0 {
+		<-t.ctx.Done()
+	}
 	switch err := t.ctx.Err(); {
 	case t.nodes.ctx.Err() != nil:
 		return ErrClosed

@@ -19,12 +19,33 @@ type tree struct {
 	cache    int `json:"-"`
 }
 
+type stamped struct {
+	time.Time
+	Note string
+}
+
+// ownStamped has the fields of stamped, and converts them itself.
+type ownStamped stamped
+
+func (s ownStamped) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]time.Time{s.Note: s.Time})
+}
+
+func (s *ownStamped) UnmarshalJSON(text []byte) error {
+	var both map[string]time.Time
+	err := json.Unmarshal(text, &both)
+	for s.Note, s.Time = range both {
+	}
+	return err
+}
+
 func TestValuesComeBackEqual(t *testing.T) {
 	for _, value := range []any{
 		uint64(math.MaxUint64), int64(math.MinInt64), 1e20, -1e19, float32(1e20), "", "<é\u2028\ufffd>", `\ufffd`, []byte{0xff},
 		[]int(nil), []int{}, (*int)(nil), new(0), map[int]string{1: ""}, struct{}{}, time.Hour, time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC),
 		tree{base{1}, []*tree{{}, nil}, 0}, struct{ N big.Int }{*big.NewInt(7)}, map[netip.Addr]bool{netip.IPv6Loopback(): true},
 		map[string]any{"n": json.Number("18446744073709551615")}, Value{[]byte{0xff}, "avro"}, Value{Data: []byte("[1]")},
+		ownStamped{Note: "a"}, &ownStamped{Note: "b"}, struct{ time.Time }{},
 	} {
 		encoded, err := Encode(value)
 		back := reflect.New(reflect.TypeOf(value))
@@ -49,6 +70,7 @@ func TestWhatWouldBeLostIsRefused(t *testing.T) {
 		hidden{1}, []any{hidden{}}, shadowed{}, errors.New("x"), map[string]any{"err": errors.New("x")}, "\xff", map[string]int{"\xff": 1},
 		[]any{&struct{ S string }{"\xff"}}, math.NaN(), new(big.Int).Lsh(big.NewInt(1), 64), json.Number("100000000000000000000"),
 		map[string]big.Int{"a": {}}, make(chan int), map[bool]int{}, cycle, Value{Data: []byte("{")}, json.RawMessage("\"\xff\""),
+		stamped{}, &stamped{},
 	} {
 		if _, err := Encode(value); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%T: got %v", value, err)
