@@ -335,11 +335,15 @@ def test_python_cannot_compute_with_an_expression():
         Workflow("shop").step("pay", print)
 
 
+# Nodes fill these from `${...}` in other fields.
+DERIVED = {"timeout_expression", "from_parameters"}
+
+
 @pytest.mark.parametrize(
     ("typed", "message", "others"),
     [
         (fields.Retry, v1.RetryPolicy, set()),
-        (fields.AnyStepFields, v1.Step, {"id", "needs", "group", "for_each", "repeat", "use", "timeout_expression"}),
+        (fields.AnyStepFields, v1.Step, {"id", "needs", "group", "for_each", "repeat", "use", *DERIVED}),
         (fields.CompensationFields, v1.Compensation, {"with", "task", "http", "gate", "emit"}),
         (fields.SpecFields, v1.WorkflowSpec, {"steps", "finally", "on_attention", "templates"}),
         (trigger.TriggerFields, v1.TriggerSpec, set()),

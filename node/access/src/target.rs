@@ -46,14 +46,17 @@ pub(super) fn of(place: Place, message: &[u8]) -> Result<Target, DecodeError> {
             let definition = Defining::decode(message)?.definition;
             definition.and_then(|definition| definition.metadata).unwrap_or_default().namespace
         }
-        Place::Workflow => match v1::ApplyWorkflowRequest::decode(message)?.definition {
-            Some(Definition::Workflow(workflow)) => workflow.metadata.unwrap_or_default().namespace,
-            // The text is only read: whether it is valid depends on the templates of the cluster.
-            Some(Definition::Source(source)) => {
-                quorus_spec::read(&source.text, &source.name).workflow.and_then(|workflow| workflow.metadata).unwrap_or_default().namespace
-            }
-            None => String::new(),
-        },
+        Place::Workflow => {
+            let request = v1::ApplyWorkflowRequest::decode(message)?;
+            let workflow = match request.definition {
+                Some(Definition::Workflow(workflow)) => Some(workflow),
+                // The text is only read: whether it is valid depends on the templates of the cluster.
+                Some(Definition::Source(source)) => quorus_spec::read(&source.text, &source.name).workflow,
+                None => None,
+            };
+            let named = workflow.and_then(|workflow| workflow.metadata).unwrap_or_default().namespace;
+            if named.is_empty() { request.namespace } else { named }
+        }
         Place::Run => return Ok(of_run(v1::StartRunRequest::decode(message)?)),
         Place::SignalledRun => return Ok(of_run(v1::SignalWithStartRunRequest::decode(message)?.start.unwrap_or_default())),
         Place::DryRun => return Ok(of_run(v1::StartDryRunRequest::decode(message)?.start.unwrap_or_default())),
@@ -103,6 +106,11 @@ mod tests {
             "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: x, namespace: shop}\nspec: {steps: [{id: a, task: {type: t}}]}\n";
         let source = Definition::Source(v1::Source { text: text.into(), name: "x.yaml".into() });
         assert_eq!(namespace(Place::Workflow, &v1::ApplyWorkflowRequest { definition: Some(source), ..Default::default() }), "shop");
+        for (text, meant) in [(text.to_owned(), "shop"), (text.replace(", namespace: shop", ""), "bank")] {
+            let definition = Some(Definition::Source(v1::Source { text, ..Default::default() }));
+            let request = v1::ApplyWorkflowRequest { definition, namespace: "bank".into(), ..Default::default() };
+            assert_eq!(namespace(Place::Workflow, &request), meant);
+        }
         assert_eq!(namespace(Place::Logs, &v1::GetRunLogsRequest { namespace: "shop".into(), ..Default::default() }), "shop");
         assert_eq!(namespace(Place::Logs, &v1::GetRunLogsRequest::default()), "");
         assert_eq!(namespace(Place::Reference, &v1::GetPayloadRequest { reference: "shop/r/7/input".into() }), "shop");

@@ -172,7 +172,7 @@ impl Resource {
         let Self::Workflow { loaded, .. } = self else { return Ok(apply(client, &self.definition(), dry_run).await?) };
         // This method also fetches the mistakes that don't fit into an error.
         let definition = Some(apply_workflow_request::Definition::Workflow(loaded.workflow.clone()));
-        let answer = client.apply_workflow(v1::ApplyWorkflowRequest { definition, dry_run, principal: None }).await?;
+        let answer = client.apply_workflow(v1::ApplyWorkflowRequest { definition, dry_run, ..Default::default() }).await?;
         Ok(Kind::of::<v1::Workflow>().applied(&render::dynamic(&answer)))
     }
 }

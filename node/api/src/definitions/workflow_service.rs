@@ -87,9 +87,11 @@ impl WorkflowService for Api {
             v1::apply_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
             v1::apply_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
         });
-        let mut checked = check_with_templates(&self.context, definition).await?.map_err(|problems| errors::invalid_workflow(&problems))?;
-        // The leader must not look for templates again: it may have others by then, and would not know the caller.
-        if checked.workflow.spec.as_ref().is_some_and(|spec| !spec.templates.is_empty()) {
+        let checked = check_with_templates(&self.context, definition, &message.namespace).await?;
+        let mut checked = checked.map_err(|problems| errors::invalid_workflow(&problems))?;
+        // The leader must not look for templates again: it may have others by then, and would not know the caller. An older
+        // leader would ignore the namespace of the request.
+        if !message.namespace.is_empty() || checked.workflow.spec.as_ref().is_some_and(|spec| !spec.templates.is_empty()) {
             message.definition = Some(v1::apply_workflow_request::Definition::Workflow(checked.workflow.clone()));
         }
         // If the definition is sent as text, the audit log can't read its namespace and name from the
@@ -232,7 +234,7 @@ impl WorkflowService for Api {
             v1::plan_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
             v1::plan_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
         });
-        let Checked { workflow, plan, warnings } = match check_with_templates(&self.context, definition).await? {
+        let Checked { workflow, plan, warnings } = match check_with_templates(&self.context, definition, "").await? {
             Ok(checked) => checked,
             Err(mut problems) => {
                 size_limit.problems(&mut problems);
@@ -361,12 +363,13 @@ pub(super) enum DefinitionSource {
     Text(v1::Source),
 }
 
-/// Like [`check`], with the latest templates of the cluster.
+/// Like [`check`], with the latest templates of the cluster. A definition that names no namespace gets this one.
 async fn check_with_templates(
     context: &ServiceContext,
     definition: Option<DefinitionSource>,
+    namespace: &str,
 ) -> Result<Result<Checked, Vec<v1::Problem>>, Status> {
-    let mut library = Library::default();
+    let mut library = Library::new(namespace);
     let workflow = match &definition {
         Some(DefinitionSource::Message(workflow)) => Some(Workflow::clone(workflow)),
         Some(DefinitionSource::Text(source)) if source.text.contains("use") => quorus_spec::read(&source.text, &source.name).workflow,
@@ -378,7 +381,19 @@ async fn check_with_templates(
         context.port.read_barrier().await?;
         super::template_service::complete(&mut library, &context.draft(&[])?, &mut workflow)?;
     }
-    Ok(check(definition, &library))
+    let mut checked = match check(definition, &library) {
+        // The default namespace is not written, so that the digest is the same with and without it.
+        Ok(checked) if !["", quorus_spec::DEFAULT_NAMESPACE].contains(&namespace) => checked,
+        other => return Ok(other),
+    };
+    let metadata = checked.workflow.metadata.get_or_insert_default();
+    if !metadata.namespace.is_empty() {
+        return Ok(Ok(checked));
+    }
+    namespace.clone_into(&mut metadata.namespace);
+    // The warnings of a text have its lines.
+    let Checked { workflow, warnings, .. } = checked;
+    Ok(check(Some(DefinitionSource::Message(workflow.into())), &library).map(|placed| Checked { warnings, ..placed }))
 }
 
 /// Checks a definition. If it is invalid, returns all errors and warnings.

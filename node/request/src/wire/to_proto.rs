@@ -163,6 +163,7 @@ pub fn run_summary(shard: u32, info: &RunInfo, head: &RunHead) -> v1::Run {
         repaired: !head.repairs.is_empty(),
         repairs: head.repairs.iter().map(repair).collect(),
         dry_run: info.dry_run,
+        data_hidden: hides_data(),
         ..v1::Run::default()
     }
 }

@@ -121,7 +121,7 @@ pub(crate) async fn apply(client: &Client, globals: &Globals, loaded: Loaded) ->
     let mut resource = Resource::Workflow { source: String::new(), loaded: Box::new(loaded) };
     resource.adopt_namespace(globals)?;
     let Resource::Workflow { loaded, .. } = resource else { return Err(Failure::usage("only a workflow can be started")) };
-    let request = v1::ApplyWorkflowRequest { definition: Some(Definition::Workflow(loaded.workflow)), dry_run: false, principal: None };
+    let request = v1::ApplyWorkflowRequest { definition: Some(Definition::Workflow(loaded.workflow)), ..Default::default() };
     let answer = client.apply_workflow(request).await?;
     term::warn(globals, &Kind::of::<v1::Workflow>().applied(&quorus_spec::render::dynamic(&answer)).warnings);
     Ok(answer)
