@@ -54,7 +54,7 @@ spec:
         steps: [{id: rest, wait: {for: "${index == 1 ? '1h' : '1ms'}"}}]
         next: "${carried + 1}"
         until: index == 2
-        max_iterations: 3
+        max_iterations: "${input.rounds}"
   output: "${steps.rounds.output.carried}"
 ---
 # At the stop, the race is open, and the loop in the template carries a value.
@@ -68,7 +68,7 @@ spec:
       group:
         race: true
         steps:
-          - {id: counts, use: count, with: {from: "${input.from}"}}
+          - {id: counts, use: count, with: {from: "${input.from}", rounds: 3}}
           - {id: never, signal: {name: never}, timeout: "${string(input.from) + '00d'}"}
   output: "${steps.first.output.output}"
 ---

@@ -25,6 +25,7 @@ pub fn json_schema() -> Value {
     for resource in &resources {
         define(resource, &mut definitions);
     }
+    allow_parameters(&mut definitions);
     let branches: Vec<Value> = resources
         .iter()
         .map(|resource| {
@@ -45,6 +46,22 @@ pub fn json_schema() -> Value {
         "allOf": branches,
         "$defs": definitions,
     })
+}
+
+/// Lets the fields of steps that take no text have a parameter. Only the reader can tell whether the step is in a template.
+fn allow_parameters(definitions: &mut BTreeMap<String, Value>) {
+    let mut in_steps = BTreeMap::new();
+    define(&schema::step(), &mut in_steps);
+    for message in in_steps.keys().filter_map(|name| schema::message(name)) {
+        for field in message.fields().filter(schema::takes_parameter) {
+            let Some(Value::Object(property)) = definitions.get_mut(name(&message)).map(|of| &mut of["properties"][field.name()]) else {
+                continue;
+            };
+            let description = property.remove("description");
+            let either = json!([std::mem::take(property), {"type": "string", "pattern": r"^\$\{\s*input\.\w+\s*\}$"}]);
+            property.extend(description.map(|text| ("description".to_owned(), text)).into_iter().chain([("anyOf".to_owned(), either)]));
+        }
+    }
 }
 
 fn reference(message: &MessageDescriptor) -> String {

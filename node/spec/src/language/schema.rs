@@ -25,6 +25,10 @@ const SIZE_SUFFIX: &str = "_bytes";
 /// Suffix of text fields that belong to a duration. With a field `x_expression` beside it, the
 /// duration `x` can be written as `${...}`.
 const EXPRESSION_SUFFIX: &str = "_expression";
+/// The full name of a step.
+pub(crate) const STEP: &str = "quorus.v1.Step";
+/// The field of a step that names the parameters of fields which take no text.
+pub(crate) const FROM_PARAMETERS: &str = "from_parameters";
 
 static WORKFLOW: LazyLock<MessageDescriptor> = LazyLock::new(|| {
     #[expect(clippy::expect_used, reason = "the descriptors are compiled in, and every test of this crate reads them")]
@@ -112,9 +116,38 @@ pub(crate) fn duration_twin(field: &FieldDescriptor) -> Option<FieldDescriptor> 
     expression_twin(&duration).is_some().then_some(duration)
 }
 
+/// The descriptor of a step.
+pub(crate) fn step() -> MessageDescriptor {
+    prost_reflect::ReflectMessage::descriptor(&crate::render::dynamic(&quorus_proto::v1::Step::default()))
+}
+
+/// True for a field that takes no text, and in a template also takes `${input.NAME}`.
+pub(crate) fn takes_parameter(field: &FieldDescriptor) -> bool {
+    match field.kind() {
+        Kind::String | Kind::Bytes => false,
+        Kind::Message(message) => matches!(message.full_name(), DURATION | ERROR_MATCH) && expression_twin(field).is_none(),
+        _ => true,
+    }
+}
+
+/// The fields on a path in a step, such as `retry.max_attempts`. `None` unless the last one [takes a parameter](takes_parameter).
+pub(crate) fn fields_to_parameter(path: &str) -> Option<Vec<FieldDescriptor>> {
+    let mut fields: Vec<FieldDescriptor> = Vec::new();
+    for name in path.split('.') {
+        let parent = match fields.last() {
+            Some(outer) if outer.is_list() || outer.is_map() || takes_parameter(outer) => return None,
+            Some(outer) => outer.kind().as_message()?.clone(),
+            None => step(),
+        };
+        fields.push(parent.get_field_by_name(name)?);
+    }
+    takes_parameter(fields.last()?).then_some(fields)
+}
+
 /// The names of all fields that people write, in the order of the `.proto` file.
 pub(crate) fn field_names(message: &MessageDescriptor) -> Vec<String> {
-    let mut fields: Vec<FieldDescriptor> = message.fields().filter(|field| duration_twin(field).is_none()).collect();
+    let mut fields: Vec<FieldDescriptor> =
+        message.fields().filter(|field| duration_twin(field).is_none() && field.name() != FROM_PARAMETERS).collect();
     fields.sort_by_key(FieldDescriptor::number);
     fields.iter().map(|field| field.name().to_owned()).collect()
 }

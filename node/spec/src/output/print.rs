@@ -46,7 +46,28 @@ fn fields(message: &DynamicMessage) -> Map<String, Value> {
         let (name, value) = short.unwrap_or_else(|| (field.name().to_owned(), print(&field.kind(), value)));
         map.insert(name, value);
     }
-    map
+    with_parameters_in_place(&map).unwrap_or(map)
+}
+
+/// Prints the `from_parameters` of a step as `${input.NAME}` in their fields, unless that would not read back as the same step.
+fn with_parameters_in_place(step: &Map<String, Value>) -> Option<Map<String, Value>> {
+    let parameters = step.get(schema::FROM_PARAMETERS)?.as_object()?;
+    let mut printed = step.clone();
+    printed.retain(|name, _| name != schema::FROM_PARAMETERS);
+    for (path, name) in parameters {
+        let fields = schema::fields_to_parameter(path)?;
+        let (last, outer) = fields.split_last()?;
+        let mut parent = &mut printed;
+        for field in outer {
+            let inner = parent.get_mut(field.name())?;
+            if !inner.is_object() {
+                *inner = serde_json::json!({schema::shorthand(field.kind().as_message()?)?.name(): inner.take()});
+            }
+            parent = inner.as_object_mut()?;
+        }
+        parent.insert(last.name().to_owned(), format!("${{input.{}}}", name.as_str()?).into()).is_none().then_some(())?;
+    }
+    Some(printed)
 }
 
 /// Sort key for the order in which people write fields: identity and dependencies, then the kind,

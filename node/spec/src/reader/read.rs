@@ -95,6 +95,19 @@ pub(crate) fn read_message(text: &str, name: &str, descriptor: &MessageDescripto
     (message, read)
 }
 
+/// Reads a part of a definition, such as some fields of a step. Returns the first error.
+pub(crate) fn read_part(text: &str, descriptor: &MessageDescriptor) -> Result<DynamicMessage, Box<Diagnostic>> {
+    let source = Arc::new(Source::new(text, ""));
+    let (message, read) = match single(text) {
+        Some(document) => examine(document, source, descriptor, "step"),
+        None => (None, empty(source)),
+    };
+    match read.diagnostics.into_iter().find(Diagnostic::is_error) {
+        Some(error) => Err(error.into()),
+        None => Ok(message.unwrap_or_else(|| DynamicMessage::new(descriptor.clone()))),
+    }
+}
+
 /// The first document of a text. A second document is reported as a mistake.
 fn single(text: &str) -> Option<Document> {
     let mut documents = parse(text).into_iter();

@@ -5,7 +5,7 @@
 //! misspelt field is read as the one that was probably meant, and a number in place of a text as
 //! its text. So one mistake neither hides others nor causes them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Wire};
 
@@ -33,6 +33,8 @@ pub(crate) struct Walk {
     /// Paths of messages of which a part was left out. A part that seems to be missing there may
     /// only be wrong.
     pub(crate) incomplete: BTreeSet<String>,
+    /// The steps of a template that are being read, the innermost last: their paths, and their `from_parameters`.
+    pub(crate) steps: Vec<(String, HashMap<MapKey, Wire>)>,
 }
 
 impl Walk {
@@ -112,7 +114,7 @@ impl Walk {
     fn field_value(&mut self, field: &FieldDescriptor, entry: &Entry, path: &str) -> Option<(FieldDescriptor, Wire)> {
         let node = &entry.value;
         self.map.insert(path, Some(entry.key.span), node);
-        if node.is_null() && schema::may_be_empty(field) {
+        if (node.is_null() && schema::may_be_empty(field)) || self.note_parameter(node, path).is_some() {
             return None;
         }
         if let Some((twin, value)) = self.expression_for_duration(field, node, path) {
@@ -175,7 +177,7 @@ impl Walk {
                 return None;
             }
         };
-        let mut map = std::collections::HashMap::new();
+        let mut map = HashMap::new();
         for entry in self.unique(entries, path) {
             let path = join(path, &entry.key.text);
             self.map.insert(&path, Some(entry.key.span), &entry.value);
@@ -223,6 +225,9 @@ impl Walk {
             let mut short = DynamicMessage::new(message.clone());
             short.set_field(&field, value);
             return Some(short);
+        }
+        if message.full_name() == schema::STEP && (self.noun == "template" || path.starts_with("spec.templates.")) {
+            return self.step_of_template(message, node, path);
         }
         self.message(message, node, path)
     }

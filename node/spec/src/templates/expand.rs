@@ -6,7 +6,7 @@ use prost::Message as _;
 use quorus_engine::{Problem, TEMPLATE_SEPARATOR, UsedTemplate};
 use quorus_proto::v1::{GroupStep, Step, Template, TemplateSpec, UseStep, WorkflowSpec, step::Kind};
 
-use super::{each_step, fixed, inner_steps, origins::Origins, parameters, shipped};
+use super::{each_step, fields::Parameters, fixed, inner_steps, origins::Origins, parameters, shipped};
 use crate::{language::schema, workflow::defaults};
 
 /// Maximum size of all uses together.
@@ -62,6 +62,10 @@ impl<'t> Expander<'t> {
     fn steps(&mut self, path: &str, steps: &mut [Step]) {
         for (index, step) in steps.iter_mut().enumerate() {
             let path = format!("{path}[{index}]");
+            if !step.from_parameters.is_empty() {
+                let message = "only the steps of a template have parameters";
+                self.problems.push(Problem::error(format!("{path}.from_parameters"), "unknown-field", message));
+            }
             if let Some(Kind::Use(wanted)) = step.kind.take_if(|kind| matches!(kind, Kind::Use(_))) {
                 step.kind = Some(Kind::Group(self.group(&path, step, wanted)));
             } else if let Some((kind, inner)) = inner_steps(step) {
@@ -92,6 +96,8 @@ impl<'t> Expander<'t> {
         });
         let used = self.checks.entry(name).or_insert_with(|| parameters::compile(name, template, self.problems)).clone();
         let known = parameters::check((path, name), &mut step.with, used.input_schema.as_ref(), self.problems);
+        let given = Parameters { known: &known, with: step.with.as_ref(), schema: used.input_schema.as_ref() };
+        given.set_fields(&format!("{path}.group.steps"), &mut group.steps, self.problems);
         fixed::put_in(&format!("{path}.group"), &mut group, &known, &mut self.bytes, self.problems);
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: step.id.clone(), used });
 

@@ -68,7 +68,7 @@ pub(crate) fn map_texts(value: &Value, change: &impl Fn(&str) -> String) -> Valu
 }
 
 /// The parameter that a text consists of.
-pub(super) fn parameter(text: &str) -> Option<&str> {
+pub(crate) fn parameter(text: &str) -> Option<&str> {
     member("input", expressions(text).next().filter(|(range, _)| range.len() == text.len())?.1)
 }
 

@@ -4,10 +4,11 @@
 //!
 //! - `library` finds shared templates, and copies them into a workflow. `shipped` has those that come with Quorus.
 //! - `expand` turns each `use` into a group before the workflow is planned. `parameters` checks its `with`, and `fixed` puts the
-//!   values that are known already into the steps.
+//!   values that are known already into the steps. `fields` does so for fields that take no text.
 //! - `origins` leads each mistake back to the template and to its use.
 
 pub(crate) mod expand;
+mod fields;
 pub(crate) mod fixed;
 pub(crate) mod library;
 pub(crate) mod origins;

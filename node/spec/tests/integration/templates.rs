@@ -82,3 +82,75 @@ fn a_template_with_a_secret_parameter_cannot_read_all_of_its_input() {
         plan(&with(&format!("set: \"{text}\"")));
     }
 }
+
+const TUNED: &str = "
+  templates:
+    t:
+      input_schema: {properties: {tries: {}, limit: {default: 1m}, optional: {}, private: {}}}
+      steps:
+        - id: each
+          for_each:
+            in: [1]
+            max_parallel: '${input.tries}'
+            steps:
+              - id: call
+                http: {url: 'https://example.org', allow_private: '${input.private}'}
+                retry: {max_attempts: '${input.tries}', initial_interval: 2s}
+                attempt_timeout: '${input.limit}'
+                continue_on_error: '${input.optional}'
+        - {id: work, task: {type: w, slots: '${input.tries}'}}
+    outer: {steps: [{id: inner, use: t, with: {tries: '${input.n}'}}]}
+  steps:
+    - {id: unused, use: outer, with: {n: 1}}
+    - ";
+
+#[test]
+fn a_parameter_sets_a_field_that_takes_no_text() {
+    for (step, tries, limit, optional) in [
+        ("{id: a, use: t, with: {tries: 7, limit: 90s, optional: true, private: true}}", 7, 90_000, true),
+        ("{id: a, use: t, with: {tries: 2, optional: false}}", 2, 60_000, false),
+        ("{id: a, use: outer, with: {n: 5}}", 5, 60_000, false),
+    ] {
+        let loaded = load(&workflow(&format!("{TUNED}{step}")), "x.yaml").unwrap();
+        let call = loaded.plan.steps.iter().find(|step| ["a-call", "a-inner-call"].contains(&step.id.as_str())).unwrap();
+        let task = call.kind.task().unwrap();
+        assert_eq!((task.retry.max_attempts, task.retry.initial_interval.0), (tries, 2_000), "{step}");
+        assert_eq!((task.attempt_timeout.0, call.continue_on_error.any), (limit, optional), "{step}");
+
+        let printed = quorus_spec::to_yaml(&loaded.workflow);
+        assert!(!printed.contains("from_parameters"), "{printed}");
+        assert_eq!(load(&printed, "x.yaml").unwrap().workflow, loaded.workflow);
+        let schema = quorus_spec::Schema::compile(&quorus_spec::json_schema()).unwrap();
+        assert!(schema.violations(&quorus_spec::to_json_value(&loaded.workflow)).is_empty());
+    }
+}
+
+#[test]
+fn a_parameter_that_does_not_fit_its_field_shows_the_line_and_the_use() {
+    for (with, why) in [
+        ("{tries: many}", "`tries` does not fit"),
+        ("{tries: 0}", "can't be zero"),
+        ("{tries: '${input.n}'}", "`tries` is computed"),
+        ("'${input}'", "`tries` is computed"),
+    ] {
+        let said = refusal(&format!("{TUNED}{{id: a, use: t, with: {with}}}"));
+        assert!(said.contains(why) && said.contains("x.yaml:16") && said.contains("x.yaml:23"), "{said}");
+    }
+    let said = refusal(&format!("{}{{id: a, use: t}}", TUNED.replace("input.limit", "input.limt")));
+    assert!(said.contains("did you mean `limit`?"), "{said}");
+    assert!(refusal("{steps: [{id: a, task: {type: w}, retry: {max_attempts: '${input.n}'}}]}").contains("wrong-type"));
+    assert!(refusal("{steps: [{id: a, task: {type: w}, from_parameters: {read_only: n}}]}").contains("only the steps of a template"));
+}
+
+#[test]
+fn a_shared_template_can_have_a_parameter_in_a_required_number() {
+    let steps = "[{id: r, repeat: {max_iterations: '${input.n}', until: 'true', steps: [{id: a, set: 1}]}}]";
+    for schema in ["", "input_schema: {required: [n], properties: {n: {type: integer}}},"] {
+        let text = format!("api_version: quorus/v1\nkind: Template\nmetadata: {{name: t}}\nspec: {{{schema} steps: {steps}}}\n");
+        let template = quorus_spec::read_resource(&text, "t.yaml", "Template").unwrap();
+        let mut library = quorus_spec::Library::default();
+        assert_eq!(library.problems(&template), []);
+        library.add(template);
+        library.load(&workflow("{steps: [{id: a, use: t, with: {n: 3}}]}"), "x.yaml").unwrap();
+    }
+}

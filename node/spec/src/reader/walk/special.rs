@@ -75,6 +75,27 @@ impl Walk {
         Some((twin, Some(Wire::String(source.to_owned()))))
     }
 
+    /// Converts a step whose fields may be parameters.
+    pub(super) fn step_of_template(&mut self, descriptor: &MessageDescriptor, node: &Node, path: &str) -> Option<DynamicMessage> {
+        self.steps.push((format!("{path}."), Default::default()));
+        let step = self.message(descriptor, node, path);
+        let (noted, mut step) = (self.steps.pop()?.1, step?);
+        if !noted.is_empty() {
+            step.get_field_by_name_mut(schema::FROM_PARAMETERS)?.as_map_mut()?.extend(noted);
+        }
+        Some(step)
+    }
+
+    /// Notes `${input.NAME}` in a field that takes no text. `None` for any other value or field, and outside of templates.
+    pub(super) fn note_parameter(&mut self, node: &Node, path: &str) -> Option<()> {
+        let (step, noted) = self.steps.last_mut()?;
+        let (name, field) = (crate::templates::fixed::parameter(&text_of(node)?.text)?, path.strip_prefix(step.as_str())?);
+        let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        schema::fields_to_parameter(field).filter(|_| is_name)?;
+        noted.insert(prost_reflect::MapKey::String(field.to_owned()), Wire::String(name.to_owned()));
+        Some(())
+    }
+
     /// Converts numbers such as `200` to text, alone or in a list, for text fields that often
     /// contain numbers.
     pub(super) fn number_as_text(&mut self, field: &FieldDescriptor, node: &Node) -> Option<Node> {
