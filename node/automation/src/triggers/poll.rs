@@ -66,6 +66,13 @@ impl Fetched {
         }
         Ok(Self { events: events.into_iter().map(|body| Event::found(None, body)).collect(), cursor, more: output["more"] == true })
     }
+
+    /// True if the next poll follows at once. Without progress, `more` would poll without a pause for ever. An encrypted cursor differs
+    /// each time, so only events show progress then.
+    fn goes_on_from(&self, before: &str) -> bool {
+        let moves = |cursor: &String| cursor != before && !(self.events.is_empty() && cursor.contains(ENCRYPTED_MARKER));
+        self.more && self.cursor.as_ref().is_some_and(moves)
+    }
 }
 
 /// Keeps one task for each trigger that polls, while this node leads group 0.
@@ -127,15 +134,12 @@ impl Poll<'_> {
     async fn carry_out(&self) -> Option<()> {
         let mut after = StoredPoll { polls: self.before.polls + 1, cursor: self.before.cursor.clone(), ..StoredPoll::default() };
         let failure = match self.fetch().await? {
-            Ok(Fetched { events, cursor, more }) => {
-                after.events = u32::try_from(events.len()).unwrap_or(u32::MAX);
-                let refusal = self.deliver(&events).await?.err();
+            Ok(fetched) => {
+                after.events = u32::try_from(fetched.events.len()).unwrap_or(u32::MAX);
+                let refusal = self.deliver(&fetched.events).await?.err();
                 if refusal.is_none() {
-                    // Without progress, `more` would poll without a pause for ever. An encrypted cursor differs each time,
-                    // so only events show progress then.
-                    let moves = |cursor: &String| *cursor != after.cursor && !(events.is_empty() && cursor.contains(ENCRYPTED_MARKER));
-                    after.more = more && cursor.as_ref().is_some_and(moves);
-                    after.cursor = cursor.unwrap_or(after.cursor);
+                    after.more = fetched.goes_on_from(&after.cursor);
+                    after.cursor = fetched.cursor.unwrap_or(after.cursor);
                 }
                 refusal
             }
@@ -260,4 +264,26 @@ enum Started {
     Blocked,
     /// The poll has had its run, which is no longer kept.
     Removed,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn more_polls_at_once_only_after_progress() {
+        let encrypted = json!(format!("{ENCRYPTED_MARKER}key:AAAA}}}}"));
+        for (events, cursor, goes_on) in [
+            (json!([]), json!(2), true),
+            (json!([1]), json!(1), false),
+            (json!([1]), Value::Null, false),
+            (json!([1]), encrypted.clone(), true),
+            (json!([]), encrypted, false),
+        ] {
+            let output = json!({"events": events, "cursor": cursor, "more": true});
+            assert_eq!(Fetched::of(output.clone()).unwrap().goes_on_from("1"), goes_on, "{output}");
+        }
+    }
 }

@@ -74,9 +74,14 @@ pub(crate) fn template_value(path: &str, template: &Template) -> Result<serde_js
 
 /// Sorts the keys of a template, so that templates with the same meaning have the same text.
 pub(crate) fn sort_template(template: &mut Template) {
-    if let Ok(mut value) = serde_json::from_str::<serde_json::Value>(&template.json) {
+    sort_json(&mut template.json);
+}
+
+/// Writes JSON with sorted keys and without white space.
+pub(crate) fn sort_json(json: &mut String) {
+    if let Ok(mut value) = serde_json::from_str::<serde_json::Value>(json) {
         value.sort_all_objects();
-        template.json = value.to_string();
+        *json = value.to_string();
     }
 }
 

@@ -108,6 +108,9 @@ pub fn canonical(trigger: &Trigger) -> (Bytes, Bytes) {
             .iter_mut()
             .flat_map(|signal| signal.payload.iter_mut().chain(signal.start.iter_mut().flat_map(|start| &mut start.input)));
         spec.start.iter_mut().flat_map(|start| &mut start.input).chain(inner).for_each(resource::sort_template);
+        for value in spec.poll.iter_mut().flat_map(|poll| poll.input.iter_mut().chain(&mut poll.first_cursor)) {
+            resource::sort_json(&mut value.json);
+        }
     }
     resource::encode(&trigger)
 }

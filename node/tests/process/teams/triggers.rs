@@ -79,6 +79,18 @@ async fn a_refused_start_holds_the_cursor_of_a_poll() {
     has(&user.ends(false, "apply -f -", &doc("Trigger", "t", "poll: {workflow: fetch}, start: {workflow: w}")), &["event_id"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_poll_names_the_type_of_its_failure() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let trigger = |input: &str| {
+        doc("Trigger", "t", &format!("poll: {{workflow: fetch, input: {input}}}, event_id: '${{event.body}}', start: {{workflow: fetch}}"))
+    };
+    user.apply(&[workflow("fetch", "{id: a, fail: {type: BrokerDown, message: no route}}"), trigger("{a: 1, b: 2}")].concat());
+    user.until("triggers describe t", "the poll failed: BrokerDown").await;
+    has(&user.ends(true, "apply -f -", &trigger("{b: 2, a: 1}")), &["unchanged"]);
+}
+
 /// Each event of a poll starts `first`, and each end of that starts `second`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_events_give_a_thousand_runs_while_leaders_and_workers_are_killed() {
