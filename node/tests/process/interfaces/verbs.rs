@@ -142,9 +142,15 @@ async fn people_repair_runs_one_by_one_and_many_at_a_time() {
     let record = Record::default();
     let broken = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
     let is_broken = broken.clone();
+    // The last step waits, so that run `a` still runs when the command shows it.
+    let (let_end, may_end) = tokio::sync::watch::channel(false);
     let _worker = work(&cluster, "w", 4, &record, move |context| {
         let fails = context.task().step == "second" && is_broken.load(std::sync::atomic::Ordering::SeqCst);
-        async move { if fails { Err(TaskError::failed("Broken", "it broke")) } else { Ok(Output::from(json!(1))) } }
+        let (is_last, mut may_end) = (context.task().step == "third", may_end.clone());
+        async move {
+            may_end.wait_for(|may| *may || !is_last).await.unwrap();
+            if fails { Err(TaskError::failed("Broken", "it broke")) } else { Ok(Output::from(json!(1))) }
+        }
     });
     for run in ["a", "b", "c", "d", "e", "f"] {
         start(&client, "held", run, revision).await;
@@ -155,6 +161,7 @@ async fn people_repair_runs_one_by_one_and_many_at_a_time() {
 
     // Commands for single runs.
     shows(&cluster, &["runs", "skip", "a", "second", "--reason", "not needed", "--value", "{\"x\": 1}"], &["run a is running"]);
+    let_end.send_replace(true);
     type_in(&cluster, OK, &["runs", "wait", "a"]);
     shows(&cluster, &["runs", "output", "a", "--step", "second"], &["\"x\": 1"]);
     shows(&cluster, &["runs", "migrate", "b", "--dry-run"], &["can be moved to version 1"]);
