@@ -125,8 +125,8 @@ func (a *attempt) detailsOf(failure *quorusv1.Failure) Value {
 // So the function of a task can go on where an earlier attempt has stopped.
 //
 // All attempts must make the same calls in the same order. Put what may differ into a step, such as a query or a
-// random number. A name may be repeated, but then only the order tells the calls apart: never do that in a loop over
-// a map or a channel. Steps may run side by side with [Go], or in plain goroutines if all names differ.
+// random number. Each step of a function or a branch needs a name of its own, so in a loop, put the item into it.
+// Steps may run side by side with [Go], or in plain goroutines.
 //
 // fn is called at least once, on the calling goroutine, and can't make calls itself. The result comes back through
 // JSON, also in the first attempt. If JSON can't hold the type T, the task fails before fn is called.
@@ -134,7 +134,7 @@ func (a *attempt) detailsOf(failure *quorusv1.Failure) Value {
 // If fn fails or panics, the error is a [StepError]. It is recorded only if the function goes on with another call
 // or succeeds. Otherwise a retry of the task calls fn again. Any other error means that the attempt is ending.
 func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, error)) (T, error) {
-	return step(ctx, name, fn, nil)
+	return step(ctx, journal.Request{Name: name, Once: true}, fn, nil)
 }
 
 // StepWithUndo is [Step] with a function that undoes it when the run is compensated.
@@ -143,7 +143,7 @@ func StepWithUndo[T any](ctx context.Context, name string, fn func(context.Conte
 	if undo == nil {
 		undo = &Undo[T]{}
 	}
-	return step(ctx, name, fn, &undo.def)
+	return step(ctx, journal.Request{Name: name, Once: true}, fn, &undo.def)
 }
 
 // Do is [Step] for a function without a result.
@@ -156,8 +156,8 @@ func Do(ctx context.Context, name string, fn func(context.Context) error) error 
 	return err
 }
 
-func step[T any](ctx context.Context, name string, fn func(context.Context) (T, error), undo *undoDefinition) (result T, err error) {
-	a, name, err := durableAttempt(ctx, "a step", name)
+func step[T any](ctx context.Context, request journal.Request, fn func(context.Context) (T, error), undo *undoDefinition) (result T, err error) {
+	a, name, err := durableAttempt(ctx, "a step", request.Name)
 	if err != nil {
 		return result, err
 	}
@@ -167,7 +167,7 @@ func step[T any](ctx context.Context, name string, fn func(context.Context) (T, 
 	if err := payload.CheckType(reflect.TypeFor[T]()); err != nil {
 		return result, a.fail(journal.Invalid("the result of the step `%s`: %v", name, err))
 	}
-	request := journal.Request{Kind: kindStep, Name: name, HidesArgs: true}
+	request.Kind, request.Name = kindStep, name
 	if undo != nil {
 		if err := a.checkUndo(name, undo); err != nil {
 			return result, a.fail(err)
@@ -380,7 +380,7 @@ type Future[T any] struct {
 // Go calls fn in a new goroutine, as a branch of the durable function. The calls of each branch are matched on their
 // own, so branches may use the same names for their steps. Pass values between branches only through their futures.
 //
-// The name tells the branch from others, like that of a step. A panic in fn fails the attempt. When the function of
+// Like a step, each branch needs a name of its own. A panic in fn fails the attempt. When the function of
 // the task returns, running steps end and are recorded, but no further step begins.
 func Go[T any](ctx context.Context, name string, fn func(context.Context) (T, error)) *Future[T] {
 	a, name, err := durableAttempt(ctx, "a branch", name)

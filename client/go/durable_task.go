@@ -120,13 +120,14 @@ func (d *definition) undoTask() *definition {
 			return nil, err
 		}
 		for _, entry := range slices.Backward(entries) {
-			err := Do(ctx, "undo "+entry.Name, func(ctx context.Context) error {
+			// Branches may have used one name. The order of the entries is fixed, so it tells these calls apart.
+			_, err := step(ctx, journal.Request{Name: "undo " + entry.Name}, func(ctx context.Context) (Value, error) {
 				if undo := d.durable.undo[entry.Undo]; undo != nil {
-					return undo.call(ctx, entry.Value, input)
+					return Value{}, undo.call(ctx, entry.Value, input)
 				}
 				// Another worker may have it, so the failure is retried.
-				return &TaskError{Type: "InvalidStep", Message: fmt.Sprintf("`%s` has no undo `%s`", d.taskType, entry.Undo)}
-			})
+				return Value{}, &TaskError{Type: "InvalidStep", Message: fmt.Sprintf("`%s` has no undo `%s`", d.taskType, entry.Undo)}
+			}, nil)
 			if err != nil {
 				return nil, err
 			}

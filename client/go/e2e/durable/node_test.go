@@ -151,7 +151,7 @@ func keepsBranches(t *testing.T, cluster *quorustest.Cluster) {
 	task := quorus.NewTask("branches", func(ctx context.Context, count int) (bool, error) {
 		var futures []*quorus.Future[int]
 		for i := range count {
-			futures = append(futures, quorus.Go(ctx, "item", func(ctx context.Context) (int, error) {
+			futures = append(futures, quorus.Go(ctx, fmt.Sprint("item ", i), func(ctx context.Context) (int, error) {
 				return quorus.Step(ctx, "work", func(context.Context) (int, error) { calls.Add(1); return i, nil })
 			}))
 		}

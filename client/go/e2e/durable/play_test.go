@@ -194,3 +194,39 @@ func TestAMissingNodeProgramIsExplained(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestALoopOverAMapCannotGetTheResultOfAnotherItem(t *testing.T) {
+	for name, call := range map[string]func(context.Context, string){
+		"step": func(ctx context.Context, customer string) { _, _ = quorus.Step(ctx, "charge", constant(customer)) },
+		"branch": func(ctx context.Context, customer string) {
+			_, _ = quorus.Go(ctx, "charge", constant(customer)).Wait(ctx)
+		},
+	} {
+		played := play(t, plain, func(ctx context.Context) (any, error) {
+			for customer := range map[string]bool{"ada": true, "bob": true} {
+				call(ctx, customer)
+				_ = quorus.Sleep(ctx, time.Hour)
+			}
+			return nil, nil
+		})
+		if played.Failure == nil || !strings.Contains(played.Failure.Message, "`charge` is used twice") {
+			t.Errorf("%s: got %+v", name, played)
+		}
+	}
+}
+
+func TestStepsOfBranchesWithOneNameAreAllUndone(t *testing.T) {
+	var undone []string
+	release := quorus.NewUndo("release", func(_ context.Context, seat string, _ any) error { undone = append(undone, seat); return nil })
+	play(t, plain, func(ctx context.Context) (any, error) {
+		for _, seat := range []string{"a", "b"} {
+			_, _ = quorus.Go(ctx, seat, func(ctx context.Context) (string, error) {
+				return quorus.StepWithUndo(ctx, "reserve", constant(seat), release)
+			}).Wait(ctx)
+		}
+		return nil, &quorus.TaskError{Type: "Full", NonRetryable: true}
+	}, quorus.WithUndo(release))
+	if got := strings.Join(undone, " "); got != "b a" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -36,6 +36,8 @@ type durableCall struct {
 	Publish string   `json:"publish"`
 	Value   any      `json:"value"`
 	Hold    string   `json:"hold"`
+
+	name string `json:"-"`
 }
 
 var release = quorus.NewUndo("release", func(_ context.Context, result string, in durableInput) error {
@@ -68,7 +70,13 @@ func noteAndWait(ctx context.Context, notes, word, file string) error {
 
 func durable(ctx context.Context, in durableInput) ([]any, error) {
 	results := []any{}
+	used := map[string]int{}
 	for _, call := range in.Calls {
+		// In Go, each step needs a name of its own.
+		if call.name = call.Step; used[call.Step] > 0 {
+			call.name = fmt.Sprint(call.Step, " ", used[call.Step])
+		}
+		used[call.Step]++
 		result, err := call.make(ctx, in.Notes)
 		if err != nil {
 			return nil, err
@@ -114,9 +122,9 @@ func (c durableCall) step(ctx context.Context, notes string) (any, error) {
 	var result string
 	var err error
 	if c.Undo {
-		result, err = quorus.StepWithUndo(ctx, c.Step, body, release)
+		result, err = quorus.StepWithUndo(ctx, c.name, body, release)
 	} else {
-		result, err = quorus.Step(ctx, c.Step, body)
+		result, err = quorus.Step(ctx, c.name, body)
 	}
 	if c.Bytes > 0 {
 		return nil, err

@@ -59,8 +59,18 @@ func (b *Branch) checkRepeat(name string, count int) *Mistake {
 	if count == 1 || !b.hasLoose {
 		return nil
 	}
-	const remedy = "Put the item or the round into the name, or start the goroutines with quorus.Go"
+	const remedy = "Start the goroutines with quorus.Go"
 	return Invalid("the name `%s` is used again after calls in plain goroutines, whose order differs in each attempt. %s", name, remedy)
+}
+
+// checkOnce refuses a second step or branch with one name. Only their order would tell them apart, and Go changes the
+// order of a map in each attempt. A function that repeats a name fails in each attempt, so it never ends with a wrong result.
+func checkOnce(name string, count int) *Mistake {
+	if count == 1 {
+		return nil
+	}
+	const remedy = "Put the item or the round into the name"
+	return Invalid("the name `%s` is used twice, so a later attempt could give one call the result of the other. %s", cut(name, nameBytesMax), remedy)
 }
 
 // planted turns on mistakes that the tests must find.
@@ -78,8 +88,8 @@ func (j *Journal) Go(ctx context.Context, name string, function func(context.Con
 	}
 	j.recordPending(c.branch)
 	count, mistake := c.branch.use(c, "branch", name)
-	if mistake == nil && j.replay.done() {
-		mistake = c.branch.checkRepeat(name, count)
+	if mistake == nil {
+		mistake = checkOnce(name, count)
 	}
 	if mistake != nil {
 		branch.ended, branch.err = true, j.reject(c, mistake)

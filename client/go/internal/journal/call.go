@@ -26,10 +26,12 @@ type Request struct {
 	// Input is compared with that of the recorded call, if both have one. It must have nothing secret.
 	Input []byte
 	Undo  string
-	// HidesArgs is true if the call may depend on values that the journal can't see, as a closure does.
+	// HidesArgs is true if the input of the call must not be recorded, not even as a checksum.
 	HidesArgs bool
-	Execute   func(context.Context) (*quorusv1.Payload, error)
-	Wait      *quorusv1.TaskSuspended
+	// Once is true for a closure, which may depend on any value. A branch can use its name only once.
+	Once    bool
+	Execute func(context.Context) (*quorusv1.Payload, error)
+	Wait    *quorusv1.TaskSuspended
 }
 
 // A Result is the end of a call. Its entry may have a failure.
@@ -168,6 +170,9 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 	matched := false
 	if mistake == nil {
 		matched, mistake = j.replay.match(c, mark)
+	}
+	if mistake == nil && request.Once {
+		mistake = checkOnce(name, count)
 	}
 	if mistake == nil && !matched && request.HidesArgs {
 		mistake = c.branch.checkRepeat(name, count)

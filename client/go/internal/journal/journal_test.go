@@ -66,7 +66,7 @@ func (k *task) attempt(function func(context.Context) error) Ending {
 }
 
 func (k *task) do(ctx context.Context, name string, body func() error) error {
-	result, err := k.Call(ctx, Request{Kind: stepKind, Name: name, HidesArgs: true, Execute: func(context.Context) (*quorusv1.Payload, error) {
+	result, err := k.Call(ctx, Request{Kind: stepKind, Name: name, Once: true, Execute: func(context.Context) (*quorusv1.Payload, error) {
 		return &quorusv1.Payload{Data: []byte("1")}, body()
 	}})
 	if err == nil && result.Failure != nil {
@@ -203,13 +203,8 @@ func TestMatching(t *testing.T) {
 			return nil
 		}), "two goroutines call `fetch`", "fetch")
 	})
-	scenario(t, "a name is not repeated after plain goroutines", func(k *task) {
-		k.expect(k.attempt(func(ctx context.Context) error {
-			var group sync.WaitGroup
-			group.Go(func() { _ = k.step(ctx, "fetch", 0) })
-			group.Wait()
-			return k.steps("save", "save")(ctx)
-		}), "`save` is used again", "fetch", "save")
+	scenario(t, "a name is not repeated", func(k *task) {
+		k.expect(k.attempt(k.steps("fetch", "save", "save")), "`save` is used twice", "fetch", "save")
 	})
 	scenario(t, "a mutex may demand another order", func(k *task) {
 		locked := func(first, second string) func(context.Context) error {

@@ -95,7 +95,7 @@ func (w *world) step(ctx context.Context, j *Journal, n node, name, seen string)
 		defer func() { <-w.slots }()
 	}
 	want := n.site + " after " + seen + " #"
-	result, err := j.Call(ctx, Request{Kind: stepKind, Name: name, HidesArgs: true, Execute: func(context.Context) (*quorusv1.Payload, error) {
+	result, err := j.Call(ctx, Request{Kind: stepKind, Name: name, Once: true, Execute: func(context.Context) (*quorusv1.Payload, error) {
 		w.pause()
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -127,9 +127,9 @@ func (w *world) step(ctx context.Context, j *Journal, n node, name, seen string)
 // play executes nodes. Branches use the same names for their steps. Plain goroutines need names of their own.
 func (w *world) play(ctx context.Context, j *Journal, nodes []node, seen string, unique bool) (string, error) {
 	unique = unique || slices.ContainsFunc(nodes, func(n node) bool { return n.kind == "goroutines" })
-	for _, n := range nodes {
+	for i, n := range nodes {
 		w.pause()
-		name := "same"
+		name := "call " + strconv.Itoa(i)
 		if unique {
 			name = n.site
 		}
@@ -161,11 +161,8 @@ func (w *world) play(ctx context.Context, j *Journal, nodes []node, seen string,
 // branches catches the failures of its parts.
 func (w *world) branches(ctx context.Context, j *Journal, n node, name, seen string) (string, error) {
 	var branches []*Branch
-	for _, part := range n.parts {
-		if name != "same" {
-			name = part[0].site
-		}
-		branches = append(branches, j.Go(ctx, name, func(ctx context.Context) (any, error) { return w.play(ctx, j, part, seen, false) }))
+	for i, part := range n.parts {
+		branches = append(branches, j.Go(ctx, name+"/"+strconv.Itoa(i), func(ctx context.Context) (any, error) { return w.play(ctx, j, part, seen, false) }))
 	}
 	if n.kind == "race" {
 		result, err := j.Race(ctx, branches)
