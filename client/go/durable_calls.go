@@ -348,10 +348,8 @@ func Child[Out any](ctx context.Context, workflow string, input any) (output Out
 	if err != nil {
 		return output, a.fail(journal.Invalid("the input of the child `%s`: %v", workflow, err))
 	}
-	// A checksum of a short value would reveal it.
-	if request.HidesArgs = a.keys != nil; !request.HidesArgs {
-		request.Input = plain.Data
-	}
+	// A plain checksum of a short value would reveal it.
+	request.InputKey, request.Input = a.keys.Digest(plain.Data, a.task.RunUid)
 	entry, err := a.call(ctx, request)
 	if err != nil {
 		return output, err

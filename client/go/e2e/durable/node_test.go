@@ -31,13 +31,14 @@ func constant[T any](value T) func(context.Context) (T, error) {
 func TestOnANode(t *testing.T) {
 	cluster := quorustest.Start(t)
 	for name, test := range map[string]func(*testing.T, *quorustest.Cluster){
-		"a function runs alone, and callers read it":           runsAlone,
-		"a workflow that is no function is not replaced":       keepsWorkflows,
-		"a worker that stops hands the function over":          handsOver,
-		"the journal has no secret and no encrypted value":     hidesValues,
-		"many branches keep their results and their winner":    keepsBranches,
-		"a result that is too large fails the task for good":   refusesLargeResults,
-		"a running step is recorded and undone after a cancel": undoesRunningSteps,
+		"a function runs alone, and callers read it":            runsAlone,
+		"a workflow that is no function is not replaced":        keepsWorkflows,
+		"a worker that stops hands the function over":           handsOver,
+		"the journal has no secret and no encrypted value":      hidesValues,
+		"an encrypting worker notices another input of a child": comparesEncryptedInputs,
+		"many branches keep their results and their winner":     keepsBranches,
+		"a result that is too large fails the task for good":    refusesLargeResults,
+		"a running step is recorded and undone after a cancel":  undoesRunningSteps,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -143,6 +144,20 @@ func hidesValues(t *testing.T, cluster *quorustest.Cluster) {
 	history := must(quorusv1.NewRunServiceClient(client).GetRunHistory(ctx, &quorusv1.GetRunHistoryRequest{RunId: run.ID()}))
 	if text := fmt.Sprint(history, must(run.Logs(ctx))); strings.Contains(text, "card-4111") || strings.Contains(text, "sesame-42") {
 		t.Error(text)
+	}
+}
+
+func comparesEncryptedInputs(t *testing.T, cluster *quorustest.Cluster) {
+	child := quorus.NewTask("compared-child", func(_ context.Context, n int) (int, error) { return n, nil })
+	task := quorus.NewTask("compared", func(ctx context.Context, factor int) (int, error) {
+		return child.Child(ctx, factor*int(quorus.Info(ctx).Attempt))
+	}, quorus.WithChildren(child))
+	keys := must(quorus.NewEncryption("k:"+base64.StdEncoding.EncodeToString(make([]byte, 32)), "card"))
+	cluster.WorkerWith(t, quorus.WorkerConfig{Config: quorus.Config{Encryption: keys}}, task, child)
+	client := cluster.Client(t)
+	must(must(task.Start(t.Context(), client, 0)).Result(t.Context()))
+	if _, err := must(task.Start(t.Context(), client, 1)).Result(t.Context()); !strings.Contains(fmt.Sprint(err), "with another input") {
+		t.Errorf("got %v", err)
 	}
 }
 

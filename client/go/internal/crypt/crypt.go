@@ -115,6 +115,14 @@ func digest(key []byte, parts ...[]byte) []byte {
 	return mac.Sum(nil)
 }
 
+// Digest returns the id of the first key, and a digest of the data that only this key can make. Without keys, it returns the data.
+func (k *Keys) Digest(data []byte, salt string) (id string, sum []byte) {
+	if k == nil {
+		return "", data
+	}
+	return k.firstID, digest(digest(k.byID[k.firstID].nonceKey, []byte("quorus digests")), []byte(salt), data)
+}
+
 // Encrypt encrypts the configured fields of a valid payload. The same salt and value give the same result,
 // so a repeated request is the same request. An empty salt stands for a random one.
 func (k *Keys) Encrypt(p *quorusv1.Payload, salt string) *quorusv1.Payload {

@@ -16,7 +16,6 @@ type Branch struct {
 	// position counts the calls of the branch's own goroutine.
 	position uint32
 	names    map[[2]string]*use
-	hasLoose bool
 	pending  []*pending
 	parked   bool
 	// exit is the reason why the journal has ended the goroutine.
@@ -40,7 +39,6 @@ func (b *Branch) use(c *call, kind, name string) (int, *Mistake) {
 	if b.names == nil {
 		b.names = map[[2]string]*use{}
 	}
-	b.hasLoose = b.hasLoose || !c.own
 	u := b.names[[2]string{kind, name}]
 	if u == nil {
 		u = &use{goroutine: c.goroutine}
@@ -52,15 +50,6 @@ func (b *Branch) use(c *call, kind, name string) (int, *Mistake) {
 	}
 	u.count++
 	return u.count, nil
-}
-
-// checkRepeat refuses a loop that may follow the order in which loose goroutines end, such as one over a channel.
-func (b *Branch) checkRepeat(name string, count int) *Mistake {
-	if count == 1 || !b.hasLoose {
-		return nil
-	}
-	const remedy = "Start the goroutines with quorus.Go"
-	return Invalid("the name `%s` is used again after calls in plain goroutines, whose order differs in each attempt. %s", name, remedy)
 }
 
 // checkOnce refuses a second step or branch with one name. Only their order would tell them apart, and Go changes the

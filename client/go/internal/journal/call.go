@@ -23,11 +23,11 @@ type Request struct {
 	Name string
 	// Args is part of the identity of the call. It must have nothing secret.
 	Args []byte
-	// Input is compared with that of the recorded call, if both have one. It must have nothing secret.
+	// Input is compared with that of the recorded call. It must have nothing secret.
 	Input []byte
-	Undo  string
-	// HidesArgs is true if the input of the call must not be recorded, not even as a checksum.
-	HidesArgs bool
+	// InputKey names the key if Input is a keyed digest. After a change of the key, inputs can't be compared.
+	InputKey string
+	Undo     string
 	// Once is true for a closure, which may depend on any value. A branch can use its name only once.
 	Once    bool
 	Execute func(context.Context) (*quorusv1.Payload, error)
@@ -156,7 +156,10 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 	if c.own {
 		c.branch.position++
 	}
-	mark := fingerprint{loose: !c.own, branch: c.branch.id, position: c.branch.position, call: callID(request, count), input: checksum(request.Input)}
+	mark := fingerprint{
+		loose: !c.own, branch: c.branch.id, position: c.branch.position, call: callID(request, count),
+		input: checksum(request.Input), inputKey: checksum([]byte(request.InputKey)),
+	}
 	c.entry = &Entry{
 		Kind: request.Kind, Name: name, Call: uint32(j.calls), After: uint32(j.got), Fingerprint: mark.bytes(),
 		Undo: request.Undo, StartedAt: timestamppb.New(j.config.Now()),
@@ -173,9 +176,6 @@ func (j *Journal) begin(ctx context.Context, request Request) (*call, Result, er
 	}
 	if mistake == nil && request.Once {
 		mistake = checkOnce(name, count)
-	}
-	if mistake == nil && !matched && request.HidesArgs {
-		mistake = c.branch.checkRepeat(name, count)
 	}
 	if mistake != nil {
 		return nil, Result{}, j.reject(c, mistake)

@@ -17,7 +17,7 @@ func (parent branchID) child(name string, count int) branchID {
 	return branchID(sum[:])
 }
 
-type identity [14]byte
+type identity [12]byte
 
 func callID(request Request, count int) identity {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %s%s", request.Kind, count, len(request.Name), request.Name, request.Args))
@@ -39,8 +39,10 @@ type fingerprint struct {
 	// position is the number of the call among those of the branch's own goroutine.
 	position uint32
 	call     identity
-	// input is zero if it is not known.
+	// input is zero if the call has none.
 	input uint16
+	// inputKey is the checksum of [Request.InputKey]. Inputs are compared only if it is equal.
+	inputKey uint16
 }
 
 const fingerprintBytes = 31
@@ -51,7 +53,8 @@ func (f fingerprint) bytes() []byte {
 		data[0] = 'g'
 	}
 	data = binary.BigEndian.AppendUint32(append(data, f.branch[:]...), f.position)
-	return binary.BigEndian.AppendUint16(append(data, f.call[:]...), f.input)
+	data = binary.BigEndian.AppendUint16(append(data, f.call[:]...), f.input)
+	return binary.BigEndian.AppendUint16(data, f.inputKey)
 }
 
 // fingerprintOf returns false for an entry of another library. That counts as a call of the function itself.
@@ -60,8 +63,8 @@ func fingerprintOf(entry *Entry) (fingerprint, bool) {
 	if len(data) != fingerprintBytes || data[0] != 'G' && data[0] != 'g' {
 		return fingerprint{position: entry.Call}, false
 	}
-	position, input := binary.BigEndian.Uint32(data[11:]), binary.BigEndian.Uint16(data[29:])
-	return fingerprint{data[0] == 'g', branchID(data[1:]), position, identity(data[15:]), input}, true
+	position, input, inputKey := binary.BigEndian.Uint32(data[11:]), binary.BigEndian.Uint16(data[27:]), binary.BigEndian.Uint16(data[29:])
+	return fingerprint{data[0] == 'g', branchID(data[1:]), position, identity(data[15:]), input, inputKey}, true
 }
 
 // replay gives the entries of earlier attempts to their calls, in the order of the journal.
@@ -150,7 +153,7 @@ func (r *replay) match(c *call, mark fingerprint) (bool, *Mistake) {
 		return false, orderChanged("call %d is `%s`, but an earlier attempt recorded `%s` there", mark.position, c.entry.Name, expected)
 	}
 	if found {
-		if was := r.entries[i].mark.input; was != 0 && mark.input != 0 && was != mark.input {
+		if was := r.entries[i].mark; was.inputKey == mark.inputKey && was.input != mark.input {
 			return false, orderChanged("an earlier attempt called `%s` with another input", c.entry.Name)
 		}
 		r.entries[i].call, c.index = c, i
