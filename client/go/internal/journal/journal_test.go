@@ -230,7 +230,7 @@ func TestMatching(t *testing.T) {
 			_, err := k.Go(ctx, "branch", func(ctx context.Context) (any, error) { return nil, k.step(ctx, "a", 0) }).Wait(ctx)
 			return err
 		})
-		if got := hex.EncodeToString(k.journal[0].Fingerprint); got != "47e4c1fcd8c641ce30e4a300000001192533a46db1444d4f60e548f6a60000" {
+		if got := hex.EncodeToString(k.journal[0].Fingerprint); got != "47e4c1fcd8c641ce30e4a300000001192533a46db1444d4f60e5480000e3b0" {
 			k.Errorf("got %s", got)
 		}
 	})
