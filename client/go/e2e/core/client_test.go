@@ -21,7 +21,7 @@ import (
 	"quorus.invalid/go/quorusv1"
 )
 
-func listen(t *testing.T) net.Listener {
+func listen(t testing.TB) net.Listener {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	ok(t, err)
 	t.Cleanup(func() { listener.Close() })

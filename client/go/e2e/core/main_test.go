@@ -32,7 +32,7 @@ var numbers atomic.Int64
 
 func unique(prefix string) string { return fmt.Sprintf("%s-%d", prefix, numbers.Add(1)) }
 
-func ok(t *testing.T, err error) {
+func ok(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -63,7 +63,7 @@ func digest(value any) string {
 }
 
 type plan struct {
-	Ms                  time.Duration
+	Ms                  int64
 	Effects             int
 	Checkpoint, Release bool
 	FailAttempts        int  `json:"fail_attempts"`
@@ -120,7 +120,7 @@ func (l *ledger) parts(ctx context.Context, p plan) (effects int, err error) {
 			}
 		}
 		quorus.Progress(ctx)
-		if err := pause(ctx, p.Ms*time.Millisecond/time.Duration(parts)); err != nil {
+		if err := pause(ctx, time.Duration(p.Ms)*time.Millisecond/time.Duration(parts)); err != nil {
 			return effects, err
 		}
 	}

@@ -55,8 +55,8 @@ func hold(ctx context.Context, input struct{ Notes, Until string }) (int, error)
 }
 
 // block ignores its context. Go has no event loop that it could block.
-func block(ctx context.Context, input struct{ Ms time.Duration }) (int, error) {
-	time.Sleep(input.Ms * time.Millisecond)
+func block(ctx context.Context, input struct{ Ms int64 }) (int, error) {
+	time.Sleep(time.Duration(input.Ms) * time.Millisecond)
 	return quorus.Info(ctx).Attempt, nil
 }
 
