@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"quorus.invalid/go/internal/crypt"
 	"quorus.invalid/go/internal/journal"
 	"quorus.invalid/go/internal/payload"
 	"quorus.invalid/go/internal/secret"
@@ -87,6 +88,11 @@ func publicError(err error) error {
 
 func (a *attempt) decryptEntries(entries []*journal.Entry) ([]*journal.Entry, error) {
 	if a.keys == nil {
+		for _, entry := range entries {
+			if entry.Kind == kindStep && crypt.IsWhole(entry.Value) && !journal.IsPlain(entry) {
+				return nil, decryptionFailed(errors.New("the journal is encrypted, and this worker has no keys"))
+			}
+		}
 		return entries, nil
 	}
 	plain := make([]*journal.Entry, len(entries))
@@ -133,7 +139,10 @@ func (a *attempt) appendEntries(offset int, entries []*journal.Entry) error {
 				}
 				return refusal(err)
 			}
-			entry = withValue(entry, sealed)
+			isEncrypted := !crypt.IsWhole(entry.Value) && crypt.IsWhole(sealed)
+			if entry = withValue(entry, sealed); isEncrypted {
+				entry.Fingerprint = journal.AsEncrypted(entry.Fingerprint)
+			}
 		}
 		bytes := proto.Size(entry) + entryOverhead
 		if size+bytes > maxAppendBytes {

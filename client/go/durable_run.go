@@ -3,6 +3,7 @@ package quorus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -62,15 +63,21 @@ func (t *Task[In, Out]) Start(ctx context.Context, client *Client, input In, opt
 	for _, option := range options {
 		option(&request)
 	}
+	var refusal error
 	if _, applied := client.applied.Load(t); !applied && request.WorkflowVersion == 0 {
-		if _, err := t.Apply(ctx, client); err != nil && !errors.Is(err, ErrPermissionDenied) {
-			return nil, err
+		if _, refusal = t.Apply(ctx, client); refusal != nil && !errors.Is(refusal, ErrPermissionDenied) {
+			return nil, refusal
 		}
-		client.applied.Store(t, true)
 	}
 	run, err := client.Start(ctx, t.Type(), input, options...)
+	if refusal != nil && errors.Is(err, ErrNotFound) {
+		return nil, fmt.Errorf("%w; apply it first with a key that may do so: %w", err, refusal)
+	}
 	if err != nil {
 		return nil, err
+	}
+	if request.WorkflowVersion == 0 {
+		client.applied.Store(t, true)
 	}
 	return &TaskRun[Out]{run}, nil
 }

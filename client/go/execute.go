@@ -154,20 +154,22 @@ func (a *attempt) outcomeOf(err error) *quorusv1.TaskOutcome {
 		a.logger.Warn("the function of a task has panicked", "run", a.task.RunId, "step", a.task.Step,
 			"attempt", a.task.Attempt, "error", a.masked(crash.message), "stack", a.masked(crash.stack))
 	}
-	if _, ok := errors.AsType[*TaskError](err); ok {
+	cause := a.stopCause()
+	isStop := cause != nil && (errors.Is(err, context.Canceled) || errors.Is(err, cause))
+	own, _ := errors.AsType[*TaskError](err)
+	if own != nil && !isStop {
 		return a.failed(err)
 	}
 	if errors.Is(err, ErrReleased) {
 		return released()
 	}
-	cause := a.stopCause()
 	if cause == nil {
 		return a.failed(err)
 	}
-	if !hasCrashed && !errors.Is(err, context.Canceled) && !errors.Is(err, cause) && err != ErrNothingDone {
+	if !hasCrashed && !isStop && err != ErrNothingDone {
 		a.log(fmt.Sprint(err))
 	}
-	return a.ended(errors.Is(err, ErrNothingDone))
+	return a.ended(errors.Is(err, ErrNothingDone) || own != nil && own.NothingDone)
 }
 
 // withoutTypedNil explains an error that holds a nil pointer. Its function probably meant to succeed,
@@ -196,7 +198,10 @@ func released() *quorusv1.TaskOutcome {
 func (a *attempt) failed(err error) *quorusv1.TaskOutcome {
 	failure := a.failureOf(err)
 	// Another attempt would get the same failure from the journal.
-	failure.NonRetryable = failure.NonRetryable || a.isRecorded(err)
+	if !failure.NonRetryable && a.isRecorded(err) {
+		failure.NonRetryable = true
+		a.log("the task is not retried: the function made a further call after this failure, so the journal has it")
+	}
 	// The error of one step says nothing about the steps before it.
 	failure.NothingDone = failure.NothingDone && !a.needsUndo()
 	return &quorusv1.TaskOutcome{Result: &quorusv1.TaskOutcome_Failed{Failed: failure}}

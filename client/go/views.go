@@ -16,7 +16,8 @@ import (
 // Its method Decode(&v) stores it in a variable, and String returns its text.
 //
 // As a whole input, output, signal or checkpoint, a Value passes without conversion. So it can have another
-// encoding than JSON, such as "avro". Expressions can't read such values.
+// encoding than JSON, such as "avro". Expressions can't read such values. Inside of another value, it acts like a
+// [encoding/json.RawMessage].
 type Value = payload.Value
 
 // RunStatus is the status of a run.

@@ -98,6 +98,24 @@ func TestAStoppingWorkerHandsOverItsTaskWithTheCheckpoint(t *testing.T) {
 	}
 }
 
+func TestATaskErrorThatWrapsTheStopReleasesTheTask(t *testing.T) {
+	began := make(chan struct{})
+	task := quorus.NewTask(unique("task"), func(ctx context.Context, _ any) (any, error) {
+		if quorus.Info(ctx).Attempt > 1 {
+			return nil, nil
+		}
+		close(began)
+		<-ctx.Done()
+		return nil, &quorus.TaskError{Type: "Database", Err: ctx.Err()}
+	})
+	stop := cluster.Worker(t, task)
+	run := start(t, cluster.Client(t), task, once, 0)
+	<-began
+	stop()
+	cluster.Worker(t, task)
+	ok(t, run.Result(t.Context(), nil))
+}
+
 func TestAnAttemptMayEndWithinTheGrace(t *testing.T) {
 	t.Parallel()
 	type key struct{}

@@ -36,6 +36,7 @@ func TestOnANode(t *testing.T) {
 		"a worker that stops hands the function over":           handsOver,
 		"the journal has no secret and no encrypted value":      hidesValues,
 		"an encrypting worker notices another input of a child": comparesEncryptedInputs,
+		"a worker without keys refuses an encrypted journal":    refusesEncryptedJournals,
 		"many branches keep their results and their winner":     keepsBranches,
 		"a result that is too large fails the task for good":    refusesLargeResults,
 		"a running step is recorded and undone after a cancel":  undoesRunningSteps,
@@ -157,6 +158,31 @@ func comparesEncryptedInputs(t *testing.T, cluster *quorustest.Cluster) {
 	client := cluster.Client(t)
 	must(must(task.Start(t.Context(), client, 0)).Result(t.Context()))
 	if _, err := must(task.Start(t.Context(), client, 1)).Result(t.Context()); !strings.Contains(fmt.Sprint(err), "with another input") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func refusesEncryptedJournals(t *testing.T, cluster *quorustest.Cluster) {
+	task := quorus.NewTask("keyless", func(ctx context.Context, seat string) (bool, error) {
+		got := must(quorus.Step(ctx, "reserve", constant(seat)))
+		_ = quorus.Publish(ctx, "reserved", true)
+		_, err := quorus.Receive(ctx, "go")
+		return got == seat, err
+	}, quorus.WithRetry(quorus.RetryPolicy{MaxAttempts: 1}))
+	keys := must(quorus.NewEncryption("k:"+base64.StdEncoding.EncodeToString(make([]byte, 32)), "card"))
+	stop := cluster.WorkerWith(t, quorus.WorkerConfig{Config: quorus.Config{Encryption: keys}}, task)
+	ctx, client := t.Context(), cluster.Client(t)
+	encrypted := must(task.Start(ctx, client, "12A"))
+	for range encrypted.Follow(ctx, "reserved") {
+		break
+	}
+	stop()
+	passedOn := must(task.Start(ctx, client, "{{quorus.encrypted:k:AAAA}}"))
+	if err := errors.Join(encrypted.Signal(ctx, "go", nil), passedOn.Signal(ctx, "go", nil)); err != nil {
+		t.Fatal(err)
+	}
+	cluster.Worker(t, task)
+	if _, err := encrypted.Result(ctx); !strings.Contains(fmt.Sprint(err), "DecryptionFailed") || !must(passedOn.Result(ctx)) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -230,3 +230,14 @@ func TestStepsOfBranchesWithOneNameAreAllUndone(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestAValueInsideOfAnotherStaysAsItIs(t *testing.T) {
+	type envelope struct{ Body quorus.Value }
+	played := play(t, plain, func(ctx context.Context) (any, error) {
+		got, err := quorus.Step(ctx, "a", constant(envelope{quorus.Value{Data: []byte(`{"amount":5}`)}}))
+		return map[string]any{"answer": got.Body}, err
+	})
+	if got := fmt.Sprint(played.Output); got != "map[answer:map[amount:5]]" {
+		t.Errorf("got %s of %+v", got, played)
+	}
+}

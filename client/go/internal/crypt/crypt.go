@@ -115,6 +115,11 @@ func digest(key []byte, parts ...[]byte) []byte {
 	return mac.Sum(nil)
 }
 
+// IsWhole reports whether p is encrypted as a whole.
+func IsWhole(p *quorusv1.Payload) bool {
+	return strings.HasPrefix(p.GetEncoding(), opaque) || bytes.HasPrefix(p.GetData(), []byte(`"`+marker))
+}
+
 // Digest returns the id of the first key, and a digest of the data that only this key can make. Without keys, it returns the data.
 func (k *Keys) Digest(data []byte, salt string) (id string, sum []byte) {
 	if k == nil {

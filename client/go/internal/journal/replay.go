@@ -60,11 +60,25 @@ func (f fingerprint) bytes() []byte {
 // fingerprintOf returns false for an entry of another library. That counts as a call of the function itself.
 func fingerprintOf(entry *Entry) (fingerprint, bool) {
 	data := entry.Fingerprint
-	if len(data) != fingerprintBytes || data[0] != 'G' && data[0] != 'g' {
+	if len(data) != fingerprintBytes || !slices.Contains([]byte("GgEe"), data[0]) {
 		return fingerprint{position: entry.Call}, false
 	}
 	position, input, inputKey := binary.BigEndian.Uint32(data[11:]), binary.BigEndian.Uint16(data[27:]), binary.BigEndian.Uint16(data[29:])
-	return fingerprint{data[0] == 'g', branchID(data[1:]), position, identity(data[15:]), input, inputKey}, true
+	return fingerprint{data[0] == 'g' || data[0] == 'e', branchID(data[1:]), position, identity(data[15:]), input, inputKey}, true
+}
+
+// AsEncrypted returns the fingerprint for a result that the worker has encrypted.
+func AsEncrypted(fingerprint []byte) []byte {
+	marked := slices.Clone(fingerprint)
+	marked[0] -= 'G' - 'E'
+	return marked
+}
+
+// IsPlain reports whether the result of an entry is surely the one that its step returned. That may be an encrypted
+// text, which a worker without keys passes on.
+func IsPlain(entry *Entry) bool {
+	_, ours := fingerprintOf(entry)
+	return ours && (entry.Fingerprint[0] == 'G' || entry.Fingerprint[0] == 'g')
 }
 
 // replay gives the entries of earlier attempts to their calls, in the order of the journal.

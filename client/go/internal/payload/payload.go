@@ -42,6 +42,21 @@ func (v Value) String() string {
 	return fmt.Sprintf("%d bytes of %s", len(v.Data), v.Encoding)
 }
 
+// MarshalJSON lets a value that is JSON stand inside of another one.
+func (v Value) MarshalJSON() ([]byte, error) {
+	p := &quorusv1.Payload{Data: v.Data, Encoding: v.Encoding}
+	if !IsJSON(p) {
+		return nil, fmt.Errorf("a value of %s can't stand inside of JSON", v.Encoding)
+	}
+	return Text(p), nil
+}
+
+// UnmarshalJSON keeps a part of JSON as it is.
+func (v *Value) UnmarshalJSON(text []byte) error {
+	*v = Value{Data: bytes.Clone(text)}
+	return nil
+}
+
 // IsJSON reports whether p is JSON. A nil payload is null.
 func IsJSON(p *quorusv1.Payload) bool { return p.GetEncoding() == "" || p.GetEncoding() == "json" }
 
