@@ -33,10 +33,12 @@ type host interface {
 
 // tools is what all attempts of a worker share.
 type tools struct {
-	tasks   map[string]*definition
-	secrets *secret.Store
-	keys    *crypt.Keys
-	logger  *slog.Logger
+	// stopping is closed when the worker begins to stop.
+	stopping <-chan struct{}
+	tasks    map[string]*definition
+	secrets  *secret.Store
+	keys     *crypt.Keys
+	logger   *slog.Logger
 }
 
 // attempt is the state of one attempt. All that it reports is masked.

@@ -177,7 +177,7 @@ func step[T any](ctx context.Context, request journal.Request, fn func(context.C
 	request.Execute = func(ctx context.Context) (*quorusv1.Payload, error) {
 		value, err := fn(ctx)
 		if err = withoutTypedNil(err); err != nil {
-			if errors.Is(err, ErrReleased) {
+			if a.releases(err) {
 				return nil, a.fail(ErrReleased)
 			}
 			a.log(fmt.Sprintf("the step `%s` has failed: %v", name, err))

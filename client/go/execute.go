@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os/exec"
 	"reflect"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"quorus.invalid/go/internal/payload"
@@ -23,6 +25,8 @@ const (
 	maxTextBytes = 8 << 10
 	// timeoutPatience is how long an attempt that has timed out waits for the leader to say so.
 	timeoutPatience = 2 * time.Second
+	// signalPatience is how much later than a child process the worker may notice their signal.
+	signalPatience = 500 * time.Millisecond
 )
 
 // suspension is the error with which runFunction ends an attempt as suspended. Its values are sealed already.
@@ -154,14 +158,14 @@ func (a *attempt) outcomeOf(err error) *quorusv1.TaskOutcome {
 		a.logger.Warn("the function of a task has panicked", "run", a.task.RunId, "step", a.task.Step,
 			"attempt", a.task.Attempt, "error", a.masked(crash.message), "stack", a.masked(crash.stack))
 	}
+	if a.releases(err) {
+		return released()
+	}
 	cause := a.stopCause()
 	isStop := cause != nil && (errors.Is(err, context.Canceled) || errors.Is(err, cause))
 	own, _ := errors.AsType[*TaskError](err)
 	if own != nil && !isStop {
 		return a.failed(err)
-	}
-	if errors.Is(err, ErrReleased) {
-		return released()
 	}
 	if cause == nil {
 		return a.failed(err)
@@ -170,6 +174,28 @@ func (a *attempt) outcomeOf(err error) *quorusv1.TaskOutcome {
 		a.log(fmt.Sprint(err))
 	}
 	return a.ended(errors.Is(err, ErrNothingDone) || own != nil && own.NothingDone)
+}
+
+// releases reports whether an error gives the task back. So does the death of a child process by the signal that stops
+// the worker: systemd and terminals send it to both.
+func (a *attempt) releases(err error) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || exit.ProcessState == nil {
+		return errors.Is(err, ErrReleased)
+	}
+	// A shell exits with 128 plus the number of the signal.
+	signal := syscall.Signal(exit.ExitCode() - 128)
+	if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		signal = status.Signal()
+	}
+	if signal == syscall.SIGTERM || signal == syscall.SIGINT {
+		select {
+		case <-a.stopping:
+			return true
+		case <-time.After(signalPatience):
+		}
+	}
+	return errors.Is(err, ErrReleased)
 }
 
 // withoutTypedNil explains an error that holds a nil pointer. Its function probably meant to succeed,

@@ -115,6 +115,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		return errors.New("a worker can run only once; create a new one")
 	}
 	defer w.session.Nodes.Close()
+	w.tools.stopping = ctx.Done()
 	config, values := w.session, context.WithoutCancel(ctx)
 	announce := sync.OnceFunc(func() { close(w.ready) })
 	config.Registered = func(name string) {

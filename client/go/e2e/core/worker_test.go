@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"math"
+	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
@@ -114,6 +115,32 @@ func TestATaskErrorThatWrapsTheStopReleasesTheTask(t *testing.T) {
 	stop()
 	cluster.Worker(t, task)
 	ok(t, run.Result(t.Context(), nil))
+}
+
+func TestACommandThatDiesByTheWorkersSignalReleasesTheTask(t *testing.T) {
+	t.Parallel()
+	for _, inStep := range []bool{false, true} {
+		ctx, stop := context.WithCancel(t.Context())
+		command := func(ctx context.Context) error {
+			if quorus.Info(ctx).Attempt > 1 {
+				return nil
+			}
+			stop()
+			return exec.Command("sh", "-c", "kill $$").Run()
+		}
+		task := quorus.NewTask(unique("task"), func(ctx context.Context, _ any) (any, error) {
+			if inStep {
+				return nil, quorus.Do(ctx, "command", command)
+			}
+			return nil, command(ctx)
+		})
+		worker, err := quorus.NewWorker(quorus.WorkerConfig{Config: cluster.Config(), Logger: slog.New(slog.DiscardHandler)}, task)
+		ok(t, err)
+		run := start(t, cluster.Client(t), task, once, 0)
+		ok(t, worker.Run(ctx))
+		cluster.Worker(t, task)
+		ok(t, run.Result(t.Context(), nil))
+	}
 }
 
 func TestAnAttemptMayEndWithinTheGrace(t *testing.T) {

@@ -52,7 +52,7 @@ func threeSteps(ctx context.Context, in durableInput) ([]any, error) {
 				return nil, err
 			}
 		}
-		result, err := durableCall{Step: name}.step(ctx, in.Notes)
+		result, err := durableCall{Step: name, name: name}.step(ctx, in.Notes)
 		if err != nil {
 			return nil, err
 		}
