@@ -102,7 +102,7 @@ done
 while IFS= read -r folder; do
     entries=$(find "$folder" -mindepth 1 -maxdepth 1 ! -name __pycache__ | wc -l)
     ((entries <= entries_max)) || complain "$folder: $entries entries, more than $entries_max: group them in folders"
-done < <(find . \( -name target -o -name '.?*' -o -name node_modules -o -name gen -o -name dist \) -prune -o \
+done < <(find . \( -name target -o -name '.?*' -o -name node_modules -o -name quorusv1 -o -name gen -o -name dist \) -prune -o \
     \( -name '*.rs' -o -name '*.py' -o -name '*.ts' -o -name '*.go' \) -print | sed 's|/[^/]*$||' | sort -u)
 
 # Nobody would run the examples of a crate with `doctest = false`.
