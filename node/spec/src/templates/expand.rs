@@ -96,8 +96,13 @@ impl<'t> Expander<'t> {
         });
         let used = self.checks.entry(name).or_insert_with(|| parameters::compile(name, template, self.problems)).clone();
         let known = parameters::check((path, name), &mut step.with, used.input_schema.as_ref(), self.problems);
-        let given = Parameters { known: &known, with: step.with.as_ref(), schema: used.input_schema.as_ref() };
-        given.set_fields(&format!("{path}.group.steps"), &mut group.steps, self.problems);
+        let given = step.with.as_ref().and_then(|with| serde_json::from_str(&with.json).ok()).unwrap_or_default();
+        let schema = used.input_schema.as_ref().unwrap_or(&serde_json::Value::Null);
+        Parameters { known: &known, given, schema, templates: self.templates }.set_fields(
+            &format!("{path}.group.steps"),
+            &mut group.steps,
+            self.problems,
+        );
         fixed::put_in(&format!("{path}.group"), &mut group, &known, &mut self.bytes, self.problems);
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: step.id.clone(), used });
 

@@ -154,3 +154,23 @@ fn a_shared_template_can_have_a_parameter_in_a_required_number() {
         library.load(&workflow("{steps: [{id: a, use: t, with: {n: 3}}]}"), "x.yaml").unwrap();
     }
 }
+
+#[test]
+fn a_parameter_that_is_left_out_or_wrong_shows_before_the_run_wherever_it_is_passed() {
+    let spec = |passed: &str, with: &str| {
+        let schema = "input_schema: {properties: {n: {}, limit: {}}}";
+        let step = "{id: work, task: {type: w}, retry: {max_attempts: '${input.n}'}, timeout: '${input.limit}'}";
+        let outer = format!("outer: {{{schema}, steps: [{{id: i, use: inner, with: {passed}}}]}}");
+        format!("{{templates: {{inner: {{{schema}, steps: [{step}]}}, {outer}}}, steps: [{{id: a, use: outer, with: {with}}}]}}")
+    };
+    for passed in ["{n: '${input.n}', limit: '${input.limit}'}", "'${input}'"] {
+        for (with, tries, has_timeout) in [("{}", 3, false), ("{n: 5, limit: 1h}", 5, true)] {
+            let loaded = plan(&spec(passed, with));
+            let work = loaded.plan.steps.iter().find(|step| step.id.as_str() == "a-i-work").unwrap();
+            let computes_timeout = format!("{work:?}").contains("computed_timeout: Some");
+            assert_eq!((work.kind.task().unwrap().retry.max_attempts, computes_timeout), (tries, has_timeout), "{passed} {with}");
+        }
+        assert!(refusal(&spec(passed, "{limit: soon}")).contains("the parameter `limit` does not fit"), "{passed}");
+    }
+    assert!(refusal(&spec("{}", "{}").replace("input.n}", "input.n + 1}")).contains("write only `${input.NAME}`"));
+}

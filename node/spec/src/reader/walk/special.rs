@@ -86,13 +86,19 @@ impl Walk {
         Some(step)
     }
 
-    /// Notes `${input.NAME}` in a field that takes no text. `None` for any other value or field, and outside of templates.
+    /// Notes `${input.NAME}` in a field that takes no text, and refuses other expressions there. `None` for any other value or field,
+    /// and outside of templates.
     pub(super) fn note_parameter(&mut self, node: &Node, path: &str) -> Option<()> {
         let (step, noted) = self.steps.last_mut()?;
-        let (name, field) = (crate::templates::fixed::parameter(&text_of(node)?.text)?, path.strip_prefix(step.as_str())?);
-        let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        schema::fields_to_parameter(field).filter(|_| is_name)?;
-        noted.insert(prost_reflect::MapKey::String(field.to_owned()), Wire::String(name.to_owned()));
+        let (text, field) = (&text_of(node).filter(|scalar| scalar.text.contains("${"))?.text, path.strip_prefix(step.as_str())?);
+        schema::fields_to_parameter(field)?;
+        match crate::templates::fixed::parameter(text).filter(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')) {
+            Some(name) => drop(noted.insert(prost_reflect::MapKey::String(field.to_owned()), Wire::String(name.to_owned()))),
+            None => {
+                let message = format!("{} takes a value or a parameter, and no other expression", self.place(path));
+                self.findings.push(Finding::error("wrong-type", path, node.span, message).hint("write only `${input.NAME}`"));
+            }
+        }
         Some(())
     }
 
