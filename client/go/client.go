@@ -156,7 +156,7 @@ func (c *Client) withAllMistakes(ctx context.Context, source *quorusv1.Source, e
 	if !ok || failure.Reason != "INVALID_WORKFLOW" {
 		return err
 	}
-	request := &quorusv1.PlanWorkflowRequest{Definition: &quorusv1.PlanWorkflowRequest_Source{Source: source}}
+	request := &quorusv1.PlanWorkflowRequest{Definition: &quorusv1.PlanWorkflowRequest_Source{Source: source}, Namespace: c.namespace}
 	var plan quorusv1.PlanWorkflowResponse
 	if c.call(ctx, quorusv1.WorkflowService_PlanWorkflow_FullMethodName, request, &plan) == nil {
 		if all := violationsOf(slices.DeleteFunc(plan.Problems, (*quorusv1.Problem).GetWarning)); len(all) >= len(failure.Violations) {

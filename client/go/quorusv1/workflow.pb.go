@@ -1590,6 +1590,8 @@ type Step struct {
 	OutputSchema *JsonValue `protobuf:"bytes,17,opt,name=output_schema,json=outputSchema,proto3" json:"output_schema,omitempty"`
 	// Declares that the step changes nothing, so that a dry run executes it. Quorus does not check that. Only for `task` and `http`. Since format 4.
 	ReadOnly bool `protobuf:"varint,70,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// In a template: the parameters of fields that take no text, by paths such as "retry.max_attempts". In YAML, write `${input.NAME}` in the field. Since format 5.
+	FromParameters map[string]string `protobuf:"bytes,71,rep,name=from_parameters,json=fromParameters,proto3" json:"from_parameters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The kind of the step. Exactly one is required.
 	//
 	// Types that are valid to be assigned to Kind:
@@ -1774,6 +1776,13 @@ func (x *Step) GetReadOnly() bool {
 		return x.ReadOnly
 	}
 	return false
+}
+
+func (x *Step) GetFromParameters() map[string]string {
+	if x != nil {
+		return x.FromParameters
+	}
+	return nil
 }
 
 func (x *Step) GetKind() isStep_Kind {
@@ -5456,7 +5465,9 @@ type PlanWorkflowRequest struct {
 	//	*PlanWorkflowRequest_Source
 	Definition isPlanWorkflowRequest_Definition `protobuf_oneof:"definition"`
 	// Refused if it does not fit the workflow's `input_schema`. Not looked at if it is not set.
-	Input         *Payload `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
+	Input *Payload `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
+	// The namespace of a definition that names none. Default: "default". Nodes of 0.3.0 ignore it.
+	Namespace     string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5521,6 +5532,13 @@ func (x *PlanWorkflowRequest) GetInput() *Payload {
 		return x.Input
 	}
 	return nil
+}
+
+func (x *PlanWorkflowRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
 }
 
 type isPlanWorkflowRequest_Definition interface {
@@ -6130,7 +6148,7 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\bTemplate\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\tR\x04json\"\x1f\n" +
 	"\tJsonValue\x12\x12\n" +
-	"\x04json\x18\x01 \x01(\tR\x04json\"\xbc\f\n" +
+	"\x04json\x18\x01 \x01(\tR\x04json\"\xcd\r\n" +
 	"\x04Step\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x05needs\x18\x02 \x03(\v2\x0f.quorus.v1.NeedR\x05needs\x12\x0e\n" +
@@ -6153,7 +6171,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x12point_of_no_return\x18\x0f \x01(\bR\x0fpointOfNoReturn\x12\x16\n" +
 	"\x06limits\x18\x10 \x03(\tR\x06limits\x129\n" +
 	"\routput_schema\x18\x11 \x01(\v2\x14.quorus.v1.JsonValueR\foutputSchema\x12\x1b\n" +
-	"\tread_only\x18F \x01(\bR\breadOnly\x12)\n" +
+	"\tread_only\x18F \x01(\bR\breadOnly\x12L\n" +
+	"\x0ffrom_parameters\x18G \x03(\v2#.quorus.v1.Step.FromParametersEntryR\x0efromParameters\x12)\n" +
 	"\x04task\x18\x14 \x01(\v2\x13.quorus.v1.TaskStepH\x00R\x04task\x12)\n" +
 	"\x04wait\x18\x15 \x01(\v2\x13.quorus.v1.WaitStepH\x00R\x04wait\x12'\n" +
 	"\x03set\x18\x16 \x01(\v2\x13.quorus.v1.TemplateH\x00R\x03set\x12)\n" +
@@ -6169,6 +6188,9 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x04fail\x18  \x01(\v2\x13.quorus.v1.FailStepH\x00R\x04fail\x12&\n" +
 	"\x03use\x18! \x01(\v2\x12.quorus.v1.UseStepH\x00R\x03use\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
+	"\x13FromParametersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
 	"\x04kind\"R\n" +
@@ -6448,11 +6470,12 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x122\n" +
 	"\tprincipal\x18\x03 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"2\n" +
 	"\x16ResumeWorkflowResponse\x12\x18\n" +
-	"\achanged\x18\x01 \x01(\bR\achanged\"\xad\x01\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\"\xcb\x01\n" +
 	"\x13PlanWorkflowRequest\x121\n" +
 	"\bworkflow\x18\x01 \x01(\v2\x13.quorus.v1.WorkflowH\x00R\bworkflow\x12+\n" +
 	"\x06source\x18\x02 \x01(\v2\x11.quorus.v1.SourceH\x00R\x06source\x12(\n" +
-	"\x05input\x18\x03 \x01(\v2\x12.quorus.v1.PayloadR\x05inputB\f\n" +
+	"\x05input\x18\x03 \x01(\v2\x12.quorus.v1.PayloadR\x05input\x12\x1c\n" +
+	"\tnamespace\x18\x04 \x01(\tR\tnamespaceB\f\n" +
 	"\n" +
 	"definition\"\xbf\x01\n" +
 	"\x14PlanWorkflowResponse\x12,\n" +
@@ -6570,7 +6593,7 @@ func file_quorus_v1_workflow_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_workflow_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_quorus_v1_workflow_proto_goTypes = []any{
 	(OnStepFailure)(0),                   // 0: quorus.v1.OnStepFailure
 	(OnFailure)(0),                       // 1: quorus.v1.OnFailure
@@ -6649,35 +6672,36 @@ var file_quorus_v1_workflow_proto_goTypes = []any{
 	nil,                                  // 74: quorus.v1.WorkflowSpec.TemplatesEntry
 	nil,                                  // 75: quorus.v1.StepDefaults.HeadersEntry
 	nil,                                  // 76: quorus.v1.Step.LabelsEntry
-	nil,                                  // 77: quorus.v1.Compensation.LabelsEntry
-	nil,                                  // 78: quorus.v1.TaskStep.SelectorsEntry
-	nil,                                  // 79: quorus.v1.HttpStep.HeadersEntry
-	nil,                                  // 80: quorus.v1.ClientCredentials.ParametersEntry
-	nil,                                  // 81: quorus.v1.GateStep.QueriesEntry
-	nil,                                  // 82: quorus.v1.PrometheusQuery.HeadersEntry
-	nil,                                  // 83: quorus.v1.HttpQuery.HeadersEntry
-	nil,                                  // 84: quorus.v1.EmitSink.HeadersEntry
-	(*durationpb.Duration)(nil),          // 85: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),        // 86: google.protobuf.Timestamp
-	(*Principal)(nil),                    // 87: quorus.v1.Principal
-	(*Switched)(nil),                     // 88: quorus.v1.Switched
-	(*Payload)(nil),                      // 89: quorus.v1.Payload
+	nil,                                  // 77: quorus.v1.Step.FromParametersEntry
+	nil,                                  // 78: quorus.v1.Compensation.LabelsEntry
+	nil,                                  // 79: quorus.v1.TaskStep.SelectorsEntry
+	nil,                                  // 80: quorus.v1.HttpStep.HeadersEntry
+	nil,                                  // 81: quorus.v1.ClientCredentials.ParametersEntry
+	nil,                                  // 82: quorus.v1.GateStep.QueriesEntry
+	nil,                                  // 83: quorus.v1.PrometheusQuery.HeadersEntry
+	nil,                                  // 84: quorus.v1.HttpQuery.HeadersEntry
+	nil,                                  // 85: quorus.v1.EmitSink.HeadersEntry
+	(*durationpb.Duration)(nil),          // 86: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 87: google.protobuf.Timestamp
+	(*Principal)(nil),                    // 88: quorus.v1.Principal
+	(*Switched)(nil),                     // 89: quorus.v1.Switched
+	(*Payload)(nil),                      // 90: quorus.v1.Payload
 }
 var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	13,  // 0: quorus.v1.Workflow.metadata:type_name -> quorus.v1.Metadata
 	14,  // 1: quorus.v1.Workflow.spec:type_name -> quorus.v1.WorkflowSpec
 	71,  // 2: quorus.v1.Metadata.labels:type_name -> quorus.v1.Metadata.LabelsEntry
-	85,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
+	86,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
 	22,  // 4: quorus.v1.WorkflowSpec.steps:type_name -> quorus.v1.Step
 	20,  // 5: quorus.v1.WorkflowSpec.output:type_name -> quorus.v1.Template
 	21,  // 6: quorus.v1.WorkflowSpec.input_schema:type_name -> quorus.v1.JsonValue
-	85,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
+	86,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
 	1,   // 8: quorus.v1.WorkflowSpec.on_failure:type_name -> quorus.v1.OnFailure
 	18,  // 9: quorus.v1.WorkflowSpec.concurrency:type_name -> quorus.v1.Concurrency
 	22,  // 10: quorus.v1.WorkflowSpec.finally:type_name -> quorus.v1.Step
 	22,  // 11: quorus.v1.WorkflowSpec.on_attention:type_name -> quorus.v1.Step
 	72,  // 12: quorus.v1.WorkflowSpec.signals:type_name -> quorus.v1.WorkflowSpec.SignalsEntry
-	85,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
+	86,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
 	19,  // 14: quorus.v1.WorkflowSpec.budget:type_name -> quorus.v1.Budget
 	17,  // 15: quorus.v1.WorkflowSpec.expect:type_name -> quorus.v1.Expect
 	73,  // 16: quorus.v1.WorkflowSpec.constants:type_name -> quorus.v1.WorkflowSpec.ConstantsEntry
@@ -6688,156 +6712,157 @@ var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	22,  // 21: quorus.v1.TemplateSpec.steps:type_name -> quorus.v1.Step
 	20,  // 22: quorus.v1.TemplateSpec.output:type_name -> quorus.v1.Template
 	50,  // 23: quorus.v1.StepDefaults.retry:type_name -> quorus.v1.RetryPolicy
-	85,  // 24: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
-	85,  // 25: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
-	85,  // 26: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
-	85,  // 27: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
+	86,  // 24: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
+	86,  // 25: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
+	86,  // 26: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
+	86,  // 27: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
 	27,  // 28: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
 	20,  // 29: quorus.v1.StepDefaults.exec:type_name -> quorus.v1.Template
 	75,  // 30: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
-	85,  // 31: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
+	86,  // 31: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
 	2,   // 32: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
-	85,  // 33: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
+	86,  // 33: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
 	3,   // 34: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
 	11,  // 35: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
 	24,  // 36: quorus.v1.Step.needs:type_name -> quorus.v1.Need
 	20,  // 37: quorus.v1.Step.with:type_name -> quorus.v1.Template
 	50,  // 38: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
-	85,  // 39: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
-	85,  // 40: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	85,  // 41: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
-	85,  // 42: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
+	86,  // 39: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
+	86,  // 40: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	86,  // 41: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
+	86,  // 42: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
 	76,  // 43: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
 	5,   // 44: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
 	25,  // 45: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
 	26,  // 46: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
 	21,  // 47: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
-	27,  // 48: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
-	29,  // 49: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
-	20,  // 50: quorus.v1.Step.set:type_name -> quorus.v1.Template
-	30,  // 51: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
-	35,  // 52: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
-	36,  // 53: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
-	37,  // 54: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
-	41,  // 55: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
-	43,  // 56: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
-	44,  // 57: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
-	45,  // 58: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
-	46,  // 59: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
-	49,  // 60: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
-	23,  // 61: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
-	16,  // 62: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
-	4,   // 63: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
-	20,  // 64: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
-	50,  // 65: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
-	85,  // 66: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
-	85,  // 67: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
-	85,  // 68: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
-	85,  // 69: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
-	77,  // 70: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
-	27,  // 71: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
-	30,  // 72: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
-	37,  // 73: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
-	46,  // 74: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
-	78,  // 75: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
-	28,  // 76: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
-	85,  // 77: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
-	85,  // 78: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
-	85,  // 79: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
-	79,  // 80: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
-	20,  // 81: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
-	6,   // 82: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
-	20,  // 83: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
-	20,  // 84: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
-	31,  // 85: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
-	32,  // 86: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
-	33,  // 87: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
-	34,  // 88: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
-	80,  // 89: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
-	39,  // 90: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 91: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
-	81,  // 92: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
-	85,  // 93: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
-	85,  // 94: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
-	7,   // 95: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
-	39,  // 96: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 97: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
-	82,  // 98: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
-	83,  // 99: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
-	22,  // 100: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
-	20,  // 101: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
-	42,  // 102: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
-	37,  // 103: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
-	85,  // 104: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
-	20,  // 105: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
-	22,  // 106: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
-	85,  // 107: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
-	8,   // 108: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
-	20,  // 109: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
-	22,  // 110: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
-	85,  // 111: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
-	20,  // 112: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
-	20,  // 113: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
-	20,  // 114: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
-	9,   // 115: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
-	20,  // 116: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
-	20,  // 117: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
-	47,  // 118: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
-	48,  // 119: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
-	84,  // 120: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
-	20,  // 121: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
-	85,  // 122: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
-	85,  // 123: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
-	10,  // 124: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
-	12,  // 125: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
-	86,  // 126: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
-	87,  // 127: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
-	88,  // 128: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
-	12,  // 129: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 130: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
-	87,  // 131: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	52,  // 132: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	68,  // 133: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	52,  // 134: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	52,  // 135: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
-	87,  // 136: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	68,  // 137: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	87,  // 138: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	87,  // 139: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	12,  // 140: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 141: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
-	89,  // 142: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
-	67,  // 143: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
-	68,  // 144: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
-	50,  // 145: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
-	85,  // 146: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
-	85,  // 147: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
-	52,  // 148: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
-	21,  // 149: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
-	21,  // 150: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
-	15,  // 151: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
-	38,  // 152: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
-	53,  // 153: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
-	55,  // 154: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
-	57,  // 155: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
-	69,  // 156: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
-	59,  // 157: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
-	65,  // 158: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
-	61,  // 159: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
-	63,  // 160: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
-	54,  // 161: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
-	56,  // 162: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
-	58,  // 163: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
-	70,  // 164: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
-	60,  // 165: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
-	66,  // 166: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
-	62,  // 167: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
-	64,  // 168: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
-	161, // [161:169] is the sub-list for method output_type
-	153, // [153:161] is the sub-list for method input_type
-	153, // [153:153] is the sub-list for extension type_name
-	153, // [153:153] is the sub-list for extension extendee
-	0,   // [0:153] is the sub-list for field type_name
+	77,  // 48: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
+	27,  // 49: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
+	29,  // 50: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
+	20,  // 51: quorus.v1.Step.set:type_name -> quorus.v1.Template
+	30,  // 52: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
+	35,  // 53: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
+	36,  // 54: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
+	37,  // 55: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
+	41,  // 56: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
+	43,  // 57: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
+	44,  // 58: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
+	45,  // 59: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
+	46,  // 60: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
+	49,  // 61: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
+	23,  // 62: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
+	16,  // 63: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
+	4,   // 64: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
+	20,  // 65: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
+	50,  // 66: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
+	86,  // 67: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
+	86,  // 68: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
+	86,  // 69: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
+	86,  // 70: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
+	78,  // 71: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
+	27,  // 72: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
+	30,  // 73: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
+	37,  // 74: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
+	46,  // 75: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
+	79,  // 76: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
+	28,  // 77: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
+	86,  // 78: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
+	86,  // 79: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
+	86,  // 80: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
+	80,  // 81: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
+	20,  // 82: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
+	6,   // 83: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
+	20,  // 84: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
+	20,  // 85: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
+	31,  // 86: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
+	32,  // 87: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
+	33,  // 88: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
+	34,  // 89: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
+	81,  // 90: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
+	39,  // 91: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 92: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
+	82,  // 93: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
+	86,  // 94: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
+	86,  // 95: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
+	7,   // 96: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
+	39,  // 97: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 98: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
+	83,  // 99: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
+	84,  // 100: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
+	22,  // 101: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
+	20,  // 102: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
+	42,  // 103: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
+	37,  // 104: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
+	86,  // 105: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
+	20,  // 106: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
+	22,  // 107: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
+	86,  // 108: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
+	8,   // 109: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
+	20,  // 110: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
+	22,  // 111: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
+	86,  // 112: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
+	20,  // 113: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
+	20,  // 114: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
+	20,  // 115: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
+	9,   // 116: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
+	20,  // 117: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
+	20,  // 118: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
+	47,  // 119: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
+	48,  // 120: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
+	85,  // 121: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
+	20,  // 122: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
+	86,  // 123: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
+	86,  // 124: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
+	10,  // 125: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
+	12,  // 126: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
+	87,  // 127: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
+	88,  // 128: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
+	89,  // 129: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
+	12,  // 130: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 131: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
+	88,  // 132: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	52,  // 133: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	68,  // 134: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	52,  // 135: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	52,  // 136: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
+	88,  // 137: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	68,  // 138: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	88,  // 139: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	88,  // 140: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	12,  // 141: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 142: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
+	90,  // 143: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
+	67,  // 144: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
+	68,  // 145: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
+	50,  // 146: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
+	86,  // 147: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
+	86,  // 148: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
+	52,  // 149: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
+	21,  // 150: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
+	21,  // 151: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
+	15,  // 152: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
+	38,  // 153: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
+	53,  // 154: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
+	55,  // 155: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
+	57,  // 156: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
+	69,  // 157: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
+	59,  // 158: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
+	65,  // 159: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
+	61,  // 160: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
+	63,  // 161: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
+	54,  // 162: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
+	56,  // 163: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
+	58,  // 164: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
+	70,  // 165: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
+	60,  // 166: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
+	66,  // 167: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
+	62,  // 168: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
+	64,  // 169: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
+	162, // [162:170] is the sub-list for method output_type
+	154, // [154:162] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_workflow_proto_init() }
@@ -6905,7 +6930,7 @@ func file_quorus_v1_workflow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_workflow_proto_rawDesc), len(file_quorus_v1_workflow_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   73,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,9 +21,9 @@ impl Client {
     /// version.
     pub async fn apply_workflow(&self, mut request: v1::ApplyWorkflowRequest) -> Result<v1::ApplyWorkflowResponse, Error> {
         fill::principal(self, &mut request.principal);
-        let definition = request.definition.clone();
+        let sent = request.clone();
         match self.call(request, rpc!(workflow_service_client::WorkflowServiceClient::apply_workflow)).await {
-            Err(error) => Err(self.with_all_mistakes(error, definition).await),
+            Err(error) => Err(self.with_all_mistakes(error, sent).await),
             applied => applied,
         }
     }

@@ -87,7 +87,8 @@ impl Client {
 
     /// Adds the missing mistakes to an error about a definition, if the error had no room for all
     /// of them.
-    pub(super) async fn with_all_mistakes(&self, error: Error, definition: Option<apply_workflow_request::Definition>) -> Error {
+    pub(super) async fn with_all_mistakes(&self, error: Error, request: v1::ApplyWorkflowRequest) -> Error {
+        let v1::ApplyWorkflowRequest { definition, namespace, .. } = request;
         let Error::Api(mut refusal) = error else { return error };
         if refusal.reason != "INVALID_WORKFLOW" || !refusal.metadata.contains_key("listed") {
             return Error::Api(refusal);
@@ -97,7 +98,7 @@ impl Client {
             apply_workflow_request::Definition::Source(source) => plan_workflow_request::Definition::Source(source),
         });
         // If the plan can't be fetched, the error keeps the mistakes that it has.
-        if let Ok(plan) = self.plan_workflow(v1::PlanWorkflowRequest { definition, input: None }).await {
+        if let Ok(plan) = self.plan_workflow(v1::PlanWorkflowRequest { definition, input: None, namespace }).await {
             let mistakes: Vec<_> = plan.problems.into_iter().filter(|problem| !problem.warning).map(violation).collect();
             if mistakes.len() > refusal.violations.len() {
                 refusal.message = format!("the workflow has {} mistakes", mistakes.len());

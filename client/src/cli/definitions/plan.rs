@@ -90,7 +90,7 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
     let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?;
     let input = input.map(|text| v1::Payload { data: text.into(), encoding: "json".to_owned() });
     let client = client::connect(globals)?;
-    let mut plan = client.plan_workflow(v1::PlanWorkflowRequest { definition, input }).await?;
+    let mut plan = client.plan_workflow(v1::PlanWorkflowRequest { definition, input, ..Default::default() }).await?;
     if globals.output == Format::Table || plan.steps.is_empty() {
         let found: Vec<_> = plan.problems.iter().map(|problem| Diagnostic::from_problem(problem, &source.text, &source.name)).collect();
         term::note(&render_all(&found, &source.text, true));
@@ -100,7 +100,7 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
     }
     // The `match` of a limit can read the namespace. The text had to be sent, too, because only its problems have lines.
     if let Some(workflow) = in_namespace.and_then(|workflow| in_other_namespace(workflow, globals)) {
-        let request = v1::PlanWorkflowRequest { definition: Some(Definition::Workflow(workflow)), input: None };
+        let request = v1::PlanWorkflowRequest { definition: Some(Definition::Workflow(workflow)), ..Default::default() };
         let there = client.plan_workflow(request).await?;
         for (step, there) in plan.steps.iter_mut().zip(there.steps) {
             step.limits = there.limits;

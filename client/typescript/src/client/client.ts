@@ -174,11 +174,10 @@ export class Client implements Disposable {
     } catch (error) {
       if (!(error instanceof ApiError && error.reason === "INVALID_WORKFLOW")) throw error;
       // An error has room for only a few mistakes. The plan has all.
-      const plan = await session.call(WorkflowService.method.planWorkflow, { definition }, options).catch(() => {});
+      const request = { definition, namespace };
+      const plan = await session.call(WorkflowService.method.planWorkflow, request, options).catch(() => {});
       const planned = plan?.problems.filter(({ warning }) => !warning).map((problem) => violationOf(problem, isText));
-      // A plan takes no namespace, so it may find other templates, and other mistakes.
-      const areSame = namespace === "default" || error.message.includes(` ${planned?.length} mistakes`);
-      const violations = areSame && planned && planned.length >= error.violations.length ? planned : error.violations;
+      const violations = planned && planned.length >= error.violations.length ? planned : error.violations;
       if (violations.length === 0) throw error;
       const lines = violations.map(({ field, description }) => `\n  ${field && `${field}: `}${description}`);
       throw new ApiError(error.code, `the workflow is not valid:${lines.join("")}`, {

@@ -234,7 +234,7 @@ impl WorkflowService for Api {
             v1::plan_workflow_request::Definition::Workflow(workflow) => DefinitionSource::Message(workflow.into()),
             v1::plan_workflow_request::Definition::Source(source) => DefinitionSource::Text(source),
         });
-        let Checked { workflow, plan, warnings } = match check_with_templates(&self.context, definition, "").await? {
+        let Checked { workflow, plan, warnings } = match check_with_templates(&self.context, definition, &message.namespace).await? {
             Ok(checked) => checked,
             Err(mut problems) => {
                 size_limit.problems(&mut problems);

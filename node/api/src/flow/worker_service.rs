@@ -129,7 +129,7 @@ fn bind(register: &mut RegisterWorker) -> Result<(), Status> {
     }
     if !register.name.starts_with(name_prefix) {
         return Err(refused(format!(
-            "may not run a worker {:?}: with its key, names begin with {name_prefix:?}; choose one with --name",
+            "may not run a worker {:?}: with its key, names begin with {name_prefix:?}; choose one with --name, or with the name option of the library",
             register.name
         )));
     }

@@ -83,3 +83,26 @@ async fn a_failed_item_in_a_template_is_redriven_with_the_parameters_of_its_use(
     user.until_run(&again, "succeeded").await;
     has(&user.ok(&format!("runs logs {again}")), &["found it"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_text_gets_the_namespace_of_its_request_and_the_templates_there() {
+    use quorus_proto::v1;
+
+    let cluster = Cluster::start(1).await;
+    let (user, client) = (User::admin(&cluster), cluster.client());
+    user.ends(true, "apply -n shop -f -", &doc("Template", "t", "steps: [{id: b, set: 1}]"));
+    let source = v1::Source { text: doc("Workflow", "w", "steps: [{id: a, use: t}]"), name: "w.yaml".into() };
+    for (namespace, codes) in [("shop", &[][..]), ("", &["unknown-template"])] {
+        let definition = Some(v1::plan_workflow_request::Definition::Source(source.clone()));
+        let plan = client.plan_workflow(v1::PlanWorkflowRequest { definition, namespace: namespace.into(), input: None }).await.unwrap();
+        assert_eq!(plan.problems.iter().map(|problem| problem.code.as_str()).collect::<Vec<_>>(), codes);
+    }
+    let definition = Some(v1::apply_workflow_request::Definition::Source(source.clone()));
+    let request = v1::ApplyWorkflowRequest { definition, namespace: "shop".into(), ..Default::default() };
+    assert!(client.apply_workflow(request.clone()).await.unwrap().changed);
+    super::has(&user.ends(true, "apply -n shop -f -", &source.text), &["unchanged"]);
+    let plain = v1::Source { text: doc("Workflow", "w", "steps: [{id: a, set: 1}]"), ..source };
+    let definition = Some(v1::apply_workflow_request::Definition::Source(plain));
+    let error = client.apply_workflow(v1::ApplyWorkflowRequest { definition, namespace: "No Name".into(), ..request }).await.unwrap_err();
+    assert_eq!(error.reason(), "INVALID_WORKFLOW", "{error}");
+}

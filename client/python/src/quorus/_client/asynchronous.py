@@ -150,11 +150,9 @@ class AsyncClient:
 
     async def _add_all_mistakes(self, error: ApiError, source: Mapping[str, str], namespace: str) -> None:
         with contextlib.suppress(QuorusError):
-            plan = await self._session.call("WorkflowService/PlanWorkflow", source=source)
+            plan = await self._session.call("WorkflowService/PlanWorkflow", source=source, namespace=namespace)
             mistakes = [models.violation_from(problem) for problem in plan.problems if not problem.warning]
-            # A plan takes no namespace, so it may find other templates, and other mistakes.
-            are_same = namespace == "default" or f" {len(mistakes)} mistakes" in error.message
-            if are_same and len(mistakes) > len(error.violations):
+            if len(mistakes) > len(error.violations):
                 error.message, error.violations = f"the workflow has {len(mistakes)} mistakes", mistakes
                 del error.metadata["listed"]
 

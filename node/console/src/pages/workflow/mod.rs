@@ -85,7 +85,7 @@ async fn read(visitor: &Visitor, params: &Params, version: u64) -> Result<Workfl
 /// The plan of a definition.
 async fn plan(visitor: &Visitor, workflow: Option<v1::Workflow>) -> Result<v1::PlanWorkflowResponse, Status> {
     let definition = workflow.map(v1::plan_workflow_request::Definition::Workflow);
-    let plan = visitor.api.workflows().plan_workflow(v1::PlanWorkflowRequest { definition, input: None }).await?.into_inner();
+    let plan = visitor.api.workflows().plan_workflow(v1::PlanWorkflowRequest { definition, ..Default::default() }).await?.into_inner();
     match plan.problems.iter().find(|problem| !problem.warning) {
         Some(problem) => Err(Status::failed_precondition(format!("{}: {}", problem.path, problem.message))),
         None => Ok(plan),
