@@ -12,6 +12,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use quorus_engine::RunUid;
+use quorus_node_base::config::setting::SHARDS_MAX;
 use quorus_node_leader::actors::PlanCache;
 use quorus_node_request::wire::{history_event, to_proto};
 use quorus_node_state::{
@@ -110,6 +111,10 @@ impl ReplicaExport {
 
     /// Like [`Self::open`], with an earlier view of the disk.
     pub fn of_view(view: Box<dyn View>, disk: Arc<dyn Disk>, plans: PlanCache, node: NodeId, shard: GroupId) -> Result<Self, ExportError> {
+        // The search for the group tries each lower number, and any caller can choose the shard.
+        if u64::from(shard) > SHARDS_MAX {
+            return Err(ExportError::NoReplica { shard });
+        }
         let group = stored_group(&*view, shard).map_err(StoreError::from)?.ok_or(ExportError::NoReplica { shard })?;
         let applied = applied_state(&*view, group)?.ok_or(ExportError::NoReplica { shard })?;
         let stage = Stage::Hashing { hash: Sha256::new(), next: Bytes::copy_from_slice(&shard.to_be_bytes()), runs: 0 };

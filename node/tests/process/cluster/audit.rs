@@ -70,8 +70,10 @@ async fn replicas_with_the_same_index_have_the_same_digest_and_the_history_that_
     }
     assert_eq!(seen, started.len());
 
-    let nothing = export_replica(&cluster.endpoint_of(1), 99).await.unwrap_err();
-    assert_eq!(nothing.reason(), "REPLICA_NOT_FOUND");
+    for shard in [99, u32::MAX] {
+        let nothing = export_replica(&cluster.endpoint_of(1), shard).await.unwrap_err();
+        assert_eq!(nothing.reason(), "REPLICA_NOT_FOUND");
+    }
 
     // A node without a majority still exports its replica.
     cluster.kill(2);
