@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	quorus "quorus.invalid/go"
+	"quorus.invalid/go/quorusv1"
 )
 
 type unreadable struct{}
@@ -272,4 +273,23 @@ func TestAWorkerWithoutANodeStopsWithItsContext(t *testing.T) {
 	worker, err := quorus.NewWorker(quorus.WorkerConfig{Config: config, Logger: logger}, task)
 	ok(t, err)
 	ok(t, worker.Run(ctx))
+}
+
+func TestTheLibraryRefusesTheNestingThatNodesRefuse(t *testing.T) {
+	t.Parallel()
+	nested := func(levels int) json.RawMessage {
+		return json.RawMessage(strings.Repeat("[", levels) + `"[[{"` + strings.Repeat("]", levels))
+	}
+	client, name := cluster.Client(t), unique("flow")
+	_, err := client.Apply(t.Context(), workflow(name, "{id: a, set: 1}", "${steps.a.output}"))
+	ok(t, err)
+	_, err = client.Start(t.Context(), name, nested(127))
+	ok(t, err)
+	if _, err := client.Start(t.Context(), name, nested(128)); !errors.Is(err, quorus.ErrInvalidValue) {
+		t.Errorf("got %v", err)
+	}
+	request := &quorusv1.StartRunRequest{Workflow: name, Input: &quorusv1.Payload{Data: nested(128)}}
+	if _, err := quorusv1.NewRunServiceClient(client).StartRun(t.Context(), request); err == nil {
+		t.Error("nodes take more levels than the library")
+	}
 }

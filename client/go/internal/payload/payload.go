@@ -114,6 +114,9 @@ func Encode(value any) (*quorusv1.Payload, error) {
 	if !utf8.Valid(text) {
 		return nil, errNotUTF8
 	}
+	if isTooDeep(text) {
+		return nil, invalid("it has more than %d levels of lists and objects, which nodes refuse", maxDepth)
+	}
 	hasLongNumber := hasDigits(text, 19)
 	var seen findings
 	if facts.hasInterface || hasLongNumber || bytes.Contains(text, []byte(`\ufffd`)) {
@@ -125,6 +128,27 @@ func Encode(value any) (*quorusv1.Payload, error) {
 		return withShortIntegers(text, seen.largeFloats)
 	}
 	return JSON(text), nil
+}
+
+// maxDepth is how deep nodes let a value be nested.
+const maxDepth = 127
+
+func isTooDeep(text []byte) bool {
+	if bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) <= maxDepth {
+		return false
+	}
+	depth := 0
+	for _, c := range ReplaceScalars(text, func([]byte) []byte { return nil }) {
+		switch c {
+		case '[', '{':
+			if depth++; depth > maxDepth {
+				return true
+			}
+		case ']', '}':
+			depth--
+		}
+	}
+	return false
 }
 
 // withShortIntegers refuses integers beyond 64 bits, as nodes do. encoding/json also writes floats below 1e21
