@@ -67,8 +67,8 @@ impl Fetched {
         Ok(Self { events: events.into_iter().map(|body| Event::found(None, body)).collect(), cursor, more: output["more"] == true })
     }
 
-    /// True if the next poll follows at once. Without progress, `more` would poll without a pause for ever. An encrypted cursor differs
-    /// each time, so only events show progress then.
+    /// True if the next poll follows at once: the output has `more`, and the cursor has changed. Otherwise polls would never pause.
+    /// The text of an encrypted cursor always changes, so it counts only if the poll has events.
     fn goes_on_from(&self, before: &str) -> bool {
         let moves = |cursor: &String| cursor != before && !(self.events.is_empty() && cursor.contains(ENCRYPTED_MARKER));
         self.more && self.cursor.as_ref().is_some_and(moves)
