@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command, and prints how long it took. The line is also added to the file that QUORUS_TIMES names.
+# Runs a command, and prints how long it took. The line is also added to the file that STAGE_TIMES names.
 #
 #   scripts/timed.sh NAME COMMAND...
 set -uo pipefail
@@ -11,5 +11,5 @@ status=$?
 line=$(printf '%3d:%02d  %s' $((SECONDS / 60)) $((SECONDS % 60)) "$name")
 ((status == 0)) || line+=" (failed)"
 echo "time: $line"
-[[ -z ${QUORUS_TIMES:-} ]] || echo "$line" >>"$QUORUS_TIMES"
+[[ -z ${STAGE_TIMES:-} ]] || echo "$line" >>"$STAGE_TIMES"
 exit "$status"
