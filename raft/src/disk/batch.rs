@@ -11,6 +11,8 @@ pub enum Op {
     Put(Table, Bytes, Bytes),
     /// Removes a key.
     Delete(Table, Bytes),
+    /// Removes a key that was set only once, see [`Batch::delete_single`].
+    DeleteSingle(Table, Bytes),
     /// Removes the keys from the first (included) to the second (excluded).
     DeleteRange(Table, Bytes, Bytes),
 }
@@ -41,6 +43,16 @@ impl Batch {
         let key = key.into();
         self.bytes += key.len();
         self.ops.push(Op::Delete(table, key));
+    }
+
+    /// Removes a key that was set exactly once. The deletion and the value then cancel each other out
+    /// when they are flushed or merged. An ordinary deletion stays until it reaches the lowest level, and each scan has to pass it.
+    ///
+    /// An older value can come back if the key was set twice in a row, or if [`Self::delete`] has ever removed it.
+    pub fn delete_single(&mut self, table: Table, key: impl Into<Bytes>) {
+        let key = key.into();
+        self.bytes += key.len();
+        self.ops.push(Op::DeleteSingle(table, key));
     }
 
     /// Removes the keys from `from` (included) to `to` (excluded).

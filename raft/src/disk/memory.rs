@@ -5,7 +5,13 @@
 //! later ones, those survive that are in the write-ahead log, up to where it had reached the disk, and all that were
 //! loaded.
 
-use std::{collections::BTreeMap, ops::Bound, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    ops::ControlFlow,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -112,6 +118,8 @@ impl Inner {
 #[derive(Clone, Default)]
 struct Tables {
     rows: [Arc<Rows>; 3],
+    /// Keys of indexes for which [`Batch::delete_single`] is not allowed. It leaves such a key, as RocksDB might, so that tests fail.
+    not_single: Arc<BTreeSet<Bytes>>,
 }
 
 impl MemoryDisk {
@@ -192,9 +200,15 @@ impl Tables {
         for op in batch.ops() {
             match op {
                 Op::Put(table, key, value) => {
-                    self.rows_mut(*table).insert(key.clone(), value.clone());
+                    let old = self.rows_mut(*table).insert(key.clone(), value.clone());
+                    self.hide(key, old);
                 }
                 Op::Delete(table, key) => {
+                    let old = self.rows_mut(*table).remove(key);
+                    self.hide(key, old);
+                }
+                Op::DeleteSingle(_, key) if self.not_single.contains(key) => {}
+                Op::DeleteSingle(table, key) => {
                     self.rows_mut(*table).remove(key);
                 }
                 Op::DeleteRange(table, from, to) => {
@@ -203,8 +217,18 @@ impl Tables {
                     for key in doomed {
                         rows.remove(&key);
                     }
+                    if *table == Table::State && from < to && self.not_single.range(from.clone()..to.clone()).next().is_some() {
+                        Arc::make_mut(&mut self.not_single).retain(|key| !(from..to).contains(&key));
+                    }
                 }
             }
+        }
+    }
+
+    /// Notes that a write has hidden an older value. Only entries of indexes count, which are empty.
+    fn hide(&mut self, key: &Bytes, old: Option<Bytes>) {
+        if old.is_some_and(|old| old.is_empty()) {
+            Arc::make_mut(&mut self.not_single).insert(key.clone());
         }
     }
 

@@ -138,7 +138,7 @@ impl RocksDisk {
     /// # Errors
     /// [`DiskError::LostWrites`] if synced writes are missing, otherwise the error from RocksDB.
     pub fn open(path: impl AsRef<Path>, options: &RocksOptions) -> Result<Self, DiskError> {
-        let path = path.as_ref();
+        let (path, options) = (path.as_ref(), &options.staggered());
         make_folder(path).map_err(|error| failed("make the data folder", &error))?;
         holes::mark(path).map_err(|error| failed("mark a hole in the write-ahead log", &error))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
@@ -212,6 +212,7 @@ impl RocksDisk {
             match op {
                 Op::Put(table, key, value) => writes.put_cf(&families[*table as usize], key, value),
                 Op::Delete(table, key) => writes.delete_cf(&families[*table as usize], key),
+                Op::DeleteSingle(table, key) => writes.single_delete_cf(&families[*table as usize], key),
                 Op::DeleteRange(table, from, to) => writes.delete_range_cf(&families[*table as usize], from, to),
             }
         }

@@ -68,6 +68,9 @@ impl RaftService for Endpoint {
         let caller = first.hello.map(|hello| hello.from_node);
         let (replies, queue) = mpsc::unbounded_channel();
         let host = Arc::clone(&self.host);
+        if let Some(node) = caller {
+            host.neighbours.lock().connected_by(node, host.shared().options());
+        }
         let mut lane = AnsweringLane { host: Arc::clone(&host), replies, sessions: BTreeMap::new() };
         let stop = host.shared().stopping();
         tokio::spawn(async move {

@@ -12,10 +12,18 @@ use crate::disk::{Order, Table};
 const FILE_FORMAT: i32 = 7;
 
 /// Number of flushed files of the log that RocksDB merges at once, each as large as a memtable. A merge
-/// also rewrites all entries that are not purged yet: up to 25,000 of each group. So it pays to merge
+/// also rewrites entries that are not purged yet. So it pays to merge
 /// rarely. Meanwhile most entries in the files are purged, and the merge drops them. A larger number
 /// has no effect with the default sizes, because RocksDB merges 256 MiB in any case.
 pub(super) const LOG_FILES_MERGED: i32 = 16;
+
+/// The same for the state. Each of its flushed files has rows of all shards, so a merge rewrites the whole next level, however few files
+/// it takes. With a larger number, writers would wait before a merge is due, see `crate::disk::pace`.
+const STATE_FILES_MERGED: i32 = 6;
+
+/// The largest size of the level into which flushed files of the state are merged. A smaller state has only this one. With the
+/// default, 256 MiB, the merged files alone would fill the level, and would be merged again at once.
+const STATE_LEVEL_BYTES: u64 = 1 << 30;
 
 /// From these numbers of files that are not merged on, RocksDB delays and then stops all writes to the database. The
 /// writers of state are slowed down long before, see `crate::disk::pace`.
@@ -34,14 +42,18 @@ pub(super) const STATE_PREFIX: usize = 21;
 /// The size of the filter for the keys and prefixes in a memtable of the state, as a part of the memtable's size.
 const MEMTABLE_FILTER_PART: f64 = 0.02;
 
+/// The level of compression in the lowest files of the state. With the default, 3, compressing took a tenth of a busy machine
+/// (measured).
+const ZSTD_LEVEL: i32 = 1;
+
 /// Sizes of caches and buffers. The defaults suit a node with 1 GiB of memory or more.
 #[derive(Clone, Debug)]
 pub struct RocksOptions {
     /// Cache for blocks of all tables, in bytes.
     pub block_cache_bytes: usize,
-    /// Size of a memtable of the log, in bytes. Up to six exist at once.
+    /// Least size of a memtable of the log, in bytes. Up to six exist at once.
     pub log_buffer_bytes: usize,
-    /// Size of a memtable of the state, in bytes. Up to six exist at once. The rows of active runs are overwritten again
+    /// Least size of a memtable of the state, in bytes. Up to six exist at once. The rows of active runs are overwritten again
     /// and again. The larger the memtable, the fewer versions of them are written to files and merged. But after a crash,
     /// the groups apply up to this much state again.
     pub state_buffer_bytes: usize,
@@ -68,6 +80,15 @@ impl Default for RocksOptions {
     }
 }
 
+impl RocksOptions {
+    /// Makes the memtables larger by a random part, up to a quarter. The replicas of a group get the same writes. With equal
+    /// memtables, they would all flush and merge at the same time, and no quorum would be undisturbed.
+    pub(super) fn staggered(&self) -> Self {
+        let larger = |bytes: usize| rand::random_range(bytes..=bytes + bytes / 4);
+        Self { log_buffer_bytes: larger(self.log_buffer_bytes), state_buffer_bytes: larger(self.state_buffer_bytes), ..self.clone() }
+    }
+}
+
 /// # Errors
 /// If the threads for merges can't be set up.
 pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksdb::Error> {
@@ -76,7 +97,8 @@ pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksd
     let mut threads = Env::new()?;
     threads.lower_thread_pool_cpu_priority();
     // Recovery ends at a file of the log whose predecessor has lost its end, see `super::holes`.
-    let mut database = Options::default().get_options_from_string("track_and_verify_wals=true")?;
+    // Flushes and merges wait for the disk after each MiB. Otherwise a sync of the log would wait behind a whole file.
+    let mut database = Options::default().get_options_from_string("track_and_verify_wals=true;strict_bytes_per_sync=true")?;
     database.set_env(&threads);
     database.create_if_missing(true);
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
@@ -123,8 +145,12 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
             family.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_PART);
             family.set_memtable_whole_key_filtering(true);
             family.set_write_buffer_size(options.state_buffer_bytes);
+            family.set_level_zero_file_num_compaction_trigger(STATE_FILES_MERGED);
+            family.set_max_bytes_for_level_base(STATE_LEVEL_BYTES);
             family.set_compression_type(DBCompressionType::Lz4);
             family.set_bottommost_compression_type(DBCompressionType::Zstd);
+            // The other numbers are the defaults of RocksDB.
+            family.set_bottommost_compression_options(-14, ZSTD_LEVEL, 0, 0, true);
         }
     }
     family.set_block_based_table_factory(&blocks);

@@ -182,6 +182,22 @@ fn every_scan_finds_what_was_written_and_not_deleted() {
 }
 
 #[test]
+fn a_single_delete_leaves_nothing_for_scans_to_pass() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = open(folder.path()).unwrap();
+    let mut batch = Batch::new();
+    for key in ["kept", "single", "ordinary"] {
+        batch.put(Table::State, key, "");
+    }
+    batch.delete_single(Table::State, "single");
+    batch.delete(Table::State, "ordinary");
+    disk.write(batch, Durability::Flushed).unwrap();
+    let files: Vec<_> = disk.db.live_files().unwrap().into_iter().map(|file| (file.num_entries, file.num_deletions)).collect();
+    assert_eq!(files, [(2, 1)]);
+    assert_eq!(disk.get(Table::State, b"single").unwrap(), None);
+}
+
+#[test]
 fn what_was_written_is_read_in_order_both_ways() {
     let folder = tempfile::tempdir().unwrap();
     let disk = open(folder.path()).unwrap();
