@@ -22,13 +22,14 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut prost = tonic_prost_build::Config::new();
     prost.bytes(["."]).btree_map(["."]).enable_type_names();
-    // Few steps have a journal, and all others would pay for its size in each copy of these messages.
+    // Few steps have a journal or a repair, and all others would pay for their size in each copy of these messages.
     for field in [
         "log.v1.Event.kind.step_journaled",
         "log.v1.Outcome.kind.suspended",
         "log.v1.StepState.journal",
         "v1.HistoryEvent.journal",
         "v1.StepState.journal",
+        "v1.StepState.repair",
         "v1.TaskOutcome.result.suspended",
     ] {
         prost.boxed(format!(".quorus.{field}"));

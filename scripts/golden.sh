@@ -227,6 +227,7 @@ if ((format >= 5)); then
     quietly apply -f since-5.yaml --set five --prune --yes
     quietly cluster set rules strict --reason "several teams"
     start elder elder
+    start large large
     quietly policies override no-undoing --run elder --for 7d --reason "of this run alone"
     quietly cluster set rules lenient --reason "the limits name no namespaces"
     until_true "the child of run elder has started" has_event elder child_started
@@ -250,7 +251,10 @@ if ((format >= 4)); then
     ask auth list
     ask audit list --changes --since 36500d --object deployer
 fi
-if ((format >= 5)); then ask limits describe of-others; fi
+if ((format >= 5)); then
+    ask limits describe of-others
+    ask runs list --filter search.origin
+fi
 runs=$(quorus runs list --limit 1000 -o json | jq -r '.runs[].run_id')
 ask runs list --limit 1000
 ask runs list --limit 1000 --status open

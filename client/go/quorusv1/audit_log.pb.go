@@ -209,7 +209,9 @@ type ListAuditEntriesRequest struct {
 	// From the previous answer.
 	PageToken string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// List the newest entries first. Nodes of a version without this order are in `missing_nodes`.
-	NewestFirst   bool `protobuf:"varint,10,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	NewestFirst bool `protobuf:"varint,10,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	// Leave out the calls that only read, unless they were refused.
+	WithoutReads  bool `protobuf:"varint,11,opt,name=without_reads,json=withoutReads,proto3" json:"without_reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -310,6 +312,13 @@ func (x *ListAuditEntriesRequest) GetPageToken() string {
 func (x *ListAuditEntriesRequest) GetNewestFirst() bool {
 	if x != nil {
 		return x.NewestFirst
+	}
+	return false
+}
+
+func (x *ListAuditEntriesRequest) GetWithoutReads() bool {
+	if x != nil {
+		return x.WithoutReads
 	}
 	return false
 }
@@ -807,7 +816,7 @@ const file_quorus_v1_audit_log_proto_rawDesc = "" +
 	"\tforwarded\x18\x0e \x01(\bR\tforwarded\x1a9\n" +
 	"\vObjectEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x02\n" +
 	"\x17ListAuditEntriesRequest\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x10\n" +
@@ -820,7 +829,8 @@ const file_quorus_v1_audit_log_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\t \x01(\tR\tpageToken\x12!\n" +
 	"\fnewest_first\x18\n" +
-	" \x01(\bR\vnewestFirst\"\xbb\x01\n" +
+	" \x01(\bR\vnewestFirst\x12#\n" +
+	"\rwithout_reads\x18\v \x01(\bR\fwithoutReads\"\xbb\x01\n" +
 	"\x18ListAuditEntriesResponse\x12/\n" +
 	"\aentries\x18\x01 \x03(\v2\x15.quorus.v1.AuditEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12#\n" +

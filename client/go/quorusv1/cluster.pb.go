@@ -611,7 +611,9 @@ func (*ListNodesRequest) Descriptor() ([]byte, []int) {
 type ListNodesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Nodes by id. Empty before there is a cluster.
-	Nodes         []*ListedNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes []*ListedNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The address of the web console of the node that has answered, with a slash at its end. Empty if it has no console.
+	ConsoleUrl    string `protobuf:"bytes,2,opt,name=console_url,json=consoleUrl,proto3" json:"console_url,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -651,6 +653,13 @@ func (x *ListNodesResponse) GetNodes() []*ListedNode {
 		return x.Nodes
 	}
 	return nil
+}
+
+func (x *ListNodesResponse) GetConsoleUrl() string {
+	if x != nil {
+		return x.ConsoleUrl
+	}
+	return ""
 }
 
 // ListedNode tells how to reach a node.
@@ -2215,9 +2224,11 @@ const file_quorus_v1_cluster_proto_rawDesc = "" +
 	"\rnodes_awaited\x18\r \x01(\rR\fnodesAwaited\x12%\n" +
 	"\x0esplits_pending\x18\x0e \x01(\rR\rsplitsPending\x12!\n" +
 	"\fstrict_rules\x18\x0f \x01(\bR\vstrictRules\"\x12\n" +
-	"\x10ListNodesRequest\"@\n" +
+	"\x10ListNodesRequest\"a\n" +
 	"\x11ListNodesResponse\x12+\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x15.quorus.v1.ListedNodeR\x05nodes\"\xfb\x01\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x15.quorus.v1.ListedNodeR\x05nodes\x12\x1f\n" +
+	"\vconsole_url\x18\x02 \x01(\tR\n" +
+	"consoleUrl\"\xfb\x01\n" +
 	"\n" +
 	"ListedNode\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x18\n" +

@@ -574,7 +574,11 @@ type Run struct {
 	// What happened in it, counted. Only in lists that were asked `for_report`.
 	Counts *RunCounts `protobuf:"bytes,62,opt,name=counts,proto3" json:"counts,omitempty"`
 	// True if the caller may not see data of runs. Each value of the run is then the text "[redacted]".
-	DataHidden    bool `protobuf:"varint,73,opt,name=data_hidden,json=dataHidden,proto3" json:"data_hidden,omitempty"`
+	DataHidden bool `protobuf:"varint,73,opt,name=data_hidden,json=dataHidden,proto3" json:"data_hidden,omitempty"`
+	// The values that the run is found by, as the `search` of its workflow names them. Each is "[redacted]" with `data_hidden`.
+	Search map[string]string `protobuf:"bytes,74,rep,name=search,proto3" json:"search,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// How many of its items have failed for good, and were neither redriven nor discarded. Counting stops at 100. Only in lists that were asked `with_failed_items`.
+	FailedItems   uint32 `protobuf:"varint,75,opt,name=failed_items,json=failedItems,proto3" json:"failed_items,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -894,6 +898,20 @@ func (x *Run) GetDataHidden() bool {
 		return x.DataHidden
 	}
 	return false
+}
+
+func (x *Run) GetSearch() map[string]string {
+	if x != nil {
+		return x.Search
+	}
+	return nil
+}
+
+func (x *Run) GetFailedItems() uint32 {
+	if x != nil {
+		return x.FailedItems
+	}
+	return 0
 }
 
 // RunCounts says how often something happened in the history of a run.
@@ -1413,7 +1431,9 @@ type StepState struct {
 	// than 2,000 characters is cut, and ends with "…". Empty for callers who may not see the data of runs.
 	Command string `protobuf:"bytes,30,opt,name=command,proto3" json:"command,omitempty"`
 	// Of a durable function.
-	Journal       *JournalState `protobuf:"bytes,31,opt,name=journal,proto3" json:"journal,omitempty"`
+	Journal *JournalState `protobuf:"bytes,31,opt,name=journal,proto3" json:"journal,omitempty"`
+	// Of an item that failed for good: what people have done about it. Not set if they have done nothing.
+	Repair        *ItemRepair `protobuf:"bytes,32,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1644,6 +1664,77 @@ func (x *StepState) GetJournal() *JournalState {
 	return nil
 }
 
+func (x *StepState) GetRepair() *ItemRepair {
+	if x != nil {
+		return x.Repair
+	}
+	return nil
+}
+
+// ItemRepair says what became of an item after it had failed for good.
+type ItemRepair struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of the run that executes the item again. Empty if the item was not redriven.
+	RedriveRunId string `protobuf:"bytes,1,opt,name=redrive_run_id,json=redriveRunId,proto3" json:"redrive_run_id,omitempty"`
+	// True if that run has succeeded.
+	Redriven bool `protobuf:"varint,2,opt,name=redriven,proto3" json:"redriven,omitempty"`
+	// True if somebody has discarded the item.
+	Discarded     bool `protobuf:"varint,3,opt,name=discarded,proto3" json:"discarded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ItemRepair) Reset() {
+	*x = ItemRepair{}
+	mi := &file_quorus_v1_common_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ItemRepair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ItemRepair) ProtoMessage() {}
+
+func (x *ItemRepair) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_common_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ItemRepair.ProtoReflect.Descriptor instead.
+func (*ItemRepair) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_common_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ItemRepair) GetRedriveRunId() string {
+	if x != nil {
+		return x.RedriveRunId
+	}
+	return ""
+}
+
+func (x *ItemRepair) GetRedriven() bool {
+	if x != nil {
+		return x.Redriven
+	}
+	return false
+}
+
+func (x *ItemRepair) GetDiscarded() bool {
+	if x != nil {
+		return x.Discarded
+	}
+	return false
+}
+
 // JournalState says how far a durable function has come. RunService.GetRunHistory returns the entries of its journal.
 type JournalState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1665,7 +1756,7 @@ type JournalState struct {
 
 func (x *JournalState) Reset() {
 	*x = JournalState{}
-	mi := &file_quorus_v1_common_proto_msgTypes[11]
+	mi := &file_quorus_v1_common_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1768,7 @@ func (x *JournalState) String() string {
 func (*JournalState) ProtoMessage() {}
 
 func (x *JournalState) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_common_proto_msgTypes[11]
+	mi := &file_quorus_v1_common_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1781,7 @@ func (x *JournalState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalState.ProtoReflect.Descriptor instead.
 func (*JournalState) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_common_proto_rawDescGZIP(), []int{11}
+	return file_quorus_v1_common_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JournalState) GetLength() uint32 {
@@ -1754,7 +1845,7 @@ type ScopeCounts struct {
 
 func (x *ScopeCounts) Reset() {
 	*x = ScopeCounts{}
-	mi := &file_quorus_v1_common_proto_msgTypes[12]
+	mi := &file_quorus_v1_common_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1857,7 @@ func (x *ScopeCounts) String() string {
 func (*ScopeCounts) ProtoMessage() {}
 
 func (x *ScopeCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_common_proto_msgTypes[12]
+	mi := &file_quorus_v1_common_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1870,7 @@ func (x *ScopeCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScopeCounts.ProtoReflect.Descriptor instead.
 func (*ScopeCounts) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_common_proto_rawDescGZIP(), []int{12}
+	return file_quorus_v1_common_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ScopeCounts) GetTotal() uint32 {
@@ -1836,7 +1927,7 @@ type ApprovalState struct {
 
 func (x *ApprovalState) Reset() {
 	*x = ApprovalState{}
-	mi := &file_quorus_v1_common_proto_msgTypes[13]
+	mi := &file_quorus_v1_common_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +1939,7 @@ func (x *ApprovalState) String() string {
 func (*ApprovalState) ProtoMessage() {}
 
 func (x *ApprovalState) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_common_proto_msgTypes[13]
+	mi := &file_quorus_v1_common_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +1952,7 @@ func (x *ApprovalState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApprovalState.ProtoReflect.Descriptor instead.
 func (*ApprovalState) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_common_proto_rawDescGZIP(), []int{13}
+	return file_quorus_v1_common_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ApprovalState) GetApprovers() []string {
@@ -1916,7 +2007,7 @@ type ChildState struct {
 
 func (x *ChildState) Reset() {
 	*x = ChildState{}
-	mi := &file_quorus_v1_common_proto_msgTypes[14]
+	mi := &file_quorus_v1_common_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +2019,7 @@ func (x *ChildState) String() string {
 func (*ChildState) ProtoMessage() {}
 
 func (x *ChildState) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_common_proto_msgTypes[14]
+	mi := &file_quorus_v1_common_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2032,7 @@ func (x *ChildState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChildState.ProtoReflect.Descriptor instead.
 func (*ChildState) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_common_proto_rawDescGZIP(), []int{14}
+	return file_quorus_v1_common_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ChildState) GetRunId() string {
@@ -1989,7 +2080,7 @@ type Override struct {
 
 func (x *Override) Reset() {
 	*x = Override{}
-	mi := &file_quorus_v1_common_proto_msgTypes[15]
+	mi := &file_quorus_v1_common_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2092,7 @@ func (x *Override) String() string {
 func (*Override) ProtoMessage() {}
 
 func (x *Override) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_common_proto_msgTypes[15]
+	mi := &file_quorus_v1_common_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2105,7 @@ func (x *Override) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Override.ProtoReflect.Descriptor instead.
 func (*Override) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_common_proto_rawDescGZIP(), []int{15}
+	return file_quorus_v1_common_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Override) GetUntil() *timestamppb.Timestamp {
@@ -2065,7 +2156,7 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"\adetails\x18\x03 \x01(\v2\x12.quorus.v1.PayloadR\adetails\x12#\n" +
 	"\rnon_retryable\x18\x04 \x01(\bR\fnonRetryable\x12!\n" +
 	"\fnothing_done\x18\x05 \x01(\bR\vnothingDone\x12$\n" +
-	"\x0eretry_after_ms\x18\x06 \x01(\x04R\fretryAfterMs\"\xb0\x0e\n" +
+	"\x0eretry_after_ms\x18\x06 \x01(\x04R\fretryAfterMs\"\xc2\x0f\n" +
 	"\x03Run\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x15\n" +
 	"\x06run_id\x18\x02 \x01(\tR\x05runId\x12\x17\n" +
@@ -2119,14 +2210,19 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"\arepairs\x18= \x03(\v2\x14.quorus.v1.RunRepairR\arepairs\x12,\n" +
 	"\x06counts\x18> \x01(\v2\x14.quorus.v1.RunCountsR\x06counts\x12\x1f\n" +
 	"\vdata_hidden\x18I \x01(\bR\n" +
-	"dataHidden\x1a9\n" +
+	"dataHidden\x122\n" +
+	"\x06search\x18J \x03(\v2\x1a.quorus.v1.Run.SearchEntryR\x06search\x12!\n" +
+	"\ffailed_items\x18K \x01(\rR\vfailedItems\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a8\n" +
 	"\n" +
 	"UsageEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\x80\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1a9\n" +
+	"\vSearchEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\x01\n" +
 	"\tRunCounts\x12\x14\n" +
 	"\x05items\x18\x01 \x01(\x04R\x05items\x12 \n" +
 	"\vpreemptions\x18\x02 \x01(\x04R\vpreemptions\x12\x18\n" +
@@ -2159,7 +2255,7 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"\tprincipal\x18\x01 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12.\n" +
 	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1a\n" +
-	"\bapproved\x18\x04 \x01(\bR\bapproved\"\x8c\t\n" +
+	"\bapproved\x18\x04 \x01(\bR\bapproved\"\xbb\t\n" +
 	"\tStepState\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12-\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x15.quorus.v1.StepStatusR\x06status\x12\x18\n" +
@@ -2197,11 +2293,17 @@ const file_quorus_v1_common_proto_rawDesc = "" +
 	"references\x12\x1b\n" +
 	"\titem_name\x18\x1a \x01(\tR\bitemName\x12\x18\n" +
 	"\acommand\x18\x1e \x01(\tR\acommand\x121\n" +
-	"\ajournal\x18\x1f \x01(\v2\x17.quorus.v1.JournalStateR\ajournal\x1a8\n" +
+	"\ajournal\x18\x1f \x01(\v2\x17.quorus.v1.JournalStateR\ajournal\x12-\n" +
+	"\x06repair\x18  \x01(\v2\x15.quorus.v1.ItemRepairR\x06repair\x1a8\n" +
 	"\n" +
 	"UsageEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\x9e\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"l\n" +
+	"\n" +
+	"ItemRepair\x12$\n" +
+	"\x0eredrive_run_id\x18\x01 \x01(\tR\fredriveRunId\x12\x1a\n" +
+	"\bredriven\x18\x02 \x01(\bR\bredriven\x12\x1c\n" +
+	"\tdiscarded\x18\x03 \x01(\bR\tdiscarded\"\x9e\x01\n" +
 	"\fJournalState\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\rR\x06length\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1c\n" +
@@ -2279,7 +2381,7 @@ func file_quorus_v1_common_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_quorus_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_quorus_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_quorus_v1_common_proto_goTypes = []any{
 	(RunStatus)(0),                // 0: quorus.v1.RunStatus
 	(CompensationState)(0),        // 1: quorus.v1.CompensationState
@@ -2295,66 +2397,70 @@ var file_quorus_v1_common_proto_goTypes = []any{
 	(*RunParent)(nil),             // 11: quorus.v1.RunParent
 	(*Decision)(nil),              // 12: quorus.v1.Decision
 	(*StepState)(nil),             // 13: quorus.v1.StepState
-	(*JournalState)(nil),          // 14: quorus.v1.JournalState
-	(*ScopeCounts)(nil),           // 15: quorus.v1.ScopeCounts
-	(*ApprovalState)(nil),         // 16: quorus.v1.ApprovalState
-	(*ChildState)(nil),            // 17: quorus.v1.ChildState
-	(*Override)(nil),              // 18: quorus.v1.Override
-	nil,                           // 19: quorus.v1.Run.LabelsEntry
-	nil,                           // 20: quorus.v1.Run.UsageEntry
-	nil,                           // 21: quorus.v1.StepState.UsageEntry
-	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*ItemRepair)(nil),            // 14: quorus.v1.ItemRepair
+	(*JournalState)(nil),          // 15: quorus.v1.JournalState
+	(*ScopeCounts)(nil),           // 16: quorus.v1.ScopeCounts
+	(*ApprovalState)(nil),         // 17: quorus.v1.ApprovalState
+	(*ChildState)(nil),            // 18: quorus.v1.ChildState
+	(*Override)(nil),              // 19: quorus.v1.Override
+	nil,                           // 20: quorus.v1.Run.LabelsEntry
+	nil,                           // 21: quorus.v1.Run.UsageEntry
+	nil,                           // 22: quorus.v1.Run.SearchEntry
+	nil,                           // 23: quorus.v1.StepState.UsageEntry
+	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
 }
 var file_quorus_v1_common_proto_depIdxs = []int32{
 	3,  // 0: quorus.v1.Failure.details:type_name -> quorus.v1.Payload
 	0,  // 1: quorus.v1.Run.status:type_name -> quorus.v1.RunStatus
-	22, // 2: quorus.v1.Run.started_at:type_name -> google.protobuf.Timestamp
-	22, // 3: quorus.v1.Run.ended_at:type_name -> google.protobuf.Timestamp
+	24, // 2: quorus.v1.Run.started_at:type_name -> google.protobuf.Timestamp
+	24, // 3: quorus.v1.Run.ended_at:type_name -> google.protobuf.Timestamp
 	3,  // 4: quorus.v1.Run.input:type_name -> quorus.v1.Payload
 	3,  // 5: quorus.v1.Run.output:type_name -> quorus.v1.Payload
 	5,  // 6: quorus.v1.Run.failure:type_name -> quorus.v1.Failure
-	19, // 7: quorus.v1.Run.labels:type_name -> quorus.v1.Run.LabelsEntry
+	20, // 7: quorus.v1.Run.labels:type_name -> quorus.v1.Run.LabelsEntry
 	4,  // 8: quorus.v1.Run.started_by:type_name -> quorus.v1.Principal
 	13, // 9: quorus.v1.Run.steps:type_name -> quorus.v1.StepState
 	11, // 10: quorus.v1.Run.parent:type_name -> quorus.v1.RunParent
 	1,  // 11: quorus.v1.Run.compensation:type_name -> quorus.v1.CompensationState
 	12, // 12: quorus.v1.Run.stopped_by:type_name -> quorus.v1.Decision
 	12, // 13: quorus.v1.Run.paused_by:type_name -> quorus.v1.Decision
-	20, // 14: quorus.v1.Run.usage:type_name -> quorus.v1.Run.UsageEntry
+	21, // 14: quorus.v1.Run.usage:type_name -> quorus.v1.Run.UsageEntry
 	10, // 15: quorus.v1.Run.budget:type_name -> quorus.v1.RunBudget
 	9,  // 16: quorus.v1.Run.unread:type_name -> quorus.v1.UnreadSignals
-	22, // 17: quorus.v1.Run.expected_by:type_name -> google.protobuf.Timestamp
-	22, // 18: quorus.v1.Run.late_since:type_name -> google.protobuf.Timestamp
+	24, // 17: quorus.v1.Run.expected_by:type_name -> google.protobuf.Timestamp
+	24, // 18: quorus.v1.Run.late_since:type_name -> google.protobuf.Timestamp
 	8,  // 19: quorus.v1.Run.repairs:type_name -> quorus.v1.RunRepair
 	7,  // 20: quorus.v1.Run.counts:type_name -> quorus.v1.RunCounts
-	22, // 21: quorus.v1.RunRepair.time:type_name -> google.protobuf.Timestamp
-	22, // 22: quorus.v1.UnreadSignals.since:type_name -> google.protobuf.Timestamp
-	4,  // 23: quorus.v1.Decision.principal:type_name -> quorus.v1.Principal
-	22, // 24: quorus.v1.Decision.time:type_name -> google.protobuf.Timestamp
-	2,  // 25: quorus.v1.StepState.status:type_name -> quorus.v1.StepStatus
-	22, // 26: quorus.v1.StepState.ready_at:type_name -> google.protobuf.Timestamp
-	22, // 27: quorus.v1.StepState.started_at:type_name -> google.protobuf.Timestamp
-	22, // 28: quorus.v1.StepState.ended_at:type_name -> google.protobuf.Timestamp
-	22, // 29: quorus.v1.StepState.due_at:type_name -> google.protobuf.Timestamp
-	3,  // 30: quorus.v1.StepState.output:type_name -> quorus.v1.Payload
-	5,  // 31: quorus.v1.StepState.failure:type_name -> quorus.v1.Failure
-	3,  // 32: quorus.v1.StepState.checkpoint:type_name -> quorus.v1.Payload
-	15, // 33: quorus.v1.StepState.scope:type_name -> quorus.v1.ScopeCounts
-	16, // 34: quorus.v1.StepState.approval:type_name -> quorus.v1.ApprovalState
-	17, // 35: quorus.v1.StepState.child:type_name -> quorus.v1.ChildState
-	1,  // 36: quorus.v1.StepState.compensation:type_name -> quorus.v1.CompensationState
-	21, // 37: quorus.v1.StepState.usage:type_name -> quorus.v1.StepState.UsageEntry
-	14, // 38: quorus.v1.StepState.journal:type_name -> quorus.v1.JournalState
-	12, // 39: quorus.v1.ApprovalState.decisions:type_name -> quorus.v1.Decision
-	0,  // 40: quorus.v1.ChildState.status:type_name -> quorus.v1.RunStatus
-	22, // 41: quorus.v1.Override.until:type_name -> google.protobuf.Timestamp
-	22, // 42: quorus.v1.Override.since:type_name -> google.protobuf.Timestamp
-	4,  // 43: quorus.v1.Override.by:type_name -> quorus.v1.Principal
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	22, // 21: quorus.v1.Run.search:type_name -> quorus.v1.Run.SearchEntry
+	24, // 22: quorus.v1.RunRepair.time:type_name -> google.protobuf.Timestamp
+	24, // 23: quorus.v1.UnreadSignals.since:type_name -> google.protobuf.Timestamp
+	4,  // 24: quorus.v1.Decision.principal:type_name -> quorus.v1.Principal
+	24, // 25: quorus.v1.Decision.time:type_name -> google.protobuf.Timestamp
+	2,  // 26: quorus.v1.StepState.status:type_name -> quorus.v1.StepStatus
+	24, // 27: quorus.v1.StepState.ready_at:type_name -> google.protobuf.Timestamp
+	24, // 28: quorus.v1.StepState.started_at:type_name -> google.protobuf.Timestamp
+	24, // 29: quorus.v1.StepState.ended_at:type_name -> google.protobuf.Timestamp
+	24, // 30: quorus.v1.StepState.due_at:type_name -> google.protobuf.Timestamp
+	3,  // 31: quorus.v1.StepState.output:type_name -> quorus.v1.Payload
+	5,  // 32: quorus.v1.StepState.failure:type_name -> quorus.v1.Failure
+	3,  // 33: quorus.v1.StepState.checkpoint:type_name -> quorus.v1.Payload
+	16, // 34: quorus.v1.StepState.scope:type_name -> quorus.v1.ScopeCounts
+	17, // 35: quorus.v1.StepState.approval:type_name -> quorus.v1.ApprovalState
+	18, // 36: quorus.v1.StepState.child:type_name -> quorus.v1.ChildState
+	1,  // 37: quorus.v1.StepState.compensation:type_name -> quorus.v1.CompensationState
+	23, // 38: quorus.v1.StepState.usage:type_name -> quorus.v1.StepState.UsageEntry
+	15, // 39: quorus.v1.StepState.journal:type_name -> quorus.v1.JournalState
+	14, // 40: quorus.v1.StepState.repair:type_name -> quorus.v1.ItemRepair
+	12, // 41: quorus.v1.ApprovalState.decisions:type_name -> quorus.v1.Decision
+	0,  // 42: quorus.v1.ChildState.status:type_name -> quorus.v1.RunStatus
+	24, // 43: quorus.v1.Override.until:type_name -> google.protobuf.Timestamp
+	24, // 44: quorus.v1.Override.since:type_name -> google.protobuf.Timestamp
+	4,  // 45: quorus.v1.Override.by:type_name -> quorus.v1.Principal
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_common_proto_init() }
@@ -2368,7 +2474,7 @@ func file_quorus_v1_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_common_proto_rawDesc), len(file_quorus_v1_common_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

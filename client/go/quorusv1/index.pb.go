@@ -28,7 +28,7 @@ const (
 // CountRunsRequest is the request of IndexService.CountRuns.
 type CountRunsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Default: "default".
+	// As in ListRunsRequest.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// As in ListRunsRequest. Empty counts every run.
 	Filter string `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -226,6 +226,135 @@ func (x *RunStatusCount) GetCount() uint64 {
 	return 0
 }
 
+// ListNamespacesRequest is the request of IndexService.ListNamespaces.
+type ListNamespacesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListNamespacesRequest) Reset() {
+	*x = ListNamespacesRequest{}
+	mi := &file_quorus_v1_index_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListNamespacesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListNamespacesRequest) ProtoMessage() {}
+
+func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_index_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListNamespacesRequest.ProtoReflect.Descriptor instead.
+func (*ListNamespacesRequest) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{3}
+}
+
+// ListNamespacesResponse is the answer of IndexService.ListNamespaces.
+type ListNamespacesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// By name.
+	Namespaces    []*ListedNamespace `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListNamespacesResponse) Reset() {
+	*x = ListNamespacesResponse{}
+	mi := &file_quorus_v1_index_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListNamespacesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListNamespacesResponse) ProtoMessage() {}
+
+func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_index_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListNamespacesResponse.ProtoReflect.Descriptor instead.
+func (*ListNamespacesResponse) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ListNamespacesResponse) GetNamespaces() []*ListedNamespace {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+// ListedNamespace is a namespace that is in use.
+type ListedNamespace struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedNamespace) Reset() {
+	*x = ListedNamespace{}
+	mi := &file_quorus_v1_index_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedNamespace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedNamespace) ProtoMessage() {}
+
+func (x *ListedNamespace) ProtoReflect() protoreflect.Message {
+	mi := &file_quorus_v1_index_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedNamespace.ProtoReflect.Descriptor instead.
+func (*ListedNamespace) Descriptor() ([]byte, []int) {
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListedNamespace) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // PurgeRunRequest is the request of IndexService.PurgeRun.
 type PurgeRunRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -245,7 +374,7 @@ type PurgeRunRequest struct {
 
 func (x *PurgeRunRequest) Reset() {
 	*x = PurgeRunRequest{}
-	mi := &file_quorus_v1_index_proto_msgTypes[3]
+	mi := &file_quorus_v1_index_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -257,7 +386,7 @@ func (x *PurgeRunRequest) String() string {
 func (*PurgeRunRequest) ProtoMessage() {}
 
 func (x *PurgeRunRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[3]
+	mi := &file_quorus_v1_index_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -270,7 +399,7 @@ func (x *PurgeRunRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRunRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRunRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{3}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PurgeRunRequest) GetNamespace() string {
@@ -319,7 +448,7 @@ type PurgeRunResponse struct {
 
 func (x *PurgeRunResponse) Reset() {
 	*x = PurgeRunResponse{}
-	mi := &file_quorus_v1_index_proto_msgTypes[4]
+	mi := &file_quorus_v1_index_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -331,7 +460,7 @@ func (x *PurgeRunResponse) String() string {
 func (*PurgeRunResponse) ProtoMessage() {}
 
 func (x *PurgeRunResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[4]
+	mi := &file_quorus_v1_index_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -344,7 +473,7 @@ func (x *PurgeRunResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRunResponse.ProtoReflect.Descriptor instead.
 func (*PurgeRunResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{4}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PurgeRunResponse) GetRunUid() string {
@@ -371,7 +500,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_quorus_v1_index_proto_msgTypes[5]
+	mi := &file_quorus_v1_index_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -383,7 +512,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[5]
+	mi := &file_quorus_v1_index_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -396,7 +525,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{5}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListDeadLettersRequest) GetNamespace() string {
@@ -440,7 +569,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_quorus_v1_index_proto_msgTypes[6]
+	mi := &file_quorus_v1_index_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +581,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[6]
+	mi := &file_quorus_v1_index_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +594,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{6}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListDeadLettersResponse) GetDeadLetters() []*DeadLetter {
@@ -516,7 +645,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_quorus_v1_index_proto_msgTypes[7]
+	mi := &file_quorus_v1_index_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +657,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[7]
+	mi := &file_quorus_v1_index_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +670,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{7}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeadLetter) GetNamespace() string {
@@ -649,7 +778,7 @@ type RedriveDeadLetterRequest struct {
 
 func (x *RedriveDeadLetterRequest) Reset() {
 	*x = RedriveDeadLetterRequest{}
-	mi := &file_quorus_v1_index_proto_msgTypes[8]
+	mi := &file_quorus_v1_index_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +790,7 @@ func (x *RedriveDeadLetterRequest) String() string {
 func (*RedriveDeadLetterRequest) ProtoMessage() {}
 
 func (x *RedriveDeadLetterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[8]
+	mi := &file_quorus_v1_index_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +803,7 @@ func (x *RedriveDeadLetterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLetterRequest.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLetterRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{8}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RedriveDeadLetterRequest) GetNamespace() string {
@@ -730,7 +859,7 @@ type RedriveDeadLetterResponse struct {
 
 func (x *RedriveDeadLetterResponse) Reset() {
 	*x = RedriveDeadLetterResponse{}
-	mi := &file_quorus_v1_index_proto_msgTypes[9]
+	mi := &file_quorus_v1_index_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +871,7 @@ func (x *RedriveDeadLetterResponse) String() string {
 func (*RedriveDeadLetterResponse) ProtoMessage() {}
 
 func (x *RedriveDeadLetterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[9]
+	mi := &file_quorus_v1_index_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +884,7 @@ func (x *RedriveDeadLetterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveDeadLetterResponse.ProtoReflect.Descriptor instead.
 func (*RedriveDeadLetterResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{9}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RedriveDeadLetterResponse) GetRun() *Run {
@@ -786,7 +915,7 @@ type DiscardDeadLetterRequest struct {
 
 func (x *DiscardDeadLetterRequest) Reset() {
 	*x = DiscardDeadLetterRequest{}
-	mi := &file_quorus_v1_index_proto_msgTypes[10]
+	mi := &file_quorus_v1_index_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +927,7 @@ func (x *DiscardDeadLetterRequest) String() string {
 func (*DiscardDeadLetterRequest) ProtoMessage() {}
 
 func (x *DiscardDeadLetterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[10]
+	mi := &file_quorus_v1_index_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +940,7 @@ func (x *DiscardDeadLetterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLetterRequest.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLetterRequest) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{10}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DiscardDeadLetterRequest) GetNamespace() string {
@@ -865,7 +994,7 @@ type DiscardDeadLetterResponse struct {
 
 func (x *DiscardDeadLetterResponse) Reset() {
 	*x = DiscardDeadLetterResponse{}
-	mi := &file_quorus_v1_index_proto_msgTypes[11]
+	mi := &file_quorus_v1_index_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +1006,7 @@ func (x *DiscardDeadLetterResponse) String() string {
 func (*DiscardDeadLetterResponse) ProtoMessage() {}
 
 func (x *DiscardDeadLetterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quorus_v1_index_proto_msgTypes[11]
+	mi := &file_quorus_v1_index_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +1019,7 @@ func (x *DiscardDeadLetterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLetterResponse.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLetterResponse) Descriptor() ([]byte, []int) {
-	return file_quorus_v1_index_proto_rawDescGZIP(), []int{11}
+	return file_quorus_v1_index_proto_rawDescGZIP(), []int{14}
 }
 
 var File_quorus_v1_index_proto protoreflect.FileDescriptor
@@ -910,7 +1039,14 @@ const file_quorus_v1_index_proto_rawDesc = "" +
 	"\x05as_of\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\"T\n" +
 	"\x0eRunStatusCount\x12,\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x14.quorus.v1.RunStatusR\x06status\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"\xab\x01\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\x17\n" +
+	"\x15ListNamespacesRequest\"T\n" +
+	"\x16ListNamespacesResponse\x12:\n" +
+	"\n" +
+	"namespaces\x18\x01 \x03(\v2\x1a.quorus.v1.ListedNamespaceR\n" +
+	"namespaces\"%\n" +
+	"\x0fListedNamespace\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xab\x01\n" +
 	"\x0fPurgeRunRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x15\n" +
 	"\x06run_id\x18\x02 \x01(\tR\x05runId\x12\x17\n" +
@@ -963,9 +1099,10 @@ const file_quorus_v1_index_proto_rawDesc = "" +
 	"\x04step\x18\x04 \x01(\tR\x04step\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x122\n" +
 	"\tprincipal\x18\x06 \x01(\v2\x14.quorus.v1.PrincipalR\tprincipal\"\x1b\n" +
-	"\x19DiscardDeadLetterResponse2\xb5\x03\n" +
+	"\x19DiscardDeadLetterResponse2\x8c\x04\n" +
 	"\fIndexService\x12F\n" +
-	"\tCountRuns\x12\x1b.quorus.v1.CountRunsRequest\x1a\x1c.quorus.v1.CountRunsResponse\x12C\n" +
+	"\tCountRuns\x12\x1b.quorus.v1.CountRunsRequest\x1a\x1c.quorus.v1.CountRunsResponse\x12U\n" +
+	"\x0eListNamespaces\x12 .quorus.v1.ListNamespacesRequest\x1a!.quorus.v1.ListNamespacesResponse\x12C\n" +
 	"\bPurgeRun\x12\x1a.quorus.v1.PurgeRunRequest\x1a\x1b.quorus.v1.PurgeRunResponse\x12X\n" +
 	"\x0fListDeadLetters\x12!.quorus.v1.ListDeadLettersRequest\x1a\".quorus.v1.ListDeadLettersResponse\x12^\n" +
 	"\x11RedriveDeadLetter\x12#.quorus.v1.RedriveDeadLetterRequest\x1a$.quorus.v1.RedriveDeadLetterResponse\x12^\n" +
@@ -983,56 +1120,62 @@ func file_quorus_v1_index_proto_rawDescGZIP() []byte {
 	return file_quorus_v1_index_proto_rawDescData
 }
 
-var file_quorus_v1_index_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_quorus_v1_index_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_quorus_v1_index_proto_goTypes = []any{
 	(*CountRunsRequest)(nil),          // 0: quorus.v1.CountRunsRequest
 	(*CountRunsResponse)(nil),         // 1: quorus.v1.CountRunsResponse
 	(*RunStatusCount)(nil),            // 2: quorus.v1.RunStatusCount
-	(*PurgeRunRequest)(nil),           // 3: quorus.v1.PurgeRunRequest
-	(*PurgeRunResponse)(nil),          // 4: quorus.v1.PurgeRunResponse
-	(*ListDeadLettersRequest)(nil),    // 5: quorus.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),   // 6: quorus.v1.ListDeadLettersResponse
-	(*DeadLetter)(nil),                // 7: quorus.v1.DeadLetter
-	(*RedriveDeadLetterRequest)(nil),  // 8: quorus.v1.RedriveDeadLetterRequest
-	(*RedriveDeadLetterResponse)(nil), // 9: quorus.v1.RedriveDeadLetterResponse
-	(*DiscardDeadLetterRequest)(nil),  // 10: quorus.v1.DiscardDeadLetterRequest
-	(*DiscardDeadLetterResponse)(nil), // 11: quorus.v1.DiscardDeadLetterResponse
-	(*durationpb.Duration)(nil),       // 12: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),     // 13: google.protobuf.Timestamp
-	(RunStatus)(0),                    // 14: quorus.v1.RunStatus
-	(*Principal)(nil),                 // 15: quorus.v1.Principal
-	(*Failure)(nil),                   // 16: quorus.v1.Failure
-	(*Run)(nil),                       // 17: quorus.v1.Run
+	(*ListNamespacesRequest)(nil),     // 3: quorus.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),    // 4: quorus.v1.ListNamespacesResponse
+	(*ListedNamespace)(nil),           // 5: quorus.v1.ListedNamespace
+	(*PurgeRunRequest)(nil),           // 6: quorus.v1.PurgeRunRequest
+	(*PurgeRunResponse)(nil),          // 7: quorus.v1.PurgeRunResponse
+	(*ListDeadLettersRequest)(nil),    // 8: quorus.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),   // 9: quorus.v1.ListDeadLettersResponse
+	(*DeadLetter)(nil),                // 10: quorus.v1.DeadLetter
+	(*RedriveDeadLetterRequest)(nil),  // 11: quorus.v1.RedriveDeadLetterRequest
+	(*RedriveDeadLetterResponse)(nil), // 12: quorus.v1.RedriveDeadLetterResponse
+	(*DiscardDeadLetterRequest)(nil),  // 13: quorus.v1.DiscardDeadLetterRequest
+	(*DiscardDeadLetterResponse)(nil), // 14: quorus.v1.DiscardDeadLetterResponse
+	(*durationpb.Duration)(nil),       // 15: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),     // 16: google.protobuf.Timestamp
+	(RunStatus)(0),                    // 17: quorus.v1.RunStatus
+	(*Principal)(nil),                 // 18: quorus.v1.Principal
+	(*Failure)(nil),                   // 19: quorus.v1.Failure
+	(*Run)(nil),                       // 20: quorus.v1.Run
 }
 var file_quorus_v1_index_proto_depIdxs = []int32{
-	12, // 0: quorus.v1.CountRunsRequest.max_staleness:type_name -> google.protobuf.Duration
+	15, // 0: quorus.v1.CountRunsRequest.max_staleness:type_name -> google.protobuf.Duration
 	2,  // 1: quorus.v1.CountRunsResponse.by_status:type_name -> quorus.v1.RunStatusCount
-	13, // 2: quorus.v1.CountRunsResponse.as_of:type_name -> google.protobuf.Timestamp
-	14, // 3: quorus.v1.RunStatusCount.status:type_name -> quorus.v1.RunStatus
-	15, // 4: quorus.v1.PurgeRunRequest.principal:type_name -> quorus.v1.Principal
-	7,  // 5: quorus.v1.ListDeadLettersResponse.dead_letters:type_name -> quorus.v1.DeadLetter
-	14, // 6: quorus.v1.DeadLetter.run_status:type_name -> quorus.v1.RunStatus
-	16, // 7: quorus.v1.DeadLetter.failure:type_name -> quorus.v1.Failure
-	13, // 8: quorus.v1.DeadLetter.since:type_name -> google.protobuf.Timestamp
-	13, // 9: quorus.v1.DeadLetter.started_at:type_name -> google.protobuf.Timestamp
-	15, // 10: quorus.v1.RedriveDeadLetterRequest.principal:type_name -> quorus.v1.Principal
-	17, // 11: quorus.v1.RedriveDeadLetterResponse.run:type_name -> quorus.v1.Run
-	15, // 12: quorus.v1.DiscardDeadLetterRequest.principal:type_name -> quorus.v1.Principal
-	0,  // 13: quorus.v1.IndexService.CountRuns:input_type -> quorus.v1.CountRunsRequest
-	3,  // 14: quorus.v1.IndexService.PurgeRun:input_type -> quorus.v1.PurgeRunRequest
-	5,  // 15: quorus.v1.IndexService.ListDeadLetters:input_type -> quorus.v1.ListDeadLettersRequest
-	8,  // 16: quorus.v1.IndexService.RedriveDeadLetter:input_type -> quorus.v1.RedriveDeadLetterRequest
-	10, // 17: quorus.v1.IndexService.DiscardDeadLetter:input_type -> quorus.v1.DiscardDeadLetterRequest
-	1,  // 18: quorus.v1.IndexService.CountRuns:output_type -> quorus.v1.CountRunsResponse
-	4,  // 19: quorus.v1.IndexService.PurgeRun:output_type -> quorus.v1.PurgeRunResponse
-	6,  // 20: quorus.v1.IndexService.ListDeadLetters:output_type -> quorus.v1.ListDeadLettersResponse
-	9,  // 21: quorus.v1.IndexService.RedriveDeadLetter:output_type -> quorus.v1.RedriveDeadLetterResponse
-	11, // 22: quorus.v1.IndexService.DiscardDeadLetter:output_type -> quorus.v1.DiscardDeadLetterResponse
-	18, // [18:23] is the sub-list for method output_type
-	13, // [13:18] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	16, // 2: quorus.v1.CountRunsResponse.as_of:type_name -> google.protobuf.Timestamp
+	17, // 3: quorus.v1.RunStatusCount.status:type_name -> quorus.v1.RunStatus
+	5,  // 4: quorus.v1.ListNamespacesResponse.namespaces:type_name -> quorus.v1.ListedNamespace
+	18, // 5: quorus.v1.PurgeRunRequest.principal:type_name -> quorus.v1.Principal
+	10, // 6: quorus.v1.ListDeadLettersResponse.dead_letters:type_name -> quorus.v1.DeadLetter
+	17, // 7: quorus.v1.DeadLetter.run_status:type_name -> quorus.v1.RunStatus
+	19, // 8: quorus.v1.DeadLetter.failure:type_name -> quorus.v1.Failure
+	16, // 9: quorus.v1.DeadLetter.since:type_name -> google.protobuf.Timestamp
+	16, // 10: quorus.v1.DeadLetter.started_at:type_name -> google.protobuf.Timestamp
+	18, // 11: quorus.v1.RedriveDeadLetterRequest.principal:type_name -> quorus.v1.Principal
+	20, // 12: quorus.v1.RedriveDeadLetterResponse.run:type_name -> quorus.v1.Run
+	18, // 13: quorus.v1.DiscardDeadLetterRequest.principal:type_name -> quorus.v1.Principal
+	0,  // 14: quorus.v1.IndexService.CountRuns:input_type -> quorus.v1.CountRunsRequest
+	3,  // 15: quorus.v1.IndexService.ListNamespaces:input_type -> quorus.v1.ListNamespacesRequest
+	6,  // 16: quorus.v1.IndexService.PurgeRun:input_type -> quorus.v1.PurgeRunRequest
+	8,  // 17: quorus.v1.IndexService.ListDeadLetters:input_type -> quorus.v1.ListDeadLettersRequest
+	11, // 18: quorus.v1.IndexService.RedriveDeadLetter:input_type -> quorus.v1.RedriveDeadLetterRequest
+	13, // 19: quorus.v1.IndexService.DiscardDeadLetter:input_type -> quorus.v1.DiscardDeadLetterRequest
+	1,  // 20: quorus.v1.IndexService.CountRuns:output_type -> quorus.v1.CountRunsResponse
+	4,  // 21: quorus.v1.IndexService.ListNamespaces:output_type -> quorus.v1.ListNamespacesResponse
+	7,  // 22: quorus.v1.IndexService.PurgeRun:output_type -> quorus.v1.PurgeRunResponse
+	9,  // 23: quorus.v1.IndexService.ListDeadLetters:output_type -> quorus.v1.ListDeadLettersResponse
+	12, // 24: quorus.v1.IndexService.RedriveDeadLetter:output_type -> quorus.v1.RedriveDeadLetterResponse
+	14, // 25: quorus.v1.IndexService.DiscardDeadLetter:output_type -> quorus.v1.DiscardDeadLetterResponse
+	20, // [20:26] is the sub-list for method output_type
+	14, // [14:20] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_index_proto_init() }
@@ -1047,7 +1190,7 @@ func file_quorus_v1_index_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_index_proto_rawDesc), len(file_quorus_v1_index_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	IndexService_CountRuns_FullMethodName         = "/quorus.v1.IndexService/CountRuns"
+	IndexService_ListNamespaces_FullMethodName    = "/quorus.v1.IndexService/ListNamespaces"
 	IndexService_PurgeRun_FullMethodName          = "/quorus.v1.IndexService/PurgeRun"
 	IndexService_ListDeadLetters_FullMethodName   = "/quorus.v1.IndexService/ListDeadLetters"
 	IndexService_RedriveDeadLetter_FullMethodName = "/quorus.v1.IndexService/RedriveDeadLetter"
@@ -38,6 +39,8 @@ const (
 type IndexServiceClient interface {
 	// Counts runs that match a filter, up to a maximum.
 	CountRuns(ctx context.Context, in *CountRunsRequest, opts ...grpc.CallOption) (*CountRunsResponse, error)
+	// Lists the namespaces that have runs, workflows, schedules or triggers, as far as the caller may read them.
+	ListNamespaces(ctx context.Context, in *ListNamespacesRequest, opts ...grpc.CallOption) (*ListNamespacesResponse, error)
 	// Removes an ended run with its history. The request that started it is still remembered for 7 days.
 	PurgeRun(ctx context.Context, in *PurgeRunRequest, opts ...grpc.CallOption) (*PurgeRunResponse, error)
 	// Lists dead letters: runs that need attention, and items that failed for good in runs that continued without them.
@@ -62,6 +65,16 @@ func (c *indexServiceClient) CountRuns(ctx context.Context, in *CountRunsRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CountRunsResponse)
 	err := c.cc.Invoke(ctx, IndexService_CountRuns_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *indexServiceClient) ListNamespaces(ctx context.Context, in *ListNamespacesRequest, opts ...grpc.CallOption) (*ListNamespacesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListNamespacesResponse)
+	err := c.cc.Invoke(ctx, IndexService_ListNamespaces_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -118,6 +131,8 @@ func (c *indexServiceClient) DiscardDeadLetter(ctx context.Context, in *DiscardD
 type IndexServiceServer interface {
 	// Counts runs that match a filter, up to a maximum.
 	CountRuns(context.Context, *CountRunsRequest) (*CountRunsResponse, error)
+	// Lists the namespaces that have runs, workflows, schedules or triggers, as far as the caller may read them.
+	ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error)
 	// Removes an ended run with its history. The request that started it is still remembered for 7 days.
 	PurgeRun(context.Context, *PurgeRunRequest) (*PurgeRunResponse, error)
 	// Lists dead letters: runs that need attention, and items that failed for good in runs that continued without them.
@@ -140,6 +155,9 @@ type UnimplementedIndexServiceServer struct{}
 
 func (UnimplementedIndexServiceServer) CountRuns(context.Context, *CountRunsRequest) (*CountRunsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CountRuns not implemented")
+}
+func (UnimplementedIndexServiceServer) ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListNamespaces not implemented")
 }
 func (UnimplementedIndexServiceServer) PurgeRun(context.Context, *PurgeRunRequest) (*PurgeRunResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PurgeRun not implemented")
@@ -188,6 +206,24 @@ func _IndexService_CountRuns_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(IndexServiceServer).CountRuns(ctx, req.(*CountRunsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _IndexService_ListNamespaces_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListNamespacesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(IndexServiceServer).ListNamespaces(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: IndexService_ListNamespaces_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(IndexServiceServer).ListNamespaces(ctx, req.(*ListNamespacesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -274,6 +310,10 @@ var IndexService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CountRuns",
 			Handler:    _IndexService_CountRuns_Handler,
+		},
+		{
+			MethodName: "ListNamespaces",
+			Handler:    _IndexService_ListNamespaces_Handler,
 		},
 		{
 			MethodName: "PurgeRun",

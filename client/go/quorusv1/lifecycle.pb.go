@@ -2345,7 +2345,9 @@ type WaitingReason struct {
 	// The name of the item that `step` is or is in, see StepState.
 	ItemName string `protobuf:"bytes,7,opt,name=item_name,json=itemName,proto3" json:"item_name,omitempty"`
 	// Of an approval: its description, see ApprovalState.
-	Description   string `protobuf:"bytes,8,opt,name=description,proto3" json:"description,omitempty"`
+	Description string `protobuf:"bytes,8,opt,name=description,proto3" json:"description,omitempty"`
+	// True if the step is queued, and no worker can take it: none fits, all that fit are drained, or its queue is paused.
+	NoWorker      bool `protobuf:"varint,9,opt,name=no_worker,json=noWorker,proto3" json:"no_worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2434,6 +2436,13 @@ func (x *WaitingReason) GetDescription() string {
 		return x.Description
 	}
 	return ""
+}
+
+func (x *WaitingReason) GetNoWorker() bool {
+	if x != nil {
+		return x.NoWorker
+	}
+	return false
 }
 
 var File_quorus_v1_lifecycle_proto protoreflect.FileDescriptor
@@ -2614,7 +2623,7 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
 	"\x06stdout\x18\x03 \x03(\tR\x06stdout\x12\x16\n" +
 	"\x06stderr\x18\x04 \x03(\tR\x06stderr\x12\x1b\n" +
-	"\titem_name\x18\x05 \x01(\tR\bitemName\"\xa1\x02\n" +
+	"\titem_name\x18\x05 \x01(\tR\bitemName\"\xbe\x02\n" +
 	"\rWaitingReason\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12-\n" +
@@ -2623,7 +2632,8 @@ const file_quorus_v1_lifecycle_proto_rawDesc = "" +
 	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
 	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1b\n" +
 	"\titem_name\x18\a \x01(\tR\bitemName\x12 \n" +
-	"\vdescription\x18\b \x01(\tR\vdescription*\xb6\x02\n" +
+	"\vdescription\x18\b \x01(\tR\vdescription\x12\x1b\n" +
+	"\tno_worker\x18\t \x01(\bR\bnoWorker*\xb6\x02\n" +
 	"\rRunReasonKind\x12\x1f\n" +
 	"\x1bRUN_REASON_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16RUN_REASON_KIND_FAILED\x10\x01\x12\x1f\n" +

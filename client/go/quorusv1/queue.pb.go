@@ -110,7 +110,9 @@ type QueueStatus struct {
 	// Set while it is paused.
 	Paused *Switched `protobuf:"bytes,9,opt,name=paused,proto3" json:"paused,omitempty"`
 	// What waiting tasks demand of workers' labels, where they do.
-	Demands       []*SelectorDemand `protobuf:"bytes,10,rep,name=demands,proto3" json:"demands,omitempty"`
+	Demands []*SelectorDemand `protobuf:"bytes,10,rep,name=demands,proto3" json:"demands,omitempty"`
+	// How many of the waiting tasks no worker can take: none has their type, their labels or enough slots, or all that have are drained.
+	WithoutWorker uint64 `protobuf:"varint,11,opt,name=without_worker,json=withoutWorker,proto3" json:"without_worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -213,6 +215,13 @@ func (x *QueueStatus) GetDemands() []*SelectorDemand {
 		return x.Demands
 	}
 	return nil
+}
+
+func (x *QueueStatus) GetWithoutWorker() uint64 {
+	if x != nil {
+		return x.WithoutWorker
+	}
+	return 0
 }
 
 // SelectorDemand is how many tasks wait for workers with some labels.
@@ -608,7 +617,7 @@ const file_quorus_v1_queue_proto_rawDesc = "" +
 	"\bSwitched\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12$\n" +
 	"\x02by\x18\x02 \x01(\v2\x14.quorus.v1.PrincipalR\x02by\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xf5\x02\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x9c\x03\n" +
 	"\vQueueStatus\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12.\n" +
@@ -620,7 +629,8 @@ const file_quorus_v1_queue_proto_rawDesc = "" +
 	"\x06in_use\x18\b \x01(\rR\x05inUse\x12+\n" +
 	"\x06paused\x18\t \x01(\v2\x13.quorus.v1.SwitchedR\x06paused\x123\n" +
 	"\ademands\x18\n" +
-	" \x03(\v2\x19.quorus.v1.SelectorDemandR\ademands\"\xca\x01\n" +
+	" \x03(\v2\x19.quorus.v1.SelectorDemandR\ademands\x12%\n" +
+	"\x0ewithout_worker\x18\v \x01(\x04R\rwithoutWorker\"\xca\x01\n" +
 	"\x0eSelectorDemand\x12F\n" +
 	"\tselectors\x18\x01 \x03(\v2(.quorus.v1.SelectorDemand.SelectorsEntryR\tselectors\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x18\n" +

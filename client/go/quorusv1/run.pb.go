@@ -292,6 +292,8 @@ const (
 	EventType_EVENT_TYPE_POLICY_VIOLATED EventType = 52
 	// The journal of a durable function got an entry, see `journal`.
 	EventType_EVENT_TYPE_STEP_JOURNALED EventType = 53
+	// Search values of the run have changed. `payload` has the new ones, and `reason` says why a value is missing.
+	EventType_EVENT_TYPE_SEARCH_VALUES_SET EventType = 54
 )
 
 // Enum value maps for EventType.
@@ -343,6 +345,7 @@ var (
 		51: "EVENT_TYPE_RUN_LATE",
 		52: "EVENT_TYPE_POLICY_VIOLATED",
 		53: "EVENT_TYPE_STEP_JOURNALED",
+		54: "EVENT_TYPE_SEARCH_VALUES_SET",
 	}
 	EventType_value = map[string]int32{
 		"EVENT_TYPE_UNSPECIFIED":                  0,
@@ -391,6 +394,7 @@ var (
 		"EVENT_TYPE_RUN_LATE":                     51,
 		"EVENT_TYPE_POLICY_VIOLATED":              52,
 		"EVENT_TYPE_STEP_JOURNALED":               53,
+		"EVENT_TYPE_SEARCH_VALUES_SET":            54,
 	}
 )
 
@@ -1183,7 +1187,7 @@ func (x *GetPayloadResponse) GetNextReference() string {
 // ListRunsRequest is the request of RunService.ListRuns.
 type ListRunsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Default: "default".
+	// Default: "default". "*" means all namespaces that the caller may read; nodes without IndexService.ListNamespaces find nothing in it.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Only runs of this workflow.
 	Workflow string `protobuf:"bytes,2,opt,name=workflow,proto3" json:"workflow,omitempty"`
@@ -1200,14 +1204,16 @@ type ListRunsRequest struct {
 	// From the previous answer.
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// More conditions, in the language of filters (docs/operate/runs.md), for example `status=failed label.team=payments started>2h`. A run must meet
-	// these and the fields above. Times that are given as durations are counted back from the node's clock.
+	// these and the fields above. Words without a field are searched in ids, workflows, labels, search values and errors. Times that are given as durations are counted back from the node's clock.
 	Filter string `protobuf:"bytes,9,opt,name=filter,proto3" json:"filter,omitempty"`
 	// How old the answer may be. Not set: it can lag behind by a moment, or for longer on a node that is cut off.
 	MaxStaleness *durationpb.Duration `protobuf:"bytes,10,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// True: each run has its `counts`, and the answer has `removed`. Nodes read the histories for this, so pages take longer and may be shorter.
-	ForReport     bool `protobuf:"varint,11,opt,name=for_report,json=forReport,proto3" json:"for_report,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ForReport bool `protobuf:"varint,11,opt,name=for_report,json=forReport,proto3" json:"for_report,omitempty"`
+	// True: each run has its `failed_items`.
+	WithFailedItems bool `protobuf:"varint,12,opt,name=with_failed_items,json=withFailedItems,proto3" json:"with_failed_items,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListRunsRequest) Reset() {
@@ -1313,6 +1319,13 @@ func (x *ListRunsRequest) GetMaxStaleness() *durationpb.Duration {
 func (x *ListRunsRequest) GetForReport() bool {
 	if x != nil {
 		return x.ForReport
+	}
+	return false
+}
+
+func (x *ListRunsRequest) GetWithFailedItems() bool {
+	if x != nil {
+		return x.WithFailedItems
 	}
 	return false
 }
@@ -2760,7 +2773,7 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\treference\x18\x01 \x01(\tR\treference\"i\n" +
 	"\x12GetPayloadResponse\x12,\n" +
 	"\apayload\x18\x01 \x01(\v2\x12.quorus.v1.PayloadR\apayload\x12%\n" +
-	"\x0enext_reference\x18\x02 \x01(\tR\rnextReference\"\xaf\x04\n" +
+	"\x0enext_reference\x18\x02 \x01(\tR\rnextReference\"\xdb\x04\n" +
 	"\x0fListRunsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
 	"\bworkflow\x18\x02 \x01(\tR\bworkflow\x120\n" +
@@ -2775,7 +2788,8 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\rmax_staleness\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
 	"\n" +
-	"for_report\x18\v \x01(\bR\tforReport\x1a9\n" +
+	"for_report\x18\v \x01(\bR\tforReport\x12*\n" +
+	"\x11with_failed_items\x18\f \x01(\bR\x0fwithFailedItems\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x01\n" +
@@ -2918,7 +2932,7 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x15\n" +
-	"\x11CONSISTENCY_STALE\x10\x02*\x92\v\n" +
+	"\x11CONSISTENCY_STALE\x10\x02*\xb4\v\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_RUN_STARTED\x10\x01\x12\x1a\n" +
@@ -2966,7 +2980,8 @@ const file_quorus_v1_run_proto_rawDesc = "" +
 	"\x18EVENT_TYPE_BUDGET_RAISED\x10*\x12\x17\n" +
 	"\x13EVENT_TYPE_RUN_LATE\x103\x12\x1e\n" +
 	"\x1aEVENT_TYPE_POLICY_VIOLATED\x104\x12\x1d\n" +
-	"\x19EVENT_TYPE_STEP_JOURNALED\x1052\xaf\x06\n" +
+	"\x19EVENT_TYPE_STEP_JOURNALED\x105\x12 \n" +
+	"\x1cEVENT_TYPE_SEARCH_VALUES_SET\x1062\xaf\x06\n" +
 	"\n" +
 	"RunService\x12C\n" +
 	"\bStartRun\x12\x1a.quorus.v1.StartRunRequest\x1a\x1b.quorus.v1.StartRunResponse\x12L\n" +

@@ -886,6 +886,8 @@ type WorkflowSpec struct {
 	Templates map[string]*TemplateSpec `protobuf:"bytes,24,rep,name=templates,proto3" json:"templates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What becomes of the other steps when a step fails and nothing handles that. Default: cancel. Since format 5.
 	OnStepFailure OnStepFailure `protobuf:"varint,25,opt,name=on_step_failure,json=onStepFailure,proto3,enum=quorus.v1.OnStepFailure" json:"on_step_failure,omitempty"`
+	// Values that runs are found by, such as `customer: ${input.customer}`. One that reads steps is set when these have ended. At most 16. Since format 5.
+	Search        map[string]string `protobuf:"bytes,26,rep,name=search,proto3" json:"search,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1037,6 +1039,13 @@ func (x *WorkflowSpec) GetOnStepFailure() OnStepFailure {
 		return x.OnStepFailure
 	}
 	return OnStepFailure_ON_STEP_FAILURE_UNSPECIFIED
+}
+
+func (x *WorkflowSpec) GetSearch() map[string]string {
+	if x != nil {
+		return x.Search
+	}
+	return nil
 }
 
 // TemplateSpec has steps that workflows use by name.
@@ -6071,7 +6080,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbb\t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\n" +
+	"\n" +
 	"\fWorkflowSpec\x123\n" +
 	"\atimeout\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12%\n" +
 	"\x05steps\x18\x02 \x03(\v2\x0f.quorus.v1.StepR\x05steps\x12+\n" +
@@ -6091,7 +6101,8 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\tconstants\x18\x16 \x03(\v2&.quorus.v1.WorkflowSpec.ConstantsEntryR\tconstants\x123\n" +
 	"\bdefaults\x18\x17 \x01(\v2\x17.quorus.v1.StepDefaultsR\bdefaults\x12D\n" +
 	"\ttemplates\x18\x18 \x03(\v2&.quorus.v1.WorkflowSpec.TemplatesEntryR\ttemplates\x12@\n" +
-	"\x0fon_step_failure\x18\x19 \x01(\x0e2\x18.quorus.v1.OnStepFailureR\ronStepFailure\x1aP\n" +
+	"\x0fon_step_failure\x18\x19 \x01(\x0e2\x18.quorus.v1.OnStepFailureR\ronStepFailure\x12;\n" +
+	"\x06search\x18\x1a \x03(\v2#.quorus.v1.WorkflowSpec.SearchEntryR\x06search\x1aP\n" +
 	"\fSignalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\v2\x14.quorus.v1.JsonValueR\x05value:\x028\x01\x1aR\n" +
@@ -6100,7 +6111,10 @@ const file_quorus_v1_workflow_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x14.quorus.v1.JsonValueR\x05value:\x028\x01\x1aU\n" +
 	"\x0eTemplatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12-\n" +
-	"\x05value\x18\x02 \x01(\v2\x17.quorus.v1.TemplateSpecR\x05value:\x028\x01\"\xdd\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x17.quorus.v1.TemplateSpecR\x05value:\x028\x01\x1a9\n" +
+	"\vSearchEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdd\x01\n" +
 	"\fTemplateSpec\x127\n" +
 	"\finput_schema\x18\x01 \x01(\v2\x14.quorus.v1.JsonValueR\vinputSchema\x12%\n" +
 	"\x05steps\x18\x02 \x03(\v2\x0f.quorus.v1.StepR\x05steps\x12+\n" +
@@ -6593,7 +6607,7 @@ func file_quorus_v1_workflow_proto_rawDescGZIP() []byte {
 }
 
 var file_quorus_v1_workflow_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_quorus_v1_workflow_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_quorus_v1_workflow_proto_goTypes = []any{
 	(OnStepFailure)(0),                   // 0: quorus.v1.OnStepFailure
 	(OnFailure)(0),                       // 1: quorus.v1.OnFailure
@@ -6670,199 +6684,201 @@ var file_quorus_v1_workflow_proto_goTypes = []any{
 	nil,                                  // 72: quorus.v1.WorkflowSpec.SignalsEntry
 	nil,                                  // 73: quorus.v1.WorkflowSpec.ConstantsEntry
 	nil,                                  // 74: quorus.v1.WorkflowSpec.TemplatesEntry
-	nil,                                  // 75: quorus.v1.StepDefaults.HeadersEntry
-	nil,                                  // 76: quorus.v1.Step.LabelsEntry
-	nil,                                  // 77: quorus.v1.Step.FromParametersEntry
-	nil,                                  // 78: quorus.v1.Compensation.LabelsEntry
-	nil,                                  // 79: quorus.v1.TaskStep.SelectorsEntry
-	nil,                                  // 80: quorus.v1.HttpStep.HeadersEntry
-	nil,                                  // 81: quorus.v1.ClientCredentials.ParametersEntry
-	nil,                                  // 82: quorus.v1.GateStep.QueriesEntry
-	nil,                                  // 83: quorus.v1.PrometheusQuery.HeadersEntry
-	nil,                                  // 84: quorus.v1.HttpQuery.HeadersEntry
-	nil,                                  // 85: quorus.v1.EmitSink.HeadersEntry
-	(*durationpb.Duration)(nil),          // 86: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),        // 87: google.protobuf.Timestamp
-	(*Principal)(nil),                    // 88: quorus.v1.Principal
-	(*Switched)(nil),                     // 89: quorus.v1.Switched
-	(*Payload)(nil),                      // 90: quorus.v1.Payload
+	nil,                                  // 75: quorus.v1.WorkflowSpec.SearchEntry
+	nil,                                  // 76: quorus.v1.StepDefaults.HeadersEntry
+	nil,                                  // 77: quorus.v1.Step.LabelsEntry
+	nil,                                  // 78: quorus.v1.Step.FromParametersEntry
+	nil,                                  // 79: quorus.v1.Compensation.LabelsEntry
+	nil,                                  // 80: quorus.v1.TaskStep.SelectorsEntry
+	nil,                                  // 81: quorus.v1.HttpStep.HeadersEntry
+	nil,                                  // 82: quorus.v1.ClientCredentials.ParametersEntry
+	nil,                                  // 83: quorus.v1.GateStep.QueriesEntry
+	nil,                                  // 84: quorus.v1.PrometheusQuery.HeadersEntry
+	nil,                                  // 85: quorus.v1.HttpQuery.HeadersEntry
+	nil,                                  // 86: quorus.v1.EmitSink.HeadersEntry
+	(*durationpb.Duration)(nil),          // 87: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),        // 88: google.protobuf.Timestamp
+	(*Principal)(nil),                    // 89: quorus.v1.Principal
+	(*Switched)(nil),                     // 90: quorus.v1.Switched
+	(*Payload)(nil),                      // 91: quorus.v1.Payload
 }
 var file_quorus_v1_workflow_proto_depIdxs = []int32{
 	13,  // 0: quorus.v1.Workflow.metadata:type_name -> quorus.v1.Metadata
 	14,  // 1: quorus.v1.Workflow.spec:type_name -> quorus.v1.WorkflowSpec
 	71,  // 2: quorus.v1.Metadata.labels:type_name -> quorus.v1.Metadata.LabelsEntry
-	86,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
+	87,  // 3: quorus.v1.WorkflowSpec.timeout:type_name -> google.protobuf.Duration
 	22,  // 4: quorus.v1.WorkflowSpec.steps:type_name -> quorus.v1.Step
 	20,  // 5: quorus.v1.WorkflowSpec.output:type_name -> quorus.v1.Template
 	21,  // 6: quorus.v1.WorkflowSpec.input_schema:type_name -> quorus.v1.JsonValue
-	86,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
+	87,  // 7: quorus.v1.WorkflowSpec.retention:type_name -> google.protobuf.Duration
 	1,   // 8: quorus.v1.WorkflowSpec.on_failure:type_name -> quorus.v1.OnFailure
 	18,  // 9: quorus.v1.WorkflowSpec.concurrency:type_name -> quorus.v1.Concurrency
 	22,  // 10: quorus.v1.WorkflowSpec.finally:type_name -> quorus.v1.Step
 	22,  // 11: quorus.v1.WorkflowSpec.on_attention:type_name -> quorus.v1.Step
 	72,  // 12: quorus.v1.WorkflowSpec.signals:type_name -> quorus.v1.WorkflowSpec.SignalsEntry
-	86,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
+	87,  // 13: quorus.v1.WorkflowSpec.compensation_timeout:type_name -> google.protobuf.Duration
 	19,  // 14: quorus.v1.WorkflowSpec.budget:type_name -> quorus.v1.Budget
 	17,  // 15: quorus.v1.WorkflowSpec.expect:type_name -> quorus.v1.Expect
 	73,  // 16: quorus.v1.WorkflowSpec.constants:type_name -> quorus.v1.WorkflowSpec.ConstantsEntry
 	16,  // 17: quorus.v1.WorkflowSpec.defaults:type_name -> quorus.v1.StepDefaults
 	74,  // 18: quorus.v1.WorkflowSpec.templates:type_name -> quorus.v1.WorkflowSpec.TemplatesEntry
 	0,   // 19: quorus.v1.WorkflowSpec.on_step_failure:type_name -> quorus.v1.OnStepFailure
-	21,  // 20: quorus.v1.TemplateSpec.input_schema:type_name -> quorus.v1.JsonValue
-	22,  // 21: quorus.v1.TemplateSpec.steps:type_name -> quorus.v1.Step
-	20,  // 22: quorus.v1.TemplateSpec.output:type_name -> quorus.v1.Template
-	50,  // 23: quorus.v1.StepDefaults.retry:type_name -> quorus.v1.RetryPolicy
-	86,  // 24: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
-	86,  // 25: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
-	86,  // 26: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
-	86,  // 27: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
-	27,  // 28: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
-	20,  // 29: quorus.v1.StepDefaults.exec:type_name -> quorus.v1.Template
-	75,  // 30: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
-	86,  // 31: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
-	2,   // 32: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
-	86,  // 33: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
-	3,   // 34: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
-	11,  // 35: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
-	24,  // 36: quorus.v1.Step.needs:type_name -> quorus.v1.Need
-	20,  // 37: quorus.v1.Step.with:type_name -> quorus.v1.Template
-	50,  // 38: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
-	86,  // 39: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
-	86,  // 40: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	86,  // 41: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
-	86,  // 42: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
-	76,  // 43: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
-	5,   // 44: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
-	25,  // 45: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
-	26,  // 46: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
-	21,  // 47: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
-	77,  // 48: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
-	27,  // 49: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
-	29,  // 50: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
-	20,  // 51: quorus.v1.Step.set:type_name -> quorus.v1.Template
-	30,  // 52: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
-	35,  // 53: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
-	36,  // 54: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
-	37,  // 55: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
-	41,  // 56: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
-	43,  // 57: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
-	44,  // 58: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
-	45,  // 59: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
-	46,  // 60: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
-	49,  // 61: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
-	23,  // 62: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
-	16,  // 63: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
-	4,   // 64: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
-	20,  // 65: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
-	50,  // 66: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
-	86,  // 67: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
-	86,  // 68: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
-	86,  // 69: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
-	86,  // 70: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
-	78,  // 71: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
-	27,  // 72: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
-	30,  // 73: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
-	37,  // 74: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
-	46,  // 75: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
-	79,  // 76: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
-	28,  // 77: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
-	86,  // 78: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
-	86,  // 79: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
-	86,  // 80: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
-	80,  // 81: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
-	20,  // 82: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
-	6,   // 83: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
-	20,  // 84: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
-	20,  // 85: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
-	31,  // 86: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
-	32,  // 87: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
-	33,  // 88: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
-	34,  // 89: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
-	81,  // 90: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
-	39,  // 91: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 92: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
-	82,  // 93: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
-	86,  // 94: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
-	86,  // 95: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
-	7,   // 96: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
-	39,  // 97: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
-	40,  // 98: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
-	83,  // 99: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
-	84,  // 100: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
-	22,  // 101: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
-	20,  // 102: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
-	42,  // 103: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
-	37,  // 104: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
-	86,  // 105: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
-	20,  // 106: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
-	22,  // 107: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
-	86,  // 108: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
-	8,   // 109: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
-	20,  // 110: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
-	22,  // 111: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
-	86,  // 112: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
-	20,  // 113: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
-	20,  // 114: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
-	20,  // 115: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
-	9,   // 116: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
-	20,  // 117: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
-	20,  // 118: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
-	47,  // 119: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
-	48,  // 120: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
-	85,  // 121: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
-	20,  // 122: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
-	86,  // 123: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
-	86,  // 124: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
-	10,  // 125: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
-	12,  // 126: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
-	87,  // 127: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
-	88,  // 128: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
-	89,  // 129: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
-	12,  // 130: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 131: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
-	88,  // 132: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	52,  // 133: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	68,  // 134: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	52,  // 135: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
-	52,  // 136: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
-	88,  // 137: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	68,  // 138: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
-	88,  // 139: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	88,  // 140: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
-	12,  // 141: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
-	51,  // 142: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
-	90,  // 143: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
-	67,  // 144: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
-	68,  // 145: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
-	50,  // 146: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
-	86,  // 147: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
-	86,  // 148: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
-	52,  // 149: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
-	21,  // 150: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
-	21,  // 151: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
-	15,  // 152: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
-	38,  // 153: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
-	53,  // 154: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
-	55,  // 155: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
-	57,  // 156: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
-	69,  // 157: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
-	59,  // 158: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
-	65,  // 159: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
-	61,  // 160: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
-	63,  // 161: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
-	54,  // 162: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
-	56,  // 163: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
-	58,  // 164: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
-	70,  // 165: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
-	60,  // 166: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
-	66,  // 167: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
-	62,  // 168: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
-	64,  // 169: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
-	162, // [162:170] is the sub-list for method output_type
-	154, // [154:162] is the sub-list for method input_type
-	154, // [154:154] is the sub-list for extension type_name
-	154, // [154:154] is the sub-list for extension extendee
-	0,   // [0:154] is the sub-list for field type_name
+	75,  // 20: quorus.v1.WorkflowSpec.search:type_name -> quorus.v1.WorkflowSpec.SearchEntry
+	21,  // 21: quorus.v1.TemplateSpec.input_schema:type_name -> quorus.v1.JsonValue
+	22,  // 22: quorus.v1.TemplateSpec.steps:type_name -> quorus.v1.Step
+	20,  // 23: quorus.v1.TemplateSpec.output:type_name -> quorus.v1.Template
+	50,  // 24: quorus.v1.StepDefaults.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 25: quorus.v1.StepDefaults.timeout:type_name -> google.protobuf.Duration
+	87,  // 26: quorus.v1.StepDefaults.attempt_timeout:type_name -> google.protobuf.Duration
+	87,  // 27: quorus.v1.StepDefaults.schedule_timeout:type_name -> google.protobuf.Duration
+	87,  // 28: quorus.v1.StepDefaults.heartbeat_timeout:type_name -> google.protobuf.Duration
+	27,  // 29: quorus.v1.StepDefaults.task:type_name -> quorus.v1.TaskStep
+	20,  // 30: quorus.v1.StepDefaults.exec:type_name -> quorus.v1.Template
+	76,  // 31: quorus.v1.StepDefaults.headers:type_name -> quorus.v1.StepDefaults.HeadersEntry
+	87,  // 32: quorus.v1.Expect.within:type_name -> google.protobuf.Duration
+	2,   // 33: quorus.v1.Concurrency.on_conflict:type_name -> quorus.v1.OnConflict
+	87,  // 34: quorus.v1.Concurrency.max_wait:type_name -> google.protobuf.Duration
+	3,   // 35: quorus.v1.Budget.per:type_name -> quorus.v1.BudgetPer
+	11,  // 36: quorus.v1.Budget.on_exceeded:type_name -> quorus.v1.Budget.OnExceeded
+	24,  // 37: quorus.v1.Step.needs:type_name -> quorus.v1.Need
+	20,  // 38: quorus.v1.Step.with:type_name -> quorus.v1.Template
+	50,  // 39: quorus.v1.Step.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 40: quorus.v1.Step.timeout:type_name -> google.protobuf.Duration
+	87,  // 41: quorus.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	87,  // 42: quorus.v1.Step.schedule_timeout:type_name -> google.protobuf.Duration
+	87,  // 43: quorus.v1.Step.heartbeat_timeout:type_name -> google.protobuf.Duration
+	77,  // 44: quorus.v1.Step.labels:type_name -> quorus.v1.Step.LabelsEntry
+	5,   // 45: quorus.v1.Step.run_on:type_name -> quorus.v1.RunOn
+	25,  // 46: quorus.v1.Step.continue_on_error:type_name -> quorus.v1.ErrorMatch
+	26,  // 47: quorus.v1.Step.compensate:type_name -> quorus.v1.Compensation
+	21,  // 48: quorus.v1.Step.output_schema:type_name -> quorus.v1.JsonValue
+	78,  // 49: quorus.v1.Step.from_parameters:type_name -> quorus.v1.Step.FromParametersEntry
+	27,  // 50: quorus.v1.Step.task:type_name -> quorus.v1.TaskStep
+	29,  // 51: quorus.v1.Step.wait:type_name -> quorus.v1.WaitStep
+	20,  // 52: quorus.v1.Step.set:type_name -> quorus.v1.Template
+	30,  // 53: quorus.v1.Step.http:type_name -> quorus.v1.HttpStep
+	35,  // 54: quorus.v1.Step.signal:type_name -> quorus.v1.SignalStep
+	36,  // 55: quorus.v1.Step.approval:type_name -> quorus.v1.ApprovalStep
+	37,  // 56: quorus.v1.Step.gate:type_name -> quorus.v1.GateStep
+	41,  // 57: quorus.v1.Step.group:type_name -> quorus.v1.GroupStep
+	43,  // 58: quorus.v1.Step.for_each:type_name -> quorus.v1.ForEachStep
+	44,  // 59: quorus.v1.Step.repeat:type_name -> quorus.v1.RepeatStep
+	45,  // 60: quorus.v1.Step.workflow:type_name -> quorus.v1.WorkflowStep
+	46,  // 61: quorus.v1.Step.emit:type_name -> quorus.v1.EmitStep
+	49,  // 62: quorus.v1.Step.fail:type_name -> quorus.v1.FailStep
+	23,  // 63: quorus.v1.Step.use:type_name -> quorus.v1.UseStep
+	16,  // 64: quorus.v1.UseStep.defaults:type_name -> quorus.v1.StepDefaults
+	4,   // 65: quorus.v1.Need.accept:type_name -> quorus.v1.Accept
+	20,  // 66: quorus.v1.Compensation.with:type_name -> quorus.v1.Template
+	50,  // 67: quorus.v1.Compensation.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 68: quorus.v1.Compensation.timeout:type_name -> google.protobuf.Duration
+	87,  // 69: quorus.v1.Compensation.attempt_timeout:type_name -> google.protobuf.Duration
+	87,  // 70: quorus.v1.Compensation.schedule_timeout:type_name -> google.protobuf.Duration
+	87,  // 71: quorus.v1.Compensation.heartbeat_timeout:type_name -> google.protobuf.Duration
+	79,  // 72: quorus.v1.Compensation.labels:type_name -> quorus.v1.Compensation.LabelsEntry
+	27,  // 73: quorus.v1.Compensation.task:type_name -> quorus.v1.TaskStep
+	30,  // 74: quorus.v1.Compensation.http:type_name -> quorus.v1.HttpStep
+	37,  // 75: quorus.v1.Compensation.gate:type_name -> quorus.v1.GateStep
+	46,  // 76: quorus.v1.Compensation.emit:type_name -> quorus.v1.EmitStep
+	80,  // 77: quorus.v1.TaskStep.selectors:type_name -> quorus.v1.TaskStep.SelectorsEntry
+	28,  // 78: quorus.v1.TaskStep.pools:type_name -> quorus.v1.Pool
+	87,  // 79: quorus.v1.Pool.max_wait:type_name -> google.protobuf.Duration
+	87,  // 80: quorus.v1.Pool.move_when_remaining:type_name -> google.protobuf.Duration
+	87,  // 81: quorus.v1.WaitStep.for:type_name -> google.protobuf.Duration
+	81,  // 82: quorus.v1.HttpStep.headers:type_name -> quorus.v1.HttpStep.HeadersEntry
+	20,  // 83: quorus.v1.HttpStep.body:type_name -> quorus.v1.Template
+	6,   // 84: quorus.v1.HttpStep.on_crash:type_name -> quorus.v1.OnCrash
+	20,  // 85: quorus.v1.HttpStep.query:type_name -> quorus.v1.Template
+	20,  // 86: quorus.v1.HttpStep.form:type_name -> quorus.v1.Template
+	31,  // 87: quorus.v1.HttpStep.auth:type_name -> quorus.v1.HttpAuth
+	32,  // 88: quorus.v1.HttpAuth.basic:type_name -> quorus.v1.BasicAuth
+	33,  // 89: quorus.v1.HttpAuth.oauth2:type_name -> quorus.v1.ClientCredentials
+	34,  // 90: quorus.v1.HttpAuth.aws:type_name -> quorus.v1.AwsAuth
+	82,  // 91: quorus.v1.ClientCredentials.parameters:type_name -> quorus.v1.ClientCredentials.ParametersEntry
+	39,  // 92: quorus.v1.GateStep.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 93: quorus.v1.GateStep.http:type_name -> quorus.v1.HttpQuery
+	83,  // 94: quorus.v1.GateStep.queries:type_name -> quorus.v1.GateStep.QueriesEntry
+	87,  // 95: quorus.v1.GateStep.interval:type_name -> google.protobuf.Duration
+	87,  // 96: quorus.v1.GateStep.hold_for:type_name -> google.protobuf.Duration
+	7,   // 97: quorus.v1.GateStep.no_data:type_name -> quorus.v1.NoData
+	39,  // 98: quorus.v1.MetricQuery.prometheus:type_name -> quorus.v1.PrometheusQuery
+	40,  // 99: quorus.v1.MetricQuery.http:type_name -> quorus.v1.HttpQuery
+	84,  // 100: quorus.v1.PrometheusQuery.headers:type_name -> quorus.v1.PrometheusQuery.HeadersEntry
+	85,  // 101: quorus.v1.HttpQuery.headers:type_name -> quorus.v1.HttpQuery.HeadersEntry
+	22,  // 102: quorus.v1.GroupStep.steps:type_name -> quorus.v1.Step
+	20,  // 103: quorus.v1.GroupStep.output:type_name -> quorus.v1.Template
+	42,  // 104: quorus.v1.GroupStep.guard:type_name -> quorus.v1.Guard
+	37,  // 105: quorus.v1.Guard.gate:type_name -> quorus.v1.GateStep
+	87,  // 106: quorus.v1.Guard.breach_for:type_name -> google.protobuf.Duration
+	20,  // 107: quorus.v1.ForEachStep.in:type_name -> quorus.v1.Template
+	22,  // 108: quorus.v1.ForEachStep.steps:type_name -> quorus.v1.Step
+	87,  // 109: quorus.v1.ForEachStep.stagger:type_name -> google.protobuf.Duration
+	8,   // 110: quorus.v1.ForEachStep.on_item_failure:type_name -> quorus.v1.OnItemFailure
+	20,  // 111: quorus.v1.ForEachStep.collect:type_name -> quorus.v1.Template
+	22,  // 112: quorus.v1.RepeatStep.steps:type_name -> quorus.v1.Step
+	87,  // 113: quorus.v1.RepeatStep.interval:type_name -> google.protobuf.Duration
+	20,  // 114: quorus.v1.RepeatStep.output:type_name -> quorus.v1.Template
+	20,  // 115: quorus.v1.RepeatStep.initial:type_name -> quorus.v1.Template
+	20,  // 116: quorus.v1.RepeatStep.next:type_name -> quorus.v1.Template
+	9,   // 117: quorus.v1.WorkflowStep.on_parent_close:type_name -> quorus.v1.OnParentClose
+	20,  // 118: quorus.v1.WorkflowStep.output:type_name -> quorus.v1.Template
+	20,  // 119: quorus.v1.EmitStep.data:type_name -> quorus.v1.Template
+	47,  // 120: quorus.v1.EmitStep.sinks:type_name -> quorus.v1.EmitSink
+	48,  // 121: quorus.v1.EmitStep.signal:type_name -> quorus.v1.SignalTarget
+	86,  // 122: quorus.v1.EmitSink.headers:type_name -> quorus.v1.EmitSink.HeadersEntry
+	20,  // 123: quorus.v1.SignalTarget.input:type_name -> quorus.v1.Template
+	87,  // 124: quorus.v1.RetryPolicy.initial_interval:type_name -> google.protobuf.Duration
+	87,  // 125: quorus.v1.RetryPolicy.max_interval:type_name -> google.protobuf.Duration
+	10,  // 126: quorus.v1.RetryPolicy.jitter:type_name -> quorus.v1.Jitter
+	12,  // 127: quorus.v1.WorkflowVersion.workflow:type_name -> quorus.v1.Workflow
+	88,  // 128: quorus.v1.WorkflowVersion.applied_at:type_name -> google.protobuf.Timestamp
+	89,  // 129: quorus.v1.WorkflowVersion.applied_by:type_name -> quorus.v1.Principal
+	90,  // 130: quorus.v1.WorkflowVersion.paused:type_name -> quorus.v1.Switched
+	12,  // 131: quorus.v1.ApplyWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 132: quorus.v1.ApplyWorkflowRequest.source:type_name -> quorus.v1.Source
+	89,  // 133: quorus.v1.ApplyWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	52,  // 134: quorus.v1.ApplyWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	68,  // 135: quorus.v1.ApplyWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	52,  // 136: quorus.v1.GetWorkflowResponse.workflow:type_name -> quorus.v1.WorkflowVersion
+	52,  // 137: quorus.v1.ListWorkflowsResponse.workflows:type_name -> quorus.v1.WorkflowVersion
+	89,  // 138: quorus.v1.DeleteWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	68,  // 139: quorus.v1.DeleteWorkflowResponse.warnings:type_name -> quorus.v1.Problem
+	89,  // 140: quorus.v1.PauseWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	89,  // 141: quorus.v1.ResumeWorkflowRequest.principal:type_name -> quorus.v1.Principal
+	12,  // 142: quorus.v1.PlanWorkflowRequest.workflow:type_name -> quorus.v1.Workflow
+	51,  // 143: quorus.v1.PlanWorkflowRequest.source:type_name -> quorus.v1.Source
+	91,  // 144: quorus.v1.PlanWorkflowRequest.input:type_name -> quorus.v1.Payload
+	67,  // 145: quorus.v1.PlanWorkflowResponse.steps:type_name -> quorus.v1.PlannedStep
+	68,  // 146: quorus.v1.PlanWorkflowResponse.problems:type_name -> quorus.v1.Problem
+	50,  // 147: quorus.v1.PlannedStep.retry:type_name -> quorus.v1.RetryPolicy
+	87,  // 148: quorus.v1.PlannedStep.timeout:type_name -> google.protobuf.Duration
+	87,  // 149: quorus.v1.PlannedStep.attempt_timeout:type_name -> google.protobuf.Duration
+	52,  // 150: quorus.v1.ListWorkflowVersionsResponse.versions:type_name -> quorus.v1.WorkflowVersion
+	21,  // 151: quorus.v1.WorkflowSpec.SignalsEntry.value:type_name -> quorus.v1.JsonValue
+	21,  // 152: quorus.v1.WorkflowSpec.ConstantsEntry.value:type_name -> quorus.v1.JsonValue
+	15,  // 153: quorus.v1.WorkflowSpec.TemplatesEntry.value:type_name -> quorus.v1.TemplateSpec
+	38,  // 154: quorus.v1.GateStep.QueriesEntry.value:type_name -> quorus.v1.MetricQuery
+	53,  // 155: quorus.v1.WorkflowService.ApplyWorkflow:input_type -> quorus.v1.ApplyWorkflowRequest
+	55,  // 156: quorus.v1.WorkflowService.GetWorkflow:input_type -> quorus.v1.GetWorkflowRequest
+	57,  // 157: quorus.v1.WorkflowService.ListWorkflows:input_type -> quorus.v1.ListWorkflowsRequest
+	69,  // 158: quorus.v1.WorkflowService.ListWorkflowVersions:input_type -> quorus.v1.ListWorkflowVersionsRequest
+	59,  // 159: quorus.v1.WorkflowService.DeleteWorkflow:input_type -> quorus.v1.DeleteWorkflowRequest
+	65,  // 160: quorus.v1.WorkflowService.PlanWorkflow:input_type -> quorus.v1.PlanWorkflowRequest
+	61,  // 161: quorus.v1.WorkflowService.PauseWorkflow:input_type -> quorus.v1.PauseWorkflowRequest
+	63,  // 162: quorus.v1.WorkflowService.ResumeWorkflow:input_type -> quorus.v1.ResumeWorkflowRequest
+	54,  // 163: quorus.v1.WorkflowService.ApplyWorkflow:output_type -> quorus.v1.ApplyWorkflowResponse
+	56,  // 164: quorus.v1.WorkflowService.GetWorkflow:output_type -> quorus.v1.GetWorkflowResponse
+	58,  // 165: quorus.v1.WorkflowService.ListWorkflows:output_type -> quorus.v1.ListWorkflowsResponse
+	70,  // 166: quorus.v1.WorkflowService.ListWorkflowVersions:output_type -> quorus.v1.ListWorkflowVersionsResponse
+	60,  // 167: quorus.v1.WorkflowService.DeleteWorkflow:output_type -> quorus.v1.DeleteWorkflowResponse
+	66,  // 168: quorus.v1.WorkflowService.PlanWorkflow:output_type -> quorus.v1.PlanWorkflowResponse
+	62,  // 169: quorus.v1.WorkflowService.PauseWorkflow:output_type -> quorus.v1.PauseWorkflowResponse
+	64,  // 170: quorus.v1.WorkflowService.ResumeWorkflow:output_type -> quorus.v1.ResumeWorkflowResponse
+	163, // [163:171] is the sub-list for method output_type
+	155, // [155:163] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_quorus_v1_workflow_proto_init() }
@@ -6930,7 +6946,7 @@ func file_quorus_v1_workflow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quorus_v1_workflow_proto_rawDesc), len(file_quorus_v1_workflow_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   74,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -149,6 +149,7 @@ async fn decide_about(caller: &Caller, needs: Needs, request: Request<Body>) -> 
 pub(super) fn decide_in(caller: &Caller, permission: Permission, place: Place, target: &Target) -> Result<(), Status> {
     let place = match place {
         Place::Any => Where::Any,
+        Place::FieldOrAny if target.namespace == quorus_node_request::caller::ALL_NAMESPACES => Where::Any,
         _ if target.namespace.is_empty() => Where::All,
         _ => Where::Namespace(&target.namespace),
     };

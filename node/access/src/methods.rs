@@ -26,6 +26,8 @@ pub enum Needs {
 pub enum Place {
     /// The namespace is the first field of the request.
     Field,
+    /// The same, but for `*` the permission in one namespace is enough. The service then leaves out the others.
+    FieldOrAny,
     /// The namespace is that of the definition in the first field of the request.
     Definition,
     /// The namespace is that of the workflow in the request, which is a message or a text.
@@ -48,7 +50,7 @@ pub enum Place {
     All,
 }
 
-use Place::{All, Any, Definition, DryRun, Field, Logs, Reference, Run, SignalledRun, Workflow};
+use Place::{All, Any, Definition, DryRun, Field, FieldOrAny, Logs, Reference, Run, SignalledRun, Workflow};
 
 const fn needs(permission: Permission, place: Place) -> Needs {
     Needs::Permission(permission, place)
@@ -109,12 +111,14 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
     ("quorus.v1.ConcurrencyService", &[("ListConcurrency", needs(Read, Field))]),
     // The service checks each definition as the method of its kind would.
     ("quorus.v1.DefinitionService", &[("ApplyDefinitions", Needs::Identity), ("PlanDefinitions", Needs::Identity)]),
+    ("quorus.v1.FileService", &[("GetFile", needs(Data, Field))]),
     (
         "quorus.v1.IndexService",
         &[
-            ("CountRuns", needs(Read, Field)),
+            ("CountRuns", needs(Read, FieldOrAny)),
             ("DiscardDeadLetter", needs(Repair, Field)),
             ("ListDeadLetters", needs(Read, Field)),
+            ("ListNamespaces", needs(Read, Any)),
             ("PurgeRun", needs(Purge, Field)),
             ("RedriveDeadLetter", needs(Repair, Field)),
         ],
@@ -181,7 +185,7 @@ const SERVICES: &[(&str, &[(&str, Needs)])] = &[
             ("GetRun", needs(Read, Field)),
             ("GetRunHistory", needs(Read, Field)),
             ("ListItems", needs(Read, Field)),
-            ("ListRuns", needs(Read, Field)),
+            ("ListRuns", needs(Read, FieldOrAny)),
             ("StartDryRun", needs(Start, DryRun)),
             ("StartRun", needs(Start, Run)),
             ("TerminateRun", needs(Repair, Field)),

@@ -41,7 +41,7 @@ struct Defined {
 /// Reads what a request is about. `message` is the encoded request.
 pub(super) fn of(place: Place, message: &[u8]) -> Result<Target, DecodeError> {
     let namespace = match place {
-        Place::Field => InNamespace::decode(message)?.namespace,
+        Place::Field | Place::FieldOrAny => InNamespace::decode(message)?.namespace,
         Place::Definition => {
             let definition = Defining::decode(message)?.definition;
             definition.and_then(|definition| definition.metadata).unwrap_or_default().namespace

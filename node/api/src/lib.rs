@@ -15,6 +15,7 @@
 mod cluster;
 mod definitions;
 mod fan_out;
+mod file_service;
 mod flow;
 mod runs;
 mod security;

@@ -432,6 +432,13 @@ pub enum EventKind {
     },
     /// The run is not done although it was expected to be. It goes on.
     RunLate,
+    /// Values that the run is found by have changed. Since format 5.
+    SearchValuesSet {
+        /// The new values by name. An empty one removes the value.
+        values: std::collections::BTreeMap<String, String>,
+        /// Why the run has no value, by name.
+        problems: std::collections::BTreeMap<String, String>,
+    },
     /// The start of the run or a step violated a policy. If a step is denied, its end follows. Since format 4.
     PolicyViolated {
         /// The step; `None` for the start of the run. The event does not change the step.
@@ -513,6 +520,7 @@ impl Event {
             | EventKind::BudgetExceeded { .. }
             | EventKind::BudgetRaised { .. }
             | EventKind::PolicyViolated { .. }
+            | EventKind::SearchValuesSet { .. }
             | EventKind::RunLate => None,
         }
     }

@@ -2,12 +2,29 @@
 
 use std::{fmt, sync::Arc};
 
-/// The random id of a run. It is recorded in the first event and never reused, even if the run id
+/// The unique id of a run. It is recorded in the first event and never reused, even if the run id
 /// is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunUid(pub u128);
 
+/// The number of bits of the counter at the beginning of a uid. They are seven hex digits, the usual length of a shortened
+/// id. So runs that start after one another have different short forms.
+const COUNTER_BITS: u32 = 28;
+/// Uids whose counters differ by more than this are no neighbours. The shards of a node share one counter.
+const NEAR: u128 = 4096;
+
 impl RunUid {
+    /// A uid that begins with a counter and is random otherwise. So the rows of runs that start after one another are
+    /// neighbours on disk, and can be deleted together.
+    pub fn counted(counter: u32, random: u128) -> Self {
+        Self((u128::from(counter) << (u128::BITS - COUNTER_BITS)) | (random & (u128::MAX >> COUNTER_BITS)))
+    }
+
+    /// True if both runs were probably started by one node, shortly after one another.
+    pub fn is_near(self, other: Self) -> bool {
+        self.0.abs_diff(other.0) >> (u128::BITS - COUNTER_BITS) < NEAR
+    }
+
     /// Big-endian bytes, so that keys sort in the order of their values.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()

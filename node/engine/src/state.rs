@@ -283,6 +283,8 @@ pub struct RunHead {
     pub caused_incident: bool,
     /// The last repairs of the run, oldest first. Since format 4.
     pub repairs: Vec<crate::RecordedRepair>,
+    /// The values that the run is found by, by name. None is empty. Since format 5.
+    pub search: BTreeMap<String, String>,
 }
 
 /// The entries of a run's steps. They are boxed because a map node has room for eleven entries of

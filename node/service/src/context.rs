@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize},
+        atomic::{AtomicU32, AtomicU64, AtomicUsize},
     },
     time::Duration,
 };
@@ -12,6 +12,7 @@ use quorus_engine::{Millis, Plan, Timestamp};
 use quorus_node_access::Access;
 use quorus_node_base::{
     clock::{Clock, bound::ClockBound},
+    config::Config,
     trust::Trust,
 };
 use quorus_node_cluster::{backup, balance::Balancer, finalizer::Finalizer, fitness::Fitness, liveness::Liveness, members::Planner};
@@ -94,6 +95,10 @@ pub struct ServiceContext {
     pub backups: backup::Progress,
     /// Opens the archives of backups.
     pub storages: Storages,
+    /// The storages from which this node may read the files of steps.
+    pub files: crate::run_files::Readable,
+    /// The settings of this node.
+    pub config: Config,
     /// The certificates of this node.
     pub trust: Trust,
     /// The access rules.
@@ -104,6 +109,8 @@ pub struct ServiceContext {
     pub secrets: Secrets,
     /// The random number of this process.
     pub boot_id: u128,
+    /// The counter in the uid of the next run. It begins at a random number.
+    pub starts: AtomicU32,
 }
 
 impl ServiceContext {

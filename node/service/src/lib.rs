@@ -30,6 +30,7 @@ pub mod system;
 pub(crate) use change::change_here;
 pub use change::{
     Change, ChangeRun, Signal, change_run,
+    item_repairs::add_item_repairs,
     migrate::{Differences, Migration, prepare_migration},
     once::{RunChange, change_once},
     purge::purge_run,
@@ -39,11 +40,13 @@ pub use change::{
 pub use compare::{Baselines, compare_run};
 pub use context::ServiceContext;
 pub use internal::builtin_worker::start_builtin_worker;
+pub use quorus_storage::run_files;
 pub use read::{
     approvals::waiting_approvals,
     captions,
     fresh::{apply_known, has_ended, oldest, read_barrier, read_fresh, read_fresh_shards, read_run, uid_of},
     list_runs::list_runs,
+    namespaces,
 };
 pub(crate) use route::run_request::ask_run;
 pub use route::{

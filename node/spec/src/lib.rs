@@ -35,7 +35,7 @@
 //! | `values` | reads durations, sizes and `${...}`, and applies JSON Schemas to values |
 //! | `diagnostics` | reports mistakes at their places in the text |
 //! | `language` | describes the fields of definitions, for the reader, for people and for editors |
-//! | `output` | prints definitions, and has [`render`], [`export`], [`report`] and [`text`] for messages of the API |
+//! | `output` | prints definitions, and has [`render`], [`export`], [`report`], [`comparison`], [`states`] and [`text`] for messages of the API |
 //! | [`json`] | reads and writes requests and answers of the API as JSON, and describes them in OpenAPI |
 //! | [`argo`] | imports the definitions of Argo Workflows |
 //! | [`wfformat`] | imports recorded scientific workflows |
@@ -75,12 +75,14 @@ pub use language::{
     schema::kind_name,
 };
 pub use output::{
+    comparison,
     counts::EventCounter,
     export,
     print::{to_json_value, to_yaml, value_to_yaml},
-    render, report, text,
+    render, report, states, text,
 };
 pub use quorus_engine::DurationError;
+pub use quorus_engine::{has_write_only, redact, without_write_only};
 pub use reader::{
     read::{Read, read, read_all},
     resource::{ReadResource, read_resources},
@@ -102,7 +104,6 @@ pub use templates::{
 };
 pub use values::{
     duration::{format_duration, parse_duration},
-    redact::{has_write_only, redact, without_write_only},
     schema_defaults::with_defaults,
     validate::{Schema, Violation},
 };

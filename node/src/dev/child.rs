@@ -16,7 +16,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Options, console, layout::NodeLayout};
+use super::{
+    Options, console,
+    layout::{Layout, NodeLayout},
+    worker,
+};
 
 /// Log settings of the nodes, unless the environment has others. The output of a node is a pipe,
 /// but people read it. So it is text without details such as elections.
@@ -40,7 +44,7 @@ pub(super) struct Stop {
 /// Starts a node, and returns its process id. The end of the process is sent to `exits`.
 pub(super) fn start(
     node: &NodeLayout,
-    peers: &str,
+    layout: &Layout,
     options: &Options,
     stop: &Stop,
     exits: &mpsc::UnboundedSender<Exited>,
@@ -49,13 +53,14 @@ pub(super) fn start(
     let mut command = Command::new(program);
     command
         .arg("serve")
-        .args(["--node-id", &node.id.to_string(), "--peers", peers, "--bootstrap-expect", &options.nodes.to_string()])
+        .args(["--node-id", &node.id.to_string(), "--peers", &layout.peers(), "--bootstrap-expect", &options.nodes.to_string()])
         .args(["--listen", &node.grpc.to_string(), "--http-listen", &node.http.to_string()])
         .arg("--data-dir")
         .arg(&node.data)
         .args(defaults(&options.flags))
         .args(options.secure.then_some("--secure"))
         .args(&options.flags)
+        .envs(worker::own_storage(layout, options).map(|folder| (worker::FILES, folder)))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

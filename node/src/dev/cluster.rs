@@ -146,7 +146,7 @@ impl Cluster {
 
     fn start(&mut self, id: u16) -> anyhow::Result<()> {
         let node = self.layout.nodes.get(usize::from(id) - 1).context("no such node")?;
-        let pid = child::start(node, &self.layout.peers(), &self.options, &self.stop, &self.exits)?;
+        let pid = child::start(node, &self.layout, &self.options, &self.stop, &self.exits)?;
         self.alive.insert(id, pid);
         card::write(&self.layout, &self.alive, self.options.restart)
     }

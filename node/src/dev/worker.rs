@@ -3,6 +3,7 @@
 use std::{
     fs::OpenOptions,
     io,
+    path::PathBuf,
     process::{ExitStatus, Stdio},
 };
 
@@ -12,12 +13,18 @@ use tokio::process::{Child, ChildStdin, Command};
 use super::{Options, child, layout::Layout};
 
 const PROGRAM: &str = "quorus";
-/// The variable that names the storage for the files of steps.
-const FILES: &str = "QUORUS_FILES";
+/// The variable that names the storage for the files of steps, for workers and for nodes.
+pub(super) const FILES: &str = "QUORUS_FILES";
 /// How many commands the worker executes at a time.
 const CONCURRENCY: &str = "8";
 /// How long commands may continue when the cluster is stopped.
 const SHUTDOWN_GRACE: &str = "2s";
+
+/// The folder for the worker's files. `None` if there is no worker, or if the environment names a storage.
+pub(super) fn own_storage(layout: &Layout, options: &Options) -> Option<PathBuf> {
+    let is_named = std::env::var_os(FILES).is_some_and(|place| !place.is_empty());
+    (!is_named && !options.worker_queues.is_empty()).then(|| layout.root.join("files"))
+}
 
 pub(super) struct Worker {
     child: Child,
@@ -37,8 +44,7 @@ impl Worker {
             .stdin(Stdio::piped())
             // Ctrl-C must reach only this process, which stops the worker before the nodes.
             .process_group(0);
-        if std::env::var_os(FILES).is_none_or(|place| place.is_empty()) {
-            let files = layout.root.join("files");
+        if let Some(files) = own_storage(layout, options) {
             std::fs::create_dir_all(&files).with_context(|| format!("making {}", files.display()))?;
             command.env(FILES, files);
         }

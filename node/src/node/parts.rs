@@ -1,6 +1,10 @@
 //! Builds the parts of a node. No replica is open yet.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::AtomicU32},
+    time::Duration,
+};
 
 use quorus_engine::Millis;
 use quorus_node_access::Access;
@@ -228,7 +232,10 @@ fn service_context(
         baselines: Baselines::default(),
         changes: Changes::default(),
         backups: backup::Progress::default(),
+        starts: AtomicU32::new(clock.unique() as u32),
         storages: platform.storages.clone(),
+        files: quorus_node_service::run_files::Readable::new(&config.files),
+        config: Config::clone(config),
         peers: peers.clone(),
         disk: disk.clone(),
         system: system.clone(),

@@ -1,5 +1,8 @@
 //! Opens a folder or an S3 storage by its URL. Backups and the files of steps name their storages in the same way.
+//!
+//! [`run_files`] reads the files of steps for a node.
 
+pub mod run_files;
 pub mod s3;
 
 use std::{sync::Arc, time::Duration};

@@ -63,6 +63,7 @@ kind: Workflow
 metadata: {name: raced}
 spec:
   on_step_failure: finish
+  search: {origin: "from-${input.from}", winner: "${steps.first.output.output}"}
   steps:
     - id: first
       group:
@@ -104,3 +105,12 @@ spec:
     - id: main
       task: {type: durable, queue: functions, children: [youngest]}
       with: {calls: [{step: one}, {publish: status, value: 1}, {wait: 1}, {receive: [go]}]}
+---
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: large}
+spec:
+  steps:
+    - {id: numbers, set: "${range(200)}"}
+    - {id: rest, needs: [numbers], wait: {for: 1h}}
+  output: "${size(steps.numbers.output)}"

@@ -26,7 +26,7 @@ fn check(input: &[u8]) -> bool {
         round_trip("record", input, codec::decode_record, |record| codec::encode_record(&record, Format::NEWEST)),
         round_trip("head", input, codec::decode_head, |(head, notes)| codec::encode_head(&head, notes)),
         round_trip("info", input, codec::decode_info, |info| codec::encode_info_without_input(&info)),
-        round_trip("step", input, codec::decode_step, codec::encode_step),
+        round_trip("step", input, codec::decode_step, |(step, values)| codec::encode_step(step, values)),
         round_trip("signal", input, codec::decode_signal, |signal| codec::encode_signal(&signal)),
         round_trip("limit", input, LimitSpec::decode, |limit| limit.encode()),
         round_trip("event", input, codec::decode_event, |event| codec::encode_event(&event)),

@@ -153,7 +153,9 @@ impl ClusterService for Api {
             answers: *node_id == context.node_id || context.liveness.seen(*node_id).is_some(),
             state: node_change::state_to_proto(&cluster, *node_id).into(),
         });
-        Ok(Response::new(v1::ListNodesResponse { nodes: nodes.collect() }))
+        let is_secure = context.trust.security() == quorus_node_base::trust::Security::Secure;
+        let console_url = context.config.console_address(is_secure).unwrap_or_default();
+        Ok(Response::new(v1::ListNodesResponse { nodes: nodes.collect(), console_url }))
     }
 
     async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Result<Response<v1::ChangeNodeResponse>, Status> {

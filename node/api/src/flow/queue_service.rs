@@ -22,6 +22,10 @@ impl QueueService for Api {
         let only = Some(message.queue.as_str()).filter(|queue| !queue.is_empty());
         let mut queues: BTreeMap<String, v1::QueueStatus> =
             self.context.dispatcher.depths(only).into_iter().map(|(queue, depth)| (queue.clone(), waiting(queue, &depth))).collect();
+        for (queue, tasks) in self.context.dispatcher.without_worker(&self.context.system.flow()) {
+            // Tasks may have come since they were counted.
+            queues.entry(queue).and_modify(|status| status.without_worker = tasks.min(status.waiting));
+        }
         if request_context.forwarded {
             // Only the node that the client called adds the workers.
             let queues = queues.into_values().collect();
@@ -122,6 +126,7 @@ fn waiting(queue: String, depth: &Depth) -> v1::QueueStatus {
 fn add(known: &mut v1::QueueStatus, more: v1::QueueStatus) {
     known.waiting += more.waiting;
     known.limited += more.limited;
+    known.without_worker += more.without_worker;
     for (waiting, more) in known.waiting_by_priority.iter_mut().zip(more.waiting_by_priority) {
         *waiting += more;
     }

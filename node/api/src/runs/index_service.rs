@@ -1,14 +1,17 @@
-//! The service for many runs at once: counts runs, lists and settles dead letters, and removes
+//! The service for many runs at once: counts runs, lists namespaces, lists and settles dead letters, and removes
 //! ended runs.
 
 use std::collections::BTreeMap;
 
 use quorus_node_leader::mailboxes::LedShard;
-use quorus_node_request::wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto};
+use quorus_node_request::{
+    caller::ALL_NAMESPACES,
+    wire::{MESSAGE_BYTES_MAX, RequestContext, SizeLimit, errors, limits, to_proto},
+};
 use quorus_node_service::{
     LeaderCall,
     change::dead_letters,
-    oldest, purge_run, read_fresh_shards, redrive,
+    namespaces, oldest, purge_run, read_fresh_shards, redrive,
     route::{spread, spread::Spread},
 };
 use quorus_node_state::{query::RunFilter, store::LIST_SCANNED_MAX};
@@ -31,36 +34,23 @@ impl IndexService for Api {
         let request_context = RequestContext::of(&request);
         let mut message = request.into_inner();
         let _permit = self.context.admission.read()?;
-        let filter = spread::filter(&mut message.namespace, &message.filter, self.context.clock.now())?;
-        message.filter = filter.to_text();
         message.max = if message.max == 0 { limits::COUNT_DEFAULT } else { message.max.min(limits::COUNT_MAX) };
-        let Spread { here, elsewhere } = Spread::of(&self.context, &request_context, &filter)?;
-        let mut times = read_fresh_shards(&self.context, &here, &request_context, message.max_staleness).await?;
         let mut counted = Counted::default();
-        for shard in here {
-            self.count_shard(shard, &filter, message.max, &mut counted).await?;
+        if message.namespace == ALL_NAMESPACES {
+            for namespace in namespaces::to_search(&self.context, &request_context, &message.filter).await? {
+                let part = v1::CountRunsRequest { namespace: namespace.clone(), ..message.clone() };
+                namespaces::within(&namespace, Box::pin(self.count_namespace(&request_context, part, &mut counted))).await?;
+            }
+        } else {
+            self.count_namespace(&request_context, message, &mut counted).await?;
         }
-        for (node, shards) in elsewhere {
-            if counted.more {
-                break;
-            }
-            let max = message.max - counted.total;
-            if max == 0 {
-                // The maximum is reached. Another call only to learn whether there are more runs is
-                // not worth its cost, so assume that there are.
-                counted.more = true;
-                break;
-            }
-            let channel = self.context.peers.channel(node).map_err(|error| errors::internal(&error))?;
-            let forwarded = Spread::forward(&request_context, &shards, v1::CountRunsRequest { max, ..message.clone() });
-            let answer = client(channel).count_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
-            for part in answer.by_status {
-                counted.add(part.status, part.count);
-            }
-            counted.more |= answer.more;
-            times.push(answer.as_of);
-        }
-        Ok(Response::new(v1::CountRunsResponse { as_of: oldest(times), ..counted.answer() }))
+        Ok(Response::new(counted.answer()))
+    }
+
+    async fn list_namespaces(&self, request: Request<v1::ListNamespacesRequest>) -> Result<Response<v1::ListNamespacesResponse>, Status> {
+        let _permit = self.context.admission.read()?;
+        let names = namespaces::list(&self.context, &RequestContext::of(&request)).await?;
+        Ok(Response::new(v1::ListNamespacesResponse { namespaces: names.into_iter().map(|name| v1::ListedNamespace { name }).collect() }))
     }
 
     async fn purge_run(&self, request: Request<v1::PurgeRunRequest>) -> Result<Response<v1::PurgeRunResponse>, Status> {
@@ -128,6 +118,42 @@ impl IndexService for Api {
 }
 
 impl Api {
+    async fn count_namespace(
+        &self,
+        request_context: &RequestContext,
+        mut message: v1::CountRunsRequest,
+        counted: &mut Counted,
+    ) -> Result<(), Status> {
+        let filter = spread::filter(&mut message.namespace, &message.filter, self.context.clock.now())?;
+        message.filter = filter.to_text();
+        let Spread { here, elsewhere } = Spread::of(&self.context, request_context, &filter)?;
+        counted.times.extend(read_fresh_shards(&self.context, &here, request_context, message.max_staleness).await?);
+        for shard in here {
+            self.count_shard(shard, &filter, message.max, counted).await?;
+        }
+        for (node, shards) in elsewhere {
+            if counted.more {
+                break;
+            }
+            let max = message.max - counted.total;
+            if max == 0 {
+                // The maximum is reached. Another call only to learn whether there are more runs is
+                // not worth its cost, so assume that there are.
+                counted.more = true;
+                break;
+            }
+            let channel = self.context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let forwarded = Spread::forward(request_context, &shards, v1::CountRunsRequest { max, ..message.clone() });
+            let answer = client(channel).count_runs(forwarded).await.map_err(errors::of_other_node)?.into_inner();
+            for part in answer.by_status {
+                counted.add(part.status, part.count);
+            }
+            counted.more |= answer.more;
+            counted.times.push(answer.as_of);
+        }
+        Ok(())
+    }
+
     async fn count_shard(&self, shard: GroupId, filter: &RunFilter, max: u64, counted: &mut Counted) -> Result<(), Status> {
         let store = self.context.store(shard);
         let mut after = None;
@@ -178,6 +204,8 @@ struct Counted {
     by_status: BTreeMap<i32, u64>,
     /// How many keys were read since other tasks could run.
     scanned: usize,
+    /// How fresh the parts of the count are.
+    times: Vec<Option<prost_types::Timestamp>>,
 }
 
 impl Counted {
@@ -190,6 +218,6 @@ impl Counted {
 
     fn answer(self) -> v1::CountRunsResponse {
         let by_status = self.by_status.into_iter().map(|(status, count)| v1::RunStatusCount { status, count }).collect();
-        v1::CountRunsResponse { count: self.total, more: self.more, by_status, as_of: None }
+        v1::CountRunsResponse { count: self.total, more: self.more, by_status, as_of: oldest(self.times) }
     }
 }

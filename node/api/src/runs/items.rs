@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorus_engine::{PlannedKind, Rejection, StepId};
 use quorus_node_leader::mailboxes::Refusal;
 use quorus_node_request::wire::{SizeLimit, errors, limits, value_location::run_name};
-use quorus_node_service::{ServiceContext, captions::of_stored, run_error, uid_of};
+use quorus_node_service::{ServiceContext, add_item_repairs, captions::of_stored, run_error, uid_of};
 use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_raft::GroupId;
@@ -41,6 +41,7 @@ pub(crate) fn page(
     let found = store.items(uid, &container, from, limits::page_size(message.page_size)).map_err(|error| errors::internal(&error))?;
     run.steps = found.entries;
     let mut items = steps::items(&plan, &run);
+    add_item_repairs(&store, uid, &mut items).map_err(|error| errors::internal(&error))?;
     of_stored(&store, &context.plans, uid, |found| items.iter_mut().for_each(|item| captions::add_to_step(found, item)));
     let next = if size_limit.page(&mut items, |_| run_name(namespace, run_id, &uid.to_string())) {
         items.last().and_then(|last| StepId::from(last.step.as_str()).as_item()).map(|(_, position)| position + 1)

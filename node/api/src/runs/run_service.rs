@@ -9,8 +9,8 @@ use quorus_node_request::{
     wire::{RequestContext, errors, from_proto, limits, to_proto},
 };
 use quorus_node_service::{
-    Answered, Change, ChangeRun, StartRun, StartedRun, apply_known, list_runs, read_barrier, read_fresh, route::other_nodes, start_run,
-    system::change::require_format, uid_of,
+    Answered, Change, ChangeRun, StartRun, StartedRun, add_item_repairs, apply_known, list_runs, read_barrier, read_fresh,
+    route::other_nodes, start_run, system::change::require_format, uid_of,
 };
 use quorus_node_state::formats::Format;
 use quorus_proto::v1::{self, run_service_server::RunService};
@@ -97,6 +97,7 @@ impl RunService for Api {
             run.steps = steps::after(run.steps, &message.page_token);
             (run.input, run.output) = (None, None);
         }
+        add_item_repairs(&self.context.store(shard), uid, &mut run.steps).map_err(|error| errors::internal(&error))?;
         if message.with_commands {
             commands::add(&self.context.plans, &self.context.store(shard), uid, &mut run.steps).await?;
         }

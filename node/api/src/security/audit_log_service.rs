@@ -145,6 +145,7 @@ fn query(message: &v1::ListAuditEntriesRequest) -> Result<Query, Status> {
         object: message.object.clone(),
         verdict: message.verdict.clone(),
         forwarded: message.forwarded,
+        without_reads: message.without_reads,
     })
 }
 
@@ -198,6 +199,8 @@ fn merge(
     let read_until = read_until.map(|answer| position(&answer.next_page_token).ok_or_else(errors::bad_page_token));
     let mut next = read_until.collect::<Result<Vec<_>, _>>()?.into_iter().min_by(|one, other| query.order(*one, *other));
     let mut entries: Vec<_> = answers.into_iter().flat_map(|answer| answer.entries).collect();
+    // Nodes of older versions send their reads, too.
+    entries.retain(|entry| !query.omits(&entry.method, &entry.verdict));
     entries.sort_by(|one, other| query.order(place(one), place(other)));
     if let Some(end) = next {
         entries.retain(|entry| query.order(place(entry), end).is_le());

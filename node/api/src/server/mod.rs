@@ -49,7 +49,7 @@ const METADATA_BYTES_MAX: u32 = 2 * TOKEN_BYTES_MAX as u32;
 /// How long open calls may take after the server was told to stop.
 const STOP_WITHIN: Duration = Duration::from_millis(500);
 /// The services whose health is reported. The empty name stands for the whole node.
-const SERVICES: [&str; 25] = [
+const SERVICES: [&str; 26] = [
     "",
     "quorus.v1.AccessService",
     "quorus.v1.AuditLogService",
@@ -57,6 +57,7 @@ const SERVICES: [&str; 25] = [
     "quorus.v1.BackupService",
     "quorus.v1.ClusterService",
     "quorus.v1.ConcurrencyService",
+    "quorus.v1.FileService",
     "quorus.v1.IndexService",
     "quorus.v1.LifecycleService",
     "quorus.v1.LimitService",

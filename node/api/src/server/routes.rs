@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorus_node_request::wire::MESSAGE_BYTES_MAX;
 use quorus_node_service::ServiceContext;
 use quorus_proto::v1::definition_service_server::DefinitionServiceServer;
+use quorus_proto::v1::file_service_server::FileServiceServer;
 use quorus_proto::v1::template_service_server::TemplateServiceServer;
 use quorus_proto::{
     peer::courier_service_server::CourierServiceServer,
@@ -44,6 +45,7 @@ pub(super) fn of_api(context: &Arc<ServiceContext>, draining: &CancellationToken
         .add_service(sized!(PolicyServiceServer))
         .add_service(sized!(CourierServiceServer))
         .add_service(sized!(LogServiceServer))
+        .add_service(sized!(FileServiceServer))
         .add_service(sized!(AuditLogServiceServer))
         .add_service(AuditServiceServer::new(api()).max_encoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(BackupServiceServer::new(api()).max_encoding_message_size(MESSAGE_BYTES_MAX))

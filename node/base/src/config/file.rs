@@ -84,7 +84,7 @@ impl Reader<'_> {
             DeValue::Integer(number) => number.to_string(),
             DeValue::Float(number) if setting.kind == Kind::Ratio => number.to_string(),
             DeValue::Boolean(value) if setting.kind == Kind::Switch => value.to_string(),
-            DeValue::Array(ranges) if matches!(setting.kind, Kind::Cidrs | Kind::HostPorts | Kind::Hosts) => {
+            DeValue::Array(ranges) if matches!(setting.kind, Kind::Cidrs | Kind::HostPorts | Kind::Hosts | Kind::Storages) => {
                 let texts = ranges.iter().map(|range| match range.get_ref() {
                     DeValue::String(text) => Some(text.to_string()),
                     _ => None,
@@ -130,6 +130,7 @@ fn kind_of_value(kind: Kind) -> &'static str {
         Kind::Cidrs => "list such as [\"10.0.0.0/8\"]",
         Kind::HostPorts => "list such as [\"node-1.example.org:7401\"]",
         Kind::Hosts => "list such as [\"quorus.example.org\"]",
+        Kind::Storages => "list such as [\"s3://data/quorus\"]",
         Kind::Ratio => "number from 0 to 1",
         Kind::Switch => "true or false",
         Kind::Labels => "table such as region = \"eu-west\"",

@@ -21,8 +21,15 @@ pub struct Text {
 }
 
 /// Environment variables that begin like those of settings, but have another purpose.
-const OTHER_NAMES: &[&str] =
-    &["QUORUS_CONFIG", "QUORUS_ENDPOINTS", "QUORUS_GAME_DAY_CLOCK_FILE", "QUORUS_JOIN_TOKEN", "QUORUS_KEY_FILE", "QUORUS_LOG"];
+const OTHER_NAMES: &[&str] = &[
+    "QUORUS_CONFIG",
+    "QUORUS_ENDPOINTS",
+    "QUORUS_GAME_DAY_CLOCK_FILE",
+    "QUORUS_JOIN_TOKEN",
+    "QUORUS_KEY_FILE",
+    "QUORUS_LOG",
+    "QUORUS_TIMES",
+];
 
 /// Collects the settings from the environment. A variable that almost has the name of a setting
 /// causes a warning, not an error, because platforms add variables of their own.

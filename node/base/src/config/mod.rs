@@ -47,6 +47,8 @@ pub struct Config {
     pub metrics_without_key: bool,
     /// Whether the HTTP port has the web console, and whether the console can change anything.
     pub console: ConsoleMode,
+    /// Where people open the console, if not at `http_listen`. See [`Config::console_address`].
+    pub console_url: Option<Url>,
     /// Whether the HTTP port has the API.
     pub http_api: HttpApiMode,
     /// All nodes of the cluster by id, this one included, as `host:port`.
@@ -105,6 +107,8 @@ pub struct Config {
     /// The folder for the histories of runs that are about to be removed. Without it, they are not
     /// written.
     pub export_dir: Option<PathBuf>,
+    /// The URLs of the storages from which the node may read the files of steps.
+    pub files: Vec<String>,
     /// The URL that gets a notification for each run that needs attention.
     pub attention_url: Option<Url>,
     /// Where traces of runs are sent. `None` if the node creates no traces.
@@ -262,6 +266,20 @@ impl Config {
         addresses
     }
 
+    /// Where people open the console, with a slash at the end. `None` if the node has none, and no setting names one.
+    pub fn console_address(&self, is_secure: bool) -> Option<String> {
+        if let Some(url) = &self.console_url {
+            return Some(format!("{}{}/", url.origin().ascii_serialization(), url.path().trim_end_matches('/')));
+        }
+        let address = match self.advertise.rsplit_once(':') {
+            Some((host, _)) if self.http_listen.ip().is_unspecified() => {
+                format!("{host}:{}", self.http_listen.port())
+            }
+            _ => self.http_listen.to_string(),
+        };
+        (self.console != ConsoleMode::Off).then(|| format!("{}://{address}/ui/", if is_secure { "https" } else { "http" }))
+    }
+
     /// The configuration of a node without any settings: a cluster of one node on loopback.
     ///
     /// Tests and simulations start from it and change fields.
@@ -274,6 +292,7 @@ impl Config {
             http_listen: SocketAddr::from(([127, 0, 0, 1], 8401)),
             metrics_without_key: false,
             console: ConsoleMode::Read,
+            console_url: None,
             http_api: HttpApiMode::On,
             peers: BTreeMap::from([(id, listen.to_string())]),
             labels: BTreeMap::new(),
@@ -300,6 +319,7 @@ impl Config {
             finalize_after: Duration::from_secs(24 * 3600),
             repair_after: Duration::from_secs(600),
             export_dir: None,
+            files: Vec::new(),
             attention_url: None,
             otlp: None,
             builtin_concurrency: 1000,

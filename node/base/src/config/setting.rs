@@ -35,6 +35,8 @@ pub enum Kind {
     Url,
     /// The URL of an archive of backups, or an empty text.
     Archive,
+    /// Folders and URLs of storages, separated by commas.
+    Storages,
     /// A time, or the word `latest`.
     Time,
     /// A word from this list.
@@ -86,6 +88,7 @@ impl Setting {
             Kind::File => "FILE",
             Kind::Folder => "DIR",
             Kind::Url | Kind::Archive => "URL",
+            Kind::Storages => "PLACE,...",
             Kind::Time => "TIME",
             Kind::Choice(_) => "WORD",
             Kind::LogFilter => "LEVEL",
@@ -138,6 +141,13 @@ pub static SETTINGS: &[Setting] = &[
         Kind::Choice(&["off", "read", "write"]),
         None,
         "Whether the HTTP port has the web console, and whether it may change anything. Default: read on a loopback address, else off",
+    ),
+    setting(
+        "console_url",
+        "console-url",
+        Kind::Url,
+        Some(""),
+        "Where people open the console, for links of the command line, such as https://example.org/ui/. Default: from http_listen",
     ),
     setting(
         "http_api",
@@ -294,6 +304,13 @@ pub static SETTINGS: &[Setting] = &[
         Kind::Folder,
         Some(""),
         "Folder for the histories of runs that are about to be removed; empty: none are written",
+    ),
+    setting(
+        "files",
+        "files",
+        Kind::Storages,
+        Some(""),
+        "Storages of workers from which this node may read the files of steps: folders, or s3://BUCKET/PREFIX. Default: none",
     ),
     setting(
         "attention_url",

@@ -219,6 +219,24 @@ fn settings_and_their_defaults_stay() {
 }
 
 #[test]
+fn the_address_of_the_console_is_one_that_others_reach() {
+    let here = super::Config::alone(1, "data");
+    assert_eq!(here.console_address(false).unwrap(), "http://127.0.0.1:8401/ui/");
+    let open = super::Config { http_listen: ([0, 0, 0, 0], 81).into(), advertise: "a.example.org:7401".into(), ..here };
+    assert_eq!(open.console_address(true).unwrap(), "https://a.example.org:81/ui/");
+    let off = super::Config { console: super::ConsoleMode::Off, ..open };
+    assert_eq!(off.console_address(true), None);
+    let named = super::Config { console_url: super::value::url("https://example.org/ops/ui").unwrap(), ..off };
+    assert_eq!(named.console_address(false).unwrap(), "https://example.org/ops/ui/");
+}
+
+#[test]
+fn storages_are_folders_or_buckets() {
+    assert_eq!(super::value::storages("/mnt/a, s3://b/c").unwrap(), ["file:///mnt/a", "s3://b/c"]);
+    assert!(super::value::storages("ftp://a").is_err());
+}
+
+#[test]
 fn help_tells_files_from_folders() {
     for setting in setting::SETTINGS {
         let is_folder = setting.placeholder() == "DIR";

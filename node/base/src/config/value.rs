@@ -67,6 +67,16 @@ pub fn archive(text: &str) -> Result<Option<String>, String> {
     }
 }
 
+/// Parses storages that are separated by commas, and returns their URLs. A folder may be a path, as for workers.
+pub fn storages(text: &str) -> Result<Vec<String>, String> {
+    let url = |place: &str| match place {
+        _ if place.starts_with("file:///") || place.starts_with("s3://") => Ok(place.to_owned()),
+        _ if place.contains("://") => Err(format!("'{place}' is not a storage; write for example /mnt/files or s3://bucket/quorus")),
+        _ => std::path::absolute(place).map(|folder| format!("file://{}", folder.display())).map_err(|error| format!("'{place}': {error}")),
+    };
+    text.split(',').map(str::trim).filter(|place| !place.is_empty()).map(url).collect()
+}
+
 /// Parses a time with its offset, such as `2027-01-31T12:00:00Z`. `latest` is `None`. A time without a fraction means
 /// the end of its second, because texts for people show times without their fractions.
 pub fn time(text: &str) -> Result<Option<Timestamp>, String> {

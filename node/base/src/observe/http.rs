@@ -102,6 +102,7 @@ impl Http {
         shutdown: CancellationToken,
     ) -> io::Result<JoinHandle<io::Result<()>>> {
         let metrics = metrics::install().map_err(io::Error::other)?;
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(metrics::keep_up(metrics.clone())));
         let router = router(Shared { readiness, metrics, guard }).merge(more).layer(from_fn_with_state(trust.clone(), require_tls));
         let address = self.listener.local_addr()?;
         let port = Port { address, connections: greeted(tcp_streams(&self.listener)?, trust, Protocol::Http1) };

@@ -1,6 +1,6 @@
 //! The Prometheus recorder behind `/metrics`.
 
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Duration};
 
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
@@ -41,6 +41,9 @@ const BOUNDS: &[(&str, &[f64])] = &[
     ("_jobs", COUNTS),
 ];
 
+/// How often the samples of histograms are added to their buckets.
+const UPKEEP_EVERY: Duration = Duration::from_secs(1);
+
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// Installs the recorder of this process, and describes all metrics. Later calls return the same
@@ -53,6 +56,15 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     describe();
     // If two threads race, `install_recorder` fails for the second one, so it never gets here.
     Ok(HANDLE.get_or_init(|| handle).clone())
+}
+
+/// Regularly adds the samples of histograms to their buckets, and never returns. Without this, the recorder keeps each sample in
+/// memory until `/metrics` is read.
+pub(crate) async fn keep_up(handle: PrometheusHandle) {
+    loop {
+        tokio::time::sleep(UPKEEP_EVERY).await;
+        handle.run_upkeep();
+    }
 }
 
 /// The recorder of this process, if there is one.

@@ -28,7 +28,7 @@ pub const DEAD_LETTERS: &str = "quorus_dead_letters";
 pub const DEAD_LETTERS_OLDEST: &str = "quorus_dead_letters_oldest_seconds";
 /// First ends of runs without a parent; labels `workflow`, `result`.
 pub const WORKFLOW_RESULTS: &str = "quorus_workflow_results_total";
-/// Time from the start of a run to its first end; label `workflow`.
+/// Duration of a run that succeeded without a repair; label `workflow`.
 pub const RUN_DURATION: &str = "quorus_run_duration_seconds";
 /// Time from the beginning of an alert to the success of the run that it started; label `workflow`.
 pub const REMEDIATION: &str = "quorus_remediation_seconds";
@@ -167,7 +167,7 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(DEAD_LETTERS, Kind::Gauge, "Runs that need attention and items that failed for good, by shard, on its leader; at most 10,000"),
     row(DEAD_LETTERS_OLDEST, Kind::Gauge, "Seconds since the oldest of them is one, by shard; 0 if there is none"),
     row(WORKFLOW_RESULTS, Kind::Counter, "Runs without a parent by their first end, by workflow and result: good or bad"),
-    row(RUN_DURATION, Kind::Histogram, "Seconds from the start of a run without a parent to its first end, by workflow"),
+    row(RUN_DURATION, Kind::Histogram, "Seconds of runs without a parent that succeeded without a repair, by workflow"),
     row(REMEDIATION, Kind::Histogram, "Seconds from the beginning of an alert to the success of the run that it started, by workflow"),
     row(PROVISIONING, Kind::Histogram, "Seconds from the readiness to the end of steps with the label sli=provisioning, by workflow"),
     row(DRIFT_CHECKS, Kind::Counter, "Ended steps with the label sli=drift, by workflow and result: in_sync, drift or failed"),

@@ -223,7 +223,7 @@ fn latest(disk: &dyn Disk, group: GroupId, applied: Option<Index>) -> anyhow::Re
 
 /// The time of the last event of a decision.
 fn time_of(batch: &RunBatch) -> Option<i64> {
-    codec::decode_event(batch.events.last()?.clone()).ok().map(|event| event.time.0)
+    codec::decode_event_of(batch.events.last()?.clone(), &batch.values).ok().map(|event| event.time.0)
 }
 
 /// The runs that changed shortly before the end of a log, whose records are added one by one, the last one first.

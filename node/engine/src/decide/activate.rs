@@ -159,8 +159,8 @@ impl<'d> Decider<'_, 'd, '_> {
             return Ok(is_given.then(|| Payload::json(&Value::Null)));
         };
         let field = task.builtin.map_or("with", crate::BuiltIn::kind);
-        let input = with.render(&self.draft.view(instance)).map_err(|error| error.into_failure(field))?;
-        let input = Some(bounded_input(Payload::json(&input), field)?);
+        let input = with.render_payload(&self.draft.view(instance)).map_err(|error| error.into_failure(field))?;
+        let input = Some(bounded_input(input, field)?);
         if instance.goes_forward() && !self.can_keep(input.as_ref()) {
             return Err(Failure { nothing_done: true, ..self.run_too_large("input") });
         }

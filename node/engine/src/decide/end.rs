@@ -26,6 +26,9 @@ impl<'d> Decider<'_, 'd, '_> {
         let keeps_items = instance.has_items() && self.draft.current(instance).is_some_and(|state| state.input.is_some());
         let End { status, output, failure, skip, handled } = end;
         self.push(EventKind::StepEnded { step: instance.id.clone(), status, output, failure, skip, handled, undo, keeps_items });
+        if !instance.undoes {
+            self.draft.set_search_values(Some(instance.step.index));
+        }
     }
 
     pub(super) fn succeed(&mut self, instance: &Instance<'d>, output: Option<Payload>) {

@@ -12,6 +12,7 @@ pub(super) fn start(decider: &mut Decider<'_, '_, '_>, info: &RunInfo, ended: &[
     }
     record(decider, info)?;
     decider.record_violations(None, verdicts.violations);
+    decider.draft.set_search_values(None);
     let plan = decider.draft.run.plan().clone();
     for end in ended.iter().filter(|end| matches!(end, EventKind::StepEnded { .. })) {
         decider.push(end.clone());

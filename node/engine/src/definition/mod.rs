@@ -42,6 +42,8 @@ pub struct Definition {
     pub signals: BTreeMap<String, Value>,
     /// Values that expressions read as `constants.<name>`.
     pub constants: BTreeMap<String, Value>,
+    /// Templates of the values that runs are found by, by name.
+    pub search: BTreeMap<String, String>,
     /// Steps of the run, in plan order.
     pub steps: Vec<StepDefinition>,
     /// Steps that are executed at the end of the run, however it ends.

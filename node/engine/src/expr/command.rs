@@ -11,8 +11,9 @@ use serde_json::{Map, Value};
 use super::check::Flaw;
 use super::error::EvaluationError;
 use super::expression::Scope;
+use super::render::{as_text, evaluate, secret_name, spend};
 use super::secret::secret_marker;
-use super::template::{Compiler, Cut, Cuts, Piece, Template, as_text, evaluate, secret_name, spend};
+use super::template::{Compiler, Cut, Cuts, Piece, Template};
 use crate::shell::{self, Script, Unit};
 
 /// Prefix of the variables' names. A number follows.

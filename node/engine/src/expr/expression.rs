@@ -1,6 +1,6 @@
 //! A compiled CEL expression.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use cel::common::ast::{Expr, IdedExpr, SourceInfo};
 use cel::common::types::{CelBool, CelDouble, CelInt, CelNull, CelTimestamp, CelUInt};
@@ -156,15 +156,20 @@ impl Expression {
     /// Evaluates to JSON. For an expression that is only a path, the JSON value is copied
     /// unchanged.
     pub(crate) fn evaluate(&self, scope: &dyn Scope) -> Result<Value, EvaluationError> {
+        self.with_value(scope, |value| value.into_owned())
+    }
+
+    /// Evaluates to JSON, and passes the value to `read`. The value of a path is not copied.
+    pub(super) fn with_value<T>(&self, scope: &dyn Scope, read: impl FnOnce(Cow<'_, Value>) -> T) -> Result<T, EvaluationError> {
         if let (Expr::Ident(name), [binding]) = (&self.node.expr, self.bindings.as_slice())
             && *name == binding.name
             && !binding.presence
         {
             let document = document(binding, scope).map_err(|reason| self.error(reason))?;
             incomplete::check(binding, &document, scope).map_err(|reason| self.error(reason))?;
-            return binding.path.find(&document).cloned().ok_or_else(|| self.error(binding.path.explain(&document)));
+            return binding.path.find(&document).map(Cow::Borrowed).map(read).ok_or_else(|| self.error(binding.path.explain(&document)));
         }
-        self.run(scope, |value| {
+        let value = self.run(scope, |value| {
             let mut budget = Payload::BYTES_MAX;
             to_json(value, &mut budget).map_err(|problem| match problem {
                 Unrepresentable::TooLarge => EvaluationError::TooLarge,
@@ -173,7 +178,8 @@ impl Expression {
                 }
                 Unrepresentable::Kind(kind) => self.error(format!("the value is not JSON ({kind})")),
             })
-        })
+        })?;
+        Ok(read(Cow::Owned(value)))
     }
 
     /// Evaluates a condition. A value that is not a bool is an error, never false.

@@ -38,6 +38,7 @@ mod meter;
 mod path;
 mod placed;
 mod reading;
+mod render;
 mod schema;
 mod secret;
 mod template;

@@ -213,6 +213,10 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             head.spent = Some(Spent { unit: unit.clone(), used: *used, limit: *limit, since: event.time });
         }
         EventKind::BudgetRaised { by, .. } => head.budget_raised += by,
+        EventKind::SearchValuesSet { values, problems: _ } => {
+            head.search.extend(values.clone());
+            head.search.retain(|_, value| !value.is_empty());
+        }
         EventKind::RunLate => head.late_since = Some(event.time),
         EventKind::PolicyViolated { .. } => {}
     }

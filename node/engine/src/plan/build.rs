@@ -35,6 +35,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     let compiled: Vec<_> = (0..flat.vertices.len()).map(|index| compiler.vertex(index)).collect();
     let end = ExpressionPosition { path: "spec".to_owned(), reader: Reader::End, reading: Reading::RUN };
     let output = definition.output.as_ref().map(|output| compiler.template(&end, ".output", output));
+    let search = compiler.search_values();
     let concurrency = compiler.concurrency();
     let allowed_cuts = compiler.allowed_cuts();
     let since_format_4 = compiler.since_format_4();
@@ -85,6 +86,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         since_format_4,
         since_format_5,
         output,
+        search,
         allowed_cuts,
         by_id: ids,
     })

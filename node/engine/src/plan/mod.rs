@@ -24,6 +24,7 @@ mod outputs;
 mod problem;
 mod reads;
 mod recursion;
+mod search;
 mod task;
 mod types;
 
@@ -35,5 +36,6 @@ pub use matrix::{FIELDS, KINDS};
 pub(crate) use problem::did_you_mean;
 pub use problem::{Hint, Problem};
 pub use recursion::indirect_recursions;
+pub(crate) use search::SearchValue;
 pub use task::{PlannedPool, PlannedTask, RetryPolicy, SLOTS_MAX};
 pub use types::*;

@@ -60,6 +60,7 @@ pub struct Plan {
     /// The same for format 5.
     pub since_format_5: Option<String>,
     pub(crate) output: Option<Template>,
+    pub(crate) search: Vec<super::SearchValue>,
     /// The outputs of commands that may be read although they were cut, each with the flag that an expression reads.
     pub(crate) allowed_cuts: BTreeSet<(Root, &'static str)>,
     pub(super) by_id: BTreeMap<String, usize>,

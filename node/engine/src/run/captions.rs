@@ -13,6 +13,7 @@ use super::documents::{self, Document, Documents};
 use super::instance;
 use super::view::first_index;
 use crate::expr::{ROUNDS_MAX, Root, Scope, format_timestamp};
+use crate::payload::REDACTED;
 use crate::{ENCRYPTED_MARKER, Plan, PlannedForEach, PlannedKind, RunHead, RunInfo, StepId, StepState, StepStatus, Timestamp};
 
 /// The members that name an item if its `for_each` has no `item_name`. The first one that fits counts.
@@ -23,8 +24,6 @@ const NAME_CHARS_MAX: usize = 100;
 const DESCRIPTION_CHARS_MAX: usize = 10_000;
 /// What the expressions of all captions may cost together, in rounds.
 const ROUNDS_OF_ALL: f64 = 10.0 * ROUNDS_MAX;
-/// Stands for a value that depends on a write-only part of the input.
-const REDACTED: &str = "[redacted]";
 
 /// What the reader of captions may see.
 #[derive(Debug, Default)]

@@ -290,6 +290,7 @@ impl Index<'_> {
             | EventKind::BudgetExceeded { .. }
             | EventKind::BudgetRaised { .. }
             | EventKind::PolicyViolated { .. }
+            | EventKind::SearchValuesSet { .. }
             | EventKind::RunLate => {}
         }
     }

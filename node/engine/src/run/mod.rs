@@ -13,6 +13,7 @@ mod instance;
 mod joins;
 mod layered;
 mod owed;
+mod search;
 mod sizes;
 mod state;
 mod states;

@@ -324,3 +324,23 @@ fn whoever_hands_a_value_to_a_program_that_reads_code_is_warned() {
         assert!(found.flaws.is_empty(), "{found:?}");
     }
 }
+
+#[test]
+fn the_text_of_an_input_is_that_of_its_value() {
+    let large = "x".repeat(crate::Payload::BYTES_MAX / 2);
+    let input = json!({"b": [1, 2.5, null], "a\"": {"ü\n": true}, "large": large, "smuggled": [format!("{}a}}}}", crate::SECRET_MARKER)]});
+    let templates = [
+        json!("${input}"),
+        json!("${input.b}"),
+        json!({"z\t": "${input.b}", "list": ["${input['a\"']}", [], {}, "n=${input.b[0] + 1}", 7], "key": "${secrets.key}"}),
+        json!({"command": "echo ${input.b}"}),
+        json!(["${input.missing}"]),
+        json!(["${input.large}", "${input.large}"]),
+        json!({"a": "${input.smuggled}"}),
+    ];
+    for with in templates {
+        let (template, _) = Template::compile_command(&with, &OneStep, &READING);
+        let scope = Documents { input: input.clone(), output: Value::Null };
+        assert_eq!(template.render_payload(&scope), template.render(&scope).map(|value| crate::Payload::json(&value)), "{with}");
+    }
+}

@@ -188,6 +188,10 @@ impl Script {
         definition.timeout = args.get("timeout").map(duration);
         definition.compensation_timeout = args.get("compensation_timeout").map(duration);
         definition.output = args.get("output").map(json);
+        definition.search = args.get("search").map(|values| serde_json::from_value(json(values)).unwrap()).unwrap_or_default();
+        if let Some(schema) = args.get("input_schema") {
+            definition.input_schema = Some(json(schema));
+        }
         if let Some(name) = args.get("name") {
             definition.name = name.to_owned();
         }

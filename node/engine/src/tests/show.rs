@@ -121,6 +121,12 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::UsageReported { step, attempt, usage } => format!("{step} attempt {attempt} has used {}", amounts(usage)),
         EventKind::BudgetExceeded { unit, used, limit } => format!("budget exceeded: {used} of {limit} {unit}"),
         EventKind::BudgetRaised { by, principal, reason } => format!("budget raised by {by}, by {} because: {reason}", principal.subject),
+        EventKind::SearchValuesSet { values, problems } => {
+            let values = values.iter().map(|(name, value)| format!(" {name}={value}"));
+            values
+                .chain(problems.iter().map(|(name, why)| format!(" ({name}: {why})")))
+                .fold("search".to_owned(), |line, part| line + &part)
+        }
         EventKind::RunLate => "run is late".to_owned(),
         EventKind::PolicyViolated { step, violation } => format!("{} {violation}", step.as_ref().map_or("run", |step| step.as_str())),
     };

@@ -39,6 +39,7 @@ use tokio::{
 };
 
 use self::{
+    children::ChildStarts,
     deliver::{DeliveryContext, DeliveryStatus},
     held::HeldBack,
     pending::Pending,
@@ -127,7 +128,7 @@ impl Actor for Courier {
         let now = Instant::now();
         myself.cast(CourierMessage::LookAtAll)?;
         Ok(CourierState {
-            delivery: DeliveryContext { led, store, clients, held: HeldBack::default() },
+            delivery: DeliveryContext { led, store, clients, held: HeldBack::default(), starts: ChildStarts::default() },
             election_max,
             pending: Pending::default(),
             scan: None,

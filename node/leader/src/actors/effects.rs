@@ -149,6 +149,7 @@ impl Effects<'_> {
                 | EventKind::PoolChanged { .. }
                 | EventKind::UsageReported { .. }
                 | EventKind::PolicyViolated { .. }
+                | EventKind::SearchValuesSet { .. }
                 | EventKind::BudgetRaised { .. } => {}
                 EventKind::RunLate => metrics::counter!(names::RUNS_LATE).increment(1),
                 EventKind::AttemptEnded { step, attempt, outcome, retry_at, .. } => {

@@ -13,7 +13,6 @@
 mod courier;
 mod dead_letter;
 mod drift;
-mod due;
 mod effects;
 mod export;
 mod meters;
@@ -28,6 +27,7 @@ mod results;
 mod retention;
 mod run_actor;
 mod run_messages;
+mod scan;
 mod secrets;
 mod shard;
 mod task;

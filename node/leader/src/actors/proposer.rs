@@ -25,7 +25,7 @@ const RECORDS_MAX: usize = 2;
 /// Maximum number of proposals that are taken from the queue at a time, and so of those in one
 /// record.
 const BATCHES_MAX: usize = 512;
-/// A record takes no further proposal once its events have this many bytes.
+/// A record takes no further proposal once its events and their values have this many bytes.
 const BYTES_MAX: usize = 1024 * 1024;
 
 /// Decisions that one run actor made in one turn: either all of them are applied, or the run actor
@@ -121,7 +121,7 @@ fn next_record(rest: &mut impl Iterator<Item = Proposal>) -> Vec<Proposal> {
     let mut taken = Vec::new();
     let mut bytes = 0;
     for proposal in rest {
-        bytes += proposal.batches.iter().flat_map(|batch| &batch.events).map(Bytes::len).sum::<usize>();
+        bytes += proposal.batches.iter().flat_map(|batch| batch.events.iter().chain(&batch.values)).map(Bytes::len).sum::<usize>();
         taken.push(proposal);
         if bytes >= BYTES_MAX {
             break;

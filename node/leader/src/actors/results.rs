@@ -8,12 +8,13 @@
 
 use quorus_engine::{Event, EventKind, Millis, RunHead, RunInfo, RunStatus, Timestamp};
 use quorus_node_base::observe::names;
-use quorus_node_request::labels;
+use quorus_node_request::{labels, wire::to_proto};
 use quorus_node_state::{
     limits::Meter,
     slo::{RunResult, is_change},
     system::SloBook,
 };
+use quorus_spec::report::Outcome;
 
 /// How long after its end a change can fail because of an incident.
 const INCIDENT_WITHIN: Millis = Millis(24 * 60 * 60 * 1000);
@@ -22,8 +23,8 @@ const INCIDENT_WITHIN: Millis = Millis(24 * 60 * 60 * 1000);
 #[derive(Debug, PartialEq)]
 pub(super) struct FirstEnd {
     result: RunResult,
-    /// The time since the start of the run.
-    took: Millis,
+    /// The time since the start of the run. `None` unless it has succeeded without a repair.
+    took: Option<Millis>,
     /// The label of the workflow in metrics.
     workflow: String,
     /// The result as a change, which is bad if the run caused an incident. `None` if the run is no change.
@@ -43,11 +44,9 @@ pub(super) fn first_result(info: &RunInfo, before: &RunHead, event: &Event) -> O
     }
     match &event.kind {
         EventKind::AttentionRequested { .. } => Some(RunResult::Bad),
-        EventKind::RunEnded { status, .. } => match status {
-            RunStatus::Succeeded => Some(RunResult::Good),
-            RunStatus::Failed | RunStatus::Terminated => Some(RunResult::Bad),
-            // A run that was cancelled is neither good nor bad.
-            _ => None,
+        EventKind::RunEnded { status, .. } => match Outcome::of_status(to_proto::run_status(*status), before.failure.is_some())? {
+            Outcome::Good => Some(RunResult::Good),
+            Outcome::Repaired | Outcome::Bad => Some(RunResult::Bad),
         },
         _ => None,
     }
@@ -86,7 +85,7 @@ impl FirstEnd {
         let alerted = info.labels.get(labels::ALERT).filter(|_| result == RunResult::Good).and_then(|text| alert_time(text));
         Self {
             result,
-            took,
+            took: (result == RunResult::Good && before.repairs.is_empty()).then_some(took),
             workflow: book.workflow_label(&info.namespace, &info.workflow),
             as_change: is_change(info).then_some(if before.caused_incident { RunResult::Bad } else { result }),
             remedied_after: alerted.map(|alerted| between(alerted, ended)),
@@ -98,7 +97,9 @@ impl FirstEnd {
     pub(super) fn measure(&self) {
         let result = self.result.name();
         metrics::counter!(names::WORKFLOW_RESULTS, "workflow" => self.workflow.clone(), "result" => result).increment(1);
-        metrics::histogram!(names::RUN_DURATION, "workflow" => self.workflow.clone()).record(seconds(self.took));
+        if let Some(took) = self.took {
+            metrics::histogram!(names::RUN_DURATION, "workflow" => self.workflow.clone()).record(seconds(took));
+        }
         if let Some(result) = self.as_change {
             metrics::counter!(names::CHANGES, "result" => result.name()).increment(1);
         }
@@ -195,7 +196,8 @@ mod tests {
         let before = RunHead { started_at: Timestamp(31_000), ..RunHead::default() };
         let end = |result| FirstEnd::of(&info, &before, (result, Timestamp(61_000)), &SloBook::default(), &mut Vec::new());
         let good = end(RunResult::Good);
-        assert_eq!((good.took, good.remedied_after, good.workflow.as_str()), (Millis(30_000), Some(Millis(60_000)), "other"));
+        assert_eq!((good.took, good.remedied_after, good.workflow.as_str()), (Some(Millis(30_000)), Some(Millis(60_000)), "other"));
+        assert_eq!(end(RunResult::Bad).took, None, "only successes have a duration");
         assert_eq!(end(RunResult::Bad).remedied_after, None);
         assert_eq!(alert_time("0001-01-01T00:00:00Z"), None);
         assert_eq!(alert_time("soon"), None);

@@ -4,21 +4,24 @@
 //! history of each run to a file, if an export folder is configured, and proposes a small record
 //! that removes the runs on every replica. A run stays if it has changed meanwhile, or if its
 //! outbox is not empty. A run also stays if its export fails, which a metric counts.
+//!
+//! With each look, the leader also adds some runs to the search index, until that has all.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorus_engine::{Millis, RunUid};
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_state::{
+    formats::Format,
     replica::{BatchAnswer, RecordAnswer},
-    store::{ShardStore, StoreError},
+    store::{Coverage, ShardStore, StoreError, Unindexed},
 };
 use quorus_proto::log;
 use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::{PlanCache, dead_letter, export::Exporter};
+use super::{PlanCache, dead_letter, export::Exporter, scan::ScanStart};
 use crate::mailboxes::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
@@ -32,14 +35,18 @@ const MEASURED_EVERY: Duration = Duration::from_secs(10);
 const MEASURE_PAUSE: Duration = Duration::from_millis(10);
 /// Runs that one record removes: a few thousand keys, which take some milliseconds to write.
 const REMOVED_AT_ONCE: usize = 100;
+/// Runs that one look adds to the search index. All shards of a group together add 4,000 in a second.
+const INDEXED_AT_ONCE: usize = 250;
 /// Pause between two log records that remove runs, so that other work gets time in between.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Pause after a failed export: a problem with the folder, such as a full disk, seldom ends within
 /// a second.
 const EXPORT_AGAIN: Duration = Duration::from_secs(10);
 
-/// Exports that may fail in one round. More failures mean that the folder has a problem, not a single run, so the
-/// round ends.
+/// If many runs stay for that reason, the pause is this long for each of them, because each round reads them again.
+const EXPORT_PAUSE: Duration = Duration::from_millis(10);
+/// Exports that may fail for one namespace in one round. More failures mean that its folder has a problem, not a single run,
+/// so the round skips its other runs.
 const FAILURES_MAX: usize = 10;
 
 /// How long ended runs are kept, and where their histories are exported to.
@@ -72,6 +79,11 @@ impl Retention {
         // Read the head before the export: if the run changes meanwhile, its sequence no longer
         // matches, and the run stays.
         let Some(head) = store.run_head(uid)? else { return Ok(None) };
+        self.prepare_at(store, uid, head.seq).await.map(Some)
+    }
+
+    /// Like [`Self::prepare`], for a run whose last event was `seq` before this call.
+    async fn prepare_at(&self, store: &ShardStore, uid: RunUid, seq: u64) -> Result<log::PurgeRun, RemoveError> {
         if let Some(exporter) = self.export.clone() {
             let store = store.clone();
             let written = tokio::task::spawn_blocking(move || exporter.export(&store, uid)).await;
@@ -80,7 +92,7 @@ impl Retention {
                 return Err(error.into());
             }
         }
-        Ok(Some(log::PurgeRun { run_uid: Bytes::copy_from_slice(&uid.to_bytes()), expected_seq: head.seq }))
+        Ok(log::PurgeRun { run_uid: Bytes::copy_from_slice(&uid.to_bytes()), expected_seq: seq })
     }
 
     /// Proposes to remove ended runs, and waits until this node has applied the record. Returns one
@@ -115,6 +127,9 @@ pub(crate) struct PurgerState {
     pub plans: PlanCache,
     /// How many looks are left until the dead letters are counted again.
     pub looks: u64,
+    /// Where the search for runs that the search index lacks goes on.
+    pub unindexed_from: Option<Bytes>,
+    pub(super) expired_from: ScanStart,
 }
 
 impl Drop for PurgerState {
@@ -148,15 +163,16 @@ impl Actor for Purger {
             state.looks = pause.as_secs().div_ceil(look.as_secs());
         }
         state.looks -= 1;
+        match state.index().await {
+            Err(RemoveError::Store(error)) => return Err(error.into()),
+            Err(error) => tracing::debug!(shard = state.led.shard, %error, "runs could not be indexed; the next look tries again"),
+            Ok(()) => {}
+        }
         let again = match state.purge().await {
             Ok(0) => look,
-            Ok(_) => EXPORT_AGAIN,
+            Ok(kept) => EXPORT_AGAIN.max(EXPORT_PAUSE * u32::try_from(kept).unwrap_or(u32::MAX)),
             Err(RemoveError::Store(error)) => return Err(error.into()),
-            Err(error @ RemoveError::Export(_)) => {
-                tracing::error!(shard = state.led.shard, %error, "expired runs are kept, since their histories can't be exported");
-                EXPORT_AGAIN
-            }
-            Err(RemoveError::Propose(error)) => {
+            Err(error) => {
                 tracing::debug!(shard = state.led.shard, %error, "expired runs could not be removed; the next look tries again");
                 look
             }
@@ -172,30 +188,65 @@ impl PurgerState {
         u32::try_from(self.led.group.shards().len().div_ceil(SHARDS_AT_FULL_PACE)).unwrap_or(1).max(1)
     }
 
+    /// Adds the next runs to the search index, unless it has all.
+    async fn index(&mut self) -> Result<(), RemoveError> {
+        let coverage = self.store.search_coverage()?;
+        if coverage == Coverage::AllRuns || self.led.format() < Format::V5 {
+            return Ok(());
+        }
+        let record = |runs| log::Record { index_runs: Some(runs), ..log::Record::default() };
+        if coverage == Coverage::NoRuns {
+            // After this record, no run starts without the index. So the search below misses none.
+            self.led.propose(record(log::IndexRuns::default())).await?;
+        }
+        let Unindexed { runs, next } = self.store.unindexed_runs(self.unindexed_from.clone(), INDEXED_AT_ONCE)?;
+        if !runs.is_empty() || next.is_none() {
+            let run_uids = runs.iter().map(|uid| Bytes::copy_from_slice(&uid.to_bytes())).collect();
+            self.led.propose(record(log::IndexRuns { run_uids, is_last: next.is_none() })).await?;
+        }
+        if next.is_none() && (self.unindexed_from.is_some() || !runs.is_empty()) {
+            tracing::info!(shard = self.led.shard, "the search index has all runs");
+        }
+        self.unindexed_from = next;
+        Ok(())
+    }
+
     /// Removes all runs whose retention time is over, in several records. Returns how many runs
     /// stay because their export failed.
-    async fn purge(&self) -> Result<usize, RemoveError> {
-        let now = self.clock.now();
-        let (mut after, mut failed) = (None, 0);
+    async fn purge(&mut self) -> Result<usize, RemoveError> {
+        let (since, now) = (self.expired_from.next(), self.clock.now());
+        let (mut after, mut are_all_removed) = (None, true);
+        // For each namespace, the runs that stay because of failed exports.
+        let mut kept: BTreeMap<String, usize> = BTreeMap::new();
+        let namespace_of = |uid| self.store.run_info(uid).map(|info| info.map(|info| info.namespace).unwrap_or_default());
         loop {
-            let page = self.store.expired_runs(now, self.retention.default, after.as_ref(), REMOVED_AT_ONCE)?;
+            let page = self.store.expired_runs(since..=now, self.retention.default, after.as_ref(), REMOVED_AT_ONCE)?;
             let mut purges = Vec::with_capacity(page.runs.len());
-            for run in &page.runs {
-                // A run stays as long as it has something to deliver. So don't propose to remove it.
-                if self.store.owes(run.uid)? {
+            // A run stays as long as it has something to deliver. So don't propose to remove it.
+            for (uid, seq) in self.store.without_deliveries(page.runs.iter().map(|run| run.uid).collect())? {
+                if !kept.is_empty()
+                    && let Some(count) = kept.get_mut(&namespace_of(uid)?).filter(|count| **count >= FAILURES_MAX)
+                {
+                    *count += 1;
                     continue;
                 }
-                match self.retention.prepare(&self.store, run.uid).await {
-                    Ok(purge) => purges.extend(purge),
-                    Err(RemoveError::Export(error)) if failed < FAILURES_MAX => {
-                        failed += 1;
-                        tracing::error!(shard = self.led.shard, uid = %run.uid, %error, "an expired run is kept, since its history can't be exported");
+                match self.retention.prepare_at(&self.store, uid, seq).await {
+                    Ok(purge) => purges.push(purge),
+                    Err(RemoveError::Export(error)) => {
+                        *kept.entry(namespace_of(uid)?).or_default() += 1;
+                        tracing::error!(shard = self.led.shard, %uid, %error, "an expired run is kept, since its history can't be exported");
                     }
                     Err(error) => return Err(error),
                 }
             }
-            self.retention.remove(&self.led, purges).await?;
-            let Some(last) = page.runs.into_iter().next_back().filter(|_| page.more) else { return Ok(failed) };
+            let answers = self.retention.remove(&self.led, purges).await?;
+            are_all_removed &= answers.iter().filter(|answer| **answer == BatchAnswer::Applied).count() == page.runs.len();
+            let Some(last) = page.runs.into_iter().next_back().filter(|_| page.more) else {
+                if are_all_removed {
+                    self.expired_from.empty_before(now);
+                }
+                return Ok(kept.values().sum());
+            };
             // The next page begins after this run, so runs that could not be removed are not read
             // again.
             after = Some(last);

@@ -28,7 +28,6 @@ use quorus_engine::{
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
-    codec,
     limits::Meter,
     store::{ShardStore, StoreError},
 };
@@ -345,11 +344,7 @@ impl RunState {
                 .notices
                 .extend(told.map(|told| told.notices(run, &decision.events, &self.with.context.system.objectives())).unwrap_or_default());
             batch.notices.extend(super::notices::for_triggers(&self.with.context.system, run.info(), &decision.events));
-            for event in &decision.events {
-                let encoded = codec::encode_event(event);
-                turn.bytes += encoded.len();
-                batch.encoded.push(encoded);
-            }
+            turn.bytes += batch.encode(&decision.events, self.with.context.system.format());
             batch.events.extend(decision.events);
         }
         Ok(true)

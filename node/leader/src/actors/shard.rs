@@ -6,6 +6,7 @@
 //! can follow. When the leadership ends, all its actors are killed, and the outcome of their
 //! pending proposals is *unknown*.
 
+use super::scan::ScanStart;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -270,6 +271,8 @@ impl ShardState {
             retention: self.context.retention.clone(),
             plans: self.context.plans.clone(),
             looks: 0,
+            unindexed_from: None,
+            expired_from: ScanStart::new(),
         };
         Actor::spawn_linked(None, Purger, with, myself.get_cell()).await?;
         let ranges = self.context.system.timer_shifts().ranges();

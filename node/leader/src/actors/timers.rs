@@ -26,7 +26,7 @@ use quorus_node_state::{
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
-use super::due::{Cursor, PAGE, ScanEnd};
+use super::scan::{Cursor, PAGE, ScanEnd, ScanStart};
 use crate::{
     dispatch::Dispatcher,
     mailboxes::{Ask, LedShard, Reply, Request},
@@ -48,6 +48,9 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 /// Pause before the next scan starts from the first timer again, if the last scan started in the
 /// middle.
 const WRAP_PAUSE: Duration = Duration::from_millis(200);
+/// The longest sleep. The search for the next timer ends there, because it passes deleted timers that are not merged away yet.
+/// A timeout of a day leaves one for each attempt.
+const AHEAD: Millis = Millis(60_000);
 
 /// The actor that fires the timers of a shard.
 pub(crate) struct Timers;
@@ -82,6 +85,8 @@ pub(crate) struct TimersState {
     own: BTreeSet<Timer>,
     /// The position in the index at which the next scan begins.
     cursor: Cursor,
+    /// Where a scan begins if the cursor has no position.
+    start: ScanStart,
     /// Number of the current sleep. The end of an earlier sleep is ignored.
     sleep: u64,
     /// When the current sleep ends; `None` while there is none.
@@ -112,6 +117,7 @@ impl Actor for Timers {
             fired: BTreeMap::new(),
             own: BTreeSet::new(),
             cursor: Cursor::default(),
+            start: ScanStart::new(),
             sleep: 0,
             wakes_at: None,
             sleeper: None,
@@ -127,6 +133,7 @@ impl Actor for Timers {
         match message {
             TimerMessage::Armed(timer) => {
                 let left = state.until(timer.due);
+                state.start.added(timer.due);
                 state.own.insert(timer);
                 if state.own.len() > OWN_MAX / state.parts as usize {
                     state.own.pop_last();
@@ -136,9 +143,7 @@ impl Actor for Timers {
             TimerMessage::Look(sleep) if sleep == state.sleep => {
                 state.wakes_at = None;
                 let next = state.look()?;
-                if let Some(next) = next {
-                    state.sleep_for(&myself, next);
-                }
+                state.sleep_for(&myself, next);
             }
             TimerMessage::Look(_) => {}
         }
@@ -147,10 +152,10 @@ impl Actor for Timers {
 }
 
 impl TimersState {
-    /// Fires the timers that are due. Returns how long to sleep; `None` if no timer is left.
-    fn look(&mut self) -> Result<Option<Duration>, StoreError> {
+    /// Fires the timers that are due. Returns how long to sleep.
+    fn look(&mut self) -> Result<Duration, StoreError> {
         if !self.with.led.has_quorum(self.with.dispatcher.times().election_max) {
-            return Ok(Some(NO_QUORUM_PAUSE));
+            return Ok(NO_QUORUM_PAUSE);
         }
         let now = Instant::now();
         self.fired.retain(|_, again| *again > now);
@@ -159,13 +164,15 @@ impl TimersState {
         while self.own.first().is_some_and(|timer| timer.due < long_gone) {
             self.own.pop_first();
         }
-        let mut next: Option<Duration> = None;
-        let mut sooner = |left: Duration| next = Some(next.map_or(left, |next| next.min(left)));
-        let mut cursor = std::mem::take(&mut self.cursor);
+        let mut next = Duration::from_millis(AHEAD.0);
+        let mut sooner = |left: Duration| next = next.min(left);
+        let (mut cursor, since) = (std::mem::take(&mut self.cursor), self.start.next());
+        let mut earliest = wall;
         let (store, ranges, fired) = (self.with.store.clone(), &self.with.ranges, &self.fired);
         let scan = cursor.scan(
-            |after| due_after(&store, ranges, after, wall),
+            |after| due_after(&store, ranges, after.or(Some(&before_all_at(since))), wall),
             |timer| {
+                earliest = earliest.min(timer.due);
                 let left = self.left(timer);
                 let inherited = || self.with.dispatcher.inherited_until(timer.uid).filter(|_| ends_attempts(timer.kind));
                 let waits_until = fired.get(timer).copied().or_else(inherited).filter(|until| *until > now);
@@ -174,6 +181,11 @@ impl TimersState {
         );
         self.cursor = cursor;
         let scan = scan?;
+        if scan.is_from_start {
+            // Moved timers that are not due yet were not read.
+            let unread = self.with.ranges.iter().map(|range| (range.due_until(wall), range.last)).filter(|(read, last)| read < last);
+            self.start.empty_before(unread.fold(earliest, |earliest, (read, _)| earliest.min(read)));
+        }
         if !scan.due.is_empty() {
             sooner(FIRE_AGAIN);
         }
@@ -188,9 +200,9 @@ impl TimersState {
             // This scan did not start with the first timer, so timers before its start may be due.
             ScanEnd::Last => sooner(WRAP_PAUSE),
             ScanEnd::All => {
-                for range in &self.with.ranges {
+                for range in self.with.ranges.iter().filter(|range| range.due_until(wall) < range.last) {
                     let before = Timestamp(range.first.0.saturating_sub(1)).max(range.due_until(wall));
-                    if let Some(timer) = self.with.store.next_timer_after(before)?.filter(|timer| timer.due <= range.last) {
+                    if let Some(timer) = self.with.store.next_timer_after(before, range.due_until(wall.plus(AHEAD)))? {
                         sooner(self.left(&timer));
                     }
                 }
@@ -248,8 +260,7 @@ impl TimersState {
 fn due_after(store: &ShardStore, ranges: &[ShiftedRange], after: Option<&Timer>, wall: Timestamp) -> Result<Vec<TimerEntry>, StoreError> {
     let mut timers = Vec::new();
     for (number, range) in ranges.iter().enumerate() {
-        // No run has this uid, so all timers of that time come later.
-        let first = Timer { due: range.first, uid: RunUid(0), kind: TimerKind::RunTimeout, step: None };
+        let first = before_all_at(range.first);
         let after = after.filter(|after| **after > first).or(Some(&first).filter(|_| number > 0));
         let found = store.timers_after(after, range.due_until(wall), PAGE - timers.len())?;
         if timers.is_empty() {
@@ -259,6 +270,11 @@ fn due_after(store: &ShardStore, ranges: &[ShiftedRange], after: Option<&Timer>,
         }
     }
     Ok(timers)
+}
+
+/// A position in the index before all timers that are due at this time. No run has its uid.
+fn before_all_at(due: Timestamp) -> Timer {
+    Timer { due, uid: RunUid(0), kind: TimerKind::RunTimeout, step: None }
 }
 
 /// Returns true for timers that can end a running attempt.

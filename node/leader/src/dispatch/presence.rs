@@ -3,11 +3,11 @@
 //!
 //! Every gateway reports all its workers to every leader, so no other node has to be asked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorus_engine::{RunUid, StepId};
-use quorus_node_state::limits::LimitRefs;
+use quorus_node_state::{limits::LimitRefs, system::FlowState};
 use tokio::time::Instant;
 
 use super::may_serve;
@@ -50,6 +50,21 @@ impl Dispatcher {
         let others = serve().filter(|session| of_type == 0 && may_serve(&session.labels, sub_queue.namespace()));
         let other_types = others.flat_map(|session| session.task_types.iter().cloned()).collect();
         QueueWorkers { of_queue: serve().count(), other_types, of_type, fitting, too_few_slots }
+    }
+
+    /// True if no worker can take the tasks of a sub-queue, however long they wait.
+    pub fn has_no_worker(&self, sub_queue: &SubQueue, flow: &FlowState) -> bool {
+        self.workers_for(sub_queue).fitting.iter().all(|worker| flow.drained_workers.contains_key(worker))
+    }
+
+    /// The number of such tasks in each queue that has some.
+    pub fn without_worker(&self, flow: &FlowState) -> BTreeMap<String, u64> {
+        let waiting = self.inner.tables.lock().waiting.by_namespace();
+        let mut counts = BTreeMap::new();
+        for (sub_queue, tasks) in waiting.into_iter().filter(|(sub_queue, _)| self.has_no_worker(sub_queue, flow)) {
+            *counts.entry(sub_queue.queue).or_default() += tasks;
+        }
+        counts
     }
 
     /// The limits for whose permits a step's task waits. `None` if it waits for none.

@@ -375,6 +375,23 @@ impl Waiting {
         self.awaiting_permits.iter().filter_map(|(limits, tasks)| Some((limits, tasks.len(), tasks.first_key_value()?.0.0)))
     }
 
+    /// The number of waiting tasks for each sub-queue and namespace.
+    pub fn by_namespace(&self) -> BTreeMap<SubQueue, u64> {
+        let mut counts = BTreeMap::new();
+        for (sub_queue, tasks) in &self.sub_queues {
+            match (self.mixed.get(sub_queue), tasks.values().next()) {
+                (Some(mixed), _) => {
+                    counts.extend(mixed.iter().map(|(namespace, tasks)| (sub_queue.of_namespace(namespace), tasks.len() as u64)))
+                }
+                (None, first) => counts.extend(first.map(|first| (sub_queue.of_namespace(&first.key.namespace), tasks.len() as u64))),
+            }
+        }
+        for task in self.awaiting_permits.values().flat_map(BTreeMap::values) {
+            *counts.entry(task.sub_queue().of_namespace(&task.key.namespace)).or_default() += 1;
+        }
+        counts
+    }
+
     /// The waiting tasks of each queue, or of the queue `only`, counted for operators. Visits every
     /// waiting task.
     pub fn depths(&self, only: Option<&str>) -> BTreeMap<String, Depth> {

@@ -7,8 +7,9 @@
 //! Invariant: a request is either in one mailbox or with one run actor. When the leadership ends,
 //! all remaining requests are dropped, and dropping a request answers it.
 
+use quorus_node_state::store::{ShardStore, StoreError};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,6 +25,9 @@ use ractor::ActorRef;
 use tokio::{sync::watch, time::Instant};
 
 use super::{Decided, Refusal, Request, mailbox::Mailbox};
+
+/// The number of definitions of which a leadership remembers that its shard has them.
+const DEFINITIONS_MAX: usize = 64;
 
 /// A message to the supervisor of a shard.
 pub enum ShardMessage {
@@ -52,13 +56,36 @@ struct LedInner {
     supervisor: ActorRef<ShardMessage>,
     ended: AtomicBool,
     mailboxes: Mutex<BTreeMap<RunKey, Arc<Mailbox>>>,
+    /// Digests of definitions that the shard is known to have. A shard never deletes one.
+    definitions: Mutex<BTreeSet<[u8; 32]>>,
 }
 
 impl LedShard {
     /// Creates a leadership. The caller has already applied the record that opens its epoch.
     pub fn new(shard: u32, term: u64, group: Group, system: SystemStore, supervisor: ActorRef<ShardMessage>) -> Self {
-        let inner = LedInner { supervisor, ended: AtomicBool::new(false), mailboxes: Mutex::default() };
+        let inner = LedInner { supervisor, ended: AtomicBool::new(false), mailboxes: Mutex::default(), definitions: Mutex::default() };
         Self { shard, term, group, system, inner: Arc::new(inner) }
+    }
+
+    /// True if the shard, whose state is `store`, has a definition. Each start asks this.
+    pub(crate) fn has_definition(&self, store: &ShardStore, digest: &[u8; 32]) -> Result<bool, StoreError> {
+        if self.inner.definitions.lock().contains(digest) {
+            return Ok(true);
+        }
+        let is_stored = store.definition(digest)?.is_some();
+        if is_stored {
+            let mut known = self.inner.definitions.lock();
+            if known.len() >= DEFINITIONS_MAX {
+                known.clear();
+            }
+            known.insert(*digest);
+        }
+        Ok(is_stored)
+    }
+
+    /// The active format of stored data.
+    pub(crate) fn format(&self) -> quorus_node_state::formats::Format {
+        self.system.format()
     }
 
     /// Appends a record in this leadership's term, and waits until this node has applied it.

@@ -121,7 +121,7 @@ pub(super) fn ended_lately(group: &Group, opened: Index) -> Result<Vec<(ShardId,
         for entry in records {
             for batch in codec::decode_record(entry.record)?.batches {
                 for event in batch.events {
-                    let event = codec::decode_event(event)?;
+                    let event = codec::decode_event_of(event, &batch.values)?;
                     latest = latest.max(event.time);
                     if matches!(event.kind, EventKind::RunEnded { .. }) {
                         ended.extend(RunUid::from_bytes(&batch.run_uid).map(|uid| (event.time, (group.id() + batch.shard_offset, uid))));

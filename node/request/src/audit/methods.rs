@@ -68,21 +68,27 @@ pub(super) fn other() -> &'static Method {
     &OTHER
 }
 
+/// True if a method, such as `RunService/GetRun`, only reads.
+pub(super) fn only_reads(method: &str) -> bool {
+    const VERBS: [&str; 11] = ["Get", "List", "Watch", "Count", "Explain", "Plan", "Test", "Check", "WhoAmI", "Read", "Export"];
+    let name = method.rsplit('/').next().unwrap_or_default();
+    // The test of a notifier sends messages to receivers outside of the cluster.
+    name != "TestNotifier" && VERBS.iter().any(|verb| name.starts_with(verb))
+}
+
 /// Returns which calls of a client method are written. A new method needs no entry here: its calls are
 /// written unless its name says that it only reads.
 fn care(service: &str, method: &str) -> Care {
-    let is_read =
-        ["Get", "List", "Watch", "Count", "Explain", "Plan", "Test", "Check", "WhoAmI"].iter().any(|verb| method.starts_with(verb));
     match (service, method) {
-        // These methods return payloads and log lines, which users may want to protect.
+        // These methods return payloads, log lines and files, which users may want to protect.
         ("RunService", "GetRun" | "GetPayload" | "GetRunHistory" | "ListItems" | "WatchRun")
         | ("LogService", "GetRunLogs")
+        | ("FileService", "GetFile")
         | ("AuditService", "ExportReplica") => Care::Guarded,
-        // The test of a notifier sends messages to receivers outside of the cluster.
-        ("AuditLogService", "ListAuditEntries" | "ReadAuditLines") | ("NotifierService", "TestNotifier") => Care::Calls,
+        ("AuditLogService", "ListAuditEntries" | "ReadAuditLines") => Care::Calls,
         // The history of a run has the leases and outcomes that workers send on their streams.
         ("WorkerService", _) => Care::Refusals,
-        _ if is_read => Care::Refusals,
+        _ if only_reads(method) => Care::Refusals,
         (
             "ClusterService" | "BackupService" | "RestoreService" | "SecretService" | "AccessService" | "TrustService" | "PolicyService"
             | "DefinitionService",
@@ -102,6 +108,8 @@ mod tests {
         for (path, expected) in [
             ("v1.RunService/StartRun", Care::Calls),
             ("v1.RunService/GetRun", Care::Guarded),
+            ("v1.FileService/GetFile", Care::Guarded),
+            ("v1.NotifierService/TestNotifier", Care::Calls),
             ("v1.RunService/ListRuns", Care::Refusals),
             ("v1.WorkflowService/DeleteWorkflow", Care::Calls),
             ("v1.SecretService/DeleteSecret", Care::Synced),

@@ -13,6 +13,7 @@ use quorus_engine::Timestamp;
 use super::{
     AuditLog, Line, Verdict,
     files::{LogFile, day, list},
+    methods::only_reads,
 };
 
 /// How many bytes are read for one page of audit log entries. A filter can leave out almost everything.
@@ -42,6 +43,8 @@ pub struct Query {
     pub verdict: String,
     /// True to include requests that another node forwarded.
     pub forwarded: bool,
+    /// True to leave out the calls that only read, unless they were refused.
+    pub without_reads: bool,
 }
 
 /// Audit log lines as they are in a file.
@@ -78,6 +81,11 @@ impl Query {
         self.verdict.is_empty() || self.verdict == verdict.name()
     }
 
+    /// True if the query leaves out a call because it is a read. `verdict` is the name of one.
+    pub fn omits(&self, method: &str, verdict: &str) -> bool {
+        self.without_reads && only_reads(method) && verdict != Verdict::Denied.name()
+    }
+
     /// Compares positions in the order of the query.
     pub fn order(&self, one: Position, other: Position) -> Ordering {
         if self.newest_first { other.cmp(&one) } else { one.cmp(&other) }
@@ -101,6 +109,7 @@ impl Query {
             && self.is_by(&line.subject, &line.credential)
             && self.is_about(line.object.values().map(String::as_str))
             && self.is_judged(line.verdict)
+            && !self.omits(&line.method, line.verdict.name())
     }
 }
 
@@ -255,6 +264,13 @@ mod tests {
         }
         assert!(log.append_synced(Line { forwarded: true, ..Line::default() }).await);
         log
+    }
+
+    #[test]
+    fn actions_and_refusals_are_no_reads() {
+        let query = Query { without_reads: true, ..Query::default() };
+        assert!(query.omits("RunService/GetRun", "ok") && !Query::default().omits("RunService/GetRun", "ok"));
+        assert!(!query.omits("RunService/GetRun", "denied") && !query.omits("LifecycleService/RetryRun", "ok"));
     }
 
     #[tokio::test]

@@ -293,7 +293,8 @@ impl MaybeExecuted {
 /// True if a request that failed with this status may be sent again.
 fn may_repeat(status: &Status, idempotent: bool) -> bool {
     match errors::reason_of(status).as_deref() {
-        Some(reason::NO_LEADER | reason::DRAINING) => true,
+        // A node that is full must refuse at once, also while it is not ready.
+        Some(reason::NO_LEADER | reason::DRAINING) => !errors::is_not_ready(status),
         Some(reason::OUTCOME_UNKNOWN) => idempotent,
         _ => false,
     }
@@ -363,6 +364,7 @@ mod tests {
     #[test]
     fn only_what_is_safe_is_repeated() {
         assert!(may_repeat(&errors::no_leader(1), false), "it was not carried out");
+        assert!(!may_repeat(&errors::of_other_node(errors::not_ready()), true), "it would wait for room");
         assert!(!may_repeat(&errors::outcome_unknown(), false));
         assert!(may_repeat(&errors::outcome_unknown(), true));
         assert!(!may_repeat(&errors::run_not_found("n", "r"), true));

@@ -51,6 +51,10 @@ pub mod reason {
     pub const REQUEST_ID_REUSED: &str = "REQUEST_ID_REUSED";
     /// The run no longer has the value.
     pub const PAYLOAD_NOT_FOUND: &str = "PAYLOAD_NOT_FOUND";
+    /// The run has stored no such file, or it was deleted.
+    pub const FILE_NOT_FOUND: &str = "FILE_NOT_FOUND";
+    /// The node may not read the storage of a file, or can't.
+    pub const STORAGE_NOT_READABLE: &str = "STORAGE_NOT_READABLE";
     /// The entry that is to be discarded is not a dead letter.
     pub const NO_DEAD_LETTER: &str = "NO_DEAD_LETTER";
     /// The item can't be executed again without the rest of its run.
@@ -191,6 +195,9 @@ pub mod reason {
 /// The metadata of an error from [`too_busy`] that has the wait, in milliseconds.
 const WAITED: &str = "quorus-waited-ms";
 
+/// The metadata that marks an error from [`not_ready`].
+const NOT_READY: &str = "quorus-not-ready";
+
 /// Builds an error with a reason and no further details.
 pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {
     details::refusal(code, reason, message, Vec::new(), None)
@@ -258,7 +265,14 @@ pub fn retry_later(code: Code, reason: &str, message: impl Into<String>, after: 
 /// Builds the error for a request to a node that is not ready, and that holds as many requests as it may.
 pub fn not_ready() -> Status {
     let message = "this node can't carry out the requests that it holds; ask another one";
-    retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200))
+    let mut status = retry_later(Code::Unavailable, reason::NO_LEADER, message, Duration::from_millis(200));
+    status.metadata_mut().insert(NOT_READY, 1.into());
+    status
+}
+
+/// True for an error from [`not_ready`], also from another node.
+pub(crate) fn is_not_ready(status: &Status) -> bool {
+    status.metadata().contains_key(NOT_READY)
 }
 
 /// Builds the error NO_LEADER: this node can't reach a leader of the shard. The number of a group names its first shard.

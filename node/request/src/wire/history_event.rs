@@ -262,6 +262,13 @@ fn run_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             wire.principal = Some(principal(who));
             wire.reason = reason.clone();
         }
+        EventKind::SearchValuesSet { values, problems } => {
+            wire.r#type = EventType::SearchValuesSet.into();
+            wire.payload = Some(payload(&quorus_engine::Payload::json(&values.clone().into_iter().collect())));
+            // The reason can quote a value.
+            let problems: Vec<String> = problems.iter().map(|(name, why)| format!("{name}: {}", super::to_proto::key(why))).collect();
+            wire.reason = problems.join("; ");
+        }
         EventKind::RunLate => wire.r#type = EventType::RunLate.into(),
         EventKind::PolicyViolated { step, violation } => {
             wire.r#type = EventType::PolicyViolated.into();

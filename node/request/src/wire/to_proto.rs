@@ -26,7 +26,7 @@ pub fn hides_data() -> bool {
     caller::serving(|serving| serving.hides_data) == Some(true)
 }
 
-/// The key of a concurrency slot or of a limit, as the caller may see it. Keys are computed from data of runs.
+/// A text that is computed from data of runs, such as the key of a limit or a search value, as the caller may see it.
 pub fn key(key: &str) -> String {
     if !key.is_empty() && hides_data() { "[redacted]" } else { key }.to_owned()
 }
@@ -84,21 +84,6 @@ pub fn phase_name(phase: Phase) -> &'static str {
         Phase::Compensated => "compensated",
         Phase::Finally => "finally",
         Phase::Rewinding => "rewinding",
-    }
-}
-
-/// How far the steps in a container or an item are undone. `phase` is the name of its phase.
-pub fn scope_compensation(status: v1::StepStatus, phase: &str) -> v1::CompensationState {
-    let is = |wanted: Phase| phase == phase_name(wanted);
-    if is(Phase::Compensated) {
-        v1::CompensationState::Completed
-    } else if is(Phase::Compensating) {
-        v1::CompensationState::Running
-    } else if is(Phase::Stopping) && status == v1::StepStatus::Succeeded {
-        // After its success, a scope is stopped only while it is being undone.
-        v1::CompensationState::Incomplete
-    } else {
-        v1::CompensationState::Unspecified
     }
 }
 
@@ -164,6 +149,7 @@ pub fn run_summary(shard: u32, info: &RunInfo, head: &RunHead) -> v1::Run {
         repairs: head.repairs.iter().map(repair).collect(),
         dry_run: info.dry_run,
         data_hidden: hides_data(),
+        search: head.search.iter().map(|(name, value)| (name.clone(), key(value))).collect(),
         ..v1::Run::default()
     }
 }

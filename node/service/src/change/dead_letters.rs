@@ -16,6 +16,7 @@ use quorus_node_state::{
 use quorus_proto::{log, v1};
 use tonic::{Code, Status};
 
+use super::item_repairs::discard_note;
 use crate::{ServiceContext, ask_run, run_error, uid_of};
 
 /// The generation of an item that is a dead letter; `None` if the item is not one.
@@ -49,7 +50,7 @@ pub async fn discard(context: &ServiceContext, led: &LedShard, message: &v1::Dis
     let uid = uid_of(&store, namespace, run_id, &message.run_uid)?;
     let step = StepId::from(message.step.as_str());
     let generation = item(context, &store, uid, &step)?.ok_or_else(|| not_a_dead_letter(run_id, &message.step))?;
-    let text = format!("discarded the dead letter {}: {}", message.step, message.reason);
+    let text = discard_note(&message.step, &message.reason);
     let annotate = Command::Annotate { principal: from_proto::principal(message.principal.clone()), text, incident: false };
     let key = RunKey::new(namespace, run_id);
     if let Err(refusal) = ask_run(led, &key, None, Ask::Command(annotate), Some(permit)).await {

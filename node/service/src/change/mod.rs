@@ -3,13 +3,14 @@
 //!
 //! - [`once`]: the other changes of a run, which have request ids.
 //! - [`migrate`]: moves a run to another version of its workflow.
-//! - [`dead_letters`], [`redrive`]: discards items that have failed, or executes them again.
+//! - [`dead_letters`], [`redrive`]: discards items that have failed, or executes them again. [`item_repairs`] tells which was done.
 //! - [`trial`]: finds out whether a run would accept a change.
 //! - [`purge`]: removes a run that has ended.
 //! - [`command_check`], [`schemas`]: what is refused before it gets to a run.
 
 pub(crate) mod command_check;
 pub mod dead_letters;
+pub(crate) mod item_repairs;
 pub(crate) mod migrate;
 pub(crate) mod once;
 pub(crate) mod purge;

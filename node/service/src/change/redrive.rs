@@ -21,7 +21,7 @@ use quorus_proto::{peer::RedriveItemRequest, v1};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use super::dead_letters;
+use super::{dead_letters, item_repairs::redrive_note};
 use crate::{
     ServiceContext, ask_run, change_once,
     internal::children,
@@ -46,7 +46,7 @@ pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::Red
     let Some(generation) = dead_letters::item(context, &store, uid, &item)? else {
         // An earlier copy of this request may have started a run that has already settled the item.
         let state = store.step(uid, &item).map_err(|error| errors::internal(&error))?;
-        if let Some(id) = state.map(|state| run_id_of(uid_of_redriven(uid, &item, state.generation)))
+        if let Some(id) = state.map(|state| redrive_id(uid, &item, state.generation))
             && let Ok(RunPresence::Active | RunPresence::Ended) =
                 presence(context, &RequestContext::within(ANSWER_WITHIN), (namespace, &id), "").await
         {
@@ -67,7 +67,7 @@ pub async fn redrive(context: &ServiceContext, led: &LedShard, message: &v1::Red
         return Err(errors::status(Code::FailedPrecondition, reason::NOT_REDRIVABLE, why));
     }
 
-    let text = format!("does {item} again in run {new_id}: {}", message.reason);
+    let text = redrive_note(item.as_str(), &new_id, &message.reason);
     let annotate = Ask::Command(Command::Annotate { principal, text, incident: false });
     if let Err(refusal) = ask_run(led, &RunKey::new(namespace, run_id), None, annotate, Some(permit)).await {
         return Err(run_error(namespace, run_id, &refusal));
@@ -217,6 +217,11 @@ fn end(step: &StepId, state: Option<&StepState>) -> EventKind {
         undo: false,
         keeps_items: false,
     }
+}
+
+/// The id of the run that redrives this failure of an item.
+pub(super) fn redrive_id(run: RunUid, item: &StepId, generation: u32) -> String {
+    run_id_of(uid_of_redriven(run, item, generation))
 }
 
 fn run_id_of(uid: RunUid) -> String {

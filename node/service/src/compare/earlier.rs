@@ -37,12 +37,11 @@ impl<'a> EarlierRuns<'a> {
         Self { context, namespace, workflow }
     }
 
-    /// The last runs that succeeded without a repair. The duration of a repaired run depends on people, and a run that
-    /// redrives an item does only a part of the work.
+    /// The last runs that count for durations.
     pub(super) async fn successful(&self) -> Result<Vec<v1::Run>, Status> {
         let succeeded = Condition::Status { negated: false, any: [RunStatus::Succeeded].into() };
         let (mut runs, _) = self.list(vec![succeeded, Condition::Repaired(false)], BASELINE_RUNS_MAX).await?;
-        runs.retain(|run| run.parent.as_ref().is_none_or(|parent| StepId::from(parent.step.as_str()).as_item().is_none()));
+        runs.retain(|run| quorus_spec::report::counted_duration(run).is_some());
         Ok(runs)
     }
 

@@ -137,7 +137,7 @@ mod tests {
         [
             (info::key(SHARD, uid), codec::encode_info_without_input(&info)),
             (head::key(SHARD, uid), codec::encode_head(&RunHead::default(), HeadNotes::default())),
-            (step::key(SHARD, uid, &step), codec::encode_step(state)),
+            (step::key(SHARD, uid, &step), codec::encode_step(state, codec::StepValues::default())),
             (place::key(SHARD, PlaceIndex::Awaiting, uid, Some(&step)), Bytes::new()),
         ]
     }

@@ -2,93 +2,157 @@
 
 use futures::future::try_join_all;
 use quorus_engine::{RunUid, Timestamp};
-use quorus_node_request::wire::{RequestContext, errors, limits, to_proto, value_location::run_name};
-use quorus_node_state::store::{ListMerge, ListedRun, RunCursor, row_of};
+use quorus_node_leader::actors::{DeadLetter, PlanError};
+use quorus_node_request::{
+    caller::ALL_NAMESPACES,
+    wire::{RequestContext, SizeLimit, errors, limits, to_proto, value_location::run_name},
+};
+use quorus_node_state::store::{ListMerge, ListedRun, RunCursor, ShardStore, row_of};
 use quorus_proto::v1;
 use tonic::Status;
 
-use super::for_report::{self, EVENTS_OF_PAGE, Removed};
+use super::{
+    for_report::{self, EVENTS_OF_PAGE, Removed},
+    namespaces,
+};
 use crate::{
     ServiceContext, oldest, read_fresh_shards,
     route::{other_nodes, spread, spread::Spread},
 };
 
-/// Returns a page of runs over all shards. Shards with a replica on this node are read here; other
-/// nodes are asked about the rest.
+/// Where the count of a run's failed items stops.
+const FAILED_ITEMS_MAX: u32 = 100;
+
+/// Returns a page of runs over all shards, of one namespace or of all that the caller may read.
 pub async fn list_runs(
     context: &ServiceContext,
     request_context: &RequestContext,
     mut message: v1::ListRunsRequest,
 ) -> Result<v1::ListRunsResponse, Status> {
     let size_limit = request_context.size_limit()?;
-    let filter = spread::filter_of_list(&mut message, context.clock.now())?;
-    let cursor = cursor(&message.page_token)?;
-    let limit = limits::page_size(message.page_size);
-    let Spread { here, elsewhere } = Spread::of(context, request_context, &filter)?;
-    let mut times = read_fresh_shards(context, &here, request_context, message.max_staleness).await?;
-    let mut merge = ListMerge::new(&here, context.shards()?, &filter, cursor, limit);
-    let merged = loop {
-        let page = merge.read_on(&*context.disk.view()).map_err(|error| errors::internal(&error))?;
-        match page {
-            Some(page) => break page,
-            None => tokio::task::yield_now().await,
+    let mut page = Page { limit: limits::page_size(message.page_size), ..Page::default() };
+    if message.namespace != ALL_NAMESPACES {
+        page.read(context, request_context, message).await?;
+        return Ok(page.finish(size_limit));
+    }
+    for namespace in namespaces::to_search(context, request_context, &message.filter).await? {
+        let part = v1::ListRunsRequest { namespace: namespace.clone(), ..message.clone() };
+        namespaces::within(&namespace, Box::pin(page.read(context, request_context, part))).await?;
+        if page.runs.len() > page.limit {
+            // Older runs can't get onto the page.
+            message.started_after = page.runs[page.limit].started_at;
         }
-    };
-    let mut runs: Vec<v1::Run> = Vec::with_capacity(merged.runs.len());
-    // Each partial list may end before its last run. Beyond the nearest such end, runs could be
-    // missing. So the page ends there, and the rest belongs to the next page.
-    let mut horizon = merged.next;
-    let mut events_read = 0;
-    for ListedRun { shard, cursor } in merged.runs {
-        let store = context.store(shard);
-        let run = store.run_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
-        // The run may have changed or been removed since the list was read.
-        let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
-        let Some(mut run) = run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)) else { continue };
+    }
+    Ok(page.finish(size_limit))
+}
+
+/// A page that is put together from partial lists.
+#[derive(Default)]
+struct Page {
+    limit: usize,
+    /// Newest first. There is one more than the page takes, to know whether another page follows.
+    runs: Vec<v1::Run>,
+    /// Each partial list may end before its last run. Beyond the nearest such end, runs could be missing. So the page ends
+    /// there, and the rest belongs to the next page.
+    horizon: Option<RunCursor>,
+    removed: Removed,
+    removed_left_out: u32,
+    times: Vec<Option<prost_types::Timestamp>>,
+}
+
+impl Page {
+    /// Adds the runs of one namespace. Shards with a replica on this node are read here; other nodes are asked about the rest.
+    async fn read(
+        &mut self,
+        context: &ServiceContext,
+        request_context: &RequestContext,
+        mut message: v1::ListRunsRequest,
+    ) -> Result<(), Status> {
+        let filter = spread::filter_of_list(&mut message, context.clock.now())?;
+        let cursor = cursor(&message.page_token)?;
+        let Spread { here, elsewhere } = Spread::of(context, request_context, &filter)?;
+        self.times.extend(read_fresh_shards(context, &here, request_context, message.max_staleness).await?);
+        let mut merge = ListMerge::new(&here, context.shards()?, &filter, cursor, self.limit);
+        let merged = loop {
+            let page = merge.read_on(&*context.disk.view()).map_err(|error| errors::internal(&error))?;
+            match page {
+                Some(page) => break page,
+                None => tokio::task::yield_now().await,
+            }
+        };
+        self.horizon = nearer(self.horizon, merged.next);
+        let mut events_read = 0;
+        for ListedRun { shard, cursor } in merged.runs {
+            let store = context.store(shard);
+            let run = store.run_summary(cursor.uid).map_err(|error| errors::internal(&error))?;
+            // The run may have changed or been removed since the list was read.
+            let run = run.filter(|run| filter.matches(&row_of(&run.info, &run.head)));
+            let Some(mut run) = run.map(|run| to_proto::run_summary(shard, &run.info, &run.head)) else { continue };
+            if message.with_failed_items {
+                run.failed_items = failed_items(context, &store, cursor.uid).map_err(|error| errors::internal(&error))?;
+            }
+            if message.for_report {
+                run.counts = Some(for_report::counts(&store, cursor.uid, run.sequence).await?);
+                events_read += run.sequence;
+            }
+            self.runs.push(run);
+            if events_read >= EVENTS_OF_PAGE {
+                self.horizon = nearer(self.horizon, Some(cursor));
+                break;
+            }
+        }
+        // Read after the runs, so that each run is in the list or counts as removed.
         if message.for_report {
-            run.counts = Some(for_report::counts(&store, cursor.uid, run.sequence).await?);
-            events_read += run.sequence;
+            here.iter().try_for_each(|shard| self.removed.add_shard(&context.store(*shard), &filter))?;
         }
-        runs.push(run);
-        if events_read >= EVENTS_OF_PAGE {
-            horizon = Some(cursor);
+        let mut asked = Vec::new();
+        for (node, shards) in elsewhere {
+            let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
+            let forwarded = Spread::forward(request_context, &shards, message.clone());
+            asked.push(async move { other_nodes::runs(channel).list_runs(forwarded).await });
+        }
+        for answer in try_join_all(asked).await.map_err(errors::of_other_node)? {
+            let answer = answer.into_inner();
+            self.runs.extend(answer.runs);
+            self.removed.add_answer(answer.removed);
+            self.removed_left_out += answer.removed_left_out;
+            self.times.push(answer.as_of);
+            self.horizon = nearer(self.horizon, RunCursor::from_token(&answer.next_page_token));
+        }
+        self.runs.sort_by(|a, b| newest_first(a).cmp(&newest_first(b)));
+        self.runs.truncate(self.limit + 1);
+        Ok(())
+    }
+
+    fn finish(self, size_limit: SizeLimit) -> v1::ListRunsResponse {
+        let Self { limit, mut runs, horizon, removed, mut removed_left_out, times } = self;
+        if let Some(horizon) = horizon {
+            runs.retain(|run| cursor_of(run).is_none_or(|cursor| place(cursor) <= place(horizon)));
+        }
+        let is_cut = runs.len() > limit;
+        runs.truncate(limit);
+        let mut removed = removed.into_proto();
+        removed_left_out += size_limit.half().cut(&mut removed);
+        let answer = v1::ListRunsResponse { removed, removed_left_out, ..v1::ListRunsResponse::default() };
+        let next = if size_limit.beside(&answer).page(&mut runs, |run| run_name(&run.namespace, &run.run_id, &run.run_uid)) || is_cut {
+            runs.last().and_then(cursor_of)
+        } else {
+            horizon
+        };
+        v1::ListRunsResponse { runs, next_page_token: next.map(RunCursor::to_token).unwrap_or_default(), as_of: oldest(times), ..answer }
+    }
+}
+
+/// Counts the items of a run that are dead letters.
+fn failed_items(context: &ServiceContext, store: &ShardStore, uid: RunUid) -> Result<u32, PlanError> {
+    let mut count = 0;
+    for place in store.failed_items(uid)? {
+        count += u32::from(DeadLetter::at(store, &context.plans, &place)?.is_some());
+        if count == FAILED_ITEMS_MAX {
             break;
         }
     }
-    // Read after the runs, so that each run is in the list or counts as removed.
-    let (mut removed, mut removed_left_out) = (Removed::default(), 0);
-    if message.for_report {
-        here.iter().try_for_each(|shard| removed.add_shard(&context.store(*shard), &filter))?;
-    }
-    let mut asked = Vec::new();
-    for (node, shards) in elsewhere {
-        let channel = context.peers.channel(node).map_err(|error| errors::internal(&error))?;
-        let forwarded = Spread::forward(request_context, &shards, message.clone());
-        asked.push(async move { other_nodes::runs(channel).list_runs(forwarded).await });
-    }
-    for answer in try_join_all(asked).await.map_err(errors::of_other_node)? {
-        let answer = answer.into_inner();
-        runs.extend(answer.runs);
-        removed.add_answer(answer.removed);
-        removed_left_out += answer.removed_left_out;
-        times.push(answer.as_of);
-        horizon = nearer(horizon, RunCursor::from_token(&answer.next_page_token));
-    }
-    runs.sort_by(|a, b| newest_first(a).cmp(&newest_first(b)));
-    if let Some(horizon) = horizon {
-        runs.retain(|run| cursor_of(run).is_none_or(|cursor| place(cursor) <= place(horizon)));
-    }
-    let is_cut = runs.len() > limit;
-    runs.truncate(limit);
-    let mut removed = removed.into_proto();
-    removed_left_out += size_limit.half().cut(&mut removed);
-    let answer = v1::ListRunsResponse { removed, removed_left_out, ..v1::ListRunsResponse::default() };
-    let next = if size_limit.beside(&answer).page(&mut runs, |run| run_name(&run.namespace, &run.run_id, &run.run_uid)) || is_cut {
-        runs.last().and_then(cursor_of)
-    } else {
-        horizon
-    };
-    Ok(v1::ListRunsResponse { runs, next_page_token: next.map(RunCursor::to_token).unwrap_or_default(), as_of: oldest(times), ..answer })
+    Ok(count)
 }
 
 fn cursor(token: &str) -> Result<Option<RunCursor>, Status> {

@@ -76,12 +76,19 @@ impl Spread {
     }
 }
 
-/// Parses the text of a filter. Without a namespace, it applies to the default one.
+/// Parses the text of a filter. Without a namespace, it applies to the default one. It searches only what the caller may see.
 pub fn filter(namespace: &mut String, text: &str, now: Timestamp) -> Result<RunFilter, Status> {
     if namespace.is_empty() {
         *namespace = quorus_spec::DEFAULT_NAMESPACE.to_owned();
     }
-    query::parse(namespace, text, now).map_err(|error| errors::invalid(vec![("filter".into(), error.to_string())]))
+    let filter = query::parse(namespace, text, now).map_err(|error| errors::invalid(vec![("filter".into(), error.to_string())]))?;
+    if !quorus_node_request::wire::to_proto::hides_data() {
+        return Ok(filter);
+    }
+    filter.without_search_values().ok_or_else(|| {
+        let why = format!("search values are data of runs: `search.NAME` needs the permission `data` in namespace {namespace:?}, which the role operator has");
+        errors::status(tonic::Code::PermissionDenied, errors::reason::PERMISSION_DENIED, why)
+    })
 }
 
 /// Builds the filter of a list from the text and the other fields of the request. The request gets

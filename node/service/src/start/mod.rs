@@ -15,7 +15,9 @@ pub(crate) mod workflows;
 
 mod request;
 
+use quorus_engine::PolicyPoint;
 use quorus_engine::{Payload, RunInfo, RunUid};
+use std::sync::atomic::Ordering;
 
 use quorus_node_leader::mailboxes::{Ask, LedShard, StartAsk, StartedSlot};
 use quorus_node_request::{
@@ -143,7 +145,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     let _starting = check_quota(context, &start.namespace, (0, false), opens_none).await?;
     let of_version = match start.workflow_version {
         0 => Vec::new(),
-        _ if has_run(context, led.shard, start) => Vec::new(),
+        _ if !context.system.policies().policies().has(PolicyPoint::Apply) || has_run(context, led.shard, start) => Vec::new(),
         _ => crate::system::policies::judge_old_version(context, &version, &plan)?,
     };
     let now = context.clock.now();
@@ -152,7 +154,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     let info = RunInfo {
         namespace: start.namespace.clone(),
         run_id: start.run_id.clone(),
-        uid: RunUid(context.clock.unique()),
+        uid: RunUid::counted(context.starts.fetch_add(1, Ordering::Relaxed), context.clock.unique()),
         workflow: start.workflow.clone(),
         version: version.version,
         digest: version.digest,

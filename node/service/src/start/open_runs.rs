@@ -20,9 +20,9 @@ use tonic::Status;
 
 use crate::{ServiceContext, StartRun};
 
-/// How many keys may be read per millisecond to count the runs of one namespace, or to list those of all. Until the next
 /// The only open child of a run is started until its namespace has so many times its quota.
 const ONLY_CHILD_QUOTAS: u64 = 4;
+/// How many keys may be read per millisecond to count the runs of one namespace, or to list those of all. Until the next
 /// count, an earlier one is used.
 const KEYS_PER_MS: u64 = 100;
 /// How long a count is used at most. The node may lead other shards by then.

@@ -74,6 +74,7 @@ pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Origins
             .iter()
             .map(|(name, value)| (name.clone(), compiler.json(&format!("spec.constants.{name}"), Some(value)).unwrap_or_default()))
             .collect(),
+        search: spec.search.clone(),
         steps: compiler.steps("spec.steps", &spec.steps),
         finally: compiler.steps("spec.finally", &spec.finally),
         on_attention: compiler.steps("spec.on_attention", &spec.on_attention),

@@ -23,6 +23,7 @@ const SINCE: &[(&str, u32)] = &[
     ("quorus.v1.WorkflowStep.max_depth", 4),
     ("quorus.v1.WorkflowSpec.templates", 5),
     ("quorus.v1.WorkflowSpec.on_step_failure", 5),
+    ("quorus.v1.WorkflowSpec.search", 5),
     ("quorus.v1.Step.use", 5),
     ("quorus.v1.Step.from_parameters", 5),
     ("quorus.v1.TaskStep.children", 5),

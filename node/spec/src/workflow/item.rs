@@ -41,7 +41,8 @@ pub fn item_workflow(workflow: &Workflow, container: &str, key: &str) -> Option<
     unexpand("spec.steps", &mut spec.steps, 0, &origins, &mut templates);
     // The steps of the template take the place of the workflow's, and don't have its input.
     let concurrency = spec.concurrency.map(|concurrency| Concurrency { key: key.replace("${", "$${"), ..concurrency });
-    let spec = WorkflowSpec { steps: templates.remove(group)?.steps, templates, concurrency, input_schema: None, ..spec };
+    let spec =
+        WorkflowSpec { steps: templates.remove(group)?.steps, templates, concurrency, input_schema: None, search: BTreeMap::new(), ..spec };
     let alone = alone(&Workflow { spec: Some(spec), ..workflow.clone() }, container)?;
     Some(ItemWorkflow { prefix: format!("{group}{TEMPLATE_SEPARATOR}"), ..alone })
 }
@@ -110,6 +111,7 @@ fn alone(workflow: &Workflow, container: &str) -> Option<ItemWorkflow> {
         finally: Vec::new(),
         on_attention: Vec::new(),
         on_failure: 0,
+        search: spec.search.clone().into_iter().filter(|(_, value)| !mentions(value, "steps")).collect(),
         ..spec.clone()
     };
     Some(ItemWorkflow { workflow: Workflow { spec: Some(spec), ..workflow.clone() }, list, reads, prefix: String::new() })

@@ -286,6 +286,7 @@ pub(crate) fn run_head() -> impl Strategy<Value = RunHead> {
             expected_by,
             late_since,
             caused_incident,
+            search: repairs.iter().map(|repair: &RecordedRepair| (repair.by.clone(), repair.reason.clone())).collect(),
             repairs,
         },
     )
@@ -473,6 +474,12 @@ fn life_events() -> Vec<BoxedStrategy<EventKind>> {
         (text(), amount(), amount()).prop_map(|(unit, used, limit)| EventKind::BudgetExceeded { unit, used, limit }).boxed(),
         (amount(), principal(), text()).prop_map(|(by, principal, reason)| EventKind::BudgetRaised { by, principal, reason }).boxed(),
         Just(EventKind::RunLate).boxed(),
+        (text(), text(), text())
+            .prop_map(|(name, value, why)| EventKind::SearchValuesSet {
+                values: [(name.clone(), value)].into(),
+                problems: [(name, why)].into(),
+            })
+            .boxed(),
         (option::of(step_id()), text(), text(), any::<u64>(), option::of(principal()), 0..12_usize)
             .prop_map(|(step, policy, message, revision, by, choice)| {
                 use quorus_engine::{PolicyMode::*, PolicyVerdict::*, PolicyViolation};

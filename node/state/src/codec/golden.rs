@@ -5,6 +5,7 @@
 //! changed: add a new field or a new kind instead. To add the bytes of new values, run the tests
 //! once with `QUORUS_GOLDEN=write`, and review the files like code.
 
+use super::StepValues;
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use bytes::Bytes;
@@ -355,6 +356,10 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         ("run_started_v3", EventKind::RunStarted(Box::new(RunInfo { expected_by: Some(Timestamp(8_000)), ..info() }))),
         ("run_late_v1", EventKind::RunLate),
         (
+            "search_values_set_v5",
+            EventKind::SearchValuesSet { values: [("a".into(), "b".into())].into(), problems: [("c".into(), "d".into())].into() },
+        ),
+        (
             "repaired_v2",
             EventKind::Repaired {
                 repair: Repair::Retry,
@@ -415,7 +420,7 @@ fn every_kind_of_event_is_tested_and_has_its_name_in_the_api() {
 
 #[test]
 fn state_keeps_its_bytes() {
-    let notes = HeadNotes { has_output: true, steps_open: None, history_bytes: None };
+    let notes = HeadNotes { has_output: true, steps_open: None, history_bytes: None, indexed: false, values: 0 };
     let step = StepState {
         status: StepStatus::Leased,
         generation: 1,
@@ -448,7 +453,7 @@ fn state_keeps_its_bytes() {
         outcomes: vec![RecordedOutcome { attempt: 1, token: Token(5), kind: OutcomeKind::Released }],
         ..StepState::default()
     };
-    check("state_step_v1", &encode_step(step.clone()));
+    check("state_step_v1", &encode_step(step.clone(), StepValues::default()));
 
     let head = RunHead {
         status: RunStatus::Cancelling,
@@ -489,12 +494,13 @@ fn state_keeps_its_bytes() {
         pool_preemptions: 3,
         ..step
     };
-    check("state_step_v2", &encode_step(step.clone()));
+    check("state_step_with_values_v5", &encode_step(StepState::default(), StepValues { input: 3, output: 4 }));
+    check("state_step_v2", &encode_step(step.clone(), StepValues::default()));
     let (published, wait) = ([("status".to_owned(), 7)].into(), Some(suspension()));
     let journal = quorus_engine::JournalState { length: 2, bytes: 300, waits: 1, last: 9, attempt: 1, published, wait };
-    check("state_step_v5", &encode_step(StepState { journal: Some(Box::new(journal)), ..step.clone() }));
+    check("state_step_v5", &encode_step(StepState { journal: Some(Box::new(journal)), ..step.clone() }, StepValues::default()));
     let of_attempts = StepUsage { total: usage(4.5), attempt: 2, of_attempt: usage(1.5) };
-    check("state_step_v3", &encode_step(StepState { usage: Some(Box::new(of_attempts)), ..step }));
+    check("state_step_v3", &encode_step(StepState { usage: Some(Box::new(of_attempts)), ..step }, StepValues::default()));
 
     let slot = SlotState {
         key: "api".into(),
@@ -542,6 +548,9 @@ fn state_keeps_its_bytes() {
     let (by, reason) = ("ada".to_owned(), "not needed".to_owned());
     let repairs = vec![RecordedRepair { repair: Repair::Skip, step: Some("push".into()), failure, by, reason, time: Timestamp(11) }];
     check("state_head_repaired_v1", &encode_head(&RunHead { repairs, ..RunHead::default() }, notes));
+    let head = RunHead { search: [("customer".into(), "acme".into())].into(), ..RunHead::default() };
+    check("state_head_with_values_v5", &encode_head(&RunHead::default(), HeadNotes { values: 7, ..notes }));
+    check("state_head_searched_v5", &encode_head(&head, HeadNotes { indexed: true, ..notes }));
 
     let signal = SignalState {
         id: "s1".into(),

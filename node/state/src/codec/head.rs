@@ -31,6 +31,10 @@ pub struct HeadNotes {
     pub steps_open: Option<u32>,
     /// Bytes of the history; `None` if the run was started before format 5.
     pub history_bytes: Option<u64>,
+    /// True if the search index has the run.
+    pub indexed: bool,
+    /// Number of the run's values, see `store::payload`.
+    pub values: u32,
 }
 
 /// Encodes the head of a run without the output.
@@ -72,6 +76,9 @@ pub fn encode_head(head: &RunHead, notes: HeadNotes) -> Bytes {
         spent: head.spent.as_ref().map(spent_to_proto),
         steps_open: notes.steps_open,
         history_bytes: notes.history_bytes,
+        indexed: notes.indexed,
+        values: notes.values,
+        search: head.search.clone(),
         expected_by_ms: head.expected_by.map(|time| time.0),
         late_since_ms: head.late_since.map(|time| time.0),
         caused_incident: head.caused_incident,
@@ -118,9 +125,19 @@ pub fn decode_head(bytes: Bytes) -> Result<(RunHead, HeadNotes), CodecError> {
         expected_by: proto.expected_by_ms.map(Timestamp),
         late_since: proto.late_since_ms.map(Timestamp),
         caused_incident: proto.caused_incident,
+        search: proto.search,
         repairs: proto.repairs.into_iter().map(recorded_repair_from_proto).collect::<Result<_, _>>()?,
     };
-    Ok((head, HeadNotes { has_output: proto.has_output, steps_open: proto.steps_open, history_bytes: proto.history_bytes }))
+    Ok((
+        head,
+        HeadNotes {
+            has_output: proto.has_output,
+            steps_open: proto.steps_open,
+            history_bytes: proto.history_bytes,
+            indexed: proto.indexed,
+            values: proto.values,
+        },
+    ))
 }
 
 #[cfg(test)]
@@ -133,7 +150,7 @@ mod tests {
     proptest! {
         #[test]
         fn head_survives_the_state_except_for_its_output(head in arbitrary::run_head(), steps_open: Option<u32>) {
-            let notes = HeadNotes { has_output: head.output.is_some(), steps_open, history_bytes: steps_open.map(u64::from) };
+            let notes = HeadNotes { has_output: head.output.is_some(), steps_open, history_bytes: steps_open.map(u64::from), indexed: steps_open.is_some(), values: steps_open.unwrap_or(0) };
             let (decoded, noted) = decode_head(encode_head(&head, notes)).unwrap();
             prop_assert_eq!(noted, notes);
             prop_assert_eq!(decoded, RunHead { output: None, ..head });

@@ -39,7 +39,8 @@ pub(crate) mod released;
 
 pub use error::CodecError;
 pub(crate) use error::decode;
-pub use event::{decode_event, encode_event};
+pub(crate) use event::decode_event_with;
+pub use event::{VALUE_BYTES_MIN, decode_event, decode_event_of, encode_event, encode_event_of};
 pub use head::{HeadNotes, decode_head, encode_head};
 pub use info::{decode_info, encode_info_without_input, info_from_proto, info_to_proto};
 pub use lifecycle::{decode_signal, encode_signal};
@@ -50,7 +51,7 @@ pub use status::{
     step_status_from_proto, step_status_to_proto,
 };
 pub(crate) use step::encode_kept_step;
-pub use step::{decode_step, encode_step};
+pub use step::{StepValues, decode_step, encode_step};
 pub use value::{
     decode_payload, digest_from_proto, encode_payload, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto,
     principal_from_proto, principal_to_proto, worker_from_proto, worker_to_proto,

@@ -15,18 +15,27 @@ use super::{
     worker_from_proto,
 };
 
+/// The numbers of the run's values that are the data of a step's input and output. 0 means that the step has the data itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StepValues {
+    /// The number for the input.
+    pub input: u32,
+    /// The number for the output.
+    pub output: u32,
+}
+
 /// Encodes the state of a step. Takes the state by value, so that the texts of a step that is not needed any more are
 /// not copied.
-pub fn encode_step(step: StepState) -> Bytes {
-    to_proto(step).encode_to_vec().into()
+pub fn encode_step(step: StepState, values: StepValues) -> Bytes {
+    to_proto(step, values).encode_to_vec().into()
 }
 
 /// Encodes the state of a step that is still needed. The texts that each waiting or executing task has move into the
 /// message and back, so they are not copied.
-pub(crate) fn encode_kept_step(step: &mut StepState) -> Bytes {
+pub(crate) fn encode_kept_step(step: &mut StepState, values: StepValues) -> Bytes {
     let (queue, worker, input) = (std::mem::take(&mut step.queue), step.worker.take(), step.input.take());
     let (worker, input) = (worker.map(worker_into_proto), input.map(payload_into_proto));
-    let message = log::StepState { queue, worker, input, ..to_proto(step.clone()) };
+    let message = log::StepState { queue, worker, input, ..to_proto(step.clone(), values) };
     let bytes = message.encode_to_vec().into();
     step.queue = message.queue;
     step.worker = message.worker.map(worker_from_proto);
@@ -34,7 +43,7 @@ pub(crate) fn encode_kept_step(step: &mut StepState) -> Bytes {
     bytes
 }
 
-fn to_proto(step: StepState) -> log::StepState {
+fn to_proto(step: StepState, values: StepValues) -> log::StepState {
     log::StepState {
         status: step_status_to_proto(step.status).into(),
         generation: step.generation,
@@ -71,13 +80,15 @@ fn to_proto(step: StepState) -> log::StepState {
         pool_preemptions: step.pool_preemptions,
         usage: step.usage.as_deref().map(step_usage_to_proto),
         journal: step.journal.map(|journal| Box::new(super::journal::state_to_proto(*journal))),
+        input_value: values.input,
+        output_value: values.output,
     }
 }
 
 /// Decodes the state of a step.
-pub fn decode_step(bytes: Bytes) -> Result<StepState, CodecError> {
+pub fn decode_step(bytes: Bytes) -> Result<(StepState, StepValues), CodecError> {
     let proto: log::StepState = decode("step", bytes)?;
-    Ok(StepState {
+    let state = StepState {
         status: step_status_from_proto(proto.status)?,
         generation: proto.generation,
         attempt: proto.attempt,
@@ -113,7 +124,8 @@ pub fn decode_step(bytes: Bytes) -> Result<StepState, CodecError> {
         pool_preemptions: proto.pool_preemptions,
         usage: proto.usage.map(step_usage_from_proto).map(Box::new),
         journal: proto.journal.map(|journal| super::journal::state_from_proto(*journal)).transpose()?.map(Box::new),
-    })
+    };
+    Ok((state, StepValues { input: proto.input_value, output: proto.output_value }))
 }
 
 /// Converts a priority. Every version writes priorities that fit into a byte, so a larger number is
@@ -157,14 +169,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn step_survives_the_state(step in arbitrary::step_state()) {
-            prop_assert_eq!(decode_step(encode_step(step.clone())).unwrap(), step);
+        fn step_survives_the_state(step in arbitrary::step_state(), input: u32, output: u32) {
+            let values = StepValues { input, output };
+            prop_assert_eq!(decode_step(encode_step(step.clone(), values)).unwrap(), (step, values));
         }
 
         #[test]
         fn a_step_that_is_still_needed_has_the_same_encoding_and_does_not_change(step in arbitrary::step_state()) {
             let mut kept = step.clone();
-            prop_assert_eq!(encode_kept_step(&mut kept), encode_step(step.clone()));
+            let values = StepValues { input: 1, output: 2 };
+            prop_assert_eq!(encode_kept_step(&mut kept, values), encode_step(step.clone(), values));
             prop_assert_eq!(kept, step);
         }
     }

@@ -78,6 +78,11 @@ impl Breaker {
         self.parts.iter().fold((0, 0), |(succeeded, failed), part| (succeeded + part.1, failed + part.2))
     }
 
+    /// True if the breaker is like a new one.
+    pub(super) fn is_idle(&mut self, spec: &BreakerSpec, now: Millis) -> bool {
+        self.state == BreakerState::Closed && self.counts(spec, now) == (0, 0)
+    }
+
     /// Closes the breaker, and forgets what it has counted.
     pub fn reset(&mut self) {
         *self = Self::default();

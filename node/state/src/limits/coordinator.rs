@@ -19,7 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorus_engine::{Millis, Timestamp};
 
 use super::{
-    Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup, Reservations, attempts::AttemptBudgets, rates::Rates,
+    Breaker, BreakerState, LimitRef, LimitRefs, LimitRules, LimitSpec, PermitGroup, Reservations,
+    attempts::AttemptBudgets,
+    rates::{Rates, SWEEP_EVERY},
 };
 
 /// Maximum number of permits that a group of tasks gets with one report.
@@ -101,6 +103,8 @@ pub struct LimitCoordinator {
     rates: Rates,
     breakers: BTreeMap<LimitRef, Breaker>,
     attempts: AttemptBudgets,
+    /// When idle buckets and breakers were last forgotten.
+    swept_at: Millis,
 }
 
 impl LimitCoordinator {
@@ -118,6 +122,7 @@ impl LimitCoordinator {
             rates: Rates::new(began, reserved),
             breakers: BTreeMap::new(),
             attempts: AttemptBudgets::default(),
+            swept_at: began,
         }
     }
 
@@ -151,6 +156,7 @@ impl LimitCoordinator {
         let node = self.nodes.entry(report.node).or_default();
         *node = Node { boot: report.boot, sequence: report.sequence, seen: now, shards: report.shards, groups };
         self.forget(now);
+        self.forget_idle_keys(now, rules);
         if !self.knows_all(now) {
             return nothing;
         }
@@ -278,6 +284,19 @@ impl LimitCoordinator {
                 }
             }
         }
+    }
+
+    /// Forgets full buckets and idle breakers. A limit can have a key for each run, so their number would grow without a bound.
+    fn forget_idle_keys(&mut self, now: Millis, rules: &LimitRules) {
+        if now.0 < self.swept_at.0 + SWEEP_EVERY.0 {
+            return;
+        }
+        self.swept_at = now;
+        self.rates.forget_full(now, |limit| rules.get(&limit.limit)?.rate);
+        self.breakers.retain(|limit, breaker| {
+            let spec = rules.get(&limit.limit).and_then(|spec| spec.breaker.as_ref());
+            limit.key.is_empty() || spec.is_none_or(|spec| !breaker.is_idle(spec, now))
+        });
     }
 
     fn take_ended(&mut self, now: Millis, rules: &LimitRules, limits: &LimitRefs, group: &PermitGroup) {

@@ -18,8 +18,8 @@ const FILLS_SOON: Millis = Millis(1_000);
 /// A reservation lasts this much longer than needed. So it still covers its tokens when it is stored, and a busy bucket
 /// needs only about one in this time.
 const AHEAD: Millis = Millis(1_000);
-/// Pause between two searches for reservations that are over.
-const SWEEP_EVERY: Millis = Millis(60_000);
+/// Pause between two searches for reservations that are over, and for idle keys.
+pub(super) const SWEEP_EVERY: Millis = Millis(60_000);
 /// Maximum number of reservations in one command.
 const AT_ONCE: usize = 1_000;
 
@@ -84,6 +84,15 @@ impl Rates {
         let wanted = self.wanted.entry(limit.clone()).or_default();
         wanted.0 = wanted.0.max(full_at.0.saturating_add(AHEAD.0));
         false
+    }
+
+    /// Forgets the full buckets of keys. This loses nothing: a bucket never begins with more than that.
+    pub(super) fn forget_full(&mut self, now: Millis, rate_of: impl Fn(&LimitRef) -> Option<RateSpec>) {
+        self.buckets.retain(|limit, bucket| {
+            let earned = |rate: RateSpec| now.0.saturating_sub(bucket.filled_at.0) as f64 * f64::from(rate.count) / rate.per.0 as f64;
+            // A limit that was deleted may be applied again.
+            limit.key.is_empty() || rate_of(limit).is_none_or(|rate| bucket.tokens + earned(rate) < f64::from(rate.burst))
+        });
     }
 
     /// Puts tokens back that no attempt has used.

@@ -33,6 +33,12 @@ pub struct RunRow {
     pub late: bool,
     /// True if somebody repaired the run.
     pub repaired: bool,
+    /// True while a used-up budget holds the run.
+    pub over_budget: bool,
+    /// The values that the run is found by.
+    pub search: BTreeMap<String, String>,
+    /// The texts of the run's failures.
+    pub errors: String,
 }
 
 /// A text, or the beginning of a text.
@@ -71,8 +77,13 @@ pub enum Condition {
         /// The patterns, of which the run's id must match one. There is at least one pattern.
         any: Vec<Pattern>,
     },
-    /// The run has this uid.
-    Uid(RunUid),
+    /// The run has one of these uids.
+    Uid {
+        /// True if the run must have none of them.
+        negated: bool,
+        /// The uids that match, at least one.
+        any: BTreeSet<RunUid>,
+    },
     /// The name of the run's workflow matches one of the patterns.
     Workflow {
         /// True if the name must match no pattern.
@@ -106,6 +117,17 @@ pub enum Condition {
         /// The patterns for the label's value. May be empty.
         any: Vec<Pattern>,
     },
+    /// The same as `Label`, for a search value.
+    SearchValue {
+        /// Name of the value.
+        name: String,
+        /// True if the run must not have such a value.
+        negated: bool,
+        /// The patterns for the value. May be empty.
+        any: Vec<Pattern>,
+    },
+    /// One of the run's texts contains the word.
+    Word(super::Word),
     /// The run has one of these statuses.
     Status {
         /// True if the run must have none of these statuses.
@@ -117,6 +139,8 @@ pub enum Condition {
     Late(bool),
     /// Somebody repaired the run (`true`), or nobody did (`false`).
     Repaired(bool),
+    /// A used-up budget holds the run (`true`), or none does (`false`).
+    OverBudget(bool),
     /// The run is a dry run (`true`), or is not (`false`).
     DryRun(bool),
     /// Compares the version of the run's workflow.
@@ -137,7 +161,7 @@ pub struct RunFilter {
 }
 
 impl Pattern {
-    fn matches(&self, text: &str) -> bool {
+    pub(crate) fn matches(&self, text: &str) -> bool {
         match self {
             Self::Exact(whole) => whole == text,
             Self::Prefix(begin) => text.starts_with(begin.as_str()),
@@ -165,17 +189,20 @@ impl Condition {
         let one_of = |any: &[Pattern], text: &str| any.iter().any(|pattern| pattern.matches(text));
         match self {
             Self::RunId { negated, any } => one_of(any, &row.run_id) != *negated,
-            Self::Uid(uid) => row.uid == *uid,
+            Self::Uid { negated, any } => any.contains(&row.uid) != *negated,
             Self::Workflow { negated, any } => one_of(any, &row.workflow) != *negated,
             Self::Parent { negated, any } => one_of(any, &row.parent) != *negated,
             Self::ErrorType { negated, any } => one_of(any, &row.error_type) != *negated,
-            Self::Label { name, negated, any } => {
-                let has = row.labels.get(name).is_some_and(|value| any.is_empty() || one_of(any, value));
+            Self::Word(word) => word.is_in(row),
+            Self::Label { name, negated, any } | Self::SearchValue { name, negated, any } => {
+                let values = if matches!(self, Self::Label { .. }) { &row.labels } else { &row.search };
+                let has = values.get(name).is_some_and(|value| any.is_empty() || one_of(any, value));
                 has != *negated
             }
             Self::Status { negated, any } => any.contains(&row.status) != *negated,
             Self::Late(late) => row.late == *late,
             Self::Repaired(repaired) => row.repaired == *repaired,
+            Self::OverBudget(over) => row.over_budget == *over,
             Self::Version(comparison, version) => comparison.holds(row.version, *version),
             Self::DryRun(dry_run) => row.dry_run == *dry_run,
             Self::Started(comparison, time) => comparison.holds(row.started_at, *time),
@@ -200,6 +227,23 @@ impl RunFilter {
     /// True if a run meets all conditions. The run must be in the filter's namespace.
     pub fn matches(&self, row: &RunRow) -> bool {
         self.conditions.iter().all(|condition| condition.holds(row))
+    }
+
+    /// The filter for a caller who may not see the data of runs. `None` if it names a search value.
+    pub fn without_search_values(mut self) -> Option<Self> {
+        for condition in &mut self.conditions {
+            match condition {
+                Condition::SearchValue { .. } => return None,
+                Condition::Word(word) => word.skips_search_values = true,
+                _ => {}
+            }
+        }
+        Some(self)
+    }
+
+    /// The words that a run must contain.
+    pub fn words(&self) -> impl Iterator<Item = &super::Word> {
+        self.conditions.iter().filter_map(|condition| if let Condition::Word(word) = condition { Some(word) } else { None })
     }
 
     /// The latest and the earliest start of a run that can match. `None`: no limit.

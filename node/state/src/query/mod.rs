@@ -11,9 +11,11 @@
 mod condition;
 mod parse;
 mod text;
+mod word;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use condition::{Comparison, Condition, Pattern, RunFilter, RunRow};
 pub use parse::{FilterError, parse};
+pub use word::Word;

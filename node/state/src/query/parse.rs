@@ -2,15 +2,17 @@
 //!
 //! ```text
 //! filter     = { condition }                                   separated by spaces; all must hold
-//! condition  = text-field ("=" | "!=") value { "," value }     id, workflow, parent, error, label.NAME; any of the values
-//!            | ["!"] "label." NAME                             has the label, whatever its value
+//! condition  = text-field ("=" | "!=") value { "," value }     id, workflow, parent, error, label.NAME, search.NAME; any of the values
+//!            | ["!"] ("label." | "search.") NAME               has the label or the search value, whatever it is
 //!            | "status" ("=" | "!=") name { "," name }         running, failed, needs_attention, ...; open, ended
 //!            | "late" ("=" | "!=") ("true" | "false")             was not done when it was expected to be
 //!            | "repaired" ("=" | "!=") ("true" | "false")
-//!            | "uid" "=" 32 hexadecimal digits
+//!            | "over_budget" ("=" | "!=") ("true" | "false")
+//!            | "uid" ("=" | "!=") uid { "," uid }                32 hexadecimal digits each
 //!            | "version" comparison number
 //!            | "dry_run" ("=" | "!=") ("true" | "false")
 //!            | ("started" | "ended") ("<" | "<=" | ">" | ">=") time
+//!            | quoted | anything else without spaces           a text of the run contains this
 //! value      = word ["*"] | quoted ["*"]                       a star at the end: begins with
 //! time       = duration (that long ago) | date | RFC 3339 | "@" milliseconds since 1970
 //! ```
@@ -21,7 +23,7 @@ use std::{collections::BTreeSet, str::FromStr};
 
 use quorus_engine::{RunStatus, RunUid, Timestamp};
 
-use super::{Comparison, Condition, Pattern, RunFilter, text::status_name};
+use super::{Comparison, Condition, Pattern, RunFilter, Word, text::status_name};
 use crate::codec;
 
 /// Maximum number of conditions in a filter. This limits what a request can cost.
@@ -30,8 +32,23 @@ const CONDITIONS_MAX: usize = 64;
 const VALUES_MAX: usize = 1_000;
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// All fields, for error messages.
-const FIELDS: [&str; 13] =
-    ["id", "workflow", "version", "status", "label.NAME", "started", "ended", "late", "parent", "error", "dry_run", "repaired", "uid"];
+const FIELDS: [&str; 15] = [
+    "id",
+    "workflow",
+    "version",
+    "status",
+    "label.NAME",
+    "search.NAME",
+    "started",
+    "ended",
+    "late",
+    "parent",
+    "error",
+    "dry_run",
+    "repaired",
+    "over_budget",
+    "uid",
+];
 
 /// A mistake in the text of a filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,7 +94,7 @@ struct Reader<'a> {
 }
 
 /// A value in the text of a filter. `star` is true if a `*` follows it.
-struct Word {
+struct Value {
     text: String,
     begin: usize,
     star: bool,
@@ -89,28 +106,22 @@ impl Reader<'_> {
         let without = self.take("!");
         let field_at = self.at;
         let field = self.field();
-        if let Some(label) = field.strip_prefix("label.").map(str::to_owned) {
-            let name = if label.is_empty() && self.rest().starts_with('"') { self.quoted()? } else { label };
-            if name.is_empty() {
-                return Err(self.error(field_at, "a label needs a name; write for example label.team=payments"));
-            }
-            let Some((comparison, operator_at)) = self.comparison() else {
-                return Ok(Condition::Label { name, negated: without, any: Vec::new() });
-            };
-            if without {
-                return Err(self.error(operator_at, "`!label.NAME` takes no value; write for example label.team!=payments"));
-            }
-            let negated = self.equality(comparison, operator_at, "a label")?;
-            return Ok(Condition::Label { name, negated, any: self.patterns()? });
+        let has_comparison = ["=", "!=", "<", ">"].iter().any(|sign| self.rest().starts_with(sign));
+        if let Some((kind @ ("label" | "search"), name)) = field.split_once('.') {
+            return self.named(kind, name, without, field_at);
+        }
+        // Errors have signs such as `->` and `<nil>`. A `=` without a field is rather a condition with spaces in it.
+        let is_field = field.starts_with(char::is_alphabetic) || (field.is_empty() && self.rest().starts_with(['=', '!']));
+        let is_condition = (has_comparison && is_field) || (without && !field.is_empty());
+        if !is_condition {
+            self.at = begin;
+            return self.searched_word().map(|text| Condition::Word(Word::new(&text)));
         }
         if without {
-            return Err(self.error(begin, "`!` stands before `label.NAME` only; write for example status!=failed"));
+            return Err(self.error(begin, "`!` stands before `label.NAME` and `search.NAME` only; write for example status!=failed"));
         }
-        if !FIELDS.contains(&field.as_str()) {
+        let Some((comparison, operator_at)) = self.comparison().filter(|_| FIELDS.contains(&field.as_str())) else {
             return Err(self.error(field_at, unknown_field(&field)));
-        }
-        let Some((comparison, operator_at)) = self.comparison() else {
-            return Err(self.error(self.at, format!("`{field}` needs a comparison and a value; write for example {}", example(&field))));
         };
         match field.as_str() {
             "status" => {
@@ -123,13 +134,15 @@ impl Reader<'_> {
             }
             "late" => Ok(Condition::Late(self.flag(comparison, operator_at, "late")?)),
             "repaired" => Ok(Condition::Repaired(self.flag(comparison, operator_at, "repaired")?)),
+            "over_budget" => Ok(Condition::OverBudget(self.flag(comparison, operator_at, "over_budget")?)),
             "uid" => {
-                if comparison != Comparison::Equal {
-                    return Err(self.error(operator_at, "uid takes only ="));
+                let negated = self.equality(comparison, operator_at, "uid")?;
+                let mut any = BTreeSet::new();
+                for word in self.words()? {
+                    let uid = u128::from_str_radix(&word.text, 16).ok().filter(|_| word.text.len() == 32 && !word.star);
+                    any.insert(RunUid(uid.ok_or_else(|| self.error(word.begin, "a uid has 32 hexadecimal digits"))?));
                 }
-                let word = self.single()?;
-                let uid = u128::from_str_radix(&word.text, 16).ok().filter(|_| word.text.len() == 32);
-                Ok(Condition::Uid(RunUid(uid.ok_or_else(|| self.error(word.begin, "a uid has 32 hexadecimal digits"))?)))
+                Ok(Condition::Uid { negated, any })
             }
             "version" => {
                 let word = self.single()?;
@@ -162,8 +175,41 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the rest of a condition for a label or a search value.
+    fn named(&mut self, kind: &str, name: &str, without: bool, field_at: usize) -> Result<Condition, FilterError> {
+        let (what, example) = if kind == "label" { ("a label", "label.team") } else { ("a search value", "search.customer") };
+        let name = if name.is_empty() && self.rest().starts_with('"') { self.quoted()? } else { name.to_owned() };
+        if name.is_empty() {
+            return Err(self.error(field_at, format!("{what} needs a name; write for example {example}=north")));
+        }
+        let (negated, any) = match self.comparison() {
+            None => (without, Vec::new()),
+            Some((_, at)) if without => {
+                return Err(self.error(at, format!("`!{kind}.NAME` takes no value; write for example {example}!=north")));
+            }
+            Some((comparison, at)) => (self.equality(comparison, at, what)?, self.patterns()?),
+        };
+        Ok(if kind == "label" { Condition::Label { name, negated, any } } else { Condition::SearchValue { name, negated, any } })
+    }
+
+    /// Reads a phrase in quotes, or all up to the next space.
+    fn searched_word(&mut self) -> Result<String, FilterError> {
+        let begin = self.at;
+        let text = if self.rest().starts_with('"') {
+            let text = self.quoted()?;
+            // In a pasted error, a sign such as `:` may follow the quotes.
+            self.while_chars(|c| c.is_ascii_punctuation() && c != '"');
+            text
+        } else {
+            let word = self.while_chars(|c| !c.is_whitespace());
+            Some(word.trim_matches('*')).filter(|text| !text.is_empty()).unwrap_or(&word).to_owned()
+        };
+        // It would select every run, for example for a change of many runs.
+        if text.is_empty() { Err(self.error(begin, "the quotes are empty; write the words to search between them")) } else { Ok(text) }
+    }
+
     /// The status with this name, or all statuses that the word stands for.
-    fn statuses(&self, word: &Word) -> Result<Vec<RunStatus>, FilterError> {
+    fn statuses(&self, word: &Value) -> Result<Vec<RunStatus>, FilterError> {
         match word.text.as_str() {
             "open" => return Ok(known_statuses().filter(|status| !status.is_final()).collect()),
             "ended" => return Ok(known_statuses().filter(|status| status.is_final()).collect()),
@@ -212,17 +258,17 @@ impl Reader<'_> {
     }
 
     fn patterns(&mut self) -> Result<Vec<Pattern>, FilterError> {
-        let pattern = |word: Word| if word.star { Pattern::Prefix(word.text) } else { Pattern::Exact(word.text) };
+        let pattern = |word: Value| if word.star { Pattern::Prefix(word.text) } else { Pattern::Exact(word.text) };
         Ok(self.words()?.into_iter().map(pattern).collect())
     }
 
     /// Reads one value, which must not end with `*`.
-    fn single(&mut self) -> Result<Word, FilterError> {
+    fn single(&mut self) -> Result<Value, FilterError> {
         let word = self.word()?;
         if word.star { Err(self.error(word.begin, "only texts can be matched by how they begin")) } else { Ok(word) }
     }
 
-    fn words(&mut self) -> Result<Vec<Word>, FilterError> {
+    fn words(&mut self) -> Result<Vec<Value>, FilterError> {
         let mut words = vec![self.word()?];
         while self.take(",") {
             if words.len() == VALUES_MAX {
@@ -233,7 +279,7 @@ impl Reader<'_> {
         Ok(words)
     }
 
-    fn word(&mut self) -> Result<Word, FilterError> {
+    fn word(&mut self) -> Result<Value, FilterError> {
         let begin = self.at;
         let quoted = self.rest().starts_with('"');
         let text = if quoted {
@@ -248,7 +294,7 @@ impl Reader<'_> {
         if text.is_empty() && !quoted && !star {
             return Err(self.error(begin, "a value is missing; write \"\" for the empty one"));
         }
-        Ok(Word { text, begin, star })
+        Ok(Value { text, begin, star })
     }
 
     fn quoted(&mut self) -> Result<String, FilterError> {
@@ -321,9 +367,13 @@ fn known_statuses() -> impl Iterator<Item = RunStatus> {
 
 fn unknown_field(field: &str) -> String {
     if field.is_empty() {
-        return format!("a condition begins with a field: {}", FIELDS.join(", "));
+        return format!(
+            "a condition begins with a field, and has no spaces: {}. To search a text with `=`, put it in quotes",
+            FIELDS.join(", ")
+        );
     }
-    format!("there is no field `{field}`{}; there are {}", similar(field, FIELDS.into_iter()), FIELDS.join(", "))
+    let remedy = format!("Write label.{field} for a label, search.{field} for a search value, or quotes around a text to search");
+    format!("there is no field `{field}`{}; there are {}. {remedy}", similar(field, FIELDS.into_iter()), FIELDS.join(", "))
 }
 
 fn similar<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
@@ -331,21 +381,4 @@ fn similar<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> String {
     const SIMILARITY_MIN: f64 = 0.8;
     let best = known.map(|known| (strsim::jaro_winkler(word, known), known)).max_by(|a, b| a.0.total_cmp(&b.0));
     best.filter(|(likeness, _)| *likeness >= SIMILARITY_MIN).map(|(_, known)| format!(", did you mean `{known}`?")).unwrap_or_default()
-}
-
-fn example(field: &str) -> &'static str {
-    match field {
-        "id" => "id=release-*",
-        "uid" => "uid=5f0c2a9e7b1d4c38a6e2d94b07c1f863",
-        "workflow" => "workflow=release",
-        "version" => "version>=3",
-        "status" => "status=failed,terminated",
-        "started" => "started>2h",
-        "ended" => "ended<7d",
-        "late" => "late=true",
-        "repaired" => "repaired=true",
-        "parent" => "parent=release-7",
-        "dry_run" => "dry_run=true",
-        _ => "error=SchemaConflict",
-    }
 }

@@ -39,10 +39,14 @@ pub(crate) fn condition() -> impl Strategy<Value = Condition> {
         (any::<bool>(), patterns(1)).prop_map(|(negated, any)| Condition::ErrorType { negated, any }),
         (words().prop_filter("has a name", |name| !name.is_empty()), any::<bool>(), patterns(0))
             .prop_map(|(name, negated, any)| Condition::Label { name, negated, any }),
+        (words().prop_filter("has a name", |name| !name.is_empty()), any::<bool>(), patterns(0))
+            .prop_map(|(name, negated, any)| Condition::SearchValue { name, negated, any }),
+        words().prop_filter("has a text", |text| !text.is_empty()).prop_map(|text| Condition::Word(Word::new(&text))),
         (any::<bool>(), statuses).prop_map(|(negated, any)| Condition::Status { negated, any }),
-        any::<u128>().prop_map(|uid| Condition::Uid(RunUid(uid))),
+        (any::<bool>(), any::<[u128; 2]>()).prop_map(|(negated, uids)| Condition::Uid { negated, any: uids.map(RunUid).into() }),
         any::<bool>().prop_map(Condition::Late),
         any::<bool>().prop_map(Condition::Repaired),
+        any::<bool>().prop_map(Condition::OverBudget),
         (comparison(), 0u64..4).prop_map(|(comparison, version)| Condition::Version(comparison, version)),
         any::<bool>().prop_map(Condition::DryRun),
         (order(), time()).prop_map(|(comparison, time)| Condition::Started(comparison, time)),
@@ -61,6 +65,8 @@ pub(crate) fn row() -> impl Strategy<Value = RunRow> {
             workflow,
             version,
             status,
+            search: labels.iter().map(|(name, value)| (value.clone(), name.clone())).collect(),
+            errors: error_type.to_uppercase(),
             labels,
             dry_run: uid.is_multiple_of(3),
             started_at,
@@ -69,6 +75,7 @@ pub(crate) fn row() -> impl Strategy<Value = RunRow> {
             parent,
             late: uid.is_multiple_of(2),
             repaired: uid.is_multiple_of(5),
+            over_budget: false,
         },
     )
 }
@@ -149,7 +156,9 @@ fn mistakes_are_told_with_their_column() {
         ("started>yesterday", "column 9: not a time"),
         ("late=yes", "column 6: write late=true or late=false"),
         ("version=x", "column 9: a version is a whole number"),
-        ("workflow", "column 9: `workflow` needs a comparison and a value; write for example workflow=release"),
+        ("workflow = a", "column 10: a condition begins with a field, and has no spaces"),
+        ("a \"\"", "column 3: the quotes are empty"),
+        ("search.=a", "column 1: a search value needs a name"),
         ("workflow=", "column 10: a value is missing"),
         ("workflow>a", "column 9: workflow takes = or !="),
         ("id=\"a", "column 4: the quote is not closed"),
@@ -164,4 +173,27 @@ fn mistakes_are_told_with_their_column() {
         let error = parse("ns", text, NOW).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{text}: {error}");
     }
+}
+
+#[test]
+fn words_are_found_in_each_text_of_a_run() {
+    let row = RunRow {
+        uid: RunUid(0xab),
+        run_id: "patch-fleet-7".into(),
+        workflow: "Rollout".into(),
+        labels: [("team".into(), "payments".into())].into(),
+        search: [("customer".into(), "MÜLLER ΟΔΟΣ".into())].into(),
+        errors: "step migrate failed: dial tcp 10.0.0.1:5432 -> Connection refused (relation \"users\": <nil>, http://db/?a=1)".into(),
+        ..RunRow::default()
+    };
+    let uid = row.uid.to_string();
+    let found = ["fleet", "*fleet*", "rollout", "PAYM", "müller", "οδος", "migrate", "refused connection", "\"connection refused\"", &uid];
+    for text in found.into_iter().chain([row.errors.as_str(), "search.customer=MÜL* label.team=payments fleet", "search.customer"]) {
+        assert!(parse("ns", text, NOW).unwrap().matches(&row), "{text}");
+    }
+    for text in ["team", "fleet other", "\"refused connection\"", "search.customer=acme", "!search.customer", "status", "*"] {
+        assert!(!parse("ns", text, NOW).unwrap().matches(&row), "{text}");
+    }
+    let hidden = |text| parse("ns", text, NOW).unwrap().without_search_values().map(|filter| filter.matches(&row));
+    assert_eq!(["fleet", "müller", "search.customer", "search.customer!=a"].map(hidden), [Some(true), Some(false), None, None]);
 }

@@ -23,18 +23,25 @@ impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::RunId { negated, any } => texts(f, "id", *negated, any),
-            Self::Uid(uid) => write!(f, "uid={uid}"),
+            Self::Uid { negated, any } => {
+                let uids: Vec<String> = any.iter().map(ToString::to_string).collect();
+                write!(f, "uid{}{}", equals(*negated), uids.join(","))
+            }
             Self::Workflow { negated, any } => texts(f, "workflow", *negated, any),
             Self::Parent { negated, any } => texts(f, "parent", *negated, any),
             Self::ErrorType { negated, any } => texts(f, "error", *negated, any),
-            Self::Label { name, negated, any } if any.is_empty() => write!(f, "{}label.{}", if *negated { "!" } else { "" }, name_of(name)),
-            Self::Label { name, negated, any } => texts(f, &format!("label.{}", name_of(name)), *negated, any),
+            Self::Label { name, negated, any } | Self::SearchValue { name, negated, any } => {
+                let field = format!("{}.{}", if matches!(self, Self::Label { .. }) { "label" } else { "search" }, name_of(name));
+                if any.is_empty() { write!(f, "{}{field}", if *negated { "!" } else { "" }) } else { texts(f, &field, *negated, any) }
+            }
+            Self::Word(word) => f.write_str(&quoted_unless(word.text(), |c| c.is_alphanumeric() || matches!(c, '_' | '-'))),
             Self::Status { negated, any } => {
                 let names: Vec<String> = any.iter().map(|status| status_name(*status)).collect();
                 write!(f, "status{}{}", equals(*negated), names.join(","))
             }
             Self::Late(late) => write!(f, "late={late}"),
             Self::Repaired(repaired) => write!(f, "repaired={repaired}"),
+            Self::OverBudget(over) => write!(f, "over_budget={over}"),
             Self::Version(comparison, version) => write!(f, "version{comparison}{version}"),
             Self::DryRun(dry_run) => write!(f, "dry_run={dry_run}"),
             Self::Started(comparison, time) => write!(f, "started{comparison}{}", absolute(*time)),

@@ -3,6 +3,7 @@
 //! Shards are independent of each other. So only the order within a shard matters, and a replica can leave out the parts
 //! of shards that it does not have.
 
+use quorus_engine::RunUid;
 use std::sync::Arc;
 
 use quorus_engine::Timestamp;
@@ -16,7 +17,7 @@ use quorus_raft::{
 use super::{BatchAnswer, RecordAnswer, RunChange, cache::RunCache, overlay::Overlay, requests::Requests};
 use crate::{
     archive::Mark,
-    store::{Epoch, ShardStore, StoreError, epoch, mark},
+    store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark},
 };
 
 /// Folds the records of a group. Between apply calls it only has caches, which equal the disk. It must be dropped after an
@@ -35,6 +36,8 @@ struct Shard {
     store: ShardStore,
     /// Term of the open epoch; `None` if it was not read from disk yet.
     term: Option<Term>,
+    /// `None` if it was not read from disk yet.
+    coverage: Option<Coverage>,
     requests: Requests,
     /// The parts that are not folded yet, in the order of the log.
     parts: Vec<(Place, Part)>,
@@ -48,18 +51,36 @@ struct Place {
     answer: usize,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly all parts are decisions, and a box would cost an allocation for each")]
 enum Part {
     Definition(log::StoredDefinition),
     Decision { decision: log::RunBatch, counts_bytes: bool },
     Purge { purge: log::PurgeRun, remember: bool },
     Discard(log::DiscardDeadLetter),
     Sent(log::SentNotice),
+    Index(log::IndexRuns),
+}
+
+impl Part {
+    fn purged_run(&self) -> Option<RunUid> {
+        if let Self::Purge { purge, .. } = self { RunUid::from_bytes(&purge.run_uid) } else { None }
+    }
+
+    /// True if its result depends on which runs the search index has.
+    fn needs_coverage(&self) -> bool {
+        matches!(self, Self::Index(_)) || matches!(self, Self::Decision { decision, .. } if decision.expected_seq == 0)
+    }
 }
 
 impl Folding {
     pub(super) fn new(disk: &Arc<dyn Disk>, group: GroupId) -> Result<Self, ApplyError> {
-        let shard =
-            |shard| Shard { store: ShardStore::new(disk.clone(), shard), term: None, requests: Requests::default(), parts: Vec::new() };
+        let shard = |shard| Shard {
+            store: ShardStore::new(disk.clone(), shard),
+            term: None,
+            coverage: None,
+            requests: Requests::default(),
+            parts: Vec::new(),
+        };
         let shards: Vec<Shard> = stored_shards(&*disk.view(), group)?.map(shard).collect();
         Ok(Self { runs: RunCache::of_shards(shards.len()), shards, mark: mark::get(&**disk, group)?, answers: Vec::new() })
     }
@@ -83,7 +104,8 @@ impl Folding {
         let parts = (record.batches.into_iter().map(|decision| (decision.shard_offset, Part::Decision { decision, counts_bytes })))
             .chain(record.purges.into_iter().map(|purge| (0, Part::Purge { purge, remember })))
             .chain(record.discards.into_iter().map(|discard| (0, Part::Discard(discard))))
-            .chain(record.sent_notices.into_iter().map(|sent| (0, Part::Sent(sent))));
+            .chain(record.sent_notices.into_iter().map(|sent| (0, Part::Sent(sent))))
+            .chain(record.index_runs.map(|runs| (0, Part::Index(runs))));
         for (answer, (offset, part)) in definitions.map(|definition| (0, definition)).chain(parts.enumerate()) {
             if let Some(shard) = self.shards.get_mut(shard_offset.saturating_add(offset) as usize)
                 && shard.open_term()? == term
@@ -98,18 +120,26 @@ impl Folding {
     /// Folds the records that were added. Returns an answer for each, and the runs that have new events.
     pub(super) fn finish(&mut self, batch: &mut Batch) -> Result<(Vec<RecordAnswer>, Vec<RunChange>), ApplyError> {
         let (mut answers, mut changes) = (std::mem::take(&mut self.answers), Vec::new());
-        for Shard { store, requests, parts, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
+        for Shard { store, requests, parts, coverage, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
+            if coverage.is_none() && parts.iter().any(|(_, part)| part.needs_coverage()) {
+                *coverage = Some(store.search_coverage()?);
+            }
+            let before = *coverage;
             let mut overlay = Overlay::new(store, &mut self.runs, requests, batch, &mut changes);
+            overlay.prepare_purges(parts.iter().filter_map(|(_, part)| part.purged_run()).collect())?;
             for (place, part) in parts.drain(..) {
                 let failed =
                     |error| ApplyError::with_source(format!("shard {}: record {} can't be applied", store.group(), place.index), error);
-                if let Some(answer) = fold(&mut overlay, part).map_err(failed)?
+                if let Some(answer) = fold(&mut overlay, coverage, part).map_err(failed)?
                     && let RecordAnswer::Batches(of_record) = &mut answers[place.record]
                 {
                     of_record[place.answer] = answer;
                 }
             }
             overlay.finish()?;
+            if let Some(changed) = coverage.filter(|_| *coverage != before) {
+                batch.put(Table::State, search::coverage_key(store.group()), search::encode(changed));
+            }
         }
         Ok((answers, changes))
     }
@@ -135,10 +165,21 @@ impl Shard {
 }
 
 /// Folds a part of a record that has the term of the open epoch. Returns its answer, if it gets one.
-fn fold(overlay: &mut Overlay<'_>, part: Part) -> Result<Option<BatchAnswer>, StoreError> {
+fn fold(overlay: &mut Overlay<'_>, coverage: &mut Option<Coverage>, part: Part) -> Result<Option<BatchAnswer>, StoreError> {
     match part {
         Part::Definition(definition) => overlay.define(definition).map(|()| None),
-        Part::Decision { decision, counts_bytes } => overlay.fold(decision, counts_bytes).map(Some),
+        Part::Decision { decision, counts_bytes } => {
+            let new_run = (decision.expected_seq == 0 && *coverage > Some(Coverage::NoRuns)).then(|| decision.run_uid.clone());
+            let answer = overlay.fold(decision, counts_bytes)?;
+            if let Some(uid) = new_run.filter(|_| answer == BatchAnswer::Applied) {
+                overlay.index(&uid)?;
+            }
+            Ok(Some(answer))
+        }
+        Part::Index(runs) => {
+            *coverage = (*coverage).max(Some(if runs.is_last { Coverage::AllRuns } else { Coverage::NewRuns }));
+            runs.run_uids.iter().try_for_each(|uid| overlay.index(uid)).map(|()| None)
+        }
         Part::Purge { purge, remember } => overlay.purge(&purge, remember).map(Some),
         Part::Discard(discard) => overlay.discard(&discard).map(Some),
         // The task that sends messages finds out by itself which notices are left.

@@ -4,6 +4,8 @@
 //! Invariant: the indexes always equal what this module computes from all heads and steps. So an
 //! update never has to read an index: the old entries are computed from the old state.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorus_engine::{Millis, RunHead, RunInfo, RunStatus, RunUid, StepId, StepState, StepStatus, TimerKind, Timestamp};
 use quorus_raft::{
@@ -15,7 +17,7 @@ use crate::{
     query::RunRow,
     store::{
         Timer,
-        index::{expiry, list, listed::ListIndex, open::is_open, place, place::PlaceIndex, timer},
+        index::{expiry, list, listed::ListIndex, open::is_open, place, place::PlaceIndex, search, timer},
     },
 };
 
@@ -24,6 +26,33 @@ const STEP_TIMERS: [TimerKind; 3] = [TimerKind::Due, TimerKind::StepTimeout, Tim
 
 /// The timers of a run itself, in the order of [`HeadIndex::timers`].
 const RUN_TIMERS: [TimerKind; 4] = [TimerKind::RunTimeout, TimerKind::CompensationTimeout, TimerKind::SlotTimeout, TimerKind::Late];
+
+/// How the index entries of a run are deleted.
+///
+/// Most entries of timers and of open runs are deleted within seconds. Ordinary deletions of them stay for hours in a large
+/// database, and each scan of these indexes has to pass them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Deletes {
+    #[default]
+    Ordinary,
+    /// See [`Batch::delete_single`]. This is only allowed if this replica has written the whole past of each key: the run has been in
+    /// its memory since the start, and no earlier run had the same uid.
+    Single,
+}
+
+impl Deletes {
+    /// The kind for a run that is being started. Uids of child runs and redrives are derived, so a removed run may have had the same.
+    pub(super) fn of_new(info: &RunInfo) -> Self {
+        if info.parent.is_none() { Self::Single } else { Self::Ordinary }
+    }
+
+    fn delete(self, key: Bytes, batch: &mut Batch) {
+        match self {
+            Self::Ordinary => batch.delete(Table::State, key),
+            Self::Single => batch.delete_single(Table::State, key),
+        }
+    }
+}
 
 /// The index entries of a run itself, except those of the list of runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,12 +74,12 @@ impl HeadIndex {
     }
 
     /// Updates the indexes of a run whose entries change from `self` to `after`.
-    pub(super) fn write(self, after: Self, group: GroupId, uid: RunUid, batch: &mut Batch) {
+    pub(super) fn write(self, after: Self, deletes: Deletes, group: GroupId, uid: RunUid, batch: &mut Batch) {
         let key = |index| move || place::key(group, index, uid, None);
-        update_key(key(PlaceIndex::Owed), self.owes, after.owes, batch);
-        update_key(key(PlaceIndex::DeadLetter), self.attention, after.attention, batch);
+        update_key(key(PlaceIndex::Owed), self.owes, after.owes, deletes, batch);
+        update_key(key(PlaceIndex::DeadLetter), self.attention, after.attention, deletes, batch);
         for ((kind, before), after) in RUN_TIMERS.into_iter().zip(self.timers).zip(after.timers) {
-            update_timer(group, uid, kind, None, before, after, batch);
+            update_timer(|due| timer::key(group, &Timer { due, uid, kind, step: None }), before, after, deletes, batch);
         }
     }
 }
@@ -82,13 +111,13 @@ impl StepIndex {
     }
 
     /// Updates the indexes of a step whose entries change from `self` to `after`.
-    pub(super) fn write(self, after: Self, group: GroupId, uid: RunUid, step: &StepId, batch: &mut Batch) {
+    pub(super) fn write(self, after: Self, deletes: Deletes, group: GroupId, uid: RunUid, step: &StepId, batch: &mut Batch) {
         let key = |index| move || place::key(group, index, uid, Some(step));
-        update_key(key(PlaceIndex::Awaiting), self.awaiting, after.awaiting, batch);
-        update_key(key(PlaceIndex::Owed), self.owes, after.owes, batch);
-        update_key(key(PlaceIndex::DeadLetter), self.dead_letter, after.dead_letter, batch);
+        update_key(key(PlaceIndex::Awaiting), self.awaiting, after.awaiting, deletes, batch);
+        update_key(key(PlaceIndex::Owed), self.owes, after.owes, deletes, batch);
+        update_key(key(PlaceIndex::DeadLetter), self.dead_letter, after.dead_letter, deletes, batch);
         for ((kind, before), after) in STEP_TIMERS.into_iter().zip(self.timers).zip(after.timers) {
-            update_timer(group, uid, kind, Some(step), before, after, batch);
+            update_timer(|due| timer::key(group, &Timer { due, uid, kind, step: Some(step.clone()) }), before, after, deletes, batch);
         }
     }
 }
@@ -103,6 +132,12 @@ pub(super) struct ChangingListFields {
     version: Option<u64>,
     late: bool,
     repaired: bool,
+    over_budget: bool,
+    search: BTreeMap<String, String>,
+    /// Empty unless `indexed`.
+    errors: String,
+    /// True if the search index has the run.
+    indexed: bool,
 }
 
 /// The part of a run's list entry that never changes.
@@ -129,7 +164,7 @@ impl FixedListFields {
 }
 
 impl ChangingListFields {
-    pub(super) fn of(head: &RunHead) -> Self {
+    pub(super) fn of(head: &RunHead, indexed: bool) -> Self {
         let error_type = head.failure.as_ref().map(|failure| failure.kind.clone()).unwrap_or_default();
         let version = head.migrated.as_ref().map(|migrated| migrated.version);
         Self {
@@ -139,6 +174,10 @@ impl ChangingListFields {
             version,
             late: head.late_since.is_some(),
             repaired: !head.repairs.is_empty(),
+            over_budget: list::is_over_budget(head),
+            search: head.search.clone(),
+            errors: if indexed { list::errors_of(head) } else { String::new() },
+            indexed,
         }
     }
 
@@ -147,6 +186,7 @@ impl ChangingListFields {
     pub(super) fn write(
         before: Option<&Self>,
         after: Option<&Self>,
+        deletes: Deletes,
         listing: &FixedListFields,
         started_at: Timestamp,
         group: GroupId,
@@ -155,7 +195,7 @@ impl ChangingListFields {
         let uid = listing.row.uid;
         let key = |source: ListIndex<'_>| source.key(group, &listing.namespace, started_at, uid);
         match after {
-            Some(Self { status, ended_at, error_type, version, late, repaired }) => {
+            Some(Self { status, ended_at, error_type, version, late, repaired, over_budget, search, errors, indexed }) => {
                 let (error_type, version) = (error_type.clone(), version.unwrap_or(listing.row.version));
                 let row = RunRow {
                     status: *status,
@@ -164,16 +204,30 @@ impl ChangingListFields {
                     version,
                     late: *late,
                     repaired: *repaired,
+                    over_budget: *over_budget,
+                    search: search.clone(),
+                    errors: errors.clone(),
                     started_at,
                     ..listing.row.clone()
                 };
-                batch.put(Table::State, key(ListIndex::List), list::encode(&row));
+                batch.put(Table::State, key(ListIndex::List), list::encode(&row, *indexed));
             }
             None => batch.delete(Table::State, key(ListIndex::List)),
         }
-        update_key(|| key(ListIndex::Workflow(&listing.row.workflow)), before.is_some(), after.is_some(), batch);
+        update_key(|| key(ListIndex::Workflow(&listing.row.workflow)), before.is_some(), after.is_some(), deletes, batch);
+        let searched = [before, after].map(|fields| fields.filter(|fields| fields.indexed).map(|fields| &fields.search));
+        if searched[0] != searched[1] {
+            let [old, new] =
+                searched.map(|values| Vec::from_iter(values.into_iter().flat_map(|values| search::entries(&listing.row, values))));
+            for &(field, value) in old.iter().filter(|entry| !new.contains(entry)) {
+                batch.delete(Table::State, key(ListIndex::Search(field, value)));
+            }
+            for &(field, value) in new.iter().filter(|entry| !old.contains(entry)) {
+                batch.put(Table::State, key(ListIndex::Search(field, value)), Bytes::new());
+            }
+        }
         let is_open = |index: Option<&Self>| index.is_some_and(|index| !index.status.is_final());
-        update_key(|| key(ListIndex::Open), is_open(before), is_open(after), batch);
+        update_key(|| key(ListIndex::Open), is_open(before), is_open(after), deletes, batch);
         let expiry = |index: Option<&Self>| {
             let ended_at = index.filter(|index| index.status.is_final())?.ended_at?;
             Some(expiry::key(group, ended_at, listing.retention, uid))
@@ -203,30 +257,27 @@ fn due_times<const N: usize>(kinds: [TimerKind; N], timers: impl Iterator<Item =
 
 /// Adds or removes the key of an index without values. The key is only built if something changes,
 /// which is rare.
-pub(super) fn update_key(key: impl FnOnce() -> Bytes, before: bool, after: bool, batch: &mut Batch) {
+pub(super) fn update_key(key: impl FnOnce() -> Bytes, before: bool, after: bool, deletes: Deletes, batch: &mut Batch) {
     match (before, after) {
         (false, true) => batch.put(Table::State, key(), Bytes::new()),
-        (true, false) => batch.delete(Table::State, key()),
+        (true, false) => deletes.delete(key(), batch),
         (true, true) | (false, false) => {}
     }
 }
 
 /// Updates the timer index when the due time of a timer changes.
 fn update_timer(
-    group: GroupId,
-    uid: RunUid,
-    kind: TimerKind,
-    step: Option<&StepId>,
+    key: impl Fn(Timestamp) -> Bytes,
     before: Option<Timestamp>,
     after: Option<Timestamp>,
+    deletes: Deletes,
     batch: &mut Batch,
 ) {
     if before == after {
         return;
     }
-    let key = |due| timer::key(group, &Timer { due, uid, kind, step: step.cloned() });
     if let Some(due) = before {
-        batch.delete(Table::State, key(due));
+        deletes.delete(key(due), batch);
     }
     if let Some(due) = after {
         batch.put(Table::State, key(due), Bytes::new());

@@ -15,11 +15,11 @@ use super::{
     BatchAnswer, RunChange,
     cache::RunCache,
     requests::{NewRequest, Requests},
-    run::{CachedRun, FoldTarget, write_info},
+    run::{CachedRun, FoldTarget, PurgedRun, delete_rows, read_neighbours, write_info},
 };
 use crate::store::stored_bytes;
 use crate::{
-    codec::decode_event,
+    codec::decode_event_of,
     limits::Meter,
     store::{
         NoticeKey, RequestDigest, ShardStore, StoreError, definition, history, id, meter, notice, overlay::Overlay as RowOverlay, removed,
@@ -45,6 +45,8 @@ pub(super) struct Overlay<'a> {
     meters: RowOverlay<'a>,
     /// Changed starts of removed runs.
     removed: RowOverlay<'a>,
+    /// Removed runs whose rows are not deleted yet.
+    purged: Vec<PurgedRun>,
     /// Gets the runs that have new events.
     changes: &'a mut Vec<RunChange>,
 }
@@ -68,6 +70,7 @@ impl<'a> Overlay<'a> {
             definitions: HashSet::new(),
             meters: RowOverlay::new(store.disk()),
             removed: RowOverlay::new(store.disk()),
+            purged: Vec::new(),
             changes,
         }
     }
@@ -87,6 +90,17 @@ impl<'a> Overlay<'a> {
         if decision.expected_seq == 0 { self.start(uid, decision, counts_bytes) } else { self.go_on(uid, decision) }
     }
 
+    /// Reads runs that will be removed in this call, which is quicker than one by one. Must be called before anything is folded.
+    pub(super) fn prepare_purges(&mut self, uids: Vec<RunUid>) -> Result<(), StoreError> {
+        for run in read_neighbours(self.store, uids)? {
+            // The cache must not keep a state that this call changes.
+            self.cache.take(self.store.group(), run.uid);
+            self.order.push(run.uid);
+            self.runs.insert(run.uid, Some(Box::new(run)));
+        }
+        Ok(())
+    }
+
     /// Removes an ended run, if it still has the sequence that the leader saw. The stored requests
     /// of the run stay. Its run id becomes free, unless a newer run has it. With `remember`, its start is recorded.
     pub(super) fn purge(&mut self, purge: &log::PurgeRun, remember: bool) -> Result<BatchAnswer, StoreError> {
@@ -97,7 +111,7 @@ impl<'a> Overlay<'a> {
             _ => return Ok(BatchAnswer::StaleSequence),
         }
         let Some(Some(mut run)) = self.runs.insert(uid, None) else { return Err(StoreError::Missing { what: "head", uid }) };
-        run.purge(self.store, self.batch)?;
+        self.purged.push(run.purge(self.store, self.batch)?);
         let (started_at, bytes) = (run.head.started_at, run.counted_bytes());
         let listing = run.listing(self.store)?;
         if bytes > 0 {
@@ -124,6 +138,16 @@ impl<'a> Overlay<'a> {
         Ok(BatchAnswer::Applied)
     }
 
+    /// Adds a run to the search index, if there is such a run.
+    pub(super) fn index(&mut self, uid: &[u8]) -> Result<(), StoreError> {
+        let Some(uid) = RunUid::from_bytes(uid) else { return Ok(()) };
+        self.run(uid)?;
+        if let Some(Some(run)) = self.runs.get_mut(&uid) {
+            run.index();
+        }
+        Ok(())
+    }
+
     /// Removes a notice that was sent.
     pub(super) fn sent(&mut self, sent: &log::SentNotice) {
         if let Some(notice) = NoticeKey::of_sent(sent) {
@@ -133,6 +157,7 @@ impl<'a> Overlay<'a> {
 
     /// Writes all changes to the batch.
     pub(super) fn finish(mut self) -> Result<(), StoreError> {
+        self.delete_purged()?;
         for uid in self.order {
             let Some(Some(mut run)) = self.runs.remove(&uid) else { continue };
             run.write(self.store, self.batch)?;
@@ -146,11 +171,16 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
+    fn delete_purged(&mut self) -> Result<(), StoreError> {
+        let unwritten = self.runs.iter().filter(|(_, run)| run.is_some()).map(|(uid, _)| *uid);
+        delete_rows(self.store, std::mem::take(&mut self.purged), unwritten, self.batch)
+    }
+
     fn go_on(&mut self, uid: RunUid, decision: log::RunBatch) -> Result<BatchAnswer, StoreError> {
         if self.run(uid)?.is_none_or(|run| run.head.seq != decision.expected_seq) {
             return Ok(BatchAnswer::StaleSequence);
         }
-        let events = decode(&decision.events)?;
+        let events = decode(&decision)?;
         if events.iter().any(|event| matches!(event.kind, EventKind::RunStarted(_))) {
             return Ok(BatchAnswer::Malformed);
         }
@@ -159,7 +189,7 @@ impl<'a> Overlay<'a> {
     }
 
     fn start(&mut self, uid: RunUid, decision: log::RunBatch, counts_bytes: bool) -> Result<BatchAnswer, StoreError> {
-        let events = decode(&decision.events)?;
+        let events = decode(&decision)?;
         let Some(info) = started(uid, &decision, &events) else { return Ok(BatchAnswer::Malformed) };
         if !self.id_is_free(&decision)? {
             return Ok(BatchAnswer::IdTaken);
@@ -167,6 +197,8 @@ impl<'a> Overlay<'a> {
         if self.run(uid)?.is_some() {
             return Ok(BatchAnswer::StaleSequence);
         }
+        // A removed run may have had this uid.
+        self.delete_purged()?;
         let key = id::key(self.store.group(), &info.namespace, &info.run_id);
         self.batch.put(Table::State, key.clone(), id::encode(uid));
         self.ids.insert(key, Some(uid));
@@ -208,7 +240,8 @@ impl<'a> Overlay<'a> {
             }
             fold(&mut FoldTarget { store: self.store, run }, event)?;
         }
-        run.count_bytes(&decision.events);
+        let values_before = run.add_values(self.store.group(), &decision.values, events, self.batch);
+        run.count_bytes(&decision);
         let after = run.counted_bytes();
         if after != before {
             stored_bytes::replace(&mut self.meters, self.store.group(), &run.listing(self.store)?.namespace, before, after)?;
@@ -229,7 +262,7 @@ impl<'a> Overlay<'a> {
         }
         if run.head.seq > decision.expected_seq {
             let key = history::key(self.store.group(), uid, run.head.seq);
-            self.batch.put(Table::State, key, history::encode(decision.events));
+            self.batch.put(Table::State, key, history::encode(decision.events, values_before));
             self.changes.push(RunChange {
                 uid,
                 first_seq: decision.expected_seq + 1,
@@ -257,8 +290,8 @@ impl<'a> Overlay<'a> {
     }
 }
 
-fn decode(events: &[Bytes]) -> Result<Vec<Event>, StoreError> {
-    events.iter().map(|bytes| Ok(decode_event(bytes.clone())?)).collect()
+fn decode(decision: &log::RunBatch) -> Result<Vec<Event>, StoreError> {
+    decision.events.iter().map(|bytes| Ok(decode_event_of(bytes.clone(), &decision.values)?)).collect()
 }
 
 /// Returns the info of the run that a batch starts. `None` if the batch is no start, or if its

@@ -93,7 +93,9 @@ impl Requests {
         }
         let group = store.group();
         let mut oldest: Vec<Bytes> = Vec::new();
-        store.disk().visit(&request::age_range(group), |key, _| {
+        // A scan from the beginning would pass all deleted keys that are not merged away yet.
+        let from = self.oldest_bound.unwrap_or(Timestamp(i64::MIN));
+        store.disk().visit(&request::age_range(group, from), |key, _| {
             if !self.ages.contains_key(key) {
                 oldest.push(Bytes::copy_from_slice(key));
             }

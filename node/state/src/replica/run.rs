@@ -5,20 +5,23 @@
 //! change next. Outside of an apply call its state always equals the state on disk.
 
 mod purge;
+mod values;
 
 use std::collections::{BTreeMap, HashMap, HashSet, btree_map, hash_map::Entry};
 
 use bytes::Bytes;
 use quorus_engine::{Payload, RunHead, RunInfo, RunUid, SignalKey, SignalState, StateMut, StepId, StepState};
+use quorus_proto::log;
 use quorus_raft::{
     GroupId,
     disk::{Batch, Table},
 };
 
-use super::index::{ChangingListFields, FixedListFields, HeadIndex, StepIndex, update_key};
+pub(super) use self::purge::{PurgedRun, delete_rows, read_neighbours};
+use super::index::{ChangingListFields, Deletes, FixedListFields, HeadIndex, StepIndex, update_key};
 use crate::{
     codec,
-    codec::HeadNotes,
+    codec::{HeadNotes, StepValues},
     store::{ShardStore, StoreError, head, index::open, info, payload, payload::PayloadKind, signal, step},
 };
 
@@ -60,10 +63,15 @@ struct StoredHead {
     list: Option<ChangingListFields>,
     index: HeadIndex,
     notes: HeadNotes,
+    deletes: Deletes,
+    /// True if a scan has shown that the outbox index has no entry of the run. Only for runs that are about to be removed.
+    owes_nothing: bool,
 }
 
 struct CachedStep {
+    /// It has placeholders for the data of `values`.
     state: StepState,
+    values: StepValues,
     /// The index entries that the step has on disk.
     stored: StepIndex,
     touched: bool,
@@ -76,7 +84,8 @@ impl CachedRun {
             uid: info.uid,
             head: RunHead::default(),
             stored: StoredHead {
-                notes: HeadNotes { has_output: false, steps_open: Some(0), history_bytes: counts_bytes.then_some(0) },
+                notes: HeadNotes { steps_open: Some(0), history_bytes: counts_bytes.then_some(0), ..HeadNotes::default() },
+                deletes: Deletes::of_new(info),
                 ..StoredHead::default()
             },
             head_touched: false,
@@ -91,9 +100,13 @@ impl CachedRun {
 
     /// Reads the head of a run; `None` if there is no such run.
     pub(super) fn load(store: &ShardStore, uid: RunUid) -> Result<Option<Self>, StoreError> {
-        let Some((head, notes)) = head::get(store.disk(), store.group(), uid)? else { return Ok(None) };
-        let stored = StoredHead { list: Some(ChangingListFields::of(&head)), index: HeadIndex::of(&head), notes };
-        Ok(Some(Self {
+        Ok(head::get(store.disk(), store.group(), uid)?.map(|(head, notes)| Self::of_head(uid, head, notes)))
+    }
+
+    fn of_head(uid: RunUid, head: RunHead, notes: HeadNotes) -> Self {
+        let (list, index) = (Some(ChangingListFields::of(&head, notes.indexed)), HeadIndex::of(&head));
+        let stored = StoredHead { list, index, notes, ..StoredHead::default() };
+        Self {
             uid,
             head,
             stored,
@@ -104,7 +117,7 @@ impl CachedRun {
             signals: BTreeMap::new(),
             discarded: false,
             known: None,
-        }))
+        }
     }
 
     /// Returns the weight of the run in the cache: 1 for the head and for each step, 1/8 for each
@@ -118,11 +131,16 @@ impl CachedRun {
         crate::store::stored_bytes::counted(self.stored.notes.history_bytes.unwrap_or(0), self.head.status.is_final())
     }
 
-    /// Counts events that are added to the history.
-    pub(super) fn count_bytes(&mut self, events: &[Bytes]) {
+    /// Counts the events and values that a decision adds to the history.
+    pub(super) fn count_bytes(&mut self, decision: &log::RunBatch) {
         if let Some(bytes) = &mut self.stored.notes.history_bytes {
-            *bytes += events.iter().map(|event| event.len() as u64).sum::<u64>();
+            *bytes += decision.events.iter().chain(&decision.values).map(|part| part.len() as u64).sum::<u64>();
         }
+    }
+
+    /// Adds the run to the search index.
+    pub(super) fn index(&mut self) {
+        self.head_touched |= !std::mem::replace(&mut self.stored.notes.indexed, true);
     }
 
     /// Drops the cached steps, to reduce the weight of the run.
@@ -153,6 +171,7 @@ impl CachedRun {
         if !self.head_touched {
             return Ok(());
         }
+        self.stored.owes_nothing = false;
         let had_open = self.stored.notes.steps_open.is_some_and(|open| open > 0);
         let mut open = self.steps_open(store, batch)?;
         for (key, state) in std::mem::take(&mut self.signals) {
@@ -161,11 +180,12 @@ impl CachedRun {
         for id in std::mem::take(&mut self.touched) {
             let Some(cached) = self.steps.get_mut(&id) else { continue };
             let after = StepIndex::of(&id, &cached.state);
+            values::before_writing(&mut cached.state, &mut cached.values);
             let is_kept = !cached.state.status.is_final() && detach(&mut cached.state);
-            let state = &mut cached.state;
-            let encoded = if is_kept { codec::encode_kept_step(state) } else { codec::encode_step(std::mem::take(state)) };
+            let (state, values) = (&mut cached.state, cached.values);
+            let encoded = if is_kept { codec::encode_kept_step(state, values) } else { codec::encode_step(std::mem::take(state), values) };
             batch.put(Table::State, step::key(group, self.uid, &id), encoded);
-            cached.stored.write(after, group, self.uid, &id, batch);
+            cached.stored.write(after, self.stored.deletes, group, self.uid, &id, batch);
             open = (open + u32::from(after.open)).saturating_sub(u32::from(cached.stored.open));
             cached.stored = after;
             cached.touched = false;
@@ -173,7 +193,7 @@ impl CachedRun {
                 self.steps.remove(&id);
             }
         }
-        update_key(|| open::key(group, self.uid), had_open, open > 0, batch);
+        update_key(|| open::key(group, self.uid), had_open, open > 0, self.stored.deletes, batch);
         self.stored.notes.steps_open = Some(open);
         self.head_touched = false;
         self.write_head(store, batch)
@@ -199,13 +219,13 @@ impl CachedRun {
         }
         batch.put(Table::State, head::key(group, self.uid), codec::encode_head(&self.head, self.stored.notes));
         let index = HeadIndex::of(&self.head);
-        self.stored.index.write(index, group, self.uid, batch);
+        self.stored.index.write(index, self.stored.deletes, group, self.uid, batch);
         self.stored.index = index;
-        let list = ChangingListFields::of(&self.head);
+        let list = ChangingListFields::of(&self.head, self.stored.notes.indexed);
         if self.stored.list.as_ref() != Some(&list) {
             let before = self.stored.list.take();
             let started_at = self.head.started_at;
-            ChangingListFields::write(before.as_ref(), Some(&list), self.listing(store)?, started_at, group, batch);
+            ChangingListFields::write(before.as_ref(), Some(&list), self.stored.deletes, self.listing(store)?, started_at, group, batch);
             self.stored.list = Some(list);
         }
         Ok(())
@@ -248,9 +268,10 @@ impl StateMut for FoldTarget<'_> {
                 if known.as_ref().is_some_and(|known| known.len() > KNOWN_STEPS_MAX) {
                     *known = None;
                 }
-                let stored = if is_new { None } else { step::get(self.store.disk(), self.store.group(), *uid, id)? };
-                let state = stored.unwrap_or_default();
-                entry.insert(Box::new(CachedStep { stored: StepIndex::of(id, &state), state, touched: false }))
+                let stored = if is_new { None } else { step::row(self.store.disk(), self.store.group(), *uid, id)? };
+                let (mut state, mut values) = stored.unwrap_or_default();
+                values::after_reading(&mut state, &mut values);
+                entry.insert(Box::new(CachedStep { stored: StepIndex::of(id, &state), state, values, touched: false }))
             }
         };
         if !cached.touched {
@@ -295,7 +316,7 @@ fn detach(step: &mut StepState) -> bool {
         if bytes > KEPT_PAYLOAD_BYTES_MAX {
             return false;
         }
-        if !payload.data.is_unique() {
+        if !payload.data.is_empty() && !payload.data.is_unique() {
             payload.data = Bytes::copy_from_slice(&payload.data);
         }
     }

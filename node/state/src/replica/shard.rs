@@ -51,7 +51,7 @@ impl ShardReplica {
         let last = decision.expected_seq.saturating_add(decision.events.len() as u64);
         // Only the last event is checked for the end of the run, because that is where it nearly always is. If it is
         // elsewhere, its watchers are notified slightly later.
-        last >= first || decision.events.last().is_some_and(ends_run)
+        last >= first || ends_run(decision)
     }
 
     fn fold_entries(&mut self, entries: &[Entry], batch: &mut Batch) -> Result<Vec<Bytes>, ApplyError> {
@@ -120,6 +120,7 @@ fn take_record(decoded: &mut VecDeque<(Index, log::Record)>, entry: &Entry) -> R
     }
 }
 
-fn ends_run(event: &Bytes) -> bool {
-    matches!(codec::decode_event(event.clone()), Ok(Event { kind: EventKind::RunEnded { .. }, .. }))
+fn ends_run(decision: &log::RunBatch) -> bool {
+    let last = decision.events.last().map(|event| codec::decode_event_of(event.clone(), &decision.values));
+    matches!(last, Some(Ok(Event { kind: EventKind::RunEnded { .. }, .. })))
 }

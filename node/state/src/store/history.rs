@@ -19,6 +19,7 @@ use quorus_raft::GroupId;
 use super::{
     StoreError,
     key::{Family, KeyReader, KeyWriter},
+    payload,
     reader::Reader,
 };
 use crate::codec;
@@ -27,8 +28,8 @@ pub fn key(group: GroupId, uid: RunUid, last_sequence: u64) -> Bytes {
     KeyWriter::new(group, Family::History, 24).uid(uid).number(last_sequence).finish()
 }
 
-pub(crate) fn encode(events: Vec<Bytes>) -> Bytes {
-    log::HistoryChunk { events }.encode_to_vec().into()
+pub(crate) fn encode(events: Vec<Bytes>, values_before: u32) -> Bytes {
+    log::HistoryChunk { events, values_before }.encode_to_vec().into()
 }
 
 /// Returns the range of all keys of a run's history.
@@ -60,17 +61,31 @@ pub fn page_within(
     let (_, end) = range(group, uid);
     let mut events = Vec::new();
     let mut room = bytes_max;
+    // Events that follow each other often have the same value.
+    let mut last_value = (0, Bytes::new());
     if limit == 0 {
         return Ok(events);
     }
     reader.visit(&(key(group, uid, from), end), |key, value| {
         let (first, chunk) = chunk(key, value)?;
-        for (sequence, bytes) in (first..).zip(chunk).filter(|(sequence, _)| *sequence >= from) {
-            if events.len() == limit || (bytes.len() > room && !events.is_empty()) {
+        for (sequence, bytes) in (first..).zip(chunk.events).filter(|(sequence, _)| *sequence >= from) {
+            if events.len() == limit {
                 return Ok(ControlFlow::Break(()));
             }
-            room = room.saturating_sub(bytes.len());
-            events.push((sequence, codec::decode_event(bytes)?));
+            let mut size = bytes.len();
+            let event = codec::decode_event_with(bytes, |number| {
+                let number = chunk.values_before.saturating_add(number);
+                if last_value.0 != number {
+                    last_value = (number, payload::value(reader, group, uid, number)?);
+                }
+                size += last_value.1.len();
+                Ok::<_, StoreError>(last_value.1.clone())
+            })?;
+            if size > room && !events.is_empty() {
+                return Ok(ControlFlow::Break(()));
+            }
+            room = room.saturating_sub(size);
+            events.push((sequence, event));
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -93,14 +108,15 @@ pub(crate) fn journal(
     while next > 0 && entries.len() < limit {
         if next < read.0 {
             reader.visit(&(key(group, uid, next), end.clone()), |key, value| {
-                read = chunk(key, value)?;
+                read = chunk(key, value).map(|(first, chunk)| (first, chunk.events))?;
                 Ok(ControlFlow::Break(()))
             })?;
         }
         let bytes = next.checked_sub(read.0).and_then(|position| read.1.get(usize::try_from(position).ok()?));
         let Some(bytes) = bytes.filter(|bytes| bytes.len() <= room || entries.is_empty()) else { break };
         room = room.saturating_sub(bytes.len());
-        let event = codec::decode_event(bytes.clone())?;
+        // An event with a value is no entry of a journal, so its data is not needed.
+        let event = codec::decode_event_with(bytes.clone(), |_| Ok::<_, StoreError>(Bytes::new()))?;
         let previous = match &event.kind {
             EventKind::StepJournaled { step, previous, .. } if step == of => *previous,
             _ => break,
@@ -110,14 +126,14 @@ pub(crate) fn journal(
     Ok(entries)
 }
 
-/// The sequence of the first event of a stored chunk, and its encoded events.
-fn chunk(key: &[u8], value: &[u8]) -> Result<(u64, Vec<Bytes>), StoreError> {
+/// The sequence of the first event of a stored chunk, and the chunk.
+fn chunk(key: &[u8], value: &[u8]) -> Result<(u64, log::HistoryChunk), StoreError> {
     let mut key = KeyReader::new(key)?;
     key.uid()?;
     let last = key.number()?;
     key.end()?;
     let chunk: log::HistoryChunk = codec::decode("history", Bytes::copy_from_slice(value))?;
-    Ok((last.saturating_sub(chunk.events.len() as u64) + 1, chunk.events))
+    Ok((last.saturating_sub(chunk.events.len() as u64) + 1, chunk))
 }
 
 #[cfg(test)]
@@ -135,10 +151,10 @@ mod tests {
     #[test]
     fn any_page_of_the_history_can_be_read() {
         let chunk = |sequences: std::ops::RangeInclusive<u64>| {
-            (key(1, RunUid(7), *sequences.end()), encode(sequences.map(|sequence| codec::encode_event(&event(sequence))).collect()))
+            (key(1, RunUid(7), *sequences.end()), encode(sequences.map(|sequence| codec::encode_event(&event(sequence))).collect(), 0))
         };
         let disk =
-            disk_with([chunk(1..=3), chunk(4..=4), chunk(5..=9), (key(1, RunUid(8), 1), encode(vec![codec::encode_event(&event(1))]))]);
+            disk_with([chunk(1..=3), chunk(4..=4), chunk(5..=9), (key(1, RunUid(8), 1), encode(vec![codec::encode_event(&event(1))], 0))]);
         for from in 0..12 {
             for limit in 0..12 {
                 let expected: Vec<_> = (from.max(1)..=9).take(limit).map(|sequence| (sequence, event(sequence))).collect();
@@ -151,7 +167,8 @@ mod tests {
     fn a_page_is_bounded_in_bytes_but_never_empty() {
         let events: Vec<Bytes> = (1..=9).map(|sequence| codec::encode_event(&event(sequence))).collect();
         let one = events[0].len();
-        let disk = disk_with([(key(1, RunUid(7), 4), encode(events[..4].to_vec())), (key(1, RunUid(7), 9), encode(events[4..].to_vec()))]);
+        let disk =
+            disk_with([(key(1, RunUid(7), 4), encode(events[..4].to_vec(), 0)), (key(1, RunUid(7), 9), encode(events[4..].to_vec(), 0))]);
         let sequences = |from, bytes_max| -> Vec<u64> {
             let page = page_within(&*disk, 1, RunUid(7), from, 100, bytes_max).unwrap();
             page.into_iter().map(|(sequence, _)| sequence).collect()
@@ -164,6 +181,7 @@ mod tests {
     #[test]
     fn a_chunk_keeps_its_bytes() {
         let events = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
-        codec::golden::check("history_chunk_v1", &encode(events));
+        codec::golden::check("history_chunk_v1", &encode(events.clone(), 0));
+        codec::golden::check("history_chunk_v5", &encode(events, 3));
     }
 }

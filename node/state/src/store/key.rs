@@ -125,6 +125,10 @@ pub enum Family {
     LastChange = b'F',
     /// Templates, in group 0.
     Template = b'1',
+    /// Index of runs by id, parent, label and search value. Since format 5.
+    Search = b'2',
+    /// Which runs that index has. Since format 5.
+    SearchCoverage = b'3',
 }
 
 /// Writes a key part by part.
@@ -165,14 +169,18 @@ impl KeyWriter {
     }
 
     /// Appends text that another part may follow.
-    pub fn text(mut self, text: &str) -> Self {
+    pub fn text(self, text: &str) -> Self {
+        self.text_prefix(text).byte(0)
+    }
+
+    /// Appends the beginning of a text, for a range of keys.
+    pub(crate) fn text_prefix(mut self, text: &str) -> Self {
         for &byte in text.as_bytes() {
             match byte {
                 0 | 1 => self.0.extend_from_slice(&[1, byte + 1]),
                 _ => self.0.push(byte),
             }
         }
-        self.0.push(0);
         self
     }
 
@@ -204,6 +212,11 @@ impl<'a> KeyReader<'a> {
     pub fn new(key: &'a [u8]) -> Result<Self, StoreError> {
         let rest = key.get(5..).ok_or_else(|| malformed(key))?;
         Ok(Self { key, rest })
+    }
+
+    /// Skips all but the last `count` bytes.
+    pub(crate) fn last_bytes(self, count: usize) -> Self {
+        Self { rest: &self.rest[self.rest.len().saturating_sub(count)..], ..self }
     }
 
     pub fn uid(&mut self) -> Result<RunUid, StoreError> {

@@ -5,7 +5,7 @@
 //! | `epoch` | `E` | leadership | `OpenEpoch` |
 //! | `id` | `N` namespace, run id | uid of the newest run | start |
 //! | `info` | `R` uid | the part of a run that never changes | start |
-//! | `payload` | `P` uid, 0 or 1 | input or output | start, end |
+//! | `payload` | `P` uid, 0 or 1, and `P` uid, 2, number | input or output, and a value | start, end, and a decision with a large input or output |
 //! | `head` | `h` uid | the part of a run that decisions change | each decision |
 //! | `step` | `S` uid, step | state of the step | each event of the step |
 //! | `history` | `H` uid, sequence | events | each decision |
@@ -13,6 +13,7 @@
 //! | `open` | `O` uid | - | when the run gets its first queued or leased step |
 //! | `list` | `I` namespace, start, uid | fields that filters ask for | start, change of status |
 //! | `listed` | `a` namespace, start, uid and `J` namespace, workflow, start, uid | - | start, end |
+//! | `search` | `2` namespace, field, name, value, start, uid and `3` | - and the coverage | start, change of a search value |
 //! | `expiry` | `Z` class, time, uid | - | end |
 //! | `removed` | `d` namespace, workflow | first and last start of its removed runs | the removal of a run |
 //! | `place` | `X`, `A` and `B` uid, step | - | each change of the state that it is derived from |
@@ -45,6 +46,7 @@ pub mod info;
 pub mod key;
 pub mod mark;
 pub(crate) mod meter;
+pub(crate) mod neighbours;
 pub(crate) mod notice;
 pub(crate) mod overlay;
 pub(crate) mod payload;
@@ -63,6 +65,7 @@ pub use index::{
     list::{LIST_SCANNED_MAX, ListMerge, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of},
     open::OpenStep,
     place::{PlaceEntry, RunPlace},
+    search::{Coverage, Unindexed},
     timer::{Timer, TimerEntry},
 };
 pub use notice::NoticeKey;

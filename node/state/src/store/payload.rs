@@ -3,6 +3,9 @@
 //!
 //! `[group]'P'[uid][0 input, 1 output]` -> `log.Payload`. Written once, lives as long as the run is
 //! kept. An empty input has no key.
+//!
+//! `[group]'P'[uid][2][number u64]` -> the data of a value, since format 5. A value is a large input or output that events
+//! and steps refer to by its number, so that it is stored once. The values of a run are numbered from 1, without gaps.
 
 use bytes::Bytes;
 use quorus_engine::{Payload, RunUid};
@@ -14,6 +17,9 @@ use super::{
     reader::Reader,
 };
 use crate::codec;
+
+/// Follows the uid in the key of a value. The number is on disk.
+const VALUE: u8 = 2;
 
 /// Distinguishes the payloads of a run. The numbers are on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,4 +35,13 @@ pub(crate) fn key(group: GroupId, uid: RunUid, kind: PayloadKind) -> Bytes {
 
 pub(crate) fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, kind: PayloadKind) -> Result<Option<Payload>, StoreError> {
     Ok(reader.read(&key(group, uid, kind))?.map(codec::decode_payload).transpose()?)
+}
+
+pub(crate) fn value_key(group: GroupId, uid: RunUid, number: u32) -> Bytes {
+    KeyWriter::new(group, Family::Payload, 25).uid(uid).byte(VALUE).number(number.into()).finish()
+}
+
+/// Returns the data of a value. The reader must be a view, or the run could be removed meanwhile.
+pub(crate) fn value(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, number: u32) -> Result<Bytes, StoreError> {
+    reader.read(&value_key(group, uid, number))?.ok_or(StoreError::Missing { what: "value", uid })
 }

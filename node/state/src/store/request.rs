@@ -69,9 +69,10 @@ pub(crate) fn age_key(group: GroupId, time: Timestamp, namespace: &str, run_id: 
         .finish()
 }
 
-/// Returns the range of the index by age, oldest first.
-pub(crate) fn age_range(group: GroupId) -> (Bytes, Bytes) {
-    KeyWriter::new(group, Family::RequestAge, 0).range()
+/// Returns the range of the index by age from a time on, oldest first.
+pub(crate) fn age_range(group: GroupId, from: Timestamp) -> (Bytes, Bytes) {
+    let index = || KeyWriter::new(group, Family::RequestAge, 8);
+    (index().time(from).finish(), index().range().1)
 }
 
 /// Returns the time in a key of the index by age, and the key of the request that it leads to.

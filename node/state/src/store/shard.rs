@@ -4,7 +4,11 @@
 //! `Group::read_barrier` first. If a call reads several keys, it reads them from one view, so its
 //! answer is consistent.
 
-use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::{ControlFlow, RangeInclusive},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use quorus_engine::{Event, Millis, RunHead, RunInfo, RunUid, SignalKey, SignalState, StepEntries, StepId, StepState, Timestamp};
@@ -15,10 +19,12 @@ use quorus_raft::{
 };
 
 use super::{
-    Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovedRuns, Request, RunCount, RunCursor, RunPage, RunPlace,
-    RunSummary, StoreError, Timer, TimerEntry, definition, discarded, epoch, head, history, id,
-    index::{expiry, list, listed, open, place, place::PlaceIndex, timer},
-    info, mark, meter, notice, payload,
+    Coverage, Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovedRuns, Request, RunCount, RunCursor, RunPage,
+    RunPlace, RunSummary, StoreError, Timer, TimerEntry, Unindexed, definition, discarded, epoch, head, history, id,
+    index::{expiry, list, listed, open, place, place::PlaceIndex, search, timer},
+    info,
+    key::Family,
+    mark, meter, notice, payload,
     payload::PayloadKind,
     reader::Reader,
     removed, request, signal, step,
@@ -125,7 +131,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn step(&self, uid: RunUid, id: &StepId) -> Result<Option<StepState>, StoreError> {
-        step::get(self.disk(), self.group, uid, id)
+        step::get(&*self.view(), self.group, uid, id)
     }
 
     /// Returns at most `limit` items of a `for_each` or `repeat`, beginning with position `from`.
@@ -177,11 +183,32 @@ impl ShardStore {
         Ok(first.filter(|place| place.uid == uid).and_then(|place| place.step))
     }
 
-    /// Returns true if a run or one of its steps still has something to deliver.
+    /// Returns those of the runs that exist and have nothing left to deliver, each with the sequence of its last event.
     ///
     /// # Errors
-    /// If the disk fails.
-    pub fn owes(&self, uid: RunUid) -> Result<bool, StoreError> {
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn without_deliveries(&self, mut uids: Vec<RunUid>) -> Result<Vec<(RunUid, u64)>, StoreError> {
+        uids.sort_unstable();
+        let read = |family| super::neighbours::first_rows(self.disk(), self.group, family, &uids);
+        // A delivery that is added after the head was read changes the sequence.
+        let (mut heads, owed, notices) = (read(Family::Head)?, read(Family::Owed)?, read(Family::Notice)?);
+        let mut runs = Vec::with_capacity(uids.len());
+        for &uid in &uids {
+            let (row, is_scanned) = match heads.remove(&uid) {
+                Some(row) => (row, owed.get(&uid) == Some(&None) && notices.get(&uid) == Some(&None)),
+                None => (self.disk().read(&head::key(self.group, uid))?, false),
+            };
+            if let Some((head, _)) = row.map(crate::codec::decode_head).transpose()?
+                && (is_scanned || !self.owes(uid)?)
+            {
+                runs.push((uid, head.seq));
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Returns true if a run or one of its steps still has something to deliver.
+    fn owes(&self, uid: RunUid) -> Result<bool, StoreError> {
         let mut owes = false;
         self.disk().visit(&place::range_of_run(self.group, PlaceIndex::Owed, uid), |_, _| {
             owes = true;
@@ -267,7 +294,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn history(&self, uid: RunUid, from_sequence: u64, limit: usize) -> Result<Vec<(u64, Event)>, StoreError> {
-        history::page(self.disk(), self.group, uid, from_sequence, limit)
+        history::page(&*self.view(), self.group, uid, from_sequence, limit)
     }
 
     /// Like [`Self::history`], but with at most `bytes_max` bytes of events. Returns at least one
@@ -276,7 +303,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn history_within(&self, uid: RunUid, from_sequence: u64, limit: usize, bytes_max: usize) -> Result<Vec<(u64, Event)>, StoreError> {
-        history::page_within(self.disk(), self.group, uid, from_sequence, limit, bytes_max)
+        history::page_within(&*self.view(), self.group, uid, from_sequence, limit, bytes_max)
     }
 
     /// Returns events with the entries of a step's journal, newest first, beginning with the sequence `from`. The limits are
@@ -299,12 +326,12 @@ impl ShardStore {
         timer::resolve(&*view, self.group, timers)
     }
 
-    /// Returns the first timer that is due later than `time`. The leader sleeps until then.
+    /// Returns the first timer that is due later than `time`, and not later than `until`. The leader sleeps until then.
     ///
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
-    pub fn next_timer_after(&self, time: Timestamp) -> Result<Option<Timer>, StoreError> {
-        timer::first_after(self.disk(), self.group, time)
+    pub fn next_timer_after(&self, time: Timestamp, until: Timestamp) -> Result<Option<Timer>, StoreError> {
+        timer::first_after(self.disk(), self.group, time, until)
     }
 
     /// Visits all queued and leased steps, run by run, in a consistent view.
@@ -384,6 +411,43 @@ impl ShardStore {
         list::page(&*self.view(), self.group, filter, after, limit)
     }
 
+    /// The namespaces that have runs.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn namespaces(&self) -> Result<Vec<String>, StoreError> {
+        listed::namespaces(self.disk(), self.group, super::key::Family::List)
+    }
+
+    /// Which runs the search index has.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn search_coverage(&self) -> Result<Coverage, StoreError> {
+        search::coverage(self.disk(), self.group)
+    }
+
+    /// At most `limit` runs that the search index lacks. `from` is the `next` of the call before.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn unindexed_runs(&self, from: Option<Bytes>, limit: usize) -> Result<Unindexed, StoreError> {
+        search::unindexed(self.disk(), self.group, from, limit)
+    }
+
+    /// The entries of a run's items in the index of dead letters. Some may be settled.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn failed_items(&self, uid: RunUid) -> Result<Vec<RunPlace>, StoreError> {
+        let mut found = Vec::new();
+        self.disk().visit(&place::range_of_run(self.group, PlaceIndex::DeadLetter, uid), |key, _| {
+            found.extend(Some(place::parse(key)?).filter(|place| place.step.is_some()));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(found)
+    }
+
     /// Returns the workflows of which removed runs may have started in the namespace and the time of a filter.
     ///
     /// # Errors
@@ -433,13 +497,19 @@ impl ShardStore {
         listed::count_open_by_namespace(&*self.view(), self.group, max)
     }
 
-    /// Returns at most `limit` ended runs following `after` whose retention time is over at `now`.
+    /// Returns at most `limit` ended runs following `after` whose retention time ends within `times`.
     /// `default` is the retention time of runs whose workflow definition sets none.
     ///
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
-    pub fn expired_runs(&self, now: Timestamp, default: Millis, after: Option<&Expired>, limit: usize) -> Result<ExpiryPage, StoreError> {
-        expiry::due(self.disk(), self.group, now, default, after, limit)
+    pub fn expired_runs(
+        &self,
+        times: RangeInclusive<Timestamp>,
+        default: Millis,
+        after: Option<&Expired>,
+        limit: usize,
+    ) -> Result<ExpiryPage, StoreError> {
+        expiry::due(self.disk(), self.group, times, default, after, limit)
     }
 
     pub fn disk(&self) -> &dyn Disk {

@@ -1,7 +1,8 @@
 //! The states of the steps of a run.
 //!
 //! `[group]'S'[uid][step]` -> `log.StepState`. Written by each event of the step, lives as long as
-//! the run is kept. A pending step has no key.
+//! the run is kept. A pending step has no key. A large input or output is a value of the run, see
+//! `payload.rs`.
 
 use std::ops::ControlFlow;
 
@@ -12,16 +13,43 @@ use quorus_raft::GroupId;
 use super::{
     StoreError,
     key::{Family, KeyReader, KeyWriter},
+    payload,
     reader::Reader,
 };
-use crate::codec;
+use crate::codec::{self, StepValues};
 
 pub fn key(group: GroupId, uid: RunUid, step: &StepId) -> Bytes {
     KeyWriter::new(group, Family::Step, 16 + step.as_str().len()).uid(uid).last(step.as_str().as_bytes()).finish()
 }
 
+/// Returns the state of a step with all its data. The reader must be a view.
 pub fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, step: &StepId) -> Result<Option<StepState>, StoreError> {
+    row(reader, group, uid, step)?.map(|row| with_values(reader, group, uid, row)).transpose()
+}
+
+/// Returns the state of a step without the data of its values.
+pub(crate) fn row(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    uid: RunUid,
+    step: &StepId,
+) -> Result<Option<(StepState, StepValues)>, StoreError> {
     Ok(reader.read(&key(group, uid, step))?.map(codec::decode_step).transpose()?)
+}
+
+/// Reads the data that the row of a step refers to.
+pub(crate) fn with_values(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    uid: RunUid,
+    (mut state, values): (StepState, StepValues),
+) -> Result<StepState, StoreError> {
+    for (payload, number) in [(&mut state.input, values.input), (&mut state.output, values.output)] {
+        if let Some(payload) = payload.as_mut().filter(|_| number > 0) {
+            payload.data = payload::value(reader, group, uid, number)?;
+        }
+    }
+    Ok(state)
 }
 
 /// Returns the range of all keys of a run's steps.
@@ -63,8 +91,10 @@ pub(crate) fn items(
     for position in from.. {
         let id = container.item(position);
         let Some(stored) = reader.read(&key(group, uid, &id))? else { break };
-        let size = stored.len();
-        let state = codec::decode_step(stored)?;
+        let (size, row) = (stored.len(), codec::decode_step(stored)?);
+        let in_row = payload_bytes(&row.0);
+        let state = with_values(reader, group, uid, row)?;
+        let size = size + payload_bytes(&state) - in_row;
         // This item and all later ones belong to an earlier generation of the container.
         if state.epoch != generation {
             break;
@@ -83,27 +113,30 @@ pub(crate) fn items(
     Ok(page)
 }
 
-/// Visits all steps of a run except the pending ones.
+fn payload_bytes(state: &StepState) -> usize {
+    state.input.iter().chain(&state.output).map(|payload| payload.data.len()).sum()
+}
+
+/// Visits the rows of all steps of a run. Pending steps have none.
 pub(crate) fn visit(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
     uid: RunUid,
-    mut visit: impl FnMut(StepId, StepState) -> ControlFlow<()>,
+    mut visit: impl FnMut(StepId, (StepState, StepValues)) -> Result<ControlFlow<()>, StoreError>,
 ) -> Result<(), StoreError> {
     reader.visit(&range(group, uid), |key, value| {
         let mut key = KeyReader::new(key)?;
         key.uid()?;
-        let step = StepId::from(key.last_text()?);
-        Ok(visit(step, codec::decode_step(Bytes::copy_from_slice(value))?))
+        visit(StepId::from(key.last_text()?), codec::decode_step(Bytes::copy_from_slice(value))?)
     })
 }
 
 /// Returns all steps of a run except the pending ones.
 pub(crate) fn all(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> Result<StepEntries, StoreError> {
     let mut steps = StepEntries::new();
-    visit(reader, group, uid, |step, state| {
-        steps.insert(step, Box::new(state));
-        ControlFlow::Continue(())
+    visit(reader, group, uid, |step, row| {
+        steps.insert(step, Box::new(with_values(reader, group, uid, row)?));
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(steps)
 }

@@ -16,7 +16,7 @@ use super::{
     backup, cluster,
     cluster::{encoding, members::Changed},
     flow, objectives,
-    overlay::Overlay,
+    overlay::{Gaps, Overlay},
     replicas_wanted, resource, revision, schedule, secret, trigger, workflow,
     workflow::WorkflowName,
 };
@@ -28,6 +28,7 @@ pub struct SystemReplica {
     store: SystemStore,
     /// Changes that are in the batch, but not yet published to readers.
     pending: Pending,
+    gaps: Gaps,
 }
 
 /// What the commands of one apply call have changed.
@@ -60,14 +61,14 @@ pub(super) struct AppliedAt {
 impl SystemReplica {
     /// Creates the state machine for the state that `store` reads.
     pub fn new(store: SystemStore) -> Self {
-        Self { store, pending: Pending::default() }
+        Self { store, pending: Pending::default(), gaps: Gaps::default() }
     }
 }
 
 impl StateMachine for SystemReplica {
     fn apply(&mut self, entries: &[Entry], batch: &mut Batch) -> Result<Vec<Bytes>, ApplyError> {
         crash_point::stalled();
-        let mut overlay = Overlay::new(self.store.disk());
+        let mut overlay = Overlay::with_gaps(self.store.disk(), &mut self.gaps);
         let mut pending = Pending::default();
         let mut answers = Vec::with_capacity(entries.len());
         let mut format = self.store.format();
@@ -121,7 +122,7 @@ impl StateMachine for SystemReplica {
     }
 
     fn restored(&mut self) -> Result<(), ApplyError> {
-        self.pending = Pending::default();
+        (self.pending, self.gaps) = (Pending::default(), Gaps::default());
         Ok(self.store.reload()?)
     }
 }

@@ -184,6 +184,14 @@ impl SystemStore {
         workflow::page(&*self.disk.view(), namespace, after, limit)
     }
 
+    /// The namespaces that have workflows, schedules or triggers.
+    ///
+    /// # Errors
+    /// If the disk fails, or has data that this version can't read.
+    pub fn namespaces(&self) -> Result<std::collections::BTreeSet<String>, StoreError> {
+        workflow::namespaces(&*self.disk.view())
+    }
+
     /// The state of a schedule.
     ///
     /// # Errors

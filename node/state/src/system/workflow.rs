@@ -158,6 +158,19 @@ pub(super) fn existed(reader: &(impl Reader + ?Sized), namespace: &str, name: &s
     Ok(known.is_some_and(|known| version <= known.latest_version))
 }
 
+/// The namespaces that have workflows, schedules or triggers.
+pub(super) fn namespaces(reader: &(impl Reader + ?Sized)) -> Result<std::collections::BTreeSet<String>, StoreError> {
+    let of = |family| crate::store::index::listed::namespaces(reader, SYSTEM_GROUP, family);
+    let mut names = std::collections::BTreeSet::from_iter([of(Family::Schedule)?, of(Family::Trigger)?].concat());
+    for name in of(Family::Workflow)? {
+        // A deleted workflow keeps its key.
+        if !page(reader, &name, None, 1)?.workflows.is_empty() {
+            names.insert(name);
+        }
+    }
+    Ok(names)
+}
+
 /// Returns at most `limit` workflows whose names come after `after`.
 pub(super) fn page(
     reader: &(impl Reader + ?Sized),

@@ -40,6 +40,23 @@ pub(super) async fn catch_up(cluster: &Cluster, node: u64) -> usize {
     cluster.client_of(node).list_runs(fresh).await.unwrap().runs.len()
 }
 
+/// Stops a node when no record is still to come that adds the runs of a shard to the search index. Such a record reads and
+/// writes their heads, and a new cluster has one for the runs of its first second.
+async fn stop_with_indexed_runs(cluster: &mut Cluster, node: u64, shard: u32) {
+    assert!(cluster.stop(node));
+    let disk = RocksDisk::open(cluster.data(node).join("db"), &RocksOptions::default()).unwrap();
+    let lacking = quorus_node_state::store::ShardStore::new(std::sync::Arc::new(disk), shard).unindexed_runs(None, 1).unwrap();
+    if lacking.runs.is_empty() {
+        return;
+    }
+    cluster.restart(node);
+    cluster.ready().await;
+    let is_told = |id| cluster.log(id).contains("the search index has all runs");
+    eventually("the runs are indexed", || async { (1..=3).any(is_told).then_some(()) }).await;
+    catch_up(cluster, node).await;
+    assert!(cluster.stop(node));
+}
+
 /// Starts a cluster with one group and a run in it, and damages the replica on node 1. Returns when the other nodes
 /// know that node 1 can't lead the group.
 async fn start_damaged(nodes: usize, shards: u8) -> Cluster {
@@ -49,7 +66,7 @@ async fn start_damaged(nodes: usize, shards: u8) -> Cluster {
     let shard = start(&client, "chain", "r", revision).await.shard;
     assert!(shards == 1 || shard > 1, "the damage is not in the first shard of the group");
     assert_eq!(catch_up(&cluster, 1).await, 1);
-    assert!(cluster.stop(1));
+    stop_with_indexed_runs(&mut cluster, 1, shard).await;
     damage_runs(&cluster, 1, u8::try_from(shard).unwrap());
     cluster.restart(1);
     cluster.ready().await;

@@ -79,7 +79,21 @@ async fn data_of_format_3_is_read_as_it_was_written_and_its_runs_go_on_to_their_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_4_is_read_as_it_was_written_and_its_runs_go_on_to_their_ends() {
-    goes_on("format-4.tar.gz", &[ENDS, ENDS_SINCE_4]).await;
+    let cluster = goes_on("format-4.tar.gz", &[ENDS, ENDS_SINCE_4]).await;
+    let client = cluster.client();
+    eventually("format 5 is active", || async {
+        client.finalize_format(v1::FinalizeFormatRequest::default()).await.ok()?;
+        client.cluster_status().await.ok()?.format.filter(|format| format.active >= 5)
+    })
+    .await;
+    // The list gives the same runs as the search index, which the leaders fill meanwhile.
+    eventually("the search index has all runs", || async {
+        old_runs_are_found(&cluster);
+        let shards = client.cluster_status().await.ok()?.shards.len() - 1;
+        ((1..=3).map(|node| cluster.log(node).matches("the search index has all runs").count()).sum::<usize>() >= shards).then_some(())
+    })
+    .await;
+    old_runs_are_found(&cluster);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,6 +117,7 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     let settings = [("QUORUS_GAME_DAY_CLOCK_FILE", clock.to_str().unwrap()), ("QUORUS_LEASE", "10m")];
     let mut cluster = Cluster::start_in(data, 3, &settings).await;
     until_said(&cluster, said);
+    old_runs_are_found(&cluster);
 
     // Requests and events that the older release received are recognised as duplicates.
     let again = ask(&cluster, "start hello --id done --request-id start-done --input {\"word\":\"hi\"} --label color=green").unwrap();
@@ -136,6 +151,17 @@ async fn goes_on(archive: &str, ends: &[&str]) -> Cluster {
     ends.sort_unstable();
     until_ended_as(&cluster, &(ends.join("\n") + "\n")).await;
     cluster
+}
+
+fn old_runs_are_found(cluster: &Cluster) {
+    let failure = &ask(cluster, "runs get undone").unwrap()["failure"];
+    let last_word = text(&failure["message"]).split(' ').next_back().unwrap();
+    let filters =
+        [("id=don*", "done"), ("label.color=green", "done"), ("gree", "done"), (text(&failure["type"]), "undone"), (last_word, "undone")];
+    for (filter, run) in filters {
+        let found = ask(cluster, &format!("runs list --limit 1000 --filter {filter}")).unwrap();
+        assert!(found["runs"].as_array().unwrap().iter().any(|found| found["run_id"] == run), "{filter}: {found}");
+    }
 }
 
 /// Waits until the runs and firings are as expected. It is not enough to wait until no run is open: a

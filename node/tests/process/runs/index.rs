@@ -116,6 +116,38 @@ fn exported(folder: &Path, run_id: &str) -> Vec<serde_json::Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn runs_that_can_not_be_exported_stay_and_hold_up_no_other_namespace() {
+    let folder = tempfile::tempdir().unwrap();
+    let obstacle = folder.path().join("blocked");
+    std::fs::write(&obstacle, "").unwrap();
+    let settings = [("QUORUS_SHARDS", "1"), ("QUORUS_RETENTION", "1s"), ("QUORUS_EXPORT_DIR", folder.path().to_str().unwrap())];
+    let cluster = Cluster::start_with(1, &settings).await;
+    let client = cluster.client();
+    for (namespace, runs) in [("blocked", 30), ("default", 1)] {
+        let metadata = format!("{{name: moment, namespace: {namespace}}}");
+        apply(&client, &format!("{{api_version: quorus/v1, kind: Workflow, metadata: {metadata}, spec: {{steps: [{{id: x, set: 1}}]}}}}"))
+            .await;
+        for number in 0..runs {
+            let (namespace, run_id) = (namespace.to_owned(), format!("r{number}"));
+            client.start_run(v1::StartRunRequest { namespace, workflow: "moment".to_owned(), run_id, ..Default::default() }).await.unwrap();
+        }
+    }
+    let blocked = || async {
+        let request = v1::ListRunsRequest { namespace: "blocked".to_owned(), page_size: 100, ..Default::default() };
+        client.list_runs(request).await.unwrap().runs.len()
+    };
+    eventually("the later run is removed", || async {
+        (folder.path().join("default").is_dir() && is_gone(&client, "r0").await).then_some(())
+    })
+    .await;
+    assert_eq!(blocked().await, 30);
+
+    std::fs::remove_file(&obstacle).unwrap();
+    eventually("the other runs are removed", || async { (blocked().await == 0).then_some(()) }).await;
+    assert_eq!(std::fs::read_dir(obstacle).unwrap().count(), 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn runs_whose_time_has_come_are_exported_and_go_from_every_node_also_when_a_leader_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_str().unwrap().to_owned();

@@ -58,7 +58,7 @@ fn request(method: &str) -> Vec<u8> {
     let start = || v1::StartRunRequest { namespace: namespace(), ..Default::default() };
     let Some(Needs::Permission(_, place)) = needs_of(method) else { return vec![0xff; 3] };
     match place {
-        Place::Field => v1::GetRunRequest { namespace: namespace(), ..Default::default() }.encode_to_vec(),
+        Place::Field | Place::FieldOrAny => v1::GetRunRequest { namespace: namespace(), ..Default::default() }.encode_to_vec(),
         Place::Definition => {
             let schedule = Some(v1::Schedule { metadata: metadata(), ..Default::default() });
             v1::ApplyScheduleRequest { schedule, ..Default::default() }.encode_to_vec()

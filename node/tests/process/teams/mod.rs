@@ -4,6 +4,7 @@ mod commits;
 mod credentials;
 mod family;
 mod rules;
+mod search;
 mod sharing;
 mod templates;
 mod triggers;

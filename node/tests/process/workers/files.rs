@@ -63,8 +63,9 @@ impl Setup {
     }
 
     async fn start(dir: tempfile::TempDir, environment: &[(&str, &str)]) -> Self {
+        let cluster = Cluster::start_with(1, environment).await;
         let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let mut setup = Self { workers: Vec::new(), cluster: Cluster::start(1).await, environment, dir };
+        let mut setup = Self { workers: Vec::new(), cluster, environment, dir };
         for queue in ["first", "second"] {
             fs::create_dir(setup.path(queue)).unwrap();
             let mut worker = setup.quorus(&["worker", "exec", "--queue", queue]);
@@ -128,6 +129,11 @@ impl Setup {
         };
         assert!(fetch() && !fetch(), "the second call would overwrite the folder");
         assert_eq!(fs::read_to_string(self.path("fetched/make/tree/leaf")).unwrap(), "leaf\n");
+
+        let url = made["files"]["data"]["url"].as_str().unwrap().to_owned();
+        let last = v1::GetFileRequest { run_id: "made".into(), url, offset: bytes - 1, ..Default::default() };
+        let part = self.cluster.client().get_file(last).await.unwrap();
+        assert_eq!((&part.data[..], part.size), (&[0][..], bytes), "the node reads the storage, too");
 
         let tree = &made["files"]["tree"];
         let reads = |file: &Value| json!({"command": "cat in/tree/leaf", "files": {"in": {"tree": file}}});

@@ -390,6 +390,8 @@ impl WorkerRegistry {
             *idle = idle.saturating_sub(returned.credits);
         }
         self.distribute(returned.session);
+        // The capacity may have fallen while this recall was under way.
+        self.shrink(returned.session);
     }
 
     /// Records how many tasks wait at a leader.

@@ -101,6 +101,7 @@ class SpecFields(TypedDict, total=False):
     retention: Duration
     on_failure: Literal["compensate", "hold"]
     on_step_failure: Literal["cancel", "finish", "continue"]
+    search: Mapping[str, str]
     concurrency: Fields
     signals: Fields
     budget: Fields

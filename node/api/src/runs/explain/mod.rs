@@ -112,6 +112,7 @@ fn of_steps(context: &ReasonContext<'_>) -> (Vec<v1::WaitingReason>, usize) {
             reason,
             since: since.map(to_proto::time),
             until: until(state).map(to_proto::time),
+            no_worker: state.status == StepStatus::Queued && has_no_worker(context, step, state),
             ..v1::WaitingReason::default()
         });
     }
@@ -216,15 +217,28 @@ fn suspended(plan: &Plan, run: &LoadedRun, id: &StepId, state: &StepState, wait:
     format!("{what}; the function is suspended in {:?}, and needs no worker meanwhile", wait.entry.name)
 }
 
-/// Says which worker a queued step needs, and whether such a worker is connected.
-fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, step: &PlannedStep, state: &StepState) -> String {
+/// The part of its queue in which a task waits.
+fn sub_queue_of(step: &PlannedStep, state: &StepState) -> SubQueue {
     let (selectors, slots, task_type) = match &step.kind {
         PlannedKind::Task(task) => (task.selectors.clone(), task.slots, task.task_type.clone()),
         _ => (BTreeMap::new(), 1, String::new()),
     };
-    let has_selectors = !selectors.is_empty();
     let selectors = if state.journal.is_some() { with_journal(selectors) } else { selectors };
-    let sub_queue = SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots, task_type };
+    SubQueue { queue: state.queue.clone(), selectors: Arc::new(selectors), slots, task_type }
+}
+
+/// True if no worker can take a queued step, however long it waits.
+fn has_no_worker(context: &ReasonContext<'_>, step: &PlannedStep, state: &StepState) -> bool {
+    let ReasonContext { flow, service, run, .. } = *context;
+    service.dispatcher.has_no_worker(&sub_queue_of(step, state).of_namespace(&run.info.namespace), flow)
+        || flow.paused_queues.contains_key(&state.queue)
+}
+
+/// Says which worker a queued step needs, and whether such a worker is connected.
+fn awaited_worker(flow: &FlowState, dispatcher: &Dispatcher, namespace: &str, step: &PlannedStep, state: &StepState) -> String {
+    let has_selectors = matches!(&step.kind, PlannedKind::Task(task) if !task.selectors.is_empty());
+    let sub_queue = sub_queue_of(step, state);
+    let slots = sub_queue.slots;
     let QueueWorkers { of_queue, other_types, of_type, fitting, too_few_slots } =
         dispatcher.workers_for(&sub_queue.of_namespace(namespace));
     let queue = &sub_queue.queue;

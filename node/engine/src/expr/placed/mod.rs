@@ -9,8 +9,9 @@ use serde_json::Value;
 pub use self::url::{UrlFault, UrlPart, UrlValue, build_url, url_encoded};
 use super::error::EvaluationError;
 use super::expression::Scope;
-use super::template::{Piece, SMUGGLED, Template, as_text, evaluate, spend};
-use super::{secret::secret_marker, template::secret_name};
+use super::render::{SMUGGLED, as_text, evaluate, secret_name, spend};
+use super::secret::secret_marker;
+use super::template::{Piece, Template};
 use crate::SECRET_MARKER;
 
 /// The function of expressions that encodes a text for a URL.

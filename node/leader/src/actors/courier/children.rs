@@ -4,8 +4,9 @@
 //! fast, so the cancellation would never reach the last one. Therefore the start of a deep child run waits while the
 //! highest run above it is stopped (ADR 0059).
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use quorus_engine::{Ancestry, ChildState, Command, Millis, Owed, Principal, RunInfo, RunStatus, RunUid, StepId, StepState};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::wire::{from_proto, to_proto};
@@ -15,6 +16,7 @@ use quorus_node_request::{
 };
 use quorus_node_state::store::digest;
 use quorus_proto::{peer, v1};
+use tokio::sync::RwLock;
 use tonic::Status;
 
 use super::deliver::{DeliveryContext, DeliveryError, DeliveryStatus, uid_bytes};
@@ -28,6 +30,18 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How long such a start waits for its cancellation. None may come, for example if a run in between is past a point of
 /// no return. The next scan of the outbox then delivers the start.
 const STOP_WITHIN: Millis = Millis(60_000);
+
+/// For each run, a lock that each start of a child shares until it is recorded. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct ChildStarts(Arc<Mutex<BTreeMap<RunUid, Arc<RwLock<()>>>>>);
+
+impl ChildStarts {
+    fn of(&self, parent: RunUid) -> Arc<RwLock<()>> {
+        let mut locks = self.0.lock();
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        locks.entry(parent).or_default().clone()
+    }
+}
 
 impl DeliveryContext {
     /// Delivers what a step owes to its child run.
@@ -48,10 +62,21 @@ impl DeliveryContext {
                 if let Some(root) = ancestry.root {
                     (run.root_run_id, run.root_uid) = (root.run_id, uid_bytes(root.uid));
                 }
+                let starts = self.starts.of(entry.uid);
+                let mut under_way = Some(starts.read().await);
                 let answer = loop {
                     match self.clients.messages.start_child(peer::StartChildRequest { child: Some(run.clone()) }).await {
                         Err(status) if errors::reason_of(&status).as_deref() == Some(reason::QUOTA_EXCEEDED) => {
                             if run.is_only_child || !self.is_only_child(entry.uid, step)? {
+                                return Ok(DeliveryStatus::NoRoom);
+                            }
+                            // Another child may have been started, and not be recorded yet.
+                            drop(under_way.take());
+                            let Ok(alone) = tokio::time::timeout(ANSWER_WITHIN, starts.write()).await else {
+                                return Ok(DeliveryStatus::NoRoom);
+                            };
+                            under_way = Some(alone.downgrade());
+                            if !self.is_only_child(entry.uid, step)? {
                                 return Ok(DeliveryStatus::NoRoom);
                             }
                             run.is_only_child = true;

@@ -20,7 +20,10 @@ use quorus_proto::{peer, v1};
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use super::held::{HeldBack, HeldRuns};
+use super::{
+    children::ChildStarts,
+    held::{HeldBack, HeldRuns},
+};
 use crate::{
     actors::{LeaderContext, OutboxEntry, PlanCache, PlanError, RunMessages},
     mailboxes::{Ask, LedShard, Refusal, Reply, Request},
@@ -95,6 +98,7 @@ pub(super) struct DeliveryContext {
     pub(super) store: ShardStore,
     pub(super) clients: Arc<ShardClients>,
     pub(super) held: HeldBack,
+    pub(super) starts: ChildStarts,
 }
 
 impl DeliveryContext {

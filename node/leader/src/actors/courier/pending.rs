@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     time::Duration,
 };
 
@@ -27,6 +28,8 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Pending {
     ready: BTreeMap<RunPlace, OutboxEntry>,
+    /// The last place that was taken. The next one follows it, so that runs with high uids get their turn under load.
+    taken: Option<RunPlace>,
     /// Deliveries under way. True if the outbox entry was added again meanwhile, so that it has to be delivered once
     /// more.
     in_flight: BTreeMap<RunPlace, bool>,
@@ -50,7 +53,10 @@ impl Pending {
 
     /// Takes the next outbox entry to deliver. It counts as under way until [`Pending::done`] is called.
     pub(super) fn next(&mut self) -> Option<OutboxEntry> {
-        let (place, entry) = self.ready.pop_first()?;
+        let after = self.taken.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let place = self.ready.range((after, Bound::Unbounded)).chain(&self.ready).next()?.0.clone();
+        let entry = self.ready.remove(&place)?;
+        self.taken = Some(place.clone());
         self.in_flight.insert(place, false);
         Some(entry)
     }
@@ -147,6 +153,18 @@ mod tests {
         assert_eq!(pending.next(), Some(entry(1)));
         pending.done(entry(1), DeliveryStatus::Waits, now);
         assert_eq!((pending.next(), pending.in_flight(), pending.next_wake()), (None, 0, None), "nothing is kept of what waits");
+    }
+
+    #[test]
+    fn new_runs_with_low_uids_do_not_keep_others_waiting() {
+        let mut pending = Pending::default();
+        [5, 9].into_iter().for_each(|uid| pending.add(entry(uid)));
+        let take_and_add = |uid| {
+            let taken = pending.next().unwrap();
+            pending.add(entry(uid));
+            taken.uid.0
+        };
+        assert_eq!([1, 2, 3].map(take_and_add), [5, 9, 1]);
     }
 
     #[test]

@@ -60,7 +60,7 @@ impl RunState {
             Ok(verdicts) => turn.of_start = Some(verdicts),
             Err(refusal) => return Ok(Err(refusal)),
         }
-        if self.with.store.definition(&info.digest)?.is_none() {
+        if !self.with.led.has_definition(&self.with.store, &info.digest)? {
             let digest = Bytes::copy_from_slice(&info.digest);
             turn.definition = Some(log::StoredDefinition { digest, workflow: start.definition.clone(), shard_offset: 0 });
         }

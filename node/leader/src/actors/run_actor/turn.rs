@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorus_engine::{Event, EventKind, RunUid, StepId, Token};
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_request::routing::RunKey;
-use quorus_node_state::{changes::Changes, formats::Format, limits::Meter, store::RequestDigest};
+use quorus_node_state::{changes::Changes, codec, formats::Format, limits::Meter, store::RequestDigest};
 use quorus_proto::log;
 
 use crate::{actors::results::FirstEnd, mailboxes::SessionKey, traces::Traced};
@@ -52,7 +52,9 @@ pub(super) struct Batch {
     pub(super) replaces: Option<RunUid>,
     pub(super) events: Vec<Event>,
     /// The same events in their stored encoding, which is also the one that is replicated.
-    pub(super) encoded: Vec<Bytes>,
+    encoded: Vec<Bytes>,
+    /// The data of their large inputs and outputs.
+    values: Vec<Bytes>,
     /// Request ids of the changes that these events carry out, each with the digest of its content.
     pub(super) requests: BTreeMap<String, RequestDigest>,
     /// The usage that the events add to shared budgets, and the runs that they add to the counts of objectives.
@@ -75,6 +77,7 @@ impl Batch {
             replaces,
             events: Vec::new(),
             encoded: Vec::new(),
+            values: Vec::new(),
             requests: BTreeMap::new(),
             usage: Vec::new(),
             notices: Vec::new(),
@@ -82,6 +85,16 @@ impl Batch {
             fails_change: false,
             traced: Vec::new(),
         }
+    }
+
+    /// Encodes events as the active format allows. Returns how many bytes that adds to the record.
+    pub(super) fn encode(&mut self, events: &[Event], format: Format) -> usize {
+        let before = (self.encoded.len(), self.values.len());
+        for event in events {
+            let encoded = if format >= Format::V5 { codec::encode_event_of(event, &mut self.values) } else { codec::encode_event(event) };
+            self.encoded.push(encoded);
+        }
+        self.encoded[before.0..].iter().chain(&self.values[before.1..]).map(Bytes::len).sum()
     }
 
     /// Converts the batch to the form that is replicated while `format` is active. Takes the encoded events and the
@@ -96,6 +109,7 @@ impl Batch {
             run_uid: Bytes::copy_from_slice(&self.uid.to_bytes()),
             expected_seq: self.expected_seq,
             events: std::mem::take(&mut self.encoded),
+            values: std::mem::take(&mut self.values),
             replaces_uid: self.replaces.map(|uid| Bytes::copy_from_slice(&uid.to_bytes())).unwrap_or_default(),
             request_ids: self.requests.keys().cloned().collect(),
             request_digests: self.requests.iter().filter(|_| format >= Format::V2).map(digest).collect(),
@@ -119,6 +133,18 @@ mod tests {
         let (first, second) = (batch.record(&key, Format::V1), batch.record(&key, Format::V2));
         assert_eq!((first.request_ids.as_slice(), first.request_digests.len()), (&["approve".to_owned()][..], 0));
         assert_eq!(second.request_digests["approve"], [9; 16].as_slice());
+    }
+
+    #[test]
+    fn a_large_output_is_a_value_from_format_5_on() {
+        let output = Some(quorus_engine::Payload { data: vec![b'1'; 5_000].into(), encoding: String::new() });
+        let (status, reason) = (quorus_engine::RunStatus::Succeeded, String::new());
+        let kind = EventKind::RunEnded { status, output, failure: None, principal: None, reason };
+        for (format, values) in [(Format::V4, 0), (Format::V5, 1)] {
+            let mut batch = Batch::new(RunUid(7), 3, None);
+            assert!(batch.encode(&[Event { time: quorus_engine::Timestamp(1), kind: kind.clone() }], format) > 5_000);
+            assert_eq!(batch.record(&RunKey::new("n", "r"), format).values.len(), values);
+        }
     }
 
     #[test]

@@ -1,14 +1,13 @@
 //! Adds up runs: for each group and for all together, in two periods. A run belongs to the period in which it started.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_proto::v1::{Run, RunCounts, RunStatus};
 
-use super::period::{Period, millis};
-use crate::text::between;
+use super::{
+    period::{Period, millis},
+    results::{Results, is_redrive},
+};
 
 /// The label that says how many minutes a person would need for the work of one run.
 pub const MANUAL_MINUTES: &str = "manual_minutes";
@@ -30,13 +29,12 @@ impl By {
     }
 }
 
-/// The sums over some runs.
+/// The sums over some runs. A redrive adds what it has used and done, but is no run.
 #[derive(Debug, Default)]
 pub struct Figures {
     pub runs: u64,
     pub ended: u64,
-    /// The duration of each run that succeeded.
-    durations: Vec<Duration>,
+    pub results: Results,
     pub usage: BTreeMap<String, f64>,
     /// The usage of the runs that have items.
     usage_with_items: BTreeMap<String, f64>,
@@ -48,11 +46,6 @@ pub struct Figures {
 impl Figures {
     fn add(&mut self, run: &Run, manual_minutes: Option<f64>) {
         let (counts, succeeded) = (run.counts.unwrap_or_default(), run.status() == RunStatus::Succeeded);
-        self.runs += 1;
-        self.ended += u64::from(run.ended_at.is_some());
-        if succeeded {
-            self.durations.push(between(run.started_at.as_ref(), run.ended_at.as_ref()).unwrap_or_default());
-        }
         for (unit, amount) in &run.usage {
             *self.usage.entry(unit.clone()).or_default() += amount;
             if counts.items > 0 {
@@ -63,28 +56,24 @@ impl Figures {
         self.counts.preemptions += counts.preemptions;
         self.counts.repairs += counts.repairs;
         self.counts.denied_steps += counts.denied_steps;
+        if is_redrive(run) {
+            return;
+        }
+        self.runs += 1;
+        self.ended += u64::from(run.ended_at.is_some());
+        self.results.add(run);
         if let Some(minutes) = manual_minutes {
             *self.minutes_saved.get_or_insert(0.0) += if succeeded { minutes } else { 0.0 };
         }
     }
 
+    /// The number of runs that have succeeded, also after a repair.
     pub fn succeeded(&self) -> u64 {
-        self.durations.len() as u64
-    }
-
-    /// The part of the ended runs that succeeded, from 0 to 1.
-    pub fn success(&self) -> Option<f64> {
-        (self.ended > 0).then(|| self.succeeded() as f64 / self.ended as f64)
-    }
-
-    /// The shortest duration that this percentage of the successful runs did not exceed.
-    pub fn duration(&self, percent: usize) -> Option<Duration> {
-        let place = (self.durations.len() * percent).div_ceil(100).checked_sub(1)?;
-        Some(*self.durations.clone().select_nth_unstable(place).1)
+        self.results.good + self.results.repaired
     }
 
     pub fn per_run(&self, unit: &str) -> Option<f64> {
-        Some(self.usage.get(unit)? / self.runs as f64)
+        self.usage.get(unit).filter(|_| self.runs > 0).map(|used| used / self.runs as f64)
     }
 
     pub fn per_item(&self, unit: &str) -> Option<f64> {

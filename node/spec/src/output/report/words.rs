@@ -45,10 +45,8 @@ fn named(workflows: Vec<&str>) -> String {
     if workflows.len() > NAMED_MAX { format!("{names} and {} more", workflows.len() - NAMED_MAX) } else { names }
 }
 
-/// The percentage is rounded down, so that 100% means all runs.
 pub fn success(figures: &Figures) -> Option<String> {
-    let tenths = (figures.succeeded() * 1000).checked_div(figures.ended)?;
-    Some(format!("{}%", tenths as f64 / 10.0))
+    figures.results.success_text()
 }
 
 /// A whole amount as it is, any other with two decimals. An amount below 0.1 has two digits after its zeros.

@@ -119,6 +119,8 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
         EventType::UsageReported => format!("attempt {} has used {}", event.attempt, usage(&event.usage)),
         EventType::BudgetExceeded => format!("is out of budget: {}", event.budget.as_ref().map(budget).unwrap_or_default()),
         EventType::BudgetRaised => format!("may use {} more{by}{}", amount(event.budget_raised_by), reason()),
+        EventType::SearchValuesSet if event.reason.is_empty() => "has new search values".to_owned(),
+        EventType::SearchValuesSet => format!("lacks a search value{}", reason()),
         EventType::RunLate => "is late, and continues".to_owned(),
         EventType::PolicyViolated => violation(&event.violation.clone().unwrap_or_default()),
         _ => String::new(),

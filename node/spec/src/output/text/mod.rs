@@ -8,6 +8,7 @@ mod command;
 mod dry_run;
 mod event;
 mod groups;
+mod health;
 mod moves;
 mod policy;
 mod reason;
@@ -23,7 +24,7 @@ use std::{
 use prost_types::Timestamp;
 use quorus_proto::{
     REFERENCE_ENCODING,
-    v1::{Failure, Payload, Run, RunBudget, RunStatus, ShardState, StepState, StepStatus},
+    v1::{ApprovalState, Failure, Payload, Principal, Run, RunBudget, RunStatus, ShardState, StepState, StepStatus},
 };
 
 pub use colours::{after_colour, without_colours};
@@ -31,6 +32,7 @@ pub use command::{command_line, namespace_option, shell_word, with_secret_names,
 pub use dry_run::{Would, would};
 pub use event::{call, event, violation};
 pub use groups::{ShardGroup, groups_summary, shard_groups, shard_names, shard_numbers};
+pub use health::{WorkStop, lacking_replicas, lacks_replica, work_stop};
 pub use moves::{move_progress, move_reason, moved_shards};
 pub use policy::{override_scope, policy_mode, policy_point};
 pub use reason::Reason;
@@ -130,6 +132,17 @@ pub fn is_copied(run: &Run, step: &StepState) -> bool {
 /// The kind of a step of a run, for people.
 pub fn step_kind<'s>(run: &Run, step: &'s StepState) -> &'s str {
     if is_copied(run, step) { "copied" } else { &step.kind }
+}
+
+/// The name of a person or program, with a mark if the cluster has not checked it.
+pub fn person(principal: Option<&Principal>) -> String {
+    principal.map(|who| format!("{}{}", who.subject, if who.verified { "" } else { " (unverified)" })).unwrap_or_default()
+}
+
+/// How many approvals a step has and needs, for example `0 of 2 approvals by managers`.
+pub fn approvals(approval: &ApprovalState) -> String {
+    let given = approval.decisions.iter().filter(|decision| decision.approved).count();
+    format!("{given} of {} by {}", plural(approval.required as usize, "approval"), approval.approvers.join(", "))
 }
 
 /// A text as one line without colours, cut to `max` characters.

@@ -191,6 +191,7 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
         Kind::UsageReported(event) => EventKind::UsageReported { step: step(event.step), attempt: event.attempt, usage: event.usage },
         Kind::BudgetExceeded(event) => EventKind::BudgetExceeded { unit: event.unit, used: event.used, limit: event.limit },
         Kind::BudgetRaised(event) => EventKind::BudgetRaised { by: event.by, principal: principal(event.principal), reason: event.reason },
+        Kind::SearchValuesSet(log::SearchValuesSet { values, problems }) => EventKind::SearchValuesSet { values, problems },
         Kind::RunLate(_) => EventKind::RunLate,
         Kind::PolicyViolated(event) => super::policy::violated_from_proto(event)?,
     })

@@ -207,6 +207,9 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::BudgetRaised { by, principal, reason } => {
             Kind::BudgetRaised(log::BudgetRaised { by: *by, principal: Some(principal_to_proto(principal)), reason: reason.clone() })
         }
+        EventKind::SearchValuesSet { values, problems } => {
+            Kind::SearchValuesSet(log::SearchValuesSet { values: values.clone(), problems: problems.clone() })
+        }
         EventKind::RunLate => Kind::RunLate(log::RunLate {}),
         EventKind::PolicyViolated { step, violation } => {
             Kind::PolicyViolated(super::policy::violated_to_proto(optional_text(step), violation))

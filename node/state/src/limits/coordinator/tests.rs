@@ -336,3 +336,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn keys_are_forgotten_once_their_buckets_are_full_and_their_breakers_have_nothing_to_count() {
+    let mut world = World::new();
+    let of = |limit: &str, key: &str| -> LimitRefs { [LimitRef { limit: limit.to_owned(), key: key.to_owned() }].into_iter().collect() };
+    for _ in 0..2 {
+        world.report(1, &[(of("rate", "a"), group(0, 1)), (of("hourly", "a"), group(0, 1))]);
+        world.reserve();
+    }
+    world.report(1, &[(of("breaker", "closed"), ended(0, 1, 0)), (of("breaker", "open"), ended(0, 0, 3))]);
+    world.pass(70_000);
+    let keys =
+        |world: &mut World, limit: &str| world.coordinator.uses(world.now, rules().get(limit).unwrap()).into_keys().collect::<Vec<_>>();
+    assert_eq!(keys(&mut world, "rate"), ["a"], "reading the status is no use of a key");
+    world.report(1, &[]);
+    assert!(keys(&mut world, "rate").is_empty());
+    assert_eq!(keys(&mut world, "hourly"), ["a"]);
+    assert_eq!(keys(&mut world, "breaker"), ["open"]);
+    world.report(2, &[]);
+    world.report(3, &[]);
+    assert_eq!(world.report(1, &[(of("rate", "a"), group(0, 5))]), [3], "the bucket is full again");
+}

@@ -1,18 +1,22 @@
-//! Removes a run that has ended and has an empty outbox.
+//! Removes runs that have ended and have an empty outbox.
 
-use std::ops::ControlFlow;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
 use bytes::Bytes;
-use quorus_engine::StepId;
+use quorus_engine::{RunUid, StepId};
 use quorus_raft::disk::{Batch, Table};
 
 use super::CachedRun;
 use crate::{
-    replica::index::ChangingListFields,
+    codec,
+    replica::index::{ChangingListFields, FixedListFields},
     store::{
         ShardStore, StoreError, discarded, head, history,
         index::{place, place::PlaceIndex},
-        info, payload,
+        info,
+        key::{Family, KeyReader},
+        neighbours::{RUNS_MIN, between, first_rows},
+        payload,
         payload::PayloadKind,
         reader::Reader,
         signal, step,
@@ -28,6 +32,9 @@ const PURGED_BY_KEY_MAX: usize = 1_000;
 /// A history of up to this many events is not scanned: each key that it can have is deleted. A scan would open every file
 /// that is not merged, and can read large payloads, even those of other runs.
 const UNREAD_EVENTS_MAX: u64 = 16;
+
+/// Limits the search for runs that stay between the removed ones: it finds at most this number for each removed run.
+const KEPT_READ_FOR_EACH: usize = 2;
 
 impl CachedRun {
     /// Records that an operator discarded a failed item in this generation.
@@ -46,6 +53,9 @@ impl CachedRun {
         if self.touched.iter().filter_map(|id| self.steps.get(id)).any(|cached| cached.state.owes().is_some()) {
             return Ok(false);
         }
+        if self.stored.owes_nothing {
+            return Ok(true);
+        }
         let mut owes = false;
         store.disk().visit(&place::range_of_run(store.group(), PlaceIndex::Owed, self.uid), |key, _| {
             let step = place::parse(key)?.step;
@@ -55,31 +65,117 @@ impl CachedRun {
         Ok(!owes)
     }
 
-    /// Deletes everything about the run except its run id and its stored requests. The caller has
-    /// to drop this state.
-    pub(in crate::replica) fn purge(&mut self, store: &ShardStore, batch: &mut Batch) -> Result<(), StoreError> {
-        // Changes of this apply call are only in the batch, where a scan of the disk does not find
-        // them. So they are written to the batch first, and the whole range is deleted after them.
-        let folded = self.head_touched || !self.touched.is_empty() || !self.signals.is_empty() || self.discarded;
+    /// Deletes the index entries of the run. The caller has to drop this state, and to pass the result to [`delete_rows`]. Then only
+    /// the run id and the stored requests are left.
+    pub(in crate::replica) fn purge(&mut self, store: &ShardStore, batch: &mut Batch) -> Result<PurgedRun, StoreError> {
+        let is_folded = self.head_touched || !self.touched.is_empty() || !self.signals.is_empty() || self.discarded;
         self.write(store, batch)?;
-        let (group, uid, started_at) = (store.group(), self.uid, self.head.started_at);
-        let list = self.stored.list.take();
-        ChangingListFields::write(list.as_ref(), None, self.listing(store)?, started_at, group, batch);
+        let (list, started_at) = (self.stored.list.take(), self.head.started_at);
+        ChangingListFields::write(list.as_ref(), None, self.stored.deletes, self.listing(store)?, started_at, store.group(), batch);
+        Ok(PurgedRun { uid: self.uid, events: self.head.seq, values: self.stored.notes.values, is_folded })
+    }
+}
+
+/// Reads what the removal of these runs needs, as far as they are neighbours. The other runs are left out.
+pub(in crate::replica) fn read_neighbours(store: &ShardStore, mut uids: Vec<RunUid>) -> Result<Vec<CachedRun>, StoreError> {
+    uids.sort_unstable();
+    let read = |family| first_rows(store.disk(), store.group(), family, &uids);
+    let (heads, mut infos, owed) = (read(Family::Head)?, read(Family::Info)?, read(Family::Owed)?);
+    let mut runs = Vec::with_capacity(heads.len());
+    for (uid, row) in heads {
+        let Some((head, notes)) = row.map(codec::decode_head).transpose()? else { continue };
+        let mut run = CachedRun::of_head(uid, head, notes);
+        run.listing = infos.remove(&uid).flatten().map(codec::decode_info).transpose()?.map(|info| Box::new(FixedListFields::of(&info)));
+        run.stored.owes_nothing = owed.get(&uid) == Some(&None);
+        runs.push(run);
+    }
+    Ok(runs)
+}
+
+/// A removed run whose rows with its uid at the beginning of the key are still there.
+pub(in crate::replica) struct PurgedRun {
+    uid: RunUid,
+    events: u64,
+    values: u32,
+    /// True if the run has changed in this apply call. These changes are only in the batch, where a scan of the disk does not find them.
+    is_folded: bool,
+}
+
+/// Deletes the rows of removed runs. `unwritten` has the other runs that may have rows which are only in the batch.
+///
+/// Runs that a node starts after one another have neighbouring uids, and usually expire together. A few ranges then replace
+/// dozens of deleted keys for each run. The resulting state is the same either way.
+pub(in crate::replica) fn delete_rows(
+    store: &ShardStore,
+    mut runs: Vec<PurgedRun>,
+    unwritten: impl Iterator<Item = RunUid>,
+    batch: &mut Batch,
+) -> Result<(), StoreError> {
+    runs.sort_unstable_by_key(|run| run.uid);
+    let unwritten: BTreeSet<RunUid> = if runs.len() < RUNS_MIN { BTreeSet::new() } else { unwritten.collect() };
+    for near in runs.chunk_by(|run, next| !run.is_folded && !next.is_folded && run.uid.is_near(next.uid)) {
+        let mut kept = if near.len() < RUNS_MIN { BTreeSet::new() } else { kept_among(store, near)? };
+        kept.extend(near.first().zip(near.last()).into_iter().flat_map(|(first, last)| unwritten.range(first.uid..last.uid)));
+        for neighbours in near.chunk_by(|run, next| kept.range(run.uid..next.uid).next().is_none()) {
+            match neighbours {
+                [first, .., last] if neighbours.len() >= RUNS_MIN => delete_between(store, first.uid, last.uid, batch)?,
+                few => few.iter().try_for_each(|run| run.delete(store, batch))?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the uids of the other runs between these. If there are too many to read, the later ones of `runs` count as kept.
+fn kept_among(store: &ShardStore, runs: &[PurgedRun]) -> Result<BTreeSet<RunUid>, StoreError> {
+    let (mut kept, [first, .., last]) = (BTreeSet::new(), runs) else { return Ok(BTreeSet::new()) };
+    store.disk().visit(&between(store.group(), Family::Head, first.uid, last.uid), |key, _| {
+        let uid = KeyReader::new(key)?.uid()?;
+        let Err(later) = runs.binary_search_by_key(&uid, |run| run.uid) else { return Ok(ControlFlow::Continue(())) };
+        kept.insert(uid);
+        if kept.len() < KEPT_READ_FOR_EACH * runs.len() {
+            return Ok(ControlFlow::Continue(()));
+        }
+        kept.extend(runs[later..].iter().map(|run| run.uid));
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(kept)
+}
+
+fn delete_between(store: &ShardStore, first: RunUid, last: RunUid, batch: &mut Batch) -> Result<(), StoreError> {
+    let range = |family| between(store.group(), family, first, last);
+    for family in [Family::Info, Family::Head, Family::Payload, Family::Step, Family::History] {
+        Deletion::Range(range(family)).write(batch);
+    }
+    // Few runs have rows of these families.
+    for family in [Family::DeadLetter, Family::Signal, Family::Discarded] {
+        Deletion::of(store, range(family))?.write(batch);
+    }
+    Ok(())
+}
+
+impl PurgedRun {
+    fn delete(&self, store: &ShardStore, batch: &mut Batch) -> Result<(), StoreError> {
+        let (group, uid) = (store.group(), self.uid);
         for key in [info::key(group, uid), head::key(group, uid)] {
             batch.delete(Table::State, key);
         }
-        for kind in [PayloadKind::Input, PayloadKind::Output] {
-            batch.delete(Table::State, payload::key(group, uid, kind));
+        if self.values as usize <= PURGED_BY_KEY_MAX {
+            let of_run = [PayloadKind::Input, PayloadKind::Output].map(|kind| payload::key(group, uid, kind));
+            let values = (1..=self.values).map(|number| payload::value_key(group, uid, number));
+            of_run.into_iter().chain(values).for_each(|key| batch.delete(Table::State, key));
+        } else {
+            Deletion::Range(between(group, Family::Payload, uid, uid)).write(batch);
         }
-        let deletion = |range| if folded { Ok(Deletion::Range(range)) } else { Deletion::of(store, range) };
+        let deletion = |range| if self.is_folded { Ok(Deletion::Range(range)) } else { Deletion::of(store, range) };
         let steps = deletion(step::range(group, uid))?;
         // An ended run has neither timers nor open steps, but its items may be dead letters.
         if steps.may_have(step::is_of_item) {
             deletion(place::range_of_run(group, PlaceIndex::DeadLetter, uid))?.write(batch);
         }
         steps.write(batch);
-        if self.head.seq <= UNREAD_EVENTS_MAX {
-            (1..=self.head.seq).for_each(|seq| batch.delete(Table::State, history::key(group, uid, seq)));
+        if self.events <= UNREAD_EVENTS_MAX {
+            (1..=self.events).for_each(|seq| batch.delete(Table::State, history::key(group, uid, seq)));
         } else {
             deletion(history::range(group, uid))?.write(batch);
         }

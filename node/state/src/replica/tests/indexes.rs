@@ -15,7 +15,13 @@ use crate::{
     codec,
     codec::HeadNotes,
     query::{Condition, RunFilter},
-    store::{PlaceEntry, RunPlace, Timer, head, index::open},
+    store::{
+        Coverage, PlaceEntry, RunPlace, Timer, head,
+        index::{listed::ListIndex, open, search},
+        key::{Family, KeyWriter},
+        reader::Reader,
+        row_of,
+    },
 };
 
 /// The entries of the timer index, the outbox index, and the indexes of open and of awaiting steps.
@@ -25,13 +31,22 @@ struct Indexes {
     open: BTreeSet<(RunUid, StepId)>,
     owed: BTreeSet<RunPlace>,
     awaiting: BTreeSet<RunPlace>,
+    search: BTreeSet<Bytes>,
 }
 
 /// Computes the expected index entries from the whole state.
 fn recomputed(shard: &Shard, world: &World) -> Indexes {
-    let Indexes { mut timers, mut open, mut owed, mut awaiting } = Indexes::default();
+    let Indexes { mut timers, mut open, mut owed, mut awaiting, mut search } = Indexes::default();
     for uid in world.runs.keys().chain(&world.purged) {
         let Some(run) = shard.store.load_run(*uid).unwrap() else { continue };
+        if head::get(&*shard.disk, GROUP, *uid).unwrap().unwrap().1.indexed {
+            let row = row_of(&run.info, &run.head);
+            let key = |(field, value)| ListIndex::Search(field, value).key(GROUP, NAMESPACE, row.started_at, *uid);
+            search.extend(search::entries(&row, &row.search).map(key));
+        } else {
+            assert!(shard.store.search_coverage().unwrap() < Coverage::AllRuns);
+            assert!(shard.store.unindexed_runs(None, usize::MAX).unwrap().runs.contains(uid));
+        }
         timers.extend(run.head.timers().map(|(kind, due)| Timer { due, uid: *uid, kind, step: None }));
         for (id, state) in &run.steps {
             timers.extend(state.timers().map(|(kind, due)| Timer { due, uid: *uid, kind, step: Some(id.clone()) }));
@@ -52,7 +67,7 @@ fn recomputed(shard: &Shard, world: &World) -> Indexes {
         }
         assert!(!run.head.status.is_final() || run.head.timers().next().is_none(), "an ended run has no timer");
     }
-    Indexes { timers, open, owed, awaiting }
+    Indexes { timers, open, owed, awaiting, search }
 }
 
 /// Reads the stored index entries in small pages.
@@ -87,6 +102,11 @@ fn stored(shard: &Shard) -> Indexes {
         }
     };
     indexes.owed = pages(&|after| shard.store.owed_after(after, 2).unwrap());
+    let searched = |key: &[u8], _: &[u8]| {
+        indexes.search.insert(Bytes::copy_from_slice(key));
+        Ok(ControlFlow::Continue(()))
+    };
+    shard.store.disk().visit(&KeyWriter::new(GROUP, Family::Search, 0).range(), searched).unwrap();
     indexes.awaiting = pages(&|after| shard.store.awaiting_after(after, 2).unwrap());
     indexes
 }
@@ -160,7 +180,11 @@ proptest! {
             let until: Vec<_> = all.iter().filter(|other| other.timer.due <= due).cloned().collect();
             prop_assert_eq!(shard.store.timers_after(None, due, usize::MAX).unwrap(), until);
             let later = all[position..].iter().find(|other| other.timer.due > due).map(|other| other.timer.clone());
-            prop_assert_eq!(shard.store.next_timer_after(due).unwrap(), later);
+            prop_assert_eq!(&shard.store.next_timer_after(due, Timestamp(i64::MAX)).unwrap(), &later);
+            if let Some(later) = later {
+                prop_assert_eq!(shard.store.next_timer_after(due, Timestamp(later.due.0 - 1)).unwrap(), None);
+                prop_assert_eq!(shard.store.next_timer_after(due, later.due).unwrap(), Some(later));
+            }
             let run = &world.runs[&entry.timer.uid];
             prop_assert_eq!((entry.namespace.as_str(), &entry.run_id), (NAMESPACE, &run.info().run_id));
         }

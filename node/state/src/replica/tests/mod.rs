@@ -12,4 +12,5 @@ mod purge;
 mod released;
 mod requests;
 mod shard;
+mod values;
 mod world;

@@ -4,8 +4,12 @@ use std::{collections::BTreeSet, ops::ControlFlow};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorus_engine::{Event, EventKind, Millis, RunUid, StepStatus, Timestamp};
+use quorus_engine::{Event, EventKind, Millis, Payload, RunUid, StepStatus, Timestamp};
 use quorus_proto::log;
+use quorus_raft::{
+    StateMachine,
+    disk::{Batch, Durability, Op, Table},
+};
 
 use super::{
     requests::{apply, run, shard},
@@ -13,10 +17,15 @@ use super::{
     world::{NAMESPACE, World, ops},
 };
 use crate::{
-    codec::encode_event,
+    codec::{encode_event, encode_event_of},
     query::RunFilter,
     replica::{BatchAnswer, RecordAnswer},
-    store::{RemovedRuns, key::prefix_end, reader::Reader},
+    store::{
+        RemovedRuns,
+        index::place::{self, PlaceIndex},
+        key::prefix_end,
+        reader::Reader,
+    },
 };
 
 /// Returns all keys that contain a uid.
@@ -63,12 +72,71 @@ proptest! {
         let kept: BTreeSet<RunUid> = world.runs.iter().filter(|(_, run)| run.head().seq > 0).map(|(uid, _)| *uid).collect();
         prop_assert_eq!(listed, kept);
         // The expiry index has every ended run and no other.
-        let expiring = shard.store.expired_runs(Timestamp(i64::MAX), Millis(0), None, 1_000).unwrap().runs;
+        let expiring = shard.store.expired_runs(Timestamp(i64::MIN)..=Timestamp(i64::MAX), Millis(0), None, 1_000).unwrap().runs;
         let expiring: BTreeSet<RunUid> = expiring.iter().map(|run| run.uid).collect();
         let ended: BTreeSet<RunUid> =
             world.runs.iter().filter(|(_, run)| run.head().status.is_final()).map(|(uid, _)| *uid).collect();
         prop_assert_eq!(expiring, ended);
     }
+}
+
+/// An ended run with a row in each family that begins with its uid.
+fn with_all_rows(uid: RunUid) -> (log::RunBatch, log::DiscardDeadLetter) {
+    let output = Some(Payload { data: vec![b'1'; 600].into(), encoding: String::new() });
+    let (step, status) = ("all[0]".into(), StepStatus::Failed);
+    let kinds = [
+        EventKind::StepEnded { step, status, output, failure: None, skip: None, handled: true, undo: false, keeps_items: false },
+        EventKind::SignalReceived { name: "go".into(), id: String::new(), payload: None, principal: Default::default() },
+    ];
+    let mut whole = run(uid.0, &uid.to_string(), "", 10, None);
+    let events = kinds.map(|kind| encode_event_of(&Event { time: Timestamp(10), kind }, &mut whole.values));
+    whole.events.splice(1..1, events);
+    let discard = log::DiscardDeadLetter { run_uid: whole.run_uid.clone(), step: "all[0]".into(), generation: 0 };
+    (whole, discard)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+
+    /// Each run stays, is removed, or starts in the apply call of the removal: before it or after it.
+    #[test]
+    fn neighbours_are_removed_together_with_the_same_result(
+        stretches in proptest::collection::vec((0usize..25, 0u8..3, prop_oneof![9 => 0usize..3, 1 => 50usize..70]), 1..5),
+    ) {
+        const REMOVED: u8 = 3;
+        let fates = stretches.iter().flat_map(|(removed, fate, others)| [vec![REMOVED; *removed], vec![*fate; *others]].concat());
+        let runs: Vec<_> = fates.zip(1..).map(|(fate, counter)| (fate, with_all_rows(RunUid::counted(counter, 7)))).collect();
+        let of = |fates: &'static [u8]| runs.iter().filter(move |(fate, _)| fates.contains(fate)).map(|(_, run)| run.clone());
+        let record = |record: log::Record| entry(9, &log::Record { term: 1, ..record });
+        let starts = |fates| {
+            let (batches, discards) = of(fates).unzip();
+            record(log::Record { batches, discards, ..log::Record::default() })
+        };
+        let purges: Vec<_> = of(&[REMOVED]).map(|(run, _)| log::PurgeRun { run_uid: run.run_uid, expected_seq: 4 }).collect();
+        let removal = |purges: &[log::PurgeRun]| record(log::Record { purges: purges.to_vec(), ..log::Record::default() });
+
+        let (mut together, mut alone) = (shard(), shard());
+        together.apply(&[starts(&[0, REMOVED])]);
+        together.apply(&[starts(&[1]), removal(&purges), starts(&[2])]);
+        alone.apply(&[starts(&[0, 1, 2, REMOVED])]);
+        purges.chunks(1).for_each(|purge| drop(alone.apply(&[removal(purge)])));
+        prop_assert_eq!(together.digest(), alone.digest());
+        for purge in purges.iter().take(3) {
+            prop_assert_eq!(keys_of(&together, RunUid::from_bytes(&purge.run_uid).unwrap()), Vec::<Bytes>::new());
+        }
+    }
+}
+
+#[test]
+fn the_removal_of_neighbours_deletes_only_their_index_entries_one_by_one() {
+    let mut shard = shard();
+    let runs: Vec<_> = (1..=100).map(|counter| run(RunUid::counted(counter, 7).0, &counter.to_string(), "", 10, None)).collect();
+    let purges = runs.iter().map(|run| log::PurgeRun { run_uid: run.run_uid.clone(), expected_seq: 2 }).collect();
+    apply(&mut shard, runs);
+    let mut batch = Batch::new();
+    shard.replica.apply(&[entry(9, &log::Record { term: 1, purges, ..log::Record::default() })], &mut batch).unwrap();
+    // Four entries for each run: id, list, workflow and expiry.
+    assert_eq!(batch.ops().len(), 4 * 100 + 5);
 }
 
 #[test]
@@ -164,5 +232,47 @@ fn the_starts_of_removed_runs_are_remembered_if_the_record_says_so() {
     }
     for (namespace, filter) in [("ns", "started>@40"), ("ns", "started<@20"), ("n", "")] {
         assert!(removed(&shard, namespace, filter).is_empty(), "{namespace} {filter}");
+    }
+}
+
+#[test]
+fn a_neighbour_stays_while_it_owes_something_or_a_trigger_follows_it() {
+    let uid = |counter| RunUid::counted(counter, 7);
+    let mut runs: Vec<_> = (1..=20).map(|counter| run(uid(counter).0, &counter.to_string(), "", 10, None)).collect();
+    runs[4].notices = vec![log::Notice { cause: log::NoticeCause::Ended.into(), ..log::Notice::default() }];
+    let purges: Vec<_> = runs.iter().map(|run| log::PurgeRun { run_uid: run.run_uid.clone(), expected_seq: 2 }).collect();
+    let mut shard = shard();
+    apply(&mut shard, runs);
+    let mut owed = Batch::new();
+    owed.put(Table::State, place::key(GROUP, PlaceIndex::Owed, uid(9), Some(&"child".into())), Bytes::new());
+    shard.disk.write(owed, Durability::Buffered).unwrap();
+
+    let free: Vec<_> = (1..=20).filter(|counter| ![5, 9].contains(counter)).map(|counter| (uid(counter), 2)).collect();
+    assert_eq!(shard.store.without_deliveries((1..=21).map(uid).collect()).unwrap(), free);
+    assert_eq!(shard.store.without_deliveries([9, 5, 1].map(uid).into()).unwrap(), [(uid(1), 2)], "too few for a scan");
+    let answers = (1..=20).map(|counter| if counter == 9 { BatchAnswer::StaleSequence } else { BatchAnswer::Applied }).collect();
+    assert_eq!(shard.apply(&[entry(9, &log::Record { term: 1, purges, ..log::Record::default() })]), [RecordAnswer::Batches(answers)]);
+}
+
+#[test]
+fn only_a_run_that_was_in_memory_since_its_start_gets_single_deletes() {
+    for (is_restarted, singles) in [(false, 2), (true, 0)] {
+        let (input, schedule_deadline, step_deadline) = (None, None, None);
+        let queued = EventKind::StepQueued { step: "a".into(), input, queue: "q".into(), priority: 3, schedule_deadline, step_deadline };
+        let (step, status) = ("a".into(), StepStatus::Succeeded);
+        let ended =
+            EventKind::StepEnded { step, status, output: None, failure: None, skip: None, handled: false, undo: false, keeps_items: false };
+        let [queued, ended] = [queued, ended].map(|kind| encode_event(&Event { time: Timestamp(10), kind }));
+        let whole = run(1, "run", "", 10, None);
+        let mut shard = shard();
+        apply(&mut shard, vec![log::RunBatch { events: vec![whole.events[0].clone(), queued], ..whole.clone() }]);
+        if is_restarted {
+            shard.replica.restored().unwrap();
+        }
+        let batches = vec![log::RunBatch { events: vec![ended, whole.events[1].clone()], expected_seq: 2, ..whole }];
+        let mut batch = Batch::new();
+        shard.replica.apply(&[entry(9, &log::Record { term: 1, batches, ..log::Record::default() })], &mut batch).unwrap();
+        // The entries of the run with an open step, and of the open run.
+        assert_eq!(batch.ops().iter().filter(|op| matches!(op, Op::DeleteSingle(..))).count(), singles);
     }
 }

@@ -46,7 +46,7 @@ fn age_keys(shard: &Shard) -> usize {
     shard
         .disk
         .view()
-        .visit(&request::age_range(shard.store.group()), |_, _| {
+        .visit(&request::age_range(shard.store.group(), Timestamp(i64::MIN)), |_, _| {
             count += 1;
             Ok(std::ops::ControlFlow::Continue(()))
         })

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::shard::entry;
 use crate::{
-    codec::encode_event,
+    codec::{encode_event, encode_event_of},
     formats::Format,
     limits::{LimitRef, Meter, MeterOwner},
     replica::{BatchAnswer, RecordAnswer},
@@ -95,7 +95,11 @@ impl World {
             format,
             now: Timestamp(1_700_000_000_000),
             term: 0,
-            plans: definitions().iter().map(|definition| Arc::new(plan(definition).unwrap())).chain(language::plans()).collect(),
+            plans: definitions()
+                .into_iter()
+                .map(|definition| Arc::new(plan(&searched(definition, format)).unwrap()))
+                .chain(language::plans())
+                .collect(),
             runs: BTreeMap::new(),
             ids: BTreeMap::new(),
             purged: Vec::new(),
@@ -139,6 +143,7 @@ impl World {
                 self.open_epoch();
             }
             23 if op.variant.is_multiple_of(4) => self.now = Timestamp(self.now.0 + 8 * 24 * 3600 * 1000),
+            23 if self.format >= Format::V5 => self.index(op),
             64.. => self.purge(op),
             _ => self.live(op),
         }
@@ -251,12 +256,16 @@ impl World {
         // As leaders do: in format 3, a decision contains the name of the run only if replicas need it.
         let names_run = expected_seq == 0 || !request_ids.is_empty() || op.pick.is_multiple_of(3);
         let RunInfo { namespace, run_id, .. } = if names_run { run.info().clone() } else { RunInfo::default() };
+        // A run that is older than format 5 has events of both kinds.
+        let (mut values, has_values) = (Vec::new(), self.format >= Format::V5 && !op.pick.is_multiple_of(5));
+        let encode = |event| if has_values { encode_event_of(event, &mut values) } else { encode_event(event) };
         let batch = log::RunBatch {
             namespace,
             run_id,
             run_uid: Bytes::copy_from_slice(&uid.to_bytes()),
             expected_seq,
-            events: decision.events.iter().map(encode_event).collect(),
+            events: decision.events.iter().map(encode).collect(),
+            values,
             replaces_uid: replaces.map(|uid| Bytes::copy_from_slice(&uid.to_bytes())).unwrap_or_default(),
             request_ids,
             usage: decision.events.iter().filter_map(|event| metered(op, event)).collect(),
@@ -293,6 +302,15 @@ impl World {
             self.sent.retain(|batch| batch.run_uid.as_ref() != uid.to_bytes());
             self.purged.push(uid);
         }
+    }
+
+    /// Adds some runs to the search index, or all of them.
+    fn index(&mut self, op: &Op) {
+        self.flush();
+        let is_last = op.pick.is_multiple_of(2);
+        let uids = self.runs.keys().chain(&self.purged).step_by(if is_last { 1 } else { 2 });
+        let index_runs = Some(log::IndexRuns { run_uids: uids.map(|uid| Bytes::copy_from_slice(&uid.to_bytes())).collect(), is_last });
+        self.push(&log::Record { term: self.term, index_runs, ..log::Record::default() }, RecordAnswer::Batches(Vec::new()));
     }
 
     /// Proposes a batch again that was already applied, as a faulty leader might.
@@ -334,6 +352,15 @@ impl World {
     }
 }
 
+/// Gives a workflow search values, if the format has them.
+fn searched(mut definition: Definition, format: Format) -> Definition {
+    if format >= Format::V5 {
+        let first = format!("${{steps['{}'].status}}", definition.steps[0].id);
+        definition.search = [("run".into(), "${run.id}".into()), ("first".into(), first)].into();
+    }
+    definition
+}
+
 /// Returns what a usage report adds to a budget that runs share; `None` for other events.
 fn metered(op: &Op, event: &Event) -> Option<log::MeteredUsage> {
     let EventKind::UsageReported { usage, .. } = &event.kind else { return None };
@@ -352,7 +379,7 @@ fn pick<T>(mut candidates: Vec<T>, op: &Op) -> Option<T> {
 
 /// Payloads are small, or sometimes larger than the cache accepts.
 fn payload(size: usize) -> Payload {
-    let size = if size.is_multiple_of(7) { 5000 } else { size };
+    let size = if size.is_multiple_of(7) { 5000 } else { size * 4 };
     Payload::json(&json!({ "data": "x".repeat(size) }))
 }
 
@@ -373,11 +400,11 @@ fn outcome(variant: u8) -> Outcome {
 
 fn definitions() -> Vec<Definition> {
     let chain = vec![
-        StepDefinition { with: Some(json!({ "n": 1 })), timeout: Some(Millis(40_000)), ..task("first", &[]) },
+        StepDefinition { with: Some(json!({ "n": "1".repeat(600) })), timeout: Some(Millis(40_000)), ..task("first", &[]) },
         wait("nap", &["first"]),
         StepDefinition { kind: Some(Kind::Set(json!({ "n": 2 }))), ..step("value", &["nap"]) },
         StepDefinition { condition: Some("false".into()), ..task("never", &["first"]) },
-        task("last", &["value"]),
+        StepDefinition { with: Some(json!("${steps.first.output}")), ..task("last", &["value"]) },
     ];
     let mut fan = vec![task("root", &[])];
     fan.extend((0..5).map(|n| StepDefinition { schedule_timeout: Some(Millis(20_000)), ..task(&format!("leaf{n}"), &["root"]) }));

@@ -8,7 +8,7 @@
 //! Written when the run ends, deleted when the run is removed or reopened. So each ended run has
 //! exactly one key.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
 use quorus_engine::{Millis, RunUid, Timestamp};
@@ -51,21 +51,21 @@ pub(crate) fn key(group: GroupId, ended_at: Timestamp, retention: Option<Millis>
     KeyWriter::new(group, Family::Expiry, 25).byte(class).time(time).uid(uid).finish()
 }
 
-/// Returns at most `limit` runs whose retention time is over at `now`, following `after`.
+/// Returns at most `limit` runs whose retention time ends within `times`, following `after`.
 /// `default` is the retention time of the cluster.
 pub(crate) fn due(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
-    now: Timestamp,
+    times: RangeInclusive<Timestamp>,
     default: Millis,
     after: Option<&Expired>,
     limit: usize,
 ) -> Result<ExpiryPage, StoreError> {
     let mut page = ExpiryPage::default();
-    let ended_until = Timestamp(now.0.saturating_sub_unsigned(default.0));
-    for (class, until) in [(OWN, now), (DEFAULT, ended_until)] {
+    for (class, retention) in [(OWN, Millis(0)), (DEFAULT, default)] {
+        let [since, until] = [times.start(), times.end()].map(|time| Timestamp(time.0.saturating_sub_unsigned(retention.0)));
         let begin = |class| KeyWriter::new(group, Family::Expiry, 9).byte(class);
-        let (mut from, _) = begin(class).range();
+        let mut from = begin(class).time(since).finish();
         if let Some(after) = after {
             // A key followed by a zero byte is the smallest key after it.
             from = from.max([after.place.as_ref(), &[0]].concat().into());
@@ -112,7 +112,7 @@ mod tests {
         let mut uids = Vec::new();
         let mut after = None;
         loop {
-            let page = due(&*disk, 3, Timestamp(200), Millis(100), after.as_ref(), 2).unwrap();
+            let page = due(&*disk, 3, Timestamp(i64::MIN)..=Timestamp(200), Millis(100), after.as_ref(), 2).unwrap();
             uids.extend(page.runs.iter().map(|run| run.uid.0));
             after = page.runs.last().cloned().or(after);
             if !page.more {

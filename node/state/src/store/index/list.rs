@@ -6,33 +6,34 @@
 //!
 //! Every shard orders its runs by start time (newest first) and then by uid. So one [`RunCursor`]
 //! is a position in the lists of all shards, and [`ListMerge`] merges these lists. If a filter
-//! selects few runs, a smaller index leads to their entries: see [`ListIndex`].
+//! selects few runs, a smaller index leads to their entries: `lookup` chooses it, and `scan` reads it.
 
+mod lookup;
 mod merge;
+mod scan;
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use bytes::Bytes;
-use prost::Message;
+use prost::{
+    Message,
+    encoding::{DecodeContext, decode_key, skip_field},
+};
 use quorus_engine::{RunHead, RunInfo, RunStatus, RunUid, Timestamp};
 use quorus_proto::log;
 use quorus_raft::GroupId;
 
 pub use self::merge::ListMerge;
-use super::listed::ListIndex;
+use self::scan::Scan;
 use crate::{
     codec,
-    query::{RunFilter, RunRow},
+    query::{Condition, RunFilter, RunRow},
     store::{StoreError, head, info, key::KeyReader, reader::Reader},
 };
 
 /// How many keys one call for one shard reads at most. If the filter matches few runs, the page may be short or even empty, and its
 /// cursor is the position at which to continue.
 pub const LIST_SCANNED_MAX: usize = 10_000;
-/// How many list entries are read together if a smaller index leads to them. The number rises with each part, because
-/// a page often needs only a few.
-const READ_TOGETHER_MIN: usize = 32;
-const READ_TOGETHER_MAX: usize = 512;
 
 /// A position in the list of runs: after this run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,8 +124,8 @@ impl RunCursor {
     }
 }
 
-/// Encodes the list entry of a run.
-pub(crate) fn encode(row: &RunRow) -> Bytes {
+/// Encodes the list entry of a run. It has the texts of errors only if the search index has the run.
+pub(crate) fn encode(row: &RunRow, indexed: bool) -> Bytes {
     let entry = log::RunListEntry {
         workflow: row.workflow.clone(),
         status: codec::run_status_to_proto(row.status).into(),
@@ -137,6 +138,10 @@ pub(crate) fn encode(row: &RunRow) -> Bytes {
         dry_run: row.dry_run,
         late: row.late,
         repaired: row.repaired,
+        over_budget: indexed && row.over_budget,
+        search: row.search.clone(),
+        errors: if indexed { row.errors.clone() } else { String::new() },
+        indexed,
     };
     entry.encode_to_vec().into()
 }
@@ -157,7 +162,21 @@ pub fn row_of(info: &RunInfo, head: &RunHead) -> RunRow {
         parent: info.parent.as_ref().map(|parent| parent.run_id.clone()).unwrap_or_default(),
         late: head.late_since.is_some(),
         repaired: !head.repairs.is_empty(),
+        over_budget: is_over_budget(head),
+        search: head.search.clone(),
+        errors: errors_of(head),
     }
+}
+
+/// The texts of a run's failures, one in each line: why it failed, why it needs attention, and what its repairs addressed.
+/// Replicas store the result, so it never changes.
+pub(crate) fn errors_of(head: &RunHead) -> String {
+    let attention = head.attention.as_ref();
+    let failures = head.failure.iter().chain(attention.and_then(|attention| attention.failure.as_ref()));
+    let mut lines: Vec<&str> = failures.flat_map(|failure| [failure.kind.as_str(), &failure.message]).collect();
+    lines.extend(attention.and_then(|attention| attention.step.as_ref()).map(|step| step.as_str()));
+    lines.extend(head.repairs.iter().flat_map(|repair| [repair.failure.step.as_str(), &repair.failure.kind]));
+    lines.join("\n")
 }
 
 /// Returns at most `limit` matching runs following `after`.
@@ -183,7 +202,7 @@ fn page_within(
         return Ok(page);
     }
     let runs = &mut page.runs;
-    page.next = scan(reader, group, filter, after, extent, |row| {
+    page.next = Scan::new(reader, group, filter)?.run(after, extent, |row| {
         runs.push(ListedRun { shard: group, cursor: RunCursor { started_at: row.started_at, uid: row.uid } });
         Ok(if runs.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
@@ -202,127 +221,13 @@ pub(crate) fn count(
     let mut total = 0;
     let by_status = &mut count.by_status;
     let mut extent = Extent { runs: usize::try_from(max).unwrap_or(usize::MAX), keys_left: LIST_SCANNED_MAX };
-    count.next = scan(reader, group, filter, after, &mut extent, |row| {
+    count.next = Scan::new(reader, group, filter)?.run(after, &mut extent, |row| {
         *by_status.entry(row.status).or_default() += 1;
         total += 1;
         Ok(if total < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     count.scanned = LIST_SCANNED_MAX - extent.keys_left;
     Ok(count)
-}
-
-/// Visits the matching runs following `after`, newest first, until the visitor stops or
-/// the extent has no keys left. Returns where to continue, if there is more.
-fn scan(
-    reader: &(impl Reader + ?Sized),
-    group: GroupId,
-    filter: &RunFilter,
-    after: Option<RunCursor>,
-    extent: &mut Extent,
-    mut visit: impl FnMut(RunRow) -> Result<ControlFlow<()>, StoreError>,
-) -> Result<Option<RunCursor>, StoreError> {
-    let source = ListIndex::of(filter);
-    let (mut from, end) = source.prefix(group, &filter.namespace).range();
-    let (youngest, oldest) = filter.started_between();
-    if let Some(youngest) = youngest {
-        from = from.max(source.prefix(group, &filter.namespace).time_reversed(youngest).finish());
-    }
-    if let Some(RunCursor { started_at, uid }) = after {
-        let seen = source.key(group, &filter.namespace, started_at, uid);
-        from = from.max([seen.as_ref(), &[0]].concat().into());
-    }
-    if from >= end {
-        return Ok(None);
-    }
-    if source != ListIndex::List {
-        return scan_index(reader, group, filter, source, (from, end), extent, visit);
-    }
-    let (mut next, mut last, mut enough) = (None, None, false);
-    reader.visit(&(from, end), |key, value| {
-        if enough || extent.keys_left == 0 {
-            next = last;
-            return Ok(ControlFlow::Break(()));
-        }
-        let cursor = parse(source, key)?;
-        if oldest.is_some_and(|oldest| cursor.started_at < oldest) {
-            return Ok(ControlFlow::Break(()));
-        }
-        extent.keys_left -= 1;
-        last = Some(cursor);
-        let row = row(reader, group, cursor, value)?;
-        if filter.matches(&row) {
-            enough = visit(row)?.is_break();
-        }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(next)
-}
-
-/// Does the same as [`scan`] with a range of a smaller index, whose keys lead to the list entries.
-fn scan_index(
-    reader: &(impl Reader + ?Sized),
-    group: GroupId,
-    filter: &RunFilter,
-    source: ListIndex<'_>,
-    (mut from, end): (Bytes, Bytes),
-    extent: &mut Extent,
-    mut visit: impl FnMut(RunRow) -> Result<ControlFlow<()>, StoreError>,
-) -> Result<Option<RunCursor>, StoreError> {
-    let (_, oldest) = filter.started_between();
-    let mut together = extent.runs.clamp(1, READ_TOGETHER_MIN);
-    loop {
-        together = together.min(extent.keys_left);
-        // Find one more run, to know whether there are more.
-        let mut runs = Vec::with_capacity(together + 1);
-        reader.visit(&(from, end.clone()), |key, _| {
-            let run = parse(source, key)?;
-            if oldest.is_some_and(|oldest| run.started_at < oldest) {
-                return Ok(ControlFlow::Break(()));
-            }
-            runs.push(run);
-            Ok(if runs.len() > together { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        let more = runs.len() > together;
-        runs.truncate(together);
-        extent.keys_left -= runs.len();
-        let Some(last) = runs.last().copied() else { return Ok(None) };
-        for (run, row) in runs.iter().zip(rows(reader, group, &filter.namespace, &runs)?) {
-            if filter.matches(&row) && visit(row)?.is_break() {
-                return Ok(Some(*run).filter(|run| more || *run != last));
-            }
-        }
-        if !more || extent.keys_left == 0 {
-            return Ok(Some(last).filter(|_| more));
-        }
-        from = [source.key(group, &filter.namespace, last.started_at, last.uid).as_ref(), &[0]].concat().into();
-        together = (together * 2).clamp(READ_TOGETHER_MIN, READ_TOGETHER_MAX);
-    }
-}
-
-/// Reads the list entries of these runs, which are in the order of the list.
-fn rows(reader: &(impl Reader + ?Sized), group: GroupId, namespace: &str, runs: &[RunCursor]) -> Result<Vec<RunRow>, StoreError> {
-    let key = |run: &RunCursor| ListIndex::List.key(group, namespace, run.started_at, run.uid);
-    let mut rows = Vec::with_capacity(runs.len());
-    let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(rows) };
-    // A part of the list is read several times as fast as single entries, unless it has many other runs.
-    let (mut left, mut wanted, mut others) = (runs, key(first), 0);
-    let end = [key(last).as_ref(), &[0]].concat().into();
-    reader.visit(&(wanted.clone(), end), |key_found, value| {
-        let Some((run, rest)) = left.split_first() else { return Ok(ControlFlow::Break(())) };
-        if wanted.as_ref() == key_found {
-            rows.push(row(reader, group, *run, value)?);
-            left = rest;
-            wanted = rest.first().map(&key).unwrap_or_default();
-        } else {
-            others += 1;
-        }
-        Ok(if left.is_empty() || others > runs.len() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-    for run in left {
-        let entry = reader.read(&key(run))?.ok_or(StoreError::Missing { what: "list entry", uid: run.uid })?;
-        rows.push(row(reader, group, *run, &entry)?);
-    }
-    Ok(rows)
 }
 
 /// Returns a run without its payloads and steps.
@@ -332,11 +237,43 @@ pub fn summary(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid) -> 
     Ok(Some(RunSummary { info, head }))
 }
 
+/// The parts of list entries that a filter reads. The others stay empty, because decoding them would take most of the time.
+#[derive(Clone, Copy)]
+struct Needed {
+    labels: bool,
+    search: bool,
+    errors: bool,
+}
+
+impl Needed {
+    fn by(filter: &RunFilter) -> Self {
+        let errors = filter.words().next().is_some();
+        let labels = errors || filter.conditions.iter().any(|condition| matches!(condition, Condition::Label { .. }));
+        let search = errors || filter.conditions.iter().any(|condition| matches!(condition, Condition::SearchValue { .. }));
+        Self { labels, search, errors }
+    }
+
+    fn decode(self, mut bytes: &[u8]) -> Result<log::RunListEntry, prost::DecodeError> {
+        let mut entry = log::RunListEntry::default();
+        while !bytes.is_empty() {
+            let (number, wire_type) = decode_key(&mut bytes)?;
+            // These are the numbers of the fields in `state.proto`.
+            if [(5, self.labels), (9, self.search), (11, self.errors)].contains(&(number, false)) {
+                skip_field(wire_type, number, &mut bytes, DecodeContext::default())?;
+            } else {
+                entry.merge_field(number, wire_type, &mut bytes, DecodeContext::default())?;
+            }
+        }
+        Ok(entry)
+    }
+}
+
 /// Decodes a list entry. Entries of older versions lack some fields, which are then read from the
 /// head and the info of the run.
-fn row(reader: &(impl Reader + ?Sized), group: GroupId, cursor: RunCursor, value: &[u8]) -> Result<RunRow, StoreError> {
-    let entry: log::RunListEntry = codec::decode("run list entry", Bytes::copy_from_slice(value))?;
-    if entry.run_id.is_empty() {
+fn row(reader: &(impl Reader + ?Sized), group: GroupId, cursor: RunCursor, value: &[u8], needed: Needed) -> Result<RunRow, StoreError> {
+    let entry = needed.decode(value).map_err(|source| codec::CodecError::Malformed { what: "run list entry", source })?;
+    let has_errors = !entry.error_type.is_empty() || entry.repaired || entry.status() == log::RunStatus::NeedsAttention;
+    if entry.run_id.is_empty() || (needed.errors && has_errors && !entry.indexed) {
         let RunSummary { info, head } =
             summary(reader, group, cursor.uid)?.ok_or(StoreError::Missing { what: "head or info", uid: cursor.uid })?;
         return Ok(row_of(&info, &head));
@@ -355,19 +292,21 @@ fn row(reader: &(impl Reader + ?Sized), group: GroupId, cursor: RunCursor, value
         parent: entry.parent,
         late: entry.late,
         repaired: entry.repaired,
+        over_budget: entry.over_budget,
+        search: entry.search,
+        errors: entry.errors,
     })
 }
 
-fn parse(source: ListIndex<'_>, key: &[u8]) -> Result<RunCursor, StoreError> {
-    let mut reader = KeyReader::new(key)?;
-    reader.text()?;
-    if matches!(source, ListIndex::Workflow(_)) {
-        reader.text()?;
-    }
-    let started_at = reader.time_reversed()?;
-    let uid = reader.uid()?;
-    reader.end()?;
-    Ok(RunCursor { started_at, uid })
+/// Reads the position of a run from its key in the list, or in an index that leads to the list.
+pub(super) fn position(key: &[u8]) -> Result<RunCursor, StoreError> {
+    let mut reader = KeyReader::new(key)?.last_bytes(8 + 16);
+    Ok(RunCursor { started_at: reader.time_reversed()?, uid: reader.uid()? })
+}
+
+/// True while a used-up budget holds a run.
+pub(crate) fn is_over_budget(head: &RunHead) -> bool {
+    head.spent.is_some() && !head.status.is_final()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use quorus_engine::{RunUid, Timestamp};
 use quorus_raft::GroupId;
 
+use super::search::Field;
 use crate::{
     query::RunFilter,
     store::{
@@ -36,10 +37,12 @@ pub(crate) enum ListIndex<'a> {
     Open,
     /// The index of the runs of this workflow.
     Workflow(&'a str),
+    /// The part of the search index with the runs that have this value.
+    Search(Field<'a>, &'a str),
 }
 
 impl<'a> ListIndex<'a> {
-    /// Returns the smallest index with all runs that can match. Active runs are few compared to
+    /// Returns the smallest index with all runs that can match, apart from the search index. Active runs are few compared to
     /// stored ones, so their index is preferred.
     pub(crate) fn of(filter: &'a RunFilter) -> Self {
         if filter.only_open() {
@@ -58,6 +61,7 @@ impl<'a> ListIndex<'a> {
             Self::List => begin(Family::List, 0),
             Self::Open => begin(Family::OpenRun, 0),
             Self::Workflow(workflow) => begin(Family::WorkflowRun, workflow.len() + 1).text(workflow),
+            Self::Search(field, value) => field.prefix(group, namespace, value).byte(0),
         }
     }
 
@@ -86,18 +90,23 @@ pub(crate) fn count_open_by_namespace(
     group: GroupId,
     max: u64,
 ) -> Result<BTreeMap<String, u64>, StoreError> {
-    let (mut from, end) = KeyWriter::new(group, Family::OpenRun, 0).range();
-    let mut counts = BTreeMap::new();
+    let count = |namespace: String| count_open(reader, group, &namespace, max).map(|count| (namespace, count));
+    namespaces(reader, group, Family::OpenRun)?.into_iter().map(count).collect()
+}
+
+/// The namespaces in a family whose keys begin with one. Reads one key of each.
+pub(crate) fn namespaces(reader: &(impl Reader + ?Sized), group: GroupId, family: Family) -> Result<Vec<String>, StoreError> {
+    let (mut from, end) = KeyWriter::new(group, family, 0).range();
+    let mut found = Vec::new();
     loop {
         let mut next = None;
         reader.visit(&(from, end.clone()), |key, _| {
             next = Some(KeyReader::new(key)?.text()?);
             Ok(ControlFlow::Break(()))
         })?;
-        let Some(namespace) = next else { return Ok(counts) };
-        (_, from) = ListIndex::Open.prefix(group, &namespace).range();
-        let count = count_open(reader, group, &namespace, max)?;
-        counts.insert(namespace, count);
+        let Some(namespace) = next else { return Ok(found) };
+        (_, from) = KeyWriter::new(group, family, namespace.len() + 1).text(&namespace).range();
+        found.push(namespace);
     }
 }
 

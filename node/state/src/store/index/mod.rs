@@ -5,4 +5,5 @@ pub mod list;
 pub(crate) mod listed;
 pub(crate) mod open;
 pub mod place;
+pub(crate) mod search;
 pub(crate) mod timer;

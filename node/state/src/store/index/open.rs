@@ -93,8 +93,9 @@ pub(crate) fn visit(
         let paused = head.paused_by.is_some();
         let held = head.status == RunStatus::NeedsAttention || head.spent.is_some();
         let mut flow = ControlFlow::Continue(());
-        step::visit(reader, group, uid, |step, state| {
-            if is_open(&state) {
+        step::visit(reader, group, uid, |step, row| {
+            if is_open(&row.0) {
+                let state = step::with_values(reader, group, uid, row)?;
                 let (namespace, run_id) = (info.namespace.clone(), info.run_id.clone());
                 flow = visit(OpenStep {
                     uid,
@@ -109,7 +110,7 @@ pub(crate) fn visit(
                     state,
                 });
             }
-            flow
+            Ok(flow)
         })?;
         Ok(flow)
     })

@@ -86,10 +86,14 @@ pub(crate) fn page(
     Ok(timers)
 }
 
-/// Returns the first timer that is due later than `time`.
-pub(crate) fn first_after(reader: &(impl Reader + ?Sized), group: GroupId, time: Timestamp) -> Result<Option<Timer>, StoreError> {
-    let from = prefix_end(&KeyWriter::new(group, Family::Timer, 8).time(time).finish());
-    let (_, end) = KeyWriter::new(group, Family::Timer, 0).range();
+/// Returns the first timer that is due later than `time`, and not later than `until`.
+pub(crate) fn first_after(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    time: Timestamp,
+    until: Timestamp,
+) -> Result<Option<Timer>, StoreError> {
+    let [from, end] = [time, until].map(|time| prefix_end(&KeyWriter::new(group, Family::Timer, 8).time(time).finish()));
     let mut first = None;
     if from < end {
         reader.visit(&(from, end), |key, _| {

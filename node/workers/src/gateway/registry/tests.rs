@@ -71,6 +71,16 @@ fn the_only_room_goes_where_tasks_wait() {
 }
 
 #[test]
+fn a_worker_that_stops_during_a_recall_keeps_no_credit_at_a_leader() {
+    let mut world = World::with_leaders(&[1], 4);
+    world.link(2);
+    assert_eq!(world.told(1), (4, 2));
+    world.registry.set_capacity(1, 0);
+    world.give_back(1, 2);
+    assert_eq!((world.told(1), world.told(2)), ((0, 2), (0, 0)));
+}
+
+#[test]
 fn all_room_goes_to_the_only_node_that_leads() {
     let mut world = World::new(4);
     assert_eq!((world.told(1), world.told(2)), ((2, 0), (2, 0)));

@@ -7,7 +7,10 @@ use super::*;
 use crate::{
     codec::HeadNotes,
     query::{Condition, Pattern, tests},
-    store::testing::disk_with,
+    store::{
+        index::{listed::ListIndex, search},
+        testing::disk_with,
+    },
 };
 
 fn run(started_at: i64, uid: u128) -> RunSummary {
@@ -32,7 +35,8 @@ fn run(started_at: i64, uid: u128) -> RunSummary {
 /// A disk with the list entries of these runs.
 fn disk(runs: &[RunSummary]) -> Arc<dyn Disk> {
     disk_with(
-        runs.iter().map(|RunSummary { info, head }| (ListIndex::List.key(1, "ns", head.started_at, info.uid), encode(&row_of(info, head)))),
+        runs.iter()
+            .map(|RunSummary { info, head }| (ListIndex::List.key(1, "ns", head.started_at, info.uid), encode(&row_of(info, head), false))),
     )
 }
 
@@ -45,7 +49,9 @@ fn listed(rows: &[RunRow]) -> Arc<dyn Disk> {
 fn in_shards(rows: &[RunRow], shards: u32) -> Arc<dyn Disk> {
     disk_with(rows.iter().zip((1..=shards).cycle()).flat_map(|(row, shard)| {
         let key = |source: ListIndex<'_>| source.key(shard, "ns", row.started_at, row.uid);
-        let mut keys = vec![(key(ListIndex::List), encode(row)), (key(ListIndex::Workflow(&row.workflow)), Bytes::new())];
+        let mut keys = vec![(key(ListIndex::List), encode(row, true)), (key(ListIndex::Workflow(&row.workflow)), Bytes::new())];
+        keys.extend(search::entries(row, &row.search).map(|(field, value)| (key(ListIndex::Search(field, value)), Bytes::new())));
+        keys.push((search::coverage_key(shard), search::encode(search::Coverage::AllRuns)));
         if !row.status.is_final() {
             keys.push((key(ListIndex::Open), Bytes::new()));
         }
@@ -127,12 +133,19 @@ proptest! {
         let mut expected: Vec<&RunRow> = rows.iter().filter(|row| filter.matches(row)).collect();
         expected.sort_by_key(|row| RunCursor { started_at: row.started_at, uid: row.uid });
         let mut found = Vec::new();
-        let next = scan(&*disk, 1, &filter, None, &mut Extent { runs: 1, keys_left: LIST_SCANNED_MAX }, |row| {
+        let next = Scan::new(&*disk, 1, &filter).unwrap().run(None, &mut Extent { runs: 1, keys_left: LIST_SCANNED_MAX }, |row| {
             found.push(row);
             Ok(ControlFlow::Continue(()))
         });
         prop_assert_eq!(next.unwrap(), None);
-        prop_assert!(found.iter().eq(expected.iter().copied()));
+        let Needed { labels, search, errors } = Needed::by(&filter);
+        let needed = |row: &&RunRow| RunRow {
+            labels: if labels { row.labels.clone() } else { BTreeMap::new() },
+            search: if search { row.search.clone() } else { BTreeMap::new() },
+            errors: if errors { row.errors.clone() } else { String::new() },
+            ..(*row).clone()
+        };
+        prop_assert_eq!(found, expected.iter().map(needed).collect::<Vec<_>>());
 
         let (mut by_status, mut after) = (BTreeMap::<RunStatus, u64>::new(), None);
         loop {
@@ -220,7 +233,7 @@ fn a_page_costs_as_much_with_100_000_runs_as_with_100_and_a_search_finds_the_old
             if uid == 0 {
                 info.labels.insert("team".to_owned(), "payments".to_owned());
             }
-            (ListIndex::List.key(1, "ns", head.started_at, info.uid), encode(&row_of(&info, &head)))
+            (ListIndex::List.key(1, "ns", head.started_at, info.uid), encode(&row_of(&info, &head), false))
         }))
     };
     let (small, large) = (disk_of(100), disk_of(100_000));
@@ -285,4 +298,60 @@ fn an_entry_of_an_older_version_is_completed_from_the_state() {
     let with_label = |value: &str| Condition::Label { name: "third".into(), negated: false, any: vec![Pattern::Exact(value.into())] };
     assert_eq!(all(&*disk, &filter().and(with_label("true")), 5), [15]);
     assert_eq!(all(&*disk, &filter().and(with_label("false")), 5), [0u128; 0]);
+}
+
+#[test]
+fn the_search_index_finds_rare_and_common_runs_without_reading_the_others() {
+    const RUNS: u128 = 6_000;
+    let row = |uid: u128| RunRow {
+        uid: RunUid(uid),
+        run_id: format!("{}-{uid}", if uid < 300 { "old" } else { "new" }),
+        workflow: if uid == 9 { "rare" } else { "common" }.into(),
+        parent: if uid == 11 { "old-1".into() } else { String::new() },
+        labels: [("env".into(), "prod".into()), ("host".into(), format!("db-{uid}"))].into(),
+        search: [("customer".into(), format!("c{}", uid % 2_000))].into(),
+        started_at: Timestamp(uid as i64),
+        ..RunRow::default()
+    };
+    let rows: Vec<RunRow> = (0..RUNS).map(row).collect();
+    let disk = listed(&rows);
+    let filters = [
+        "id=old-7",
+        "id=old-7*",
+        "id=old-*",
+        "id=new-*",
+        "id=old-1*,old-12*,new-5999",
+        "parent=old-1",
+        "label.host=db-17",
+        "label.env=prod",
+        "label.env=prod workflow=rare",
+        "label.env=prod workflow=common search.customer=c7",
+        "label.env=prod id=old-* started<@100",
+        "search.customer=c199*",
+        "search.customer",
+        "label.missing",
+    ];
+    for text in filters {
+        let filter = crate::query::parse("ns", text, Timestamp(0)).unwrap();
+        let expected: Vec<u128> = rows.iter().rev().filter(|row| filter.matches(row)).map(|row| row.uid.0).collect();
+        assert_eq!(all(&*disk, &filter, 500), expected, "{text}");
+        let reader = Counting::new(&*disk);
+        assert_eq!(page(&reader, 1, &filter, None, 20).unwrap().runs.len(), expected.len().min(20), "{text}");
+        assert!(reader.keys.get() < 700, "{text}: {} keys", reader.keys.get());
+    }
+}
+
+#[test]
+fn a_run_that_the_search_index_lacks_is_found_by_its_error() {
+    let RunSummary { info, mut head } = run(7, 15);
+    head.failure = Some(quorus_engine::Failure { kind: "Down".into(), message: "connection refused".into(), ..Default::default() });
+    let disk = disk_with([
+        (info::key(1, info.uid), codec::encode_info_without_input(&info)),
+        (head::key(1, info.uid), codec::encode_head(&head, HeadNotes::default())),
+        (ListIndex::List.key(1, "ns", head.started_at, info.uid), encode(&row_of(&info, &head), false)),
+        (search::coverage_key(1), search::encode(search::Coverage::NewRuns)),
+    ]);
+    for text in ["refused", "id=run-1*", "label.third=true"] {
+        assert_eq!(all(&*disk, &crate::query::parse("ns", text, Timestamp(0)).unwrap(), 5), [15], "{text}");
+    }
 }

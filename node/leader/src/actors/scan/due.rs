@@ -14,26 +14,28 @@ const FIRED_AT_ONCE: usize = 500;
 /// Maximum number of timers that one scan looks at.
 const LOOKED_AT_ONCE: usize = 2_000;
 /// Maximum number of timers that are read from the index at a time.
-pub(super) const PAGE: usize = 500;
+pub(in crate::actors) const PAGE: usize = 500;
 
 /// The timer after which the next scan begins; `None` to begin with the first timer.
 #[derive(Debug, Default)]
-pub(super) struct Cursor(Option<Timer>);
+pub(in crate::actors) struct Cursor(Option<Timer>);
 
 /// The result of a scan of the due timers.
 #[derive(Debug)]
-pub(super) struct DueScan {
+pub(in crate::actors) struct DueScan {
     /// Timers to fire now, earliest first.
-    pub(super) due: Vec<TimerEntry>,
+    pub(in crate::actors) due: Vec<TimerEntry>,
     /// The shortest time that one of the waiting timers still has to wait.
-    pub(super) next: Option<Duration>,
+    pub(in crate::actors) next: Option<Duration>,
     /// Whether the scan reached the last due timer.
-    pub(super) end: ScanEnd,
+    pub(in crate::actors) end: ScanEnd,
+    /// True if the scan began with the first timer.
+    pub(in crate::actors) is_from_start: bool,
 }
 
 /// Whether a scan of the due timers reached the last one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ScanEnd {
+pub(in crate::actors) enum ScanEnd {
     /// The scan stopped at a limit. More timers may be due after it.
     More,
     /// The scan reached the last due timer, but had started in the middle.
@@ -45,12 +47,14 @@ pub(super) enum ScanEnd {
 impl Cursor {
     /// Scans the due timers. `page` returns at most [`PAGE`] of them after the given timer, in
     /// order. `waits` returns how long a timer still has to wait, or `None` if it fires now.
-    pub(super) fn scan(
+    pub(in crate::actors) fn scan(
         &mut self,
         mut page: impl FnMut(Option<&Timer>) -> Result<Vec<TimerEntry>, StoreError>,
         mut waits: impl FnMut(&Timer) -> Option<Duration>,
     ) -> Result<DueScan, StoreError> {
-        let mut scan = DueScan { due: Vec::new(), next: None, end: if self.0.is_none() { ScanEnd::All } else { ScanEnd::Last } };
+        let is_from_start = self.0.is_none();
+        let mut scan =
+            DueScan { due: Vec::new(), next: None, end: if is_from_start { ScanEnd::All } else { ScanEnd::Last }, is_from_start };
         let mut looked_at = 0;
         loop {
             let entries = page(self.0.as_ref())?;

@@ -1,0 +1,83 @@
+//! Tests that a large input or output is stored once, and is read back wherever it belongs.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorus_engine::{Event, EventKind, Outcome, Payload, RunUid, StepStatus, Timestamp};
+use quorus_proto::log;
+
+use super::{
+    fencing::{batch, start},
+    requests::{apply, shard},
+    shard::GROUP,
+};
+use crate::{codec::encode_event_of, store::reader::Reader};
+
+fn payload(byte: u8, bytes: usize) -> Option<Payload> {
+    Some(Payload { data: vec![byte; bytes].into(), encoding: "raw".into() })
+}
+
+fn queued(step: &str, input: Option<Payload>) -> EventKind {
+    EventKind::StepQueued { step: step.into(), input, queue: "q".into(), priority: 3, schedule_deadline: None, step_deadline: None }
+}
+
+fn decision(expected_seq: u64, kinds: &[EventKind]) -> log::RunBatch {
+    let mut values = Vec::new();
+    let events = kinds.iter().map(|kind| encode_event_of(&Event { time: Timestamp(1), kind: kind.clone() }, &mut values)).collect();
+    log::RunBatch { events, values, ..batch(1, expected_seq, &[]) }
+}
+
+#[test]
+fn an_output_that_many_steps_get_is_stored_once() {
+    const BYTES: usize = 100_000;
+    let mut shard = shard();
+    let (first, output) = (start(1), payload(1, BYTES));
+    let seq = first.events.len() as u64;
+    let outcome = Outcome::Succeeded(output.clone());
+    let (status, step) = (StepStatus::Succeeded, || "out".into());
+    let mut kinds = vec![
+        EventKind::AttemptEnded { step: step(), attempt: 1, outcome, retry_at: None, in_doubt: false },
+        EventKind::StepEnded {
+            step: step(),
+            status,
+            output: output.clone(),
+            failure: None,
+            skip: None,
+            handled: false,
+            undo: false,
+            keeps_items: false,
+        },
+    ];
+    kinds.extend((0..20).map(|number| queued(&format!("in{number}"), output.clone())));
+    apply(&mut shard, vec![first, decision(seq, &kinds)]);
+
+    let mut stored = 0;
+    let all = (Bytes::copy_from_slice(&GROUP.to_be_bytes()), Bytes::copy_from_slice(&(GROUP + 1).to_be_bytes()));
+    let count = |_: &[u8], value: &[u8]| {
+        stored += value.len();
+        Ok(ControlFlow::Continue(()))
+    };
+    shard.disk.view().visit(&all, count).unwrap();
+    assert!(stored < BYTES + BYTES / 10, "{stored} bytes");
+
+    let steps = shard.store.load_run(RunUid(1)).unwrap().unwrap().steps;
+    assert_eq!((&steps[&step()].output, &steps[&"in19".into()].input), (&output, &output));
+    let history = shard.store.history(RunUid(1), seq + 1, 100).unwrap();
+    assert_eq!(history.into_iter().map(|(_, event)| event.kind).collect::<Vec<_>>(), kinds);
+    assert_eq!(shard.store.history_within(RunUid(1), seq + 1, 100, 3 * BYTES).unwrap().len(), 2, "a page counts each copy");
+}
+
+#[test]
+fn an_input_that_replaces_a_value_is_read_back_whatever_its_size() {
+    let inputs = [payload(1, 600), payload(2, 0), payload(3, 5_000), payload(4, 700), payload(5, 3), payload(6, 600), payload(7, 0)];
+    let mut shard = shard();
+    let first = start(1);
+    let seq = first.events.len() as u64;
+    apply(&mut shard, vec![first]);
+    for (input, seq) in inputs.into_iter().zip((seq..).step_by(2)) {
+        apply(&mut shard, vec![decision(seq, &[queued("b", input.clone())])]);
+        // Only the first event of a generation has the input.
+        apply(&mut shard, vec![decision(seq + 1, &[queued("b", None)])]);
+        assert_eq!(shard.store.step(RunUid(1), &"b".into()).unwrap().unwrap().input, input);
+    }
+}
