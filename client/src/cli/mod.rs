@@ -26,7 +26,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::{
     automation::{calendars, notifiers, schedules, triggers},
-    base::{Failure, Globals, failure, help, slips},
+    base::{Failure, Globals, failure, help, latest, namespaces, slips},
     cluster::{backup, nodes, restore},
     definitions::{apply, diff, import, init, plan, schema, templates, validate, workflows},
     flow::{concurrency, limits, queues, workers},
@@ -58,7 +58,7 @@ enum Command {
     Try(trial::Args),
     /// Check workflow definitions without a cluster
     Validate(validate::Args),
-    /// Show what a run of a workflow would do; needs no cluster
+    /// Show what a run of a workflow would do; needs no cluster; checks --input against its schema
     Plan(plan::Args),
     /// Explain a part of definitions, for example step.retry
     Explain(schema::ExplainArgs),
@@ -85,6 +85,9 @@ enum Command {
     /// Delete the files of removed runs; `runs files` lists and fetches files
     #[command(subcommand)]
     Files(files::Command),
+    /// List the namespaces that are in use
+    #[command(subcommand, visible_alias = "namespace")]
+    Namespaces(namespaces::Command),
     /// Add up the runs and costs of a period, beside those of the period before
     #[command(after_help = report::EXAMPLES)]
     Report(report::Args),
@@ -222,13 +225,21 @@ impl Command {
 
 /// Parses the arguments, runs the command, and returns the exit code.
 pub(crate) fn main() -> ExitCode {
-    let parsed = help::with_groups(Cli::command()).try_get_matches().and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
-    let Cli { command, globals } = match parsed {
-        Ok(cli) => cli,
-        Err(error) => return unreadable(&error),
+    // The arguments may not be valid UTF-8, which the parser reports.
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
+    if arguments.first().is_some_and(|first| first == completions::names::COMMAND) {
+        return completions::names::run(&arguments[1..]);
+    }
+    let mut program = help::with_groups(Cli::command());
+    let parsed = program
+        .try_get_matches_from_mut(std::env::args_os())
+        .and_then(|mut matches| Ok((latest::names_in(&program, &matches), Cli::from_arg_matches_mut(&mut matches)?)));
+    let (names, Cli { command, globals }) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => return unreadable(&error, &arguments),
     };
     let mut globals = globals.settled();
-    globals.apply_color();
+    globals.apply_style();
     if command.asks_a_cluster()
         && let Err(failure) = globals.resolve()
     {
@@ -244,7 +255,9 @@ pub(crate) fn main() -> ExitCode {
                         globals.session = login::session(&globals).await;
                     }
                 }
-                run(command, &globals).await
+                let ids = latest::find(names, &globals).await?;
+                let command = if ids.is_empty() { command } else { with_ids(&ids)? };
+                run(command, &globals).await.map_err(|failure| failure.with_ids(&ids))
             });
             // Attempts of a worker that has given up kill their commands when they are dropped, so the process has to live
             // until then. One of the threads may still be reading stdin, so the wait is short.
@@ -259,13 +272,17 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
+/// Parses the arguments again, with ids in the place of names such as `@latest`.
+fn with_ids(ids: &latest::Ids) -> Result<Command, Failure> {
+    let parsed = latest::reading(Cli::command(), ids).try_get_matches().and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
+    parsed.map(|cli| cli.command).map_err(|error| Failure::usage(error.to_string()))
+}
+
 /// Handles arguments that can't be parsed, and requests for help.
-fn unreadable(error: &clap::Error) -> ExitCode {
+fn unreadable(error: &clap::Error, arguments: &[String]) -> ExitCode {
     // Printing fails only if nobody reads the output.
     let _ = error.print();
-    // The arguments may not be valid UTF-8, which may also be the reason of the error.
-    let arguments: Vec<String> = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
-    if let Some(hint) = slips::hint(error, &Cli::command(), &arguments) {
+    if let Some(hint) = slips::hint(error, &Cli::command(), arguments) {
         term::note(&format!("\n{}", failure::hint_line(&hint)));
     }
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(quorus_client::exit_code::USAGE))
@@ -289,6 +306,7 @@ async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
         Command::Start(args) => start::run(args, globals).await,
         Command::Runs(command) => runs::run(command, globals).await,
         Command::Files(command) => files::run(command, globals).await,
+        Command::Namespaces(command) => namespaces::run(command, globals).await,
         Command::Report(args) => report::run(args, globals).await,
         Command::Schedules(command) => schedules::run(command, globals).await,
         Command::Calendars(command) => calendars::run(command, globals).await,

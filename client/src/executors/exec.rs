@@ -249,8 +249,8 @@ async fn store_outputs(
     folder: &StepFolder,
     has_failed: bool,
 ) -> Result<BTreeMap<String, StoredFile>, FileError> {
-    let (origin, on_retry) = (Origin::of(context), |error: &FileError| context.log(format!("{error}; trying again")));
-    with_progress(context, storage.store_outputs_with(&origin, files, folder.path(), has_failed, &on_retry)).await
+    let (origin, report) = (Origin::of(context), |problem| context.log(problem));
+    with_progress(context, storage.store_outputs_with(&origin, files, folder.path(), has_failed, &report)).await
 }
 
 /// The files that a command has left before it failed. An error is only logged, because it must not hide that failure.

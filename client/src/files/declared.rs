@@ -86,10 +86,7 @@ impl Files {
     }
 
     pub(super) fn check_outputs(&self) -> Result<(), FileError> {
-        if self.outputs.len() > OUTPUTS_MAX {
-            let message = format!("`files.out` has {} names, more than {OUTPUTS_MAX}; put the files into a folder", self.outputs.len());
-            return Err(FileError::new(FileErrorKind::InvalidInput, message));
-        }
+        check_count(self.outputs.len())?;
         let mut seen = BTreeSet::new();
         for name in &self.outputs {
             check_name(OUT, name)?;
@@ -115,19 +112,29 @@ impl Files {
         Ok(found)
     }
 
-    /// The names of the outputs, with each pattern replaced by the entries of `out/` that it matches.
-    pub(super) fn outputs_among(&self, entries: &BTreeSet<String>) -> Result<Vec<String>, FileError> {
+    /// The names of the outputs, with each pattern replaced by the entries of `out/` that it matches. There is an error for each
+    /// name that is refused, and one for those that are too many. Names that the step spells out are never too many.
+    pub(super) fn outputs_among(&self, entries: &BTreeSet<String>) -> Vec<Result<String, FileError>> {
         let options = glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
-        let mut names = BTreeSet::new();
+        let (mut named, mut matched) = (BTreeSet::new(), BTreeSet::new());
         for name in &self.outputs {
             match Pattern::new(name).ok().filter(|_| name.contains(['*', '?']) && !entries.contains(name)) {
-                Some(pattern) => names.extend(entries.iter().filter(|entry| pattern.matches_with(entry, options))),
-                None => drop(names.insert(name)),
+                Some(pattern) => matched.extend(entries.iter().filter(|entry| pattern.matches_with(entry, options))),
+                None => drop(named.insert(name)),
             }
         }
-        let found = Self { outputs: names.into_iter().cloned().collect(), ..Self::default() };
-        found.check_outputs().map(|()| found.outputs)
+        let all: Vec<_> = named.iter().chain(matched.difference(&named)).collect();
+        let names = all.iter().take(OUTPUTS_MAX).map(|name| check_name(OUT, name).map(|()| name.to_string()));
+        check_count(all.len()).err().map(Err).into_iter().chain(names).collect()
     }
+}
+
+fn check_count(outputs: usize) -> Result<(), FileError> {
+    if outputs <= OUTPUTS_MAX {
+        return Ok(());
+    }
+    let message = format!("`files.out` has {outputs} names, more than {OUTPUTS_MAX}; put the files into a folder");
+    Err(FileError::new(FileErrorKind::InvalidInput, message))
 }
 
 /// `each` is the name of each member of a folder, with a `*` for its number or its key.

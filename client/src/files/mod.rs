@@ -10,6 +10,7 @@
 //! - `declared.rs` is what a step names in `with.files`. `storage.rs` fetches its inputs and stores its outputs.
 //! - `transfer.rs` moves the bytes. `archive.rs` turns a folder into a tar file, and back.
 //! - `runs.rs` lists and deletes the files of runs. `whole_log.rs` keeps a log that nodes cut.
+//! - `from_node.rs` fetches a file through the cluster, for people without access to the storage.
 //!
 //! Invariants:
 //! - Each upload has a URL of its own, so no attempt overwrites the file of another one.
@@ -19,6 +20,7 @@
 mod archive;
 mod declared;
 mod error;
+mod from_node;
 mod runs;
 mod step_folder;
 mod storage;
@@ -29,6 +31,7 @@ mod whole_log;
 
 pub use declared::{Files, NAME_BYTES_MAX, OUTPUTS_MAX, StoredFile};
 pub use error::{FileError, FileErrorKind};
+pub use from_node::fetch_from_node;
 pub use runs::{Origin, RunFiles, StoredRun};
 pub(crate) use step_folder::StepFolder;
 pub use storage::Storage;

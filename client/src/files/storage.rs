@@ -80,42 +80,36 @@ impl Storage {
 
     /// Fetches a file or a folder. It appears at `path` only when it is complete and verified. The parent of `path` must exist.
     pub async fn fetch(&self, file: &StoredFile, path: &Path) -> Result<(), FileError> {
-        let unwritable = |error: io::Error| FileError::local("write", path, &error);
-        let beside = tempfile::Builder::new().prefix(".quorus-").tempdir_in(path.parent().unwrap_or(path)).map_err(unwritable)?;
-        let mut fetched = beside.path().join("file");
-        self.download(file, archive::create(&fetched, file.executable).map_err(unwritable)?, path).await?;
-        let (is_folder, path) = (file.folder, path.to_owned());
-        blocking(move || {
-            if is_folder {
-                let unpacked = beside.path().join("folder");
-                archive::unpack(&fetched, &unpacked)?;
-                fetched = unpacked;
-            }
-            fs::rename(&fetched, &path).map_err(|error| FileError::local("write", &path, &error))
-        })
-        .await
+        put_in_place(file, path, |to| self.download(file, to, path)).await
     }
 
     /// Stores the outputs that a step has left in `out/` of its folder. If one is missing or refused, none is stored.
     /// While the storage is unavailable, this tries again for a minute.
     pub async fn store_outputs(&self, origin: &Origin, files: &Files, folder: &Path) -> Result<BTreeMap<String, StoredFile>, FileError> {
-        self.store_outputs_with(origin, files, folder, false, &|error| tracing::warn!(%error, "an output is sent again")).await
+        self.store_outputs_with(origin, files, folder, false, &|problem| tracing::warn!(problem, "storing outputs")).await
     }
 
-    /// Like [`Storage::store_outputs`]. If the command `has_failed`, outputs may be missing. `on_retry` gets each error after
-    /// which it tries again.
+    /// Like [`Storage::store_outputs`]. If the command `has_failed`, outputs may be missing, and those that are refused
+    /// are left out. `report` gets a sentence for each of these, and for each error after which it tries again.
     pub(crate) async fn store_outputs_with(
         &self,
         origin: &Origin,
         files: &Files,
         folder: &Path,
         has_failed: bool,
-        on_retry: &(dyn Fn(&FileError) + Sync),
+        report: &(dyn Fn(String) + Sync),
     ) -> Result<BTreeMap<String, StoredFile>, FileError> {
         files.check_outputs()?;
         let (files, out) = (files.clone(), folder.join(OUT));
         let mut stored = BTreeMap::new();
-        for (name, source) in blocking(move || outputs(&files, &out, has_failed)).await? {
+        let mut sources = Vec::new();
+        for output in blocking(move || outputs(&files, &out, has_failed)).await? {
+            match output {
+                Err(error) if has_failed => report(format!("an output of the failed command is not kept: {error}")),
+                output => sources.push(output?),
+            }
+        }
+        for (name, source) in sources {
             let (source, mut pauses) = (Arc::new(source), PAUSES.into_iter());
             let file = loop {
                 let error = match self.store_file(origin, &name, Arc::clone(&source)).await {
@@ -123,7 +117,7 @@ impl Storage {
                     Err(error) => error.about(OUT, &name),
                 };
                 let Some(pause) = pauses.next().filter(|_| error.kind == FileErrorKind::StorageUnavailable) else { return Err(error) };
-                on_retry(&error);
+                report(format!("{error}; trying again"));
                 tokio::time::sleep(Duration::from_secs(pause)).await;
             };
             stored.insert(name, file);
@@ -153,7 +147,31 @@ impl Storage {
     }
 }
 
-fn outputs(files: &Files, out: &Path, has_failed: bool) -> Result<Vec<(String, Source)>, FileError> {
+/// Lets `download` write and verify a file beside `path`, and then moves or unpacks it there.
+pub(super) async fn put_in_place<F>(file: &StoredFile, path: &Path, download: impl FnOnce(fs::File) -> F) -> Result<(), FileError>
+where
+    F: Future<Output = Result<(), FileError>>,
+{
+    let unwritable = |error: io::Error| FileError::local("write", path, &error);
+    let beside = tempfile::Builder::new().prefix(".quorus-").tempdir_in(path.parent().unwrap_or(path)).map_err(unwritable)?;
+    let mut fetched = beside.path().join("file");
+    download(archive::create(&fetched, file.executable).map_err(unwritable)?).await?;
+    let (is_folder, path) = (file.folder, path.to_owned());
+    blocking(move || {
+        if is_folder {
+            let unpacked = beside.path().join("folder");
+            archive::unpack(&fetched, &unpacked)?;
+            fetched = unpacked;
+        }
+        fs::rename(&fetched, &path).map_err(|error| FileError::local("write", &path, &error))
+    })
+    .await
+}
+
+/// The name and the content of an output, or why it can't be stored.
+type Output = Result<(String, Source), FileError>;
+
+fn outputs(files: &Files, out: &Path, has_failed: bool) -> Result<Vec<Output>, FileError> {
     if files.outputs.is_empty() {
         return Ok(Vec::new());
     }
@@ -174,7 +192,9 @@ fn outputs(files: &Files, out: &Path, has_failed: bool) -> Result<Vec<(String, S
         let source = Source::read(&out.join(&name)).map_err(|error| error.about(OUT, &name))?;
         Ok((name, source))
     };
-    files.outputs_among(&entries)?.into_iter().filter(|name| !has_failed || entries.contains(name)).map(output).collect()
+    let names =
+        files.outputs_among(&entries).into_iter().filter(|name| !has_failed || name.as_ref().map_or(true, |name| entries.contains(name)));
+    Ok(names.map(|name| name.and_then(output)).collect())
 }
 
 /// Makes `in/` and `out/` in the folder of a step.

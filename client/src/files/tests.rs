@@ -183,6 +183,24 @@ async fn nothing_is_stored_if_an_output_is_missing_or_leads_outside() {
     assert!(fixture.storage.namespaces().await.unwrap().is_empty());
 }
 
+#[tokio::test]
+async fn a_failed_command_keeps_its_report_beside_outputs_that_are_refused() {
+    let fixture = Fixture::new();
+    let shots = (0..OUTPUTS_MAX).map(|number| format!("shot-{number:03}.png"));
+    shots.chain(["case #1.png".to_owned(), "tests.xml".to_owned()]).for_each(|name| drop(fixture.write(&name, "1")));
+    symlink("/etc/passwd", fixture.path("make/out/link")).unwrap();
+    let (files, told) = (outputs(&["*.png", "link", "tests.xml", "absent"]), std::sync::Mutex::new(Vec::new()));
+    let report = |problem| told.lock().unwrap().push(problem);
+    let stored = fixture.storage.store_outputs_with(&origin(), &files, &fixture.path("make"), true, &report).await.unwrap();
+    assert!(stored.contains_key("tests.xml") && stored.contains_key("shot-000.png"), "{stored:?}");
+    let told = told.into_inner().unwrap();
+    assert_eq!(told.len(), 3, "{told:?}");
+    for part in ["more than 100", "link", "case #1.png"] {
+        assert!(told.iter().any(|problem| problem.contains(part)), "{part}: {told:?}");
+    }
+    assert_eq!(fixture.store(&["case*", "tests.xml"]).await.unwrap_err().kind, InvalidInput, "a step that succeeded needs all");
+}
+
 /// A tar file with empty entries: path, type and target. The library would refuse to write some of them.
 fn tar_of(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
@@ -237,7 +255,7 @@ async fn an_output_waits_for_a_storage_that_is_down() {
     assert_eq!(fixture.fetch(json!({"a": file})).await.unwrap_err().kind, StorageUnavailable);
     assert_eq!(fixture.store(&["a"]).await.unwrap_err().kind, StorageUnavailable);
 
-    let mount = |_: &FileError| fs::rename(fixture.path("unmounted"), fixture.path("storage")).unwrap();
+    let mount = |_: String| fs::rename(fixture.path("unmounted"), fixture.path("storage")).unwrap();
     let files = fixture.storage.store_outputs_with(&origin(), &outputs(&["a"]), &fixture.path("make"), false, &mount).await.unwrap();
     assert_eq!(fs::read(in_storage(&files["a"])).unwrap(), b"1");
 }

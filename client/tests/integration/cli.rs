@@ -475,9 +475,9 @@ fn watching_without_a_terminal_prints_a_line_per_event() {
     assert_eq!(
         lines,
         [
-            "20:00:01.000  run                   started",
-            "20:00:02.000  build                 attempt 1 on w1",
-            "20:00:03.000  run                   succeeded",
+            "20:00:01.000Z  run                   started",
+            "20:00:02.000Z  build                 attempt 1 on w1",
+            "20:00:03.000Z  run                   succeeded",
         ]
     );
     let (_, stdout, _) = quorus(&["runs", "watch", "r1", "-o", "json"]).at(&node.endpoint).run();

@@ -21,7 +21,7 @@ fn listing(script: Script, other: &FakeNode) -> FakeNode {
         answers: true,
         ..Default::default()
     };
-    FakeNode::start(script.on_list_nodes(move |_, _| Ok(v1::ListNodesResponse { nodes: vec![listed.clone()] })))
+    FakeNode::start(script.on_list_nodes(move |_, _| Ok(v1::ListNodesResponse { nodes: vec![listed.clone()], ..Default::default() })))
 }
 
 /// The name of the node that answers.

@@ -86,11 +86,18 @@ calls! {
         list_concurrency(ListConcurrencyRequest, namespace) -> ListConcurrencyResponse;
     }
 
+    file_service_client::FileServiceClient {
+        /// Returns a part of a file that a step has stored, if the nodes may read its storage.
+        get_file(GetFileRequest, namespace) -> GetFileResponse;
+    }
+
     index_service_client::IndexServiceClient {
         /// Counts the runs that match a filter.
         count_runs(CountRunsRequest, namespace) -> CountRunsResponse;
         /// Returns a page of the dead letters: failures that need a decision by a person.
         list_dead_letters(ListDeadLettersRequest, namespace) -> ListDeadLettersResponse;
+        /// Lists the namespaces that are in use, as far as the caller may read them.
+        list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse;
         /// Repeats a failed item in a new run. Safe to repeat: a repetition returns the same run.
         redrive_dead_letter(RedriveDeadLetterRequest, namespace, principal) -> Run in run;
     }

@@ -4,9 +4,10 @@ use anstyle::AnsiColor;
 use quorus_client::v1::{Expect, Firing, FiringStatus, ScheduleState, ScheduleTime};
 use quorus_engine::Zone;
 
+use super::firing_results::FiringResults;
 use crate::cli::output::{
     table,
-    text::{age, between, cut, firing_reason, lower, now, overlap, owner, painted, schedule_timing, span, time},
+    text::{age, between, cut, firing_reason, lower, now, overlap, owner, painted, schedule_timing, span, time, utc_time},
 };
 
 pub(crate) fn name(state: &ScheduleState) -> String {
@@ -18,11 +19,15 @@ pub(crate) fn next(state: &ScheduleState) -> String {
     state.next.first().map_or_else(|| "never".to_owned(), |next| next.local.clone())
 }
 
-pub(crate) fn schedules(schedules: &[ScheduleState]) -> String {
+pub(crate) fn schedules(results: &FiringResults, schedules: &[ScheduleState]) -> String {
     let row = |state: &ScheduleState| {
         let last = state.recent.first();
+        let unknown = |firing: &Firing| {
+            if firing.status() == FiringStatus::Started { "started, result not known".to_owned() } else { status(firing) }
+        };
+        let result = |firing: &Firing| results.text(state, firing).unwrap_or_else(|| unknown(firing));
         let (last_at, last_status) =
-            last.map_or(("-".to_owned(), "-".to_owned()), |firing| (age(firing.scheduled_at.as_ref()), status(firing)));
+            last.map_or(("-".to_owned(), "-".to_owned()), |firing| (age(firing.scheduled_at.as_ref()), result(firing)));
         let next = if state.pause.is_some() { painted(AnsiColor::Yellow.on_default(), "paused") } else { next(state) };
         [name(state), timing(state), workflow(state), next, last_at, last_status]
     };
@@ -30,7 +35,7 @@ pub(crate) fn schedules(schedules: &[ScheduleState]) -> String {
 }
 
 /// All details of a schedule.
-pub(crate) fn schedule(state: &ScheduleState) -> String {
+pub(crate) fn schedule(results: &FiringResults, state: &ScheduleState) -> String {
     let spec = state.schedule.clone().and_then(|schedule| schedule.spec).unwrap_or_default();
     let metadata = state.schedule.clone().and_then(|schedule| schedule.metadata).unwrap_or_default();
     let who = |principal: &Option<quorus_client::v1::Principal>| principal.as_ref().map(|who| who.subject.clone()).unwrap_or_default();
@@ -47,6 +52,7 @@ pub(crate) fn schedule(state: &ScheduleState) -> String {
         ("Schedule", name(state)),
         ("Namespace", metadata.namespace),
         ("Description", metadata.description),
+        ("Owner", metadata.owner),
         ("When", timing(state)),
         ("Not before", spec.not_before.clone()),
         ("Not after", spec.not_after.clone()),
@@ -59,7 +65,7 @@ pub(crate) fn schedule(state: &ScheduleState) -> String {
         ("Paused", pause.unwrap_or_default()),
         ("Created", format!("{} by {}", time(state.created_at.as_ref()), who(&state.created_by))),
         ("Applied", format!("{} by {}", time(state.applied_at.as_ref()), who(&state.applied_by))),
-        ("Owner", owner(state.applied_by.as_ref())),
+        ("Starts runs as", owner(state.applied_by.as_ref())),
         ("So far", format!("{} started, {} skipped, {} failed", state.started_total, state.skipped_total, state.failed_total)),
         ("Missing", if state.missing == 0 { String::new() } else { format!("runs since firing {}", state.missing) }),
         ("Active runs", state.active_runs.join(", ")),
@@ -69,7 +75,7 @@ pub(crate) fn schedule(state: &ScheduleState) -> String {
         text.push_str(&format!("\nNext:\n{}", times(&state.next)));
     }
     if !state.recent.is_empty() {
-        text.push_str(&format!("\nLatest firings:\n{}", firings(&state.recent, &spec.time_zone)));
+        text.push_str(&format!("\nLatest firings:\n{}", firings(results, state, &state.recent)));
     }
     text
 }
@@ -78,29 +84,38 @@ pub(crate) fn times(times: &[ScheduleTime]) -> String {
     let now = now();
     let row = |next: &ScheduleTime| {
         let left = between(Some(&now), next.due_at.as_ref()).map_or_else(|| "-".to_owned(), span);
-        [next.local.clone(), time(next.scheduled_at.as_ref()), left]
+        [next.local.clone(), utc_time(next.scheduled_at.as_ref()), left]
     };
     table::table(["LOCAL TIME", "UTC", "IN"], times.iter().map(row))
 }
 
-/// `zone` is the time zone of the schedule.
-pub(crate) fn firings(firings: &[Firing], zone: &str) -> String {
+pub(crate) fn firings(results: &FiringResults, state: &ScheduleState, firings: &[Firing]) -> String {
+    let zone = state.schedule.as_ref().and_then(|schedule| schedule.spec.as_ref()).map_or("", |spec| &spec.time_zone);
     let row = |firing: &Firing| {
         let until = firing.skipped_until.as_ref().map(|until| format!(" to {}", time(Some(until)))).unwrap_or_default();
         let delay = between(firing.due_at.as_ref(), firing.started_at.as_ref()).map_or_else(|| "-".to_owned(), span);
         let cause = lower(firing.cause().as_str_name(), "FIRING_CAUSE_");
         let run = if firing.run_id.is_empty() { "-".to_owned() } else { firing.run_id.clone() };
         let at = format!("{}{}{until}", time(firing.scheduled_at.as_ref()), local(firing, zone).unwrap_or_default());
-        [firing.number.to_string(), at, cause, status(firing), delay, run, cut(&firing_reason(firing), 80)]
+        [
+            firing.number.to_string(),
+            at,
+            cause,
+            status(firing),
+            delay,
+            run,
+            results.text(state, firing).unwrap_or_default(),
+            cut(&firing_reason(firing), 80),
+        ]
     };
-    table::table(["NO", "TIME", "CAUSE", "STATUS", "DELAY", "RUN", "WHY"], firings.iter().map(row))
+    table::table_with(["NO", "TIME", "CAUSE", "STATUS", "DELAY", "RUN", "RESULT", "WHY"], &["RESULT"], firings.iter().map(row))
 }
 
 /// The time of a firing in a zone, in brackets. `None` if the zone has UTC at that time.
 fn local(firing: &Firing, zone: &str) -> Option<String> {
     let seconds = firing.scheduled_at?.seconds;
     let offset = Zone::find(zone)?.period(seconds).offset;
-    let local = time(Some(&prost_types::Timestamp { seconds: seconds + offset, nanos: 0 }));
+    let local = utc_time(Some(&prost_types::Timestamp { seconds: seconds + offset, nanos: 0 }));
     (offset != 0).then(|| format!(" ({} local)", local.trim_end_matches('Z')))
 }
 
@@ -138,7 +153,12 @@ mod tests {
     #[test]
     fn a_firing_also_has_the_time_of_its_zone() {
         let firing = [Firing { scheduled_at: "2026-12-22T15:30:00Z".parse().ok(), ..Firing::default() }];
-        assert!(firings(&firing, "Asia/Tokyo").contains("2026-12-22 15:30:00Z (2026-12-23 00:30:00 local)"));
-        assert!(!firings(&firing, "").contains("local"));
+        let shown = |zone: &str| {
+            let spec = Some(quorus_client::v1::ScheduleSpec { time_zone: zone.to_owned(), ..Default::default() });
+            let state = ScheduleState { schedule: Some(quorus_client::v1::Schedule { spec, ..Default::default() }), ..Default::default() };
+            firings(&FiringResults::default(), &state, &firing)
+        };
+        assert!(shown("Asia/Tokyo").contains("2026-12-22 15:30:00Z (2026-12-23 00:30:00 local)"));
+        assert!(!shown("").contains("local"));
     }
 }

@@ -7,12 +7,14 @@ use prost_types::Duration;
 use quorus_client::{Client, v1};
 use serde_json::{Value, json};
 
-use super::schedule_view as view;
+use super::{firing_results::FiringResults, schedule_view as view};
 use crate::cli::{
     base::{
         Failure, Format, Globals,
-        args::{duration, json_text, key_value, labels},
+        args::{duration, key_value, labels},
         client,
+        input::InputArgs,
+        namespaces::{Listed, Scope},
     },
     definitions::resource,
     output::{escape, render, term, text::firing_reason},
@@ -38,7 +40,7 @@ Example of a definition:
 const CREATE_EXAMPLES: &str = "\
 Examples:
   quorus schedules create nightly --cron '0 2 * * *' --time-zone Europe/Berlin --workflow report
-  quorus schedules create poll --every 15m --workflow poll --input '{\"source\": \"a\"}' --overlap buffer_one
+  quorus schedules create poll --every 15m --workflow poll --input 'until=${schedule.scheduled_at}' --overlap buffer_one
   quorus schedules create once --at 2026-12-24T18:00:00Z --workflow greet";
 
 #[derive(Debug, Subcommand)]
@@ -58,7 +60,7 @@ pub(crate) enum Command {
     Create(Box<Create>),
     /// List schedules
     #[command(visible_alias = "ls")]
-    List,
+    List(Scope),
     /// Show a schedule, what comes next and what came last
     #[command(visible_alias = "get")]
     Describe(ScheduleArg),
@@ -148,9 +150,8 @@ pub(crate) struct Create {
     /// Its version [default: the latest when it fires]
     #[arg(long, value_name = "NUMBER")]
     workflow_version: Option<u64>,
-    /// Input of the runs: JSON, @FILE, or - for stdin; may hold ${schedule.scheduled_at}
-    #[arg(long, short, value_name = "JSON")]
-    input: Option<String>,
+    #[command(flatten)]
+    input: InputArgs,
     /// Label of the runs; may be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
     label: Vec<(String, String)>,
@@ -200,11 +201,13 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     match command {
         Command::Apply { file, dry_run } => apply(globals, &file, dry_run).await,
         Command::Create(create) => self::create(globals, *create).await,
-        Command::List => list(globals).await,
+        Command::List(scope) => list(globals, scope).await,
         Command::Describe(ScheduleArg { name }) => {
-            let state = client::connect(globals)?.get_schedule(v1::GetScheduleRequest { name, ..Default::default() }).await?;
+            let client = client::connect(globals)?;
+            let state = client.get_schedule(v1::GetScheduleRequest { name, ..Default::default() }).await?;
             warn(globals, &state);
-            term::print_as(globals, || render::value(&state), || view::schedule(&state))
+            let results = FiringResults::read(&client, state.recent.iter().map(|firing| (&state, firing)).collect()).await;
+            term::print_as(globals, || render::value(&state), || view::schedule(&results, &state))
         }
         Command::Trigger { schedule, overlap } => trigger(globals, schedule.name, overlap).await,
         Command::Pause { schedule, reason } => {
@@ -239,7 +242,9 @@ async fn apply(globals: &Globals, files: &[String], dry_run: bool) -> Result<(),
 
 async fn create(globals: &Globals, args: Create) -> Result<(), Failure> {
     use v1::schedule_spec::When;
-    let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?.map(|json| v1::Template { json });
+    let (input, client) = (args.input.read()?, client::connect(globals)?);
+    let input = input.json_for(&client, globals, &args.workflow, args.workflow_version.unwrap_or_default()).await?;
+    let input = input.map(|json| v1::Template { json });
     let when = match (args.cron, args.every, args.at) {
         (Some(cron), _, _) => When::Cron(cron),
         (_, Some(every), _) => When::Every(wire(every)),
@@ -267,7 +272,7 @@ async fn create(globals: &Globals, args: Create) -> Result<(), Failure> {
         spec: Some(spec),
     };
     let request = v1::ApplyScheduleRequest { schedule: Some(schedule), dry_run: args.dry_run, ..Default::default() };
-    let answer = client::connect(globals)?.apply_schedule(request).await?;
+    let answer = client.apply_schedule(request).await?;
     for warning in &answer.warnings {
         term::remark(globals, &format!("warning: {}", warning.message));
     }
@@ -285,15 +290,24 @@ fn print_applied(globals: &Globals, answer: &v1::ApplyScheduleResponse, dry_run:
     Ok(render::value(answer))
 }
 
-async fn list(globals: &Globals) -> Result<(), Failure> {
-    let schedules = resource::list_all::<v1::Schedule, _>(globals, "create", async |client, page_token| {
-        let page = client.list_schedules(v1::ListSchedulesRequest { page_token, ..Default::default() }).await?;
+async fn list(globals: &Globals, scope: Scope) -> Result<(), Failure> {
+    let page = async |client: &Client, namespace, page_token| {
+        let page = client.list_schedules(v1::ListSchedulesRequest { namespace, page_token, ..Default::default() }).await?;
         Ok((page.schedules, page.next_page_token))
-    })
-    .await?;
+    };
+    let Listed { entries: schedules, namespaces, .. } = resource::list_all::<v1::Schedule, _>(globals, scope, "create", page).await?;
     schedules.iter().for_each(|state| warn(globals, state));
-    let value = || json!({"schedules": schedules.iter().map(render::value).collect::<Vec<_>>()});
-    term::print_as(globals, value, || view::schedules(&schedules))
+    let last = schedules.iter().filter_map(|state| Some((state, state.recent.first()?))).collect();
+    let results = FiringResults::read(&client::connect(globals)?, last).await;
+    let one = |state: &v1::ScheduleState| {
+        let mut value = render::value(state);
+        if let Some(status) = state.recent.first().and_then(|firing| results.status(state, firing)) {
+            value["last_run_status"] = status.into();
+        }
+        value
+    };
+    let value = || json!({"schedules": schedules.iter().map(one).collect::<Vec<_>>()});
+    term::print_as(globals, value, || scope.table(view::schedules(&results, &schedules), &namespaces))
 }
 
 fn warn(globals: &Globals, state: &v1::ScheduleState) {
@@ -329,16 +343,16 @@ async fn decided(client: &Client, name: &str, run_id: &str) -> Option<v1::Firing
 async fn firings(globals: &Globals, name: String, status: &[Status], limit: usize) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let statuses = status.iter().map(|status| firing_status(*status).into()).collect();
-    let schedule = client.get_schedule(v1::GetScheduleRequest { name: name.clone(), ..Default::default() }).await?.schedule;
-    let zone = schedule.and_then(|schedule| schedule.spec).unwrap_or_default().time_zone;
+    let state = client.get_schedule(v1::GetScheduleRequest { name: name.clone(), ..Default::default() }).await?;
     let mut firings =
         read_firings(&client, v1::ListFiringsRequest { name, statuses, ..Default::default() }, limit.saturating_add(1)).await?;
     if firings.len() > limit {
         firings.truncate(limit);
         term::remark(globals, &format!("only the latest {limit} are shown; --limit shows more"));
     }
+    let results = FiringResults::read(&client, firings.iter().map(|firing| (&state, firing)).collect()).await;
     let value = || json!({"firings": firings.iter().map(render::value).collect::<Vec<_>>()});
-    term::print_as(globals, value, || view::firings(&firings, &zone))
+    term::print_as(globals, value, || view::firings(&results, &state, &firings))
 }
 
 async fn read_firings(client: &Client, mut request: v1::ListFiringsRequest, limit: usize) -> Result<Vec<v1::Firing>, Failure> {

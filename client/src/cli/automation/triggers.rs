@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use clap::Subcommand;
-use quorus_client::v1;
+use quorus_client::{Client, v1};
 use quorus_spec::text::{plural, trigger_source};
 use serde_json::json;
 
@@ -12,6 +12,7 @@ use crate::cli::{
         Failure, Format, Globals,
         args::{json_text, key_value},
         client,
+        namespaces::{Listed, Scope},
     },
     definitions::resource,
     output::{
@@ -59,7 +60,7 @@ pub(crate) enum Command {
     },
     /// List triggers
     #[command(visible_alias = "ls")]
-    List,
+    List(Scope),
     /// Show a trigger
     #[command(visible_alias = "get")]
     Describe {
@@ -110,7 +111,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::Apply { file, dry_run } => apply(globals, &file, dry_run).await,
-        Command::List => list(globals).await,
+        Command::List(scope) => list(globals, scope).await,
         Command::Describe { name } => {
             let state = client::connect(globals)?.get_trigger(v1::GetTriggerRequest { name, ..Default::default() }).await?;
             warn(globals, &state);
@@ -150,12 +151,12 @@ async fn apply(globals: &Globals, files: &[String], dry_run: bool) -> Result<(),
     resource::print_answers(globals, answers)
 }
 
-async fn list(globals: &Globals) -> Result<(), Failure> {
-    let triggers = resource::list_all::<v1::Trigger, _>(globals, "apply", async |client, page_token| {
-        let page = client.list_triggers(v1::ListTriggersRequest { page_token, ..Default::default() }).await?;
+async fn list(globals: &Globals, scope: Scope) -> Result<(), Failure> {
+    let page = async |client: &Client, namespace, page_token| {
+        let page = client.list_triggers(v1::ListTriggersRequest { namespace, page_token, ..Default::default() }).await?;
         Ok((page.triggers, page.next_page_token))
-    })
-    .await?;
+    };
+    let Listed { entries: triggers, namespaces, .. } = resource::list_all::<v1::Trigger, _>(globals, scope, "apply", page).await?;
     triggers.iter().for_each(|state| warn(globals, state));
     let value = || json!({"triggers": triggers.iter().map(render::value).collect::<Vec<_>>()});
     let row = |state: &v1::TriggerState| {
@@ -179,7 +180,7 @@ async fn list(globals: &Globals) -> Result<(), Failure> {
         ]
     };
     term::print_as(globals, value, || {
-        table::table(["NAME", "FORMAT", "AUTH", "WORKFLOW", "STATE", "PATH", "AGE"], triggers.iter().map(row))
+        scope.table(table::table(["NAME", "FORMAT", "AUTH", "WORKFLOW", "STATE", "PATH", "AGE"], triggers.iter().map(row)), &namespaces)
     })
 }
 
@@ -230,7 +231,8 @@ fn describe(state: &v1::TriggerState) -> String {
         ("Paused", pause.unwrap_or_default().trim_end().to_owned()),
         ("Created", format!("{} by {}", time(state.created_at.as_ref()), who(&state.created_by))),
         ("Applied", format!("{} by {}", time(state.applied_at.as_ref()), who(&state.applied_by))),
-        ("Owner", owner(state.applied_by.as_ref())),
+        ("Owner", state.trigger.as_ref().and_then(|trigger| trigger.metadata.clone()).unwrap_or_default().owner),
+        ("Starts runs as", owner(state.applied_by.as_ref())),
     ])
 }
 

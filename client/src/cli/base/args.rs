@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::{
-    Args, ValueEnum,
+    Arg, ArgMatches, Args, Command, ValueEnum,
     builder::{PossibleValue, StringValueParser, TypedValueParser},
 };
 use quorus_client::{Connect, DEFAULT_ENDPOINT, Encryption, Secrets, Tls, exit_code, v1::Principal};
@@ -62,6 +62,14 @@ pub(crate) enum Color {
     Auto,
     Always,
     Never,
+}
+
+/// The zone in which texts for people show times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Times {
+    #[default]
+    Utc,
+    Local,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -125,6 +133,10 @@ pub(crate) struct Globals {
     /// When to use colours: auto, always or never
     #[arg(long, global = true, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
     pub(crate) color: Color,
+    /// Zone of the times that are shown to people: utc or local
+    #[arg(long, global = true, env = "QUORUS_TIMES", value_enum, default_value_t, value_name = "ZONE")]
+    #[arg(hide_possible_values = true, hide_env_values = true)]
+    pub(crate) times: Times,
 }
 
 impl Globals {
@@ -143,8 +155,9 @@ impl Globals {
         self
     }
 
-    /// Applies the choice of colours to everything that this process prints.
-    pub(crate) fn apply_color(&self) {
+    /// Applies the choices of colours and times to everything that this process prints.
+    pub(crate) fn apply_style(&self) {
+        text::show_local_times(self.times == Times::Local);
         let choice = match self.color {
             Color::Auto => anstream::ColorChoice::Auto,
             Color::Always => anstream::ColorChoice::Always,
@@ -275,13 +288,28 @@ pub(crate) struct Suggested(pub(crate) &'static [&'static str]);
 impl TypedValueParser for Suggested {
     type Value = String;
 
-    fn parse_ref(&self, command: &clap::Command, argument: Option<&clap::Arg>, value: &OsStr) -> Result<String, clap::Error> {
+    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, value: &OsStr) -> Result<String, clap::Error> {
         StringValueParser::new().parse_ref(command, argument, value)
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         Some(Box::new(self.0.iter().map(|word| PossibleValue::new(*word))))
     }
+}
+
+/// Each value of a parsed command line, with its argument.
+pub(crate) fn given<'a>(command: &'a Command, matches: &'a ArgMatches) -> Vec<(&'a Arg, &'a str)> {
+    let mut all = Vec::new();
+    for argument in command.get_arguments() {
+        let values = matches.try_get_raw(argument.get_id().as_str()).ok().flatten().into_iter().flatten();
+        all.extend(values.filter_map(OsStr::to_str).map(|value| (argument, value)));
+    }
+    if let Some((name, below)) = matches.subcommand()
+        && let Some(command) = command.find_subcommand(name)
+    {
+        all.extend(given(command, below));
+    }
+    all
 }
 
 /// Parses a duration like `30s`, `5m` or `1h30m`.

@@ -59,6 +59,14 @@ impl Failure {
         self
     }
 
+    /// Puts ids in the place of the names that they were found by, because a name may stand for another run next time.
+    pub(crate) fn with_ids(mut self, ids: &super::latest::Ids) -> Self {
+        for (name, id) in ids {
+            self.repeat_command = self.repeat_command.replacen(&format!(" {name} "), &format!(" {id} "), 1);
+        }
+        self
+    }
+
     /// For the failure of a wait. If it has lost its access to the cluster, adds that `what` goes on.
     pub(crate) fn of_wait(mut self, what: &str, remedy: &str) -> Self {
         if matches!(self.code, exit_code::DENIED | exit_code::UNAVAILABLE) {
@@ -94,7 +102,6 @@ impl Failure {
         self.code
     }
 
-    #[cfg(test)]
     pub(crate) fn message(&self) -> &str {
         &self.message
     }

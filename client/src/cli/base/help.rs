@@ -8,7 +8,7 @@ use clap::{Arg, Command};
 const GROUPS: &[(&str, &[&str])] = &[
     ("to write workflows", &["init", "try", "validate", "plan", "test", "stub", "explain", "schema", "import"]),
     ("to apply definitions", &["diff", "apply", "workflows", "templates", "schedules", "calendars", "triggers"]),
-    ("for runs", &["start", "runs", "approvals", "deadletters", "concurrency", "files"]),
+    ("for runs", &["start", "runs", "approvals", "deadletters", "concurrency", "files", "namespaces"]),
     ("for workers", &["worker", "workers", "queues", "limits", "breakers"]),
     ("to observe", &["report", "slo", "maintenance", "notifiers", "audit", "mcp"]),
     ("for security", &["login", "auth", "secrets", "policies", "trust"]),

@@ -95,7 +95,7 @@ mod tests {
     fn a_file_without_its_flag_is_told_where_it_belongs() {
         assert_eq!(hint("validate release.yaml").as_deref(), Some("files are given with -f: `quorus validate -f release.yaml`"));
         assert_eq!(hint("apply -y a.yaml").as_deref(), Some("files are given with -f: `quorus apply -y -f a.yaml`"));
-        assert_eq!(hint("runs list release.yaml"), None, "it takes no file");
+        assert_eq!(hint("workflows list release.yaml"), None, "it takes no file");
         assert_eq!(hint("validate release"), None);
     }
 

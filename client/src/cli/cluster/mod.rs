@@ -12,9 +12,9 @@ use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::{Subcommand, ValueEnum};
 use quorus_client::v1::{
-    self, FormatStatus, GetClusterStatusResponse, MoveReason, NodeState, NodeStatus, ShardState, ShardStatus, Switched,
-    UnverifiedApprovals, WorkerStatus,
+    self, FormatStatus, GetClusterStatusResponse, NodeState, NodeStatus, ShardState, Switched, UnverifiedApprovals, WorkerStatus,
 };
+use quorus_spec::text::{lacking_replicas, lacks_replica, work_stop};
 
 use self::nodes::{PLACES, known, place, reachable, state};
 use super::{
@@ -24,7 +24,7 @@ use super::{
         render,
         table::{facts, table, table_with},
         term,
-        text::{ShardGroup, groups_summary, moved_shards, shard_groups, shard_names, shard_problem, span, time},
+        text::{ShardGroup, groups_summary, shard_groups, shard_names, shard_problem, span, time},
     },
     security::trust,
 };
@@ -172,7 +172,6 @@ fn tables(status: &GetClusterStatusResponse) -> String {
         ("Nodes", up(&status.nodes)),
         ("Shards", summary(status)),
         ("Groups", groups_summary(status)),
-        ("To do", to_do(status)),
         ("Leaders in", status.leader_regions.join(", else ")),
         ("Format", status.format.as_ref().map(format).unwrap_or_default()),
         ("Rules", if status.strict_rules { "strict" } else { "" }.to_owned()),
@@ -184,7 +183,11 @@ fn tables(status: &GetClusterStatusResponse) -> String {
     // While a new cluster waits for nodes to join, only group 0 has replicas.
     let groups = shard_groups(status);
     let placed = groups.iter().filter(|group| group.shards.start == 0 || status.nodes_awaited == 0);
-    let shards = table_with(["SHARD", "LEADER", "TERM", "APPLIED", "REPLICAS", "HEALTHY", "SPLIT"], &["SPLIT"], placed.map(group));
+    let shards = table_with(
+        ["SHARD", "LEADER", "TERM", "APPLIED", "REPLICAS", "HEALTHY", "SPLIT"],
+        &["SPLIT"],
+        placed.map(|one| group(status, one)),
+    );
     let workers = table(["WORKER", "QUEUES", "TASKS", "CAPACITY"], status.workers.iter().map(worker));
     let workers = if workers.is_empty() || status.nodes.len() == 1 {
         workers
@@ -195,7 +198,7 @@ fn tables(status: &GetClusterStatusResponse) -> String {
     let problem_lines =
         |node: &NodeStatus| node.problems.iter().map(|problem| format!("Node {}: {problem}.\n", node.node_id)).collect::<String>();
     let problems: String = status.nodes.iter().map(problem_lines).collect();
-    let parts = [head, problems, nodes, shards, unfit, moves::table(&status.moves), workers];
+    let parts = [stop(status), head, problems, nodes, shards, unfit, moves::table(&status.moves), workers];
     parts.iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join("\n")
 }
 
@@ -216,9 +219,9 @@ fn format(status: &FormatStatus) -> String {
     format!("{active}; {next} waits for {}", nodes.collect::<Vec<_>>().join("; "))
 }
 
-/// Why the cluster is held, and what to do.
+/// Since when the cluster is held, and why.
 fn held(held: &Switched) -> String {
-    format!("since {}: {}. See `quorus restore report`", time(held.since.as_ref()), held.reason)
+    format!("since {}: {}", time(held.since.as_ref()), held.reason)
 }
 
 fn approvals(approvals: &UnverifiedApprovals) -> String {
@@ -255,11 +258,9 @@ fn summary(status: &GetClusterStatusResponse) -> String {
         .map(|state| (count(state), shard_problem(state)));
     let ill: Vec<_> = ill.into_iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}")).collect();
     let healthy = shards.iter().filter(|shard| shard.healthy).count();
-    let lack = match lacking(status) {
-        0 => String::new(),
-        1 => "; 1 lacks a replica".to_owned(),
-        lacking => format!("; {lacking} lack a replica"),
-    };
+    let lacking = lacking_replicas(status);
+    let fine = if lacking.is_some() { "working" } else { "healthy" };
+    let lack = lacking.map(|lacking| format!("; {lacking}")).unwrap_or_default();
     let lack = match shards.iter().filter(|shard| shard.shard > 0 && shard.replica_nodes.len() == 1).count() {
         single if single > 0 && status.nodes.len() == 2 => format!("{lack}; {single} with a single replica, until there are three nodes"),
         _ => lack,
@@ -269,33 +270,16 @@ fn summary(status: &GetClusterStatusResponse) -> String {
     if ill.is_empty() && at_risk > 0 {
         format!("{healthy}, of which a node with problems leads {at_risk}{lack}")
     } else if ill.is_empty() {
-        format!("{healthy}, all healthy{lack}")
+        format!("{healthy}, all {fine}{lack}")
     } else {
-        format!("{healthy} of {} healthy, {}{lack}", shards.len(), ill.join(", "))
+        format!("{healthy} of {} {fine}, {}{lack}", shards.len(), ill.join(", "))
     }
 }
 
-/// What helps if shards are without a majority. Empty if none is.
-fn to_do(status: &GetClusterStatusResponse) -> String {
-    let silent: Vec<String> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.node_id.to_string()).collect();
-    if silent.is_empty() || !status.shards.iter().any(|shard| !shard.healthy && shard.state() == ShardState::NoMajority) {
-        return String::new();
-    }
-    format!(
-        "start the silent nodes again ({}). If they have new addresses, start all nodes with these in `--join`. If their disks are destroyed, see `quorusd recover --help`",
-        silent.join(", ")
-    )
-}
-
-/// Number of shards that have fewer replicas than they should, or one that is silent or can't lead.
-fn lacking(status: &GetClusterStatusResponse) -> usize {
-    let up: BTreeSet<u64> = status.nodes.iter().filter(|node| node.reachable).map(|node| node.node_id).collect();
-    let missing = status.moves.iter().filter(|moved| moved.reason() == MoveReason::Missing).flat_map(moved_shards);
-    let missing: BTreeSet<u32> = missing.collect();
-    let is_whole = |shard: &ShardStatus| {
-        !missing.contains(&shard.shard) && shard.unfit_nodes.is_empty() && shard.replica_nodes.iter().all(|node| up.contains(node))
-    };
-    status.shards.iter().filter(|shard| !is_whole(shard)).count()
+/// Says that work has stopped, and how to recover. Empty if it has not.
+fn stop(status: &GetClusterStatusResponse) -> String {
+    let Some(stop) = work_stop(status) else { return String::new() };
+    format!("{}. To do:\n- {}.\n", stop.what, stop.remedies.join(".\n- "))
 }
 
 fn node(node: &NodeStatus) -> [String; 10] {
@@ -305,11 +289,12 @@ fn node(node: &NodeStatus) -> [String; 10] {
     [node.node_id.to_string(), node.address.clone(), region, zone, reachable(node), state(node), leads, replicas, version, time_zones]
 }
 
-fn group(group: &ShardGroup<'_>) -> [String; 7] {
+fn group(status: &GetClusterStatusResponse, group: &ShardGroup<'_>) -> [String; 7] {
     let shard = group.status;
     let leader = if shard.leader_node == 0 { "-".to_owned() } else { shard.leader_node.to_string() };
     let replicas: Vec<_> = shard.replica_nodes.iter().map(u64::to_string).collect();
     let healthy = match shard.state() {
+        _ if shard.healthy && lacks_replica(status, shard) => "no, lacks a replica".to_owned(),
         _ if shard.healthy => "yes".to_owned(),
         ShardState::Unspecified => "no".to_owned(),
         state => format!("no, {}", shard_problem(state)),
@@ -331,6 +316,8 @@ fn worker(worker: &WorkerStatus) -> [String; 4] {
 
 #[cfg(test)]
 mod tests {
+    use quorus_client::v1::{MoveReason, ShardStatus};
+
     use super::*;
 
     #[test]
@@ -374,11 +361,11 @@ mod tests {
         let text = tables(&GetClusterStatusResponse { shards, moves: vec![missing], splits_pending: 3, ..Default::default() });
         let lines: Vec<_> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         for line in [
-            "Shards: 65, all healthy; 64 lack a replica",
+            "Shards: 65, all working; 64 lack a replica",
             "Groups: 2 besides group 0; 3 splits to go, so that each node can lead a group",
             "0 2 0 0 yes -",
-            "1-32 2 0 0 yes -",
-            "33-64 2 0 0 yes being split off",
+            "1-32 2 0 0 no, lacks a replica -",
+            "33-64 2 0 0 no, lacks a replica being split off",
             "1-32 - - replica is missing begins soon",
         ] {
             assert!(lines.iter().any(|printed| printed == line), "{line}\n{text}");
@@ -405,15 +392,15 @@ mod tests {
         };
         let text = tables(&status);
         assert!(!text.contains("REGION"), "no node has a label: {text}");
-        assert!(text.contains("1 of 4 healthy, 2 without a majority, 1 without a leader"), "{text}");
+        assert!(text.contains("1 of 4 working, 2 without a majority, 1 without a leader"), "{text}");
         assert_eq!(text.matches("no, without a majority").count(), 2, "{text}");
-        assert!(text.contains("start the silent nodes again (2)"), "{text}");
+        assert!(text.starts_with("Work has stopped in shards 1-2: ") && text.contains("Start the silent nodes again (2)"), "{text}");
         assert!(text.contains("no, silent since "), "{text}");
         assert!(text.contains("2: 1 up, 1 silent") && text.contains("; 4 lack a replica"), "{text}");
 
         status.shards.truncate(1);
         let text = tables(&status);
-        assert!(text.contains("1, all healthy; 1 lacks a replica\n") && !text.contains("To do"), "{text}");
+        assert!(text.contains("1, all working; 1 lacks a replica\n") && !text.contains("To do"), "{text}");
         status.shards[0].replica_nodes = vec![1];
         assert!(tables(&status).contains("1, all healthy\n"));
         status.nodes[0].problems = vec!["the disk hangs".to_owned()];
@@ -428,6 +415,6 @@ mod tests {
         assert!(text.contains("; 1 lacks a replica\n") && text.contains("replica is missing"), "{text}");
         // A node of an older version reports no state.
         status.shards.push(ShardStatus { shard: 1, ..ShardStatus::default() });
-        assert!(tables(&status).contains("1 of 2 healthy, 1 not healthy"));
+        assert!(tables(&status).contains("1 of 2 working, 1 not healthy"));
     }
 }

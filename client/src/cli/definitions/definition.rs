@@ -117,10 +117,12 @@ impl Resource {
         self.name().kind.rank()
     }
 
-    /// Number of steps of a workflow. `None` for other kinds.
+    /// Number of steps of a workflow, without compensations. `None` for other kinds.
     pub(crate) fn steps(&self) -> Option<usize> {
         match self {
-            Self::Workflow { loaded, .. } => Some(loaded.plan.steps.len()),
+            Self::Workflow { loaded, .. } => {
+                Some(loaded.plan.steps.iter().filter(|step| !matches!(step.role, quorus_engine::Role::Compensation { .. })).count())
+            }
             Self::Other { .. } => None,
         }
     }

@@ -11,7 +11,10 @@ use super::{
     source,
 };
 use crate::cli::{
-    base::{Failure, Format, Globals, args::json_text, client},
+    base::{
+        Failure, Format, Globals, client,
+        input::{self, InputArgs},
+    },
     output::{
         render, table, term,
         text::{cut, plural},
@@ -29,9 +32,8 @@ pub(crate) struct Args {
     /// Draw it: mermaid, dot (for Graphviz) or ascii
     #[arg(long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
     graph: Option<Graph>,
-    /// Check this input against the workflow's schema, too: JSON, @FILE, or - for stdin
-    #[arg(long, short, value_name = "JSON")]
-    input: Option<String>,
+    #[command(flatten)]
+    input: InputArgs,
 }
 
 pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
@@ -58,8 +60,7 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
 
 /// Checks the input against the workflow's schema, and reports all mistakes.
 fn check_input(args: &Args, loaded: &Loaded) -> Result<(), Failure> {
-    let Some(input) = &args.input else { return Ok(()) };
-    let text = json_text("--input", input)?;
+    let Some(text) = args.input.read()?.json(Some(&loaded.workflow))? else { return Ok(()) };
     let value = serde_json::from_str(&text).map_err(|error| Failure::usage(error.to_string()))?;
     let Some(schema) = &loaded.plan.input_schema else { return Ok(()) };
     let value = quorus_spec::with_defaults(schema, &value).unwrap_or(value);
@@ -87,8 +88,7 @@ async fn of_server(args: &Args, globals: &Globals) -> Result<(String, PlanWorkfl
         let workflow = quorus_spec::load(&source.text, &source.name).ok().map(|loaded| loaded.workflow);
         (Some(Definition::Source(v1::Source { text: source.text.clone(), name: source.name.clone() })), workflow)
     };
-    let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?;
-    let input = input.map(|text| v1::Payload { data: text.into(), encoding: "json".to_owned() });
+    let input = input::payload(args.input.read()?.json(in_namespace.as_ref())?);
     let client = client::connect(globals)?;
     let mut plan = client.plan_workflow(v1::PlanWorkflowRequest { definition, input, ..Default::default() }).await?;
     if globals.output == Format::Table || plan.steps.is_empty() {

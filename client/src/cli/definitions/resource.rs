@@ -17,7 +17,10 @@ use super::{
     source::{self, Source},
 };
 use crate::cli::{
-    base::{Failure, Format, Globals, client},
+    base::{
+        Failure, Format, Globals, client,
+        namespaces::{Listed, Scope},
+    },
     output::term,
 };
 
@@ -100,20 +103,16 @@ pub(crate) fn read_in_namespace<M: Message + Name + Default>(globals: &Globals, 
 /// the help of `command` is recommended.
 pub(crate) async fn list_all<M: Name, S>(
     globals: &Globals,
+    scope: Scope,
     command: &str,
-    page: impl AsyncFn(&Client, String) -> Result<(Vec<S>, String), Error>,
-) -> Result<Vec<S>, Failure> {
+    page: impl AsyncFn(&Client, String, String) -> Result<(Vec<S>, String), Error>,
+) -> Result<Listed<S>, Failure> {
     let (client, kind) = (client::connect(globals)?, Kind::of::<M>());
-    let (mut all, mut token) = page(&client, String::new()).await?;
-    while !token.is_empty() {
-        let (more, next) = page(&client, token).await?;
-        all.extend(more);
-        token = next;
+    let listed = scope.list(&client, usize::MAX, async |namespace, token, _| page(&client, namespace, token).await).await?;
+    if listed.entries.is_empty() && globals.output == Format::Table {
+        term::remark(globals, &format!("no {kind}s {}; see `quorus {kind}s {command} --help`", scope.place(&client)));
     }
-    if all.is_empty() && globals.output == Format::Table {
-        term::remark(globals, &format!("no {kind}s in namespace {}; see `quorus {kind}s {command} --help`", client.options().namespace));
-    }
-    Ok(all)
+    Ok(listed)
 }
 
 /// Prints the warnings of a stored definition.

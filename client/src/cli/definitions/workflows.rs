@@ -1,11 +1,14 @@
 //! `quorus workflows`: manages the workflow definitions on the cluster.
 
 use clap::Subcommand;
-use quorus_client::v1;
+use quorus_client::{Client, v1};
 use serde_json::json;
 
 use crate::cli::{
-    base::{Failure, Format, Globals, client, names},
+    base::{
+        Failure, Format, Globals, client, names,
+        namespaces::{Listed, Scope},
+    },
     flow::queues::stopped,
     output::{
         render, table, term,
@@ -17,7 +20,7 @@ use crate::cli::{
 pub(crate) enum Command {
     /// List workflows
     #[command(visible_alias = "ls")]
-    List,
+    List(Scope),
     /// Show a workflow as YAML
     Get {
         /// Name of the workflow
@@ -63,7 +66,7 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
-        Command::List => list(globals).await,
+        Command::List(scope) => list(globals, scope).await,
         Command::Get { name, version } => get(globals, name, version).await,
         Command::Describe { name } => describe(globals, name).await,
         Command::Pause { name, reason } => pause(globals, name, reason).await,
@@ -78,23 +81,24 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
     }
 }
 
-async fn list(globals: &Globals) -> Result<(), Failure> {
+/// The latest version of each workflow.
+pub(crate) async fn all(client: &Client, scope: Scope) -> Result<Listed<v1::WorkflowVersion>, Failure> {
+    let page = async |namespace, page_token, page_size| {
+        let page = client.list_workflows(v1::ListWorkflowsRequest { namespace, page_size, page_token }).await?;
+        Ok((page.workflows, page.next_page_token))
+    };
+    scope.list(client, usize::MAX, page).await
+}
+
+async fn list(globals: &Globals, scope: Scope) -> Result<(), Failure> {
     let client = client::connect(globals)?;
-    let mut workflows = Vec::new();
-    let mut request = v1::ListWorkflowsRequest::default();
-    loop {
-        let page = client.list_workflows(request.clone()).await?;
-        workflows.extend(page.workflows);
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
-    }
+    let Listed { entries: workflows, namespaces, .. } = all(&client, scope).await?;
     if workflows.is_empty() && globals.output == Format::Table {
-        term::remark(globals, &format!("no workflows in namespace {}; see `quorus apply -f FILE`", client.options().namespace));
+        term::remark(globals, &format!("no workflows {}; see `quorus apply -f FILE`", scope.place(&client)));
     }
     let value = || json!({"workflows": workflows.iter().map(render::value).collect::<Vec<_>>()});
-    term::print_as(globals, value, || table::table(["NAME", "VERSION", "STEPS", "AGE", "STATE", "DESCRIPTION"], workflows.iter().map(row)))
+    let header = ["NAME", "VERSION", "STEPS", "AGE", "STATE", "DESCRIPTION"];
+    term::print_as(globals, value, || scope.table(table::table(header, workflows.iter().map(row)), &namespaces))
 }
 
 fn row(version: &v1::WorkflowVersion) -> [String; 6] {

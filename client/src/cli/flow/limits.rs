@@ -95,7 +95,7 @@ pub(crate) async fn run_breakers(command: BreakerCommand, globals: &Globals) -> 
             let rows: Vec<_> =
                 answer.limits.iter().flat_map(|status| status.uses.iter().map(|used| breaker_row(&name(status), used))).collect();
             if rows.is_empty() && globals.output == Format::Table {
-                term::remark(globals, "no breaker has seen an attempt yet");
+                term::remark(globals, "no breaker has seen an attempt lately");
             }
             let header = ["LIMIT", "KEY", "STATE", "FAILURES", "OUTCOMES", "PROBES FROM"];
             term::print_as(globals, || render::value(&answer), || table(header, rows))

@@ -100,13 +100,14 @@ fn describe(status: &v1::QueueStatus) -> String {
     let by_priority = status.waiting_by_priority.iter().zip(1..).filter(|(waiting, _)| **waiting > 0);
     let by_priority: Vec<_> = by_priority.map(|(waiting, priority)| format!("{waiting} of priority {priority}")).collect();
     let oldest = status.oldest_since.as_ref().map(|since| format!("{} ago ({})", age(Some(since)), time(Some(since))));
-    let limited = if status.limited == 0 { String::new() } else { format!("{} of them", status.limited) };
+    let of_them = |tasks: u64| if tasks == 0 { String::new() } else { format!("{tasks} of them") };
     let mut text = facts([
         ("Queue", status.queue.clone()),
         ("Paused", status.paused.as_ref().map(stopped).unwrap_or_default()),
         ("Waiting", status.waiting.to_string()),
         ("By priority", by_priority.join(", ")),
-        ("Wait for limits", limited),
+        ("Wait for limits", of_them(status.limited)),
+        ("Without a worker", of_them(status.without_worker)),
         ("Oldest", oldest.unwrap_or_default()),
         ("Workers", format!("{} with room for {}, {} in use", status.workers, status.capacity, status.in_use)),
     ]);

@@ -1,5 +1,6 @@
 //! `quorus maintenance`: times in which runs don't count for objectives, and cause no alerts.
 
+use crate::cli::base::namespaces::Scope;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -26,7 +27,7 @@ Example of a definition, for `quorus apply -f FILE`:
 pub(crate) enum Command {
     /// List maintenance, and when it takes place
     #[command(visible_alias = "ls")]
-    List,
+    List(Scope),
     /// Begin maintenance now
     Start {
         /// Name of the maintenance; one of the same name is replaced
@@ -53,14 +54,24 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     match command {
-        Command::List => {
-            let answer = client.list_maintenances(v1::ListMaintenancesRequest::default()).await?;
+        Command::List(scope) => {
+            let (mut answer, mut namespaces) = (v1::ListMaintenancesResponse::default(), Vec::new());
+            for namespace in scope.names(&client).await? {
+                let of_one =
+                    client.list_maintenances(v1::ListMaintenancesRequest { namespace: namespace.clone(), ..Default::default() }).await?;
+                answer.maintenances.extend(of_one.maintenances);
+                answer.left_out += of_one.left_out;
+                namespaces.resize(answer.maintenances.len(), namespace);
+            }
             if answer.maintenances.is_empty() && globals.output == Format::Table {
-                let namespace = &client.options().namespace;
-                term::remark(globals, &format!("no maintenance in namespace {namespace}; see `quorus maintenance --help`"));
+                term::remark(globals, &format!("no maintenance {}; see `quorus maintenance --help`", scope.place(&client)));
             }
             let header = ["NAME", "WORKFLOWS", "LASTS", "UNDER WAY UNTIL", "NEXT", "DESCRIPTION"];
-            term::print_as(globals, || render::value(&answer), || table(header, answer.maintenances.iter().map(row)))
+            term::print_as(
+                globals,
+                || render::value(&answer),
+                || scope.table(table(header, answer.maintenances.iter().map(row)), &namespaces),
+            )
         }
         Command::Start { name, lasts, workflow, reason } => {
             let at = prost_types::Timestamp { nanos: 0, ..now() };

@@ -3,6 +3,7 @@
 
 mod rules;
 
+use crate::cli::base::namespaces::Scope;
 use clap::{Subcommand, ValueEnum};
 use quorus_client::v1;
 
@@ -28,7 +29,7 @@ Example of a definition, for `quorus apply -f FILE`:
 pub(crate) enum Command {
     /// List objectives
     #[command(visible_alias = "ls")]
-    List,
+    List(Scope),
     /// Show an objective, and how much of its budget is left
     #[command(visible_aliases = ["get", "describe"])]
     Status {
@@ -84,15 +85,20 @@ impl Command {
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
-        Command::List => {
+        Command::List(scope) => {
             let client = client::connect(globals)?;
-            let answer = client.list_slos(v1::ListSlosRequest::default()).await?;
+            let (mut answer, mut namespaces) = (v1::ListSlosResponse::default(), Vec::new());
+            for namespace in scope.names(&client).await? {
+                let of_one = client.list_slos(v1::ListSlosRequest { namespace: namespace.clone(), ..Default::default() }).await?;
+                answer.slos.extend(of_one.slos);
+                answer.left_out += of_one.left_out;
+                namespaces.resize(answer.slos.len(), namespace);
+            }
             if answer.slos.is_empty() && globals.output == Format::Table {
-                let namespace = &client.options().namespace;
-                term::remark(globals, &format!("no objectives in namespace {namespace}; see `quorus slo --help`"));
+                term::remark(globals, &format!("no objectives {}; see `quorus slo --help`", scope.place(&client)));
             }
             let header = ["NAME", "WORKFLOWS", "OBJECTIVE", "GOOD", "BAD", "BUDGET LEFT", "STATE"];
-            term::print_as(globals, || render::value(&answer), || table(header, answer.slos.iter().map(row)))
+            term::print_as(globals, || render::value(&answer), || scope.table(table(header, answer.slos.iter().map(row)), &namespaces))
         }
         Command::Status { name } => {
             let answer = client::connect(globals)?.list_slos(v1::ListSlosRequest { name, ..Default::default() }).await?;

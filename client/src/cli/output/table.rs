@@ -45,6 +45,13 @@ pub(crate) fn table_with<const N: usize>(header: [&str; N], optional: &[&str], r
     text
 }
 
+/// Puts one more column in front of a table.
+pub(crate) fn with_first_column<'a>(table: &str, header: &str, cells: impl IntoIterator<Item = &'a String>) -> String {
+    let cells: Vec<_> = std::iter::once(header).map(first_line).chain(cells.into_iter().map(|cell| first_line(cell))).collect();
+    let width = cells.iter().map(|cell| shown(cell)).max().unwrap_or_default() + GAP;
+    cells.iter().zip(table.lines()).map(|(cell, line)| format!("{cell:width$}{line}\n")).collect()
+}
+
 /// Width of a cell on the terminal, without the codes for colours.
 fn shown(cell: &str) -> usize {
     strip_str(cell).to_string().chars().count()

@@ -85,6 +85,13 @@ pub(super) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     if globals.output == Format::Table {
         term::remark(globals, &format!("\njudged {}{within}", findings.judged()));
     }
+    if findings.is_empty() {
+        let remedy = "Choose another namespace with -n or a longer time with --since, or judge files of workflows with --against";
+        term::remark(globals, &format!("warning: there was nothing to judge, so the zeros say nothing about the policies. {remedy}"));
+    } else if !findings.untried().is_empty() {
+        let names = findings.untried().join(", ");
+        term::remark(globals, &format!("warning: no verdict of {names}: nothing that was judged meets the `at` and the `match`"));
+    }
     if findings.is_denied() { Err(Failure::silent(exit_code::ERROR)) } else { Ok(()) }
 }
 

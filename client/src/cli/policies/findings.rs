@@ -150,6 +150,16 @@ impl Findings {
         counts.map(|((_, noun), count)| plural(count, noun)).collect::<Vec<_>>().join(", ")
     }
 
+    /// The policies that have no verdict at all.
+    pub(super) fn untried(&self) -> Vec<&str> {
+        self.tallies.iter().filter(|(_, tally)| tally.allowed + tally.denied + tally.excepted == 0).map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// True if there was no workflow, start or step to judge.
+    pub(super) fn is_empty(&self) -> bool {
+        self.judged == [0; 3] && self.not_judged.is_empty()
+    }
+
     pub(super) fn text(&self) -> String {
         let tallies = self.tallies.iter().map(|(name, tally)| {
             let [allowed, denied, excepted] = [tally.allowed, tally.denied, tally.excepted].map(|count| count.to_string());

@@ -212,10 +212,11 @@ fn list(policies: &[v1::PolicyStatus]) -> String {
     let row = |status: &v1::PolicyStatus| {
         let (metadata, spec) = parts(status);
         let exceptions = if spec.except.is_empty() { String::new() } else { spec.except.len().to_string() };
-        [metadata.name, policy_point(&spec), policy_mode(&spec), metadata.owner, exceptions, age(status.changed_at.as_ref())]
+        let matches = quorus_spec::text::brief(&spec.r#match, 80);
+        [metadata.name, policy_point(&spec), policy_mode(&spec), metadata.owner, exceptions, age(status.changed_at.as_ref()), matches]
     };
-    let header = ["POLICY", "AT", "MODE", "OWNER", "EXCEPTIONS", "AGE"];
-    sections([table_with(header, &["OWNER", "EXCEPTIONS"], policies.iter().map(row)), overrides(policies)])
+    let header = ["POLICY", "AT", "MODE", "OWNER", "EXCEPTIONS", "AGE", "MATCH"];
+    sections([table_with(header, &["OWNER", "EXCEPTIONS", "MATCH"], policies.iter().map(row)), overrides(policies)])
 }
 
 fn describe(status: &v1::PolicyStatus) -> String {

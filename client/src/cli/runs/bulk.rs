@@ -13,6 +13,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorus_client::{Client, Error, exit_code, v1};
+use quorus_spec::states::run_status;
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -22,10 +23,7 @@ use super::{
 };
 use crate::cli::{
     base::{Failure, Globals, client, failure::INTERRUPTED},
-    output::{
-        escape, render, term,
-        text::{plural, run_status},
-    },
+    output::{escape, render, term, text::plural},
 };
 
 /// Maximum number of runs that one command acts on. For more runs, the filter must be narrower, or the command
@@ -37,7 +35,7 @@ const FAILURES_SHOWN: usize = 20;
 /// Which runs to act on.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Targets {
-    /// Ids of the runs
+    #[arg(help = "Ids of the runs, or @latest[:WORKFLOW]")]
     #[arg(value_name = "RUN")]
     pub(crate) ids: Vec<String>,
     #[command(flatten)]
@@ -45,6 +43,13 @@ pub(crate) struct Targets {
     /// Only show the runs that would be affected
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) pace: Pace,
+}
+
+/// How to act on many runs.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Pace {
     /// Don't ask before acting on the runs that a filter found
     #[arg(long, short)]
     yes: bool,
@@ -115,13 +120,19 @@ where
     let act_on_same = |client: Client, run: v1::Run| {
         let (run_id, uid, acting) = (run.run_id.clone(), run.run_uid.clone(), act(client.clone(), run));
         async move {
-            if !verb.names_uid && client.get_run(v1::GetRunRequest { run_id: run_id.clone(), ..Default::default() }).await?.run_uid != uid {
-                return Err(Error::RunReplaced { run_id });
+            if !verb.names_uid {
+                must_be_same(&client, run_id, &uid).await?;
             }
             acting.await
         }
     };
     all(globals, &client, &targets, verb, runs, act_on_same).await
+}
+
+/// Returns an error if a newer run has the id of the run with this uid.
+pub(crate) async fn must_be_same(client: &Client, run_id: String, uid: &str) -> Result<(), Error> {
+    let run = client.get_run(v1::GetRunRequest { run_id: run_id.clone(), ..Default::default() }).await?;
+    if run.run_uid == uid { Ok(()) } else { Err(Error::RunReplaced { run_id }) }
 }
 
 /// Asks for a confirmation, and then does an action on everything that was found. Each found object
@@ -138,7 +149,7 @@ where
     F: Fn(Client, T) -> Fut,
     Fut: Future<Output = Result<Option<v1::Run>, Error>> + Send + 'static,
 {
-    if !found.is_empty() && !targets.yes {
+    if !found.is_empty() && !targets.pace.yes {
         confirm(verb, found.len())?;
     }
     let summary = carry_out(globals, client, targets, found, act, drop).await;
@@ -259,7 +270,7 @@ where
     let mut under_way = JoinSet::new();
     let mut stopping = false;
     loop {
-        while !stopping && under_way.len() < usize::from(targets.concurrency) {
+        while !stopping && under_way.len() < usize::from(targets.pace.concurrency) {
             let Some((id, one)) = rest.next() else { break };
             let acting = act(client.clone(), one);
             under_way.spawn(async move { (id, acting.await) });

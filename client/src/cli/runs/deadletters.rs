@@ -9,7 +9,7 @@ use super::{
     select::{Select, word},
 };
 use crate::cli::{
-    base::{Failure, Format, Globals, client},
+    base::{Failure, Format, Globals, client, namespaces::Scope},
     output::{
         render, table, term,
         text::{age, cut, failure, named, plural},
@@ -18,8 +18,6 @@ use crate::cli::{
 
 /// Longest failure in the table, in characters.
 const FAILURE_WIDTH: usize = 60;
-/// Size of a page. Nodes return no larger ones.
-const PAGE: u32 = 1000;
 /// Maximum number of items that one command redrives. For more items, the filter must be narrower, or the
 /// command is repeated.
 const ITEMS_MAX: usize = 100_000;
@@ -29,6 +27,8 @@ pub(crate) enum Command {
     /// List runs that need attention, and items that failed for good
     #[command(visible_alias = "ls")]
     List {
+        #[command(flatten)]
+        scope: Scope,
         #[command(flatten)]
         select: Select,
         /// At most this many
@@ -67,7 +67,7 @@ pub(crate) struct Settle {
 
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
-        Command::List { select, limit } => list(globals, &select, limit).await,
+        Command::List { scope, select, limit } => list(globals, scope, &select, limit).await,
         Command::Redrive { settle, item, items: false } if !item.is_empty() => redrive_named(globals, settle, item).await,
         Command::Redrive { settle, items: true, .. } => redrive_all(globals, settle).await,
         Command::Redrive { settle: Settle { targets, reason }, .. } => {
@@ -120,7 +120,7 @@ async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
         (false, true) => targets.select.text(),
     };
     let client = client::connect(globals)?;
-    let (letters, more) = pages(&client, format!("{filter} status=ended"), ITEMS_MAX).await?;
+    let (letters, more) = pages(&client, Scope::default(), format!("{filter} status=ended"), ITEMS_MAX).await?;
     if more {
         return Err(Failure::usage(format!("more than {ITEMS_MAX} dead letters are found; narrow the filter")));
     }
@@ -130,7 +130,7 @@ async fn redrive_all(globals: &Globals, settle: Settle) -> Result<(), Failure> {
     }
     if targets.dry_run {
         term::remark(globals, &format!("would redrive {}", plural(letters.len(), "item")));
-        return print(globals, &letters);
+        return print(globals, Scope::default(), &letters);
     }
     let verb = Verb { name: "redrive", done: "redriven", only: "", noun: "item", repairs: false, names_uid: false };
     let found =
@@ -147,22 +147,23 @@ fn request(run_id: &str, step: &str, reason: &str) -> v1::RedriveDeadLetterReque
     v1::RedriveDeadLetterRequest { run_id, step, reason, ..Default::default() }
 }
 
-async fn list(globals: &Globals, select: &Select, limit: usize) -> Result<(), Failure> {
+async fn list(globals: &Globals, scope: Scope, select: &Select, limit: usize) -> Result<(), Failure> {
     let client = client::connect(globals)?;
-    let (letters, more) = pages(&client, select.text(), limit).await?;
+    let (letters, more) = pages(&client, scope, select.text(), limit).await?;
     if globals.output == Format::Table {
         if letters.is_empty() {
-            term::remark(globals, &format!("no dead letters in namespace {}", client.options().namespace));
+            term::remark(globals, &format!("no dead letters {}", scope.place(&client)));
         } else if more {
-            term::remark(globals, &format!("{} are shown, there are more; see --limit", plural(letters.len(), "dead letter")));
+            term::remark(globals, &format!("there are more than {}; see --limit", plural(letters.len(), "dead letter")));
         }
     }
-    print(globals, &letters)
+    print(globals, scope, &letters)
 }
 
-fn print(globals: &Globals, letters: &[v1::DeadLetter]) -> Result<(), Failure> {
+fn print(globals: &Globals, scope: Scope, letters: &[v1::DeadLetter]) -> Result<(), Failure> {
     let value = || json!({"dead_letters": letters.iter().map(render::value).collect::<Vec<_>>()});
-    term::print_as(globals, value, || table::table(["RUN", "WORKFLOW", "STEP", "CAUSE", "AGE", "ERROR"], letters.iter().map(row)))
+    let rows = || table::table(["RUN", "WORKFLOW", "STEP", "CAUSE", "AGE", "ERROR"], letters.iter().map(row));
+    term::print_as(globals, value, || scope.table(rows(), letters.iter().map(|letter| &letter.namespace)))
 }
 
 fn row(letter: &v1::DeadLetter) -> [String; 6] {
@@ -177,19 +178,14 @@ fn row(letter: &v1::DeadLetter) -> [String; 6] {
 }
 
 /// Returns at most `limit` dead letters, and whether there are more.
-async fn pages(client: &Client, filter: String, limit: usize) -> Result<(Vec<v1::DeadLetter>, bool), Failure> {
-    let mut request = v1::ListDeadLettersRequest { filter, ..Default::default() };
-    let mut letters = Vec::new();
-    while letters.len() < limit {
-        request.page_size = u32::try_from(limit - letters.len()).unwrap_or(u32::MAX).min(PAGE);
-        let page = client.list_dead_letters(request.clone()).await?;
-        letters.extend(page.dead_letters);
-        if page.next_page_token.is_empty() {
-            return Ok((letters, false));
-        }
-        request.page_token = page.next_page_token;
-    }
-    Ok((letters, true))
+async fn pages(client: &Client, scope: Scope, filter: String, limit: usize) -> Result<(Vec<v1::DeadLetter>, bool), Failure> {
+    let page = async |namespace, page_token, page_size| {
+        let page =
+            client.list_dead_letters(v1::ListDeadLettersRequest { namespace, filter: filter.clone(), page_size, page_token }).await?;
+        Ok((page.dead_letters, page.next_page_token))
+    };
+    let listed = scope.list(client, limit, page).await?;
+    Ok((listed.entries, listed.more))
 }
 
 async fn discard_item(globals: &Globals, settle: Settle, step: String) -> Result<(), Failure> {

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorus_client::{Client, v1::Run};
-use quorus_spec::text::{plural, run_status, usage};
+use quorus_spec::{
+    states::run_status,
+    text::{plural, usage},
+};
 use serde_json::{Value, json};
 
 use super::select::{Pages, word};
@@ -48,7 +51,7 @@ pub(super) async fn has_children(client: &Client, run: &Run) -> bool {
 const PARENTS_AT_ONCE: usize = 16;
 
 /// What a run and its descendants have used together.
-fn total(run: &Run, descendants: &[Run]) -> BTreeMap<String, f64> {
+pub(super) fn total(run: &Run, descendants: &[Run]) -> BTreeMap<String, f64> {
     let mut total = BTreeMap::new();
     for (unit, amount) in descendants.iter().chain([run]).flat_map(|run| &run.usage) {
         *total.entry(unit.clone()).or_default() += amount;

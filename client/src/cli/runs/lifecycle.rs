@@ -6,14 +6,18 @@ use clap::Subcommand;
 use quorus_client::{Client, exit_code, v1};
 
 use super::{
-    bulk::{self, Targets, Verb},
+    approvals,
+    bulk::{self, Pace, Targets, Verb},
     lifecycle_view as view, many, migrate, parent,
+    select::Select,
 };
 use crate::cli::{
     base::{
         Failure, Globals,
         args::{json_text, key_value, labels},
-        client, names, repeat,
+        client, console,
+        input::{self, InputArgs},
+        names, repeat,
     },
     output::{render, term, text::namespace_option},
 };
@@ -22,7 +26,7 @@ use crate::cli::{
 pub(crate) enum Command {
     /// Send a signal to a run, which can be started for it
     Signal(Signal),
-    /// Approve a waiting approval step
+    /// Approve a waiting approval step, of one run or of all that flags select
     Approve(Decide),
     /// Reject a waiting approval step: it fails
     Reject(Decide),
@@ -44,7 +48,7 @@ pub(crate) enum Command {
     },
     /// End a waiting step as skipped, so that later steps can begin
     Skip {
-        /// Id of the run
+        #[arg(help = "Id of the run, or @latest[:WORKFLOW]")]
         #[arg(value_name = "RUN")]
         id: String,
         /// The step to skip
@@ -70,7 +74,7 @@ pub(crate) enum Command {
     },
     /// Write a remark into the history of a run
     Annotate {
-        /// Id of the run
+        #[arg(help = "Id of the run, or @latest[:WORKFLOW]")]
         #[arg(value_name = "RUN")]
         id: String,
         /// The remark
@@ -82,7 +86,7 @@ pub(crate) enum Command {
     },
     /// Say what a run waits for or why it failed, and compare it with earlier runs
     Why {
-        /// Id of the run
+        #[arg(help = "Id of the run, or @latest[:WORKFLOW]")]
         #[arg(value_name = "RUN")]
         id: String,
         /// Leave out data of the run: names of items, last lines, measurements and answers of services
@@ -95,7 +99,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Signal {
-    /// Id of the run
+    #[arg(help = "Id of the run, or @latest[:WORKFLOW]")]
     #[arg(value_name = "RUN")]
     id: String,
     /// Name of the signal
@@ -110,9 +114,8 @@ pub(crate) struct Signal {
     /// Start a run of this workflow with the run's id, unless one is active
     #[arg(long, value_name = "WORKFLOW")]
     start: Option<String>,
-    /// Input of the run that is started: JSON, @FILE, or - for stdin
-    #[arg(long, short, value_name = "JSON", requires = "start")]
-    input: Option<String>,
+    #[command(flatten)]
+    input: InputArgs,
     /// Label of the run that is started, as key=value; may be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value, requires = "start")]
     label: Vec<(String, String)>,
@@ -120,14 +123,21 @@ pub(crate) struct Signal {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Decide {
-    /// Id of the run
+    #[arg(help = "Id of the run, or @latest[:WORKFLOW]; leave it out if flags say which runs")]
     #[arg(value_name = "RUN")]
-    id: String,
+    id: Option<String>,
     /// The approval step [default: the one that waits]
     #[arg(value_name = "STEP")]
     step: Option<String>,
     #[command(flatten)]
     why: Why,
+    #[command(flatten)]
+    select: Select,
+    /// Only show what would be affected
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pace: Pace,
 }
 
 #[derive(Debug, clap::Args)]
@@ -257,15 +267,20 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         Command::Why { id: run_id, no_data } => {
             let answer =
                 client.explain_run(v1::ExplainRunRequest { run_id, compare: true, without_data: no_data, ..Default::default() }).await?;
-            term::print_as(globals, || render::value(&answer), || view::why(&answer))
+            term::print_as(globals, || render::value(&answer), || view::why(&answer))?;
+            console::tell(&client, globals, &answer.run.unwrap_or_default()).await;
+            Ok(())
         }
         Command::Many(command) => many::run(command, globals).await,
     }
 }
 
 async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), Failure> {
-    if args.payload.as_deref() == Some("-") && args.input.as_deref() == Some("-") {
+    if args.payload.as_deref() == Some("-") && args.input.reads_stdin() {
         return Err(Failure::usage("--payload and --input can't both be stdin"));
+    }
+    if args.input.is_given() && args.start.is_none() {
+        return Err(Failure::usage("--input is for the run that --start starts").hint("the value of the signal is given with --payload"));
     }
     let payload = self::payload("--payload", args.payload.as_deref())?;
     let signal_id = args.signal_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
@@ -275,7 +290,7 @@ async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), 
         let request = v1::SignalRunRequest { run_id: args.id, name: args.name, signal_id, payload, ..Default::default() };
         return changed(globals, &client.signal_run(request).await.map_err(unclear)?);
     };
-    let input = self::payload("--input", args.input.as_deref())?;
+    let input = input::payload(args.input.read()?.json_for(client, globals, &workflow, 0).await?);
     // Use the signal's id as the request id, too. So a repeated command neither starts a second run
     // nor sends a second signal.
     let request_id = signal_id.clone();
@@ -287,14 +302,28 @@ async fn signal(client: &Client, globals: &Globals, args: Signal) -> Result<(), 
 }
 
 async fn decide(client: &Client, globals: &Globals, args: Decide, reject: bool) -> Result<(), Failure> {
-    args.why.must_explain(reject)?;
-    let step = match args.step {
+    let Decide { id, step, why, select, dry_run, pace } = args;
+    why.must_explain(reject)?;
+    if !select.is_empty() {
+        let targets = Targets { ids: Vec::new(), select, dry_run, pace };
+        // Without a run, the first argument is the step.
+        return match (id, step) {
+            (None, _) => approvals::decide_waiting(client, globals, targets, &why, reject).await,
+            (Some(step), None) => many::decide(globals, &step, targets, &why, reject).await,
+            (Some(_), Some(_)) => Err(Failure::usage("name a run, or say which with flags, but not both")),
+        };
+    }
+    let Some(run) = id else { return Err(Failure::usage("which run? Name it, or say which with flags such as --workflow and --label")) };
+    let name = match step {
         Some(step) => step,
-        None => waiting_approval(client, &args.id).await?,
+        None => waiting_approval(client, &run).await?,
     };
-    let principal = args.why.principal(globals);
-    let (run, name) = (args.id.clone(), step.clone());
-    let request = v1::ApproveStepRequest { run_id: args.id, step, reject, reason: args.why.reason, principal, ..Default::default() };
+    if dry_run {
+        let line = || format!("would {} step {name} of run {run}\n", if reject { "reject" } else { "approve" });
+        return term::print_as(globals, || serde_json::json!({"run_id": run, "step": name}), line);
+    }
+    let (run_id, step, principal) = (run.clone(), name.clone(), why.principal(globals));
+    let request = v1::ApproveStepRequest { run_id, step, reject, reason: why.reason, principal, ..Default::default() };
     match client.approve_step(request).await {
         Ok(run) => changed(globals, &run),
         Err(error) => Err(names::of_step(client, &run, &name, error).await),
@@ -317,8 +346,7 @@ async fn waiting_approval(client: &Client, run_id: &str) -> Result<String, Failu
 
 /// Reads an optional JSON value.
 pub(crate) fn payload(flag: &str, argument: Option<&str>) -> Result<Option<v1::Payload>, Failure> {
-    let text = argument.map(|argument| json_text(flag, argument)).transpose()?;
-    Ok(text.map(|text| v1::Payload { data: text.into(), encoding: "json".to_owned() }))
+    Ok(input::payload(argument.map(|argument| json_text(flag, argument)).transpose()?))
 }
 
 fn changed(globals: &Globals, run: &v1::Run) -> Result<(), Failure> {

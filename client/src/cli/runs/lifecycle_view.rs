@@ -1,10 +1,11 @@
 //! Texts about the state of runs, for people.
 
 use quorus_client::v1::{CompensationState, ExplainRunResponse, LastLines, PendingApproval, Run, UnreadSignals, WaitingReason};
+use quorus_spec::{states, text::person};
 
 use crate::cli::output::{
     escape, table,
-    text::{age, brief, named, painted, run_status, run_style, step_status, step_style, time},
+    text::{age, brief, named, painted, run_style, step_style, time},
 };
 
 /// Longest description of an approval in a table, in characters.
@@ -29,7 +30,9 @@ pub(crate) fn unread(run: &Run) -> String {
 /// What a run and its steps wait for.
 pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     let run = answer.run.clone().unwrap_or_default();
-    let status = painted(run_style(run.status()), &run_status(run.status()));
+    let asks_people =
+        answer.waiting.iter().any(|waiting| states::step_status(waiting.status(), &waiting.kind) == states::WAITS_FOR_APPROVAL);
+    let status = painted(run_style(run.status()), &states::of_run(&run, asks_people));
     let mut text = format!("run {} of {}: {status}\n", run.run_id, run.workflow);
     for reason in &answer.run_reasons {
         text.push_str(&format!("  {}\n", escape::continued(reason, "    | ")));
@@ -47,7 +50,7 @@ pub(crate) fn why(answer: &ExplainRunResponse) -> String {
     }
     let row = |waiting: &WaitingReason| {
         let until = waiting.until.as_ref().map(|until| time(Some(until))).unwrap_or_default();
-        let status = painted(step_style(waiting.status()), &step_status(waiting.status()));
+        let status = painted(step_style(waiting.status()), &states::step_status(waiting.status(), &waiting.kind));
         let since = waiting.since.as_ref().map(|since| age(Some(since))).unwrap_or_default();
         let reason = match waiting.description.as_str() {
             "" => waiting.reason.clone(),
@@ -78,8 +81,7 @@ pub(crate) fn approvals(approvals: &[PendingApproval]) -> String {
         let step = pending.step.clone().unwrap_or_default();
         let approval = step.approval.unwrap_or_default();
         let given = approval.decisions.iter().filter(|decision| decision.approved).count();
-        let by: Vec<_> =
-            approval.decisions.iter().filter_map(|decision| decision.principal.as_ref()).map(|who| who.subject.clone()).collect();
+        let by: Vec<_> = approval.decisions.iter().map(|decision| person(decision.principal.as_ref())).collect();
         [
             pending.run_id.clone(),
             pending.workflow.clone(),

@@ -19,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Id of the run
+    #[arg(help = "Id of the run, or @latest[:WORKFLOW]")]
     #[arg(value_name = "RUN")]
     run: String,
     /// Only this step
@@ -28,6 +28,9 @@ pub(crate) struct Args {
     /// Only this attempt of each step
     #[arg(long, value_name = "NUMBER")]
     attempt: Option<u32>,
+    /// Only the last lines, of each run; with --follow, all later ones, too
+    #[arg(long, value_name = "NUMBER")]
+    tail: Option<usize>,
     /// Show new lines as they come, until the run ends
     #[arg(long, short)]
     follow: bool,
@@ -47,7 +50,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     loop {
         let run = client.run_outline(v1::GetRunRequest { run_id: args.run.clone(), ..Default::default() }).await?;
         let mut answer = new_lines(&client, &run, &args, &mut shown).await?;
-        if std::mem::take(&mut is_first_look)
+        if is_first_look
             && answer.lines.is_empty()
             && let Some(hint) = misspelt_step_hint(&run, &args.step)
         {
@@ -63,6 +66,12 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
                 more.missing_nodes.into_iter().chain(answer.missing_nodes).collect::<BTreeSet<_>>().into_iter().collect();
             of_runs.push((child, more.lines));
         }
+        if let Some(tail) = args.tail.filter(|_| is_first_look) {
+            for (_, lines) in &mut of_runs {
+                lines.drain(..lines.len().saturating_sub(tail));
+            }
+        }
+        is_first_look = false;
         let values = || of_runs.iter().flat_map(|(run, lines)| lines.iter().map(|line| value(line, args.children.then_some(&run.run_id))));
         if !args.follow && globals.output != Format::Table {
             let mut all = render::value(&answer);
@@ -181,7 +190,7 @@ mod tests {
             ..Default::default()
         };
         let mut lines: Vec<_> = lines.iter().map(line).collect();
-        let args = Args { run: "r".to_owned(), step: step.to_owned(), attempt, follow: false, children: false };
+        let args = Args { run: "r".to_owned(), step: step.to_owned(), attempt, tail: None, follow: false, children: false };
         anstream::adapter::strip_str(&table(&mut lines, &args, &v1::Run::default())).to_string()
     }
 

@@ -71,8 +71,8 @@ pub(crate) struct OfStep {
 pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failure> {
     match command {
         Command::Signal(args) => signal(globals, args).await,
-        Command::Approve(of) => decide(globals, of, false).await,
-        Command::Reject(of) => decide(globals, of, true).await,
+        Command::Approve(OfStep { step, targets, why }) => decide(globals, &step, targets, &why, false).await,
+        Command::Reject(OfStep { step, targets, why }) => decide(globals, &step, targets, &why, true).await,
         Command::Skip { of: OfStep { step, targets, why }, value } => {
             let output = payload("--value", value.as_deref())?;
             let verb = Verb { name: "skip-many", done: "skipped", only: "status=open", noun: "step", repairs: false, names_uid: false };
@@ -105,11 +105,11 @@ async fn signal(globals: &Globals, args: Signal) -> Result<(), Failure> {
     .await
 }
 
-async fn decide(globals: &Globals, OfStep { step, targets, why }: OfStep, reject: bool) -> Result<(), Failure> {
+pub(super) async fn decide(globals: &Globals, step: &str, targets: Targets, why: &Why, reject: bool) -> Result<(), Failure> {
     why.must_explain(reject)?;
     let (name, done) = if reject { ("reject-many", "rejected") } else { ("approve-many", "approved") };
     bulk::each(globals, targets, Verb::of_runs(name, done, "status=open"), |client, run| {
-        let (step, reason, principal) = (step.clone(), why.reason.clone(), why.principal(globals));
+        let (step, reason, principal) = (step.to_owned(), why.reason.clone(), why.principal(globals));
         let request = v1::ApproveStepRequest { run_id: run.run_id, step, reject, reason, principal, ..Default::default() };
         async move { client.approve_step(request).await.map(Some) }
     })

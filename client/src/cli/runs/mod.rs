@@ -27,6 +27,7 @@ pub(crate) mod watch;
 
 use clap::Subcommand;
 use quorus_client::{exit_code, is_final, v1};
+use quorus_spec::states::run_status;
 use serde_json::{Value, json};
 
 use self::{
@@ -34,16 +35,16 @@ use self::{
     watch::Show,
 };
 use super::{
-    base::{Failure, Format, Globals, args::Staleness, client, names},
+    base::{Failure, Format, Globals, args::Staleness, client, console, names},
     output::{
         render, term,
-        text::{self, namespace_option, run_status},
+        text::{self, namespace_option},
     },
 };
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List runs, newest first, or count them
+    /// List or search runs, newest first, or count them
     #[command(visible_alias = "ls", visible_alias = "search")]
     List(list::Args),
     /// Show a run on one line, or whole with -o json
@@ -61,6 +62,8 @@ pub(crate) enum Command {
         #[arg(long)]
         children: bool,
     },
+    /// Show how a run differs from another one, by default from the last good one
+    Compare(describe::compare::Args),
     /// Show what happens in a run until its end; exit code 3 unless it succeeds
     Watch {
         #[command(flatten)]
@@ -120,7 +123,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArg {
-    /// Id of the run
+    #[arg(help = "Id of the run, or @latest[:WORKFLOW]")]
     #[arg(value_name = "RUN")]
     id: String,
 }
@@ -144,7 +147,8 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
         }
         Command::Describe { run: target, children } => {
             let run = get(v1::GetRunRequest { run_id: target.id, with_commands: true, ..Default::default() }, globals).await?;
-            let mut text = describe::run(&run) + &journal::described(globals, &run).await?;
+            let mut text = describe::read(&client::connect(globals)?, &run, !children && globals.output == Format::Table).await
+                + &journal::described(globals, &run).await?;
             if run.dry_run {
                 text += &format!("\n{}", dry_run::Report::read(&client::connect(globals)?, &run).await?.text());
             }
@@ -154,8 +158,11 @@ pub(crate) async fn run(command: Command, globals: &Globals) -> Result<(), Failu
                 text += &format!("\n{}", family::text(&run, &descendants));
                 family::add_to(&mut value, &run, &descendants);
             }
-            term::print_as(globals, || value, || text)
+            term::print_as(globals, || value, || text)?;
+            console::tell(&client::connect(globals)?, globals, &run).await;
+            Ok(())
         }
+        Command::Compare(args) => describe::compare::run(args, globals).await,
         Command::Watch { run, from } => wait(globals, &run, from, Show::Events).await,
         Command::Wait(target) => wait(globals, &target, 1, Show::Nothing).await,
         Command::History { run, limit } => history(globals, run, limit).await,

@@ -14,7 +14,7 @@ const PAGE: u32 = 1000;
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Which runs")]
 pub(crate) struct Select {
-    /// Conditions as text, for example 'status=failed label.team=payments started>2h error=SchemaConflict'
+    /// Conditions, and words to search, for example 'status=failed label.team=payments started>2h "connection refused"'
     #[arg(long, value_name = "TEXT")]
     pub(crate) filter: Option<String>,
     /// Of this workflow; several separated by commas
@@ -92,13 +92,14 @@ impl Select {
 pub(crate) struct Pages {
     request: v1::ListRunsRequest,
     left: usize,
+    page_size: u32,
     done: bool,
 }
 
 impl Pages {
     /// Reads at most `limit` runs that match a filter.
     pub(crate) fn new(filter: String, limit: usize) -> Self {
-        Self { request: v1::ListRunsRequest { filter, ..Default::default() }, left: limit, done: false }
+        Self { request: v1::ListRunsRequest { filter, ..Default::default() }, left: limit, page_size: PAGE, done: false }
     }
 
     /// Sets how old the pages may be.
@@ -107,12 +108,23 @@ impl Pages {
         self
     }
 
+    /// For a caller that will probably stop early.
+    pub(crate) fn page_size(self, page_size: u32) -> Self {
+        Self { page_size, ..self }
+    }
+
+    /// Reads another namespace than that of the client, and counts the failed items of each run.
+    pub(crate) fn with_failed_items(mut self, namespace: String) -> Self {
+        (self.request.namespace, self.request.with_failed_items) = (namespace, true);
+        self
+    }
+
     /// Returns the next page. `None` after the last page, or when `limit` is reached.
     pub(crate) async fn next(&mut self, client: &Client) -> Result<Option<Vec<v1::Run>>, Failure> {
         if self.done || self.left == 0 {
             return Ok(None);
         }
-        self.request.page_size = u32::try_from(self.left).unwrap_or(u32::MAX).min(PAGE);
+        self.request.page_size = u32::try_from(self.left).unwrap_or(u32::MAX).min(self.page_size);
         let mut page = client.list_runs(self.request.clone()).await?;
         page.runs.truncate(self.left);
         self.left -= page.runs.len();
@@ -137,6 +149,12 @@ fn status(text: &str) -> Result<String, String> {
 /// A value for a filter, in quotes if necessary.
 pub(crate) fn word(text: &str) -> String {
     quoted_unless(text, |c| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | ':' | '/' | '@' | '+'))
+}
+
+/// An argument of a search as a part of a filter. Several words in one argument are a phrase, unless they have conditions or quotes.
+pub(crate) fn searched(text: &str) -> String {
+    let text = text.trim();
+    if text.contains(char::is_whitespace) && !text.contains(['=', '<', '>', '"']) { word(text) } else { text.to_owned() }
 }
 
 fn label_name(text: &str) -> String {
@@ -169,5 +187,11 @@ mod tests {
                         started<2026-11-24T20:00:00Z id=rel-*";
         assert_eq!(select.text(), expected);
         assert!(Select::default().is_empty());
+    }
+
+    #[test]
+    fn words_in_one_argument_are_a_phrase() {
+        let parts = ["fleet", " no route ", "status=failed started>2h", ""].map(searched);
+        assert_eq!(parts, ["fleet", "\"no route\"", "status=failed started>2h", ""]);
     }
 }

@@ -10,8 +10,10 @@ use super::{
 use crate::cli::{
     base::{
         Failure, Format, Globals,
-        args::{json_text, key_value, labels},
-        client, names, repeat,
+        args::{key_value, labels},
+        client, console,
+        input::{self, InputArgs},
+        names, repeat,
     },
     definitions::{apply, source},
     output::{render, term},
@@ -28,9 +30,8 @@ pub(crate) struct Args {
     /// Version of the workflow [default: the latest]
     #[arg(long = "workflow-version", value_name = "NUMBER", conflicts_with = "file")]
     version: Option<u64>,
-    /// What expressions read as `input`: JSON, @FILE, or - for stdin
-    #[arg(long, short, value_name = "JSON")]
-    input: Option<String>,
+    #[command(flatten)]
+    input: InputArgs,
     /// Id of the run [default: derived from the request id]
     #[arg(long, value_name = "ID")]
     id: Option<String>,
@@ -85,11 +86,11 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         let hint = "use `quorus try FILE --dry-run`; or apply the file, and name the workflow";
         return Err(Failure::usage("--file would apply the workflow, which changes the cluster, so --dry-run does not take it").hint(hint));
     }
-    if args.file.as_deref() == Some("-") && args.input.as_deref() == Some("-") {
+    if args.file.as_deref() == Some("-") && args.input.reads_stdin() {
         return Err(Failure::usage("--file and --input can't both be stdin"));
     }
     // Check all arguments before anything is changed.
-    let input = args.input.as_deref().map(|input| json_text("--input", input)).transpose()?;
+    let input = args.input.read()?;
     let loaded = match &args.file {
         Some(file) => Some(source::load_one(file, true, globals).await?),
         None => None,
@@ -104,6 +105,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     } else {
         client::connect_with_trace(globals, args.traceparent.clone())?
     };
+    let input = match &loaded {
+        Some(loaded) => input.json(Some(&loaded.workflow))?,
+        None => input.json_for(&client, globals, args.name.as_deref().unwrap_or_default(), args.version.unwrap_or_default()).await?,
+    };
     // Without an id, only an earlier try of this command can have started the run.
     let is_named = args.id.is_some() || args.request_id.is_some();
     let mut request = v1::StartRunRequest {
@@ -112,7 +117,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         run_id: args.id.unwrap_or_default(),
         // Create the request id here, so that it can be shown if no answer comes.
         request_id: args.request_id.unwrap_or_else(|| uuid::Uuid::new_v4().to_string()),
-        input: input.map(|text| v1::Payload { data: text.into(), encoding: "json".to_owned() }),
+        input: input::payload(input),
         labels: labels(args.label),
         on_conflict: args.on_conflict.map_or(v1::ConflictPolicy::Unspecified, Into::into) as i32,
         on_reuse: args.on_reuse.map_or(v1::ReusePolicy::Unspecified, Into::into) as i32,
@@ -143,11 +148,14 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let what = if answer.existing && is_named { "was there already" } else { "started" };
     let Some(show) = show else {
         let line = || if globals.quiet { format!("{}\n", run.run_id) } else { format!("run {} of {} {what}\n", run.run_id, run.workflow) };
-        return term::print_as(globals, || render::value(&run), line);
+        term::print_as(globals, || render::value(&run), line)?;
+        console::tell(&client, globals, &run).await;
+        return Ok(());
     };
     if globals.output == Format::Table {
         term::remark(globals, &format!("run {} of {} {what}", run.run_id, run.workflow));
     }
+    console::tell(&client, globals, &run).await;
     let ended = watch::follow(&client, globals, &run.namespace, &run.run_id, 1, show).await?;
     if ended.dry_run {
         return dry_run::conclude(globals, &ended, &dry_run::Report::read(&client, &ended).await?, show);

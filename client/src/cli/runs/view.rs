@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use prost_types::Timestamp;
 use quorus_client::v1::{EventType, HistoryEvent, Run, StepStatus, WatchRunResponse};
+use quorus_spec::states;
 
 use crate::cli::output::{
     escape,
-    text::{between, clock, named, painted, run_status, run_style, span, step_status, step_style},
+    text::{self, between, clock, named, painted, run_status, run_style, span, step_status, step_style},
 };
 
 /// The state of a step that has not ended.
@@ -76,7 +77,7 @@ impl View {
 
     /// The status of the run, with its colour.
     pub(crate) fn status(&self) -> String {
-        self.run.as_ref().map(|run| painted(run_style(run.status()), &run_status(run.status()))).unwrap_or_default()
+        self.run.as_ref().map(|run| painted(run_style(run.status()), &states::of_run(run, false))).unwrap_or_default()
     }
 
     /// Time since the start of the run.
@@ -104,7 +105,7 @@ impl View {
 
 impl Step {
     fn line(&self, name: &str, width: usize, now: &Timestamp) -> String {
-        let status = painted(step_style(self.status), &format!("{:<11}", step_status(self.status)));
+        let status = painted(step_style(self.status), &format!("{:<11}", states::step_status(self.status, "")));
         let attempt = if self.attempt == 0 { String::new() } else { format!("attempt {}  ", self.attempt) };
         let mut text = format!("{name:width$}  {status}  {attempt}");
         if let Some(since) = between(self.since.as_ref(), Some(now)) {
@@ -136,12 +137,13 @@ pub(crate) fn line(event: &HistoryEvent) -> String {
 /// Like [`line()`], with another name for the step.
 pub(crate) fn line_about(subject: &str, event: &HistoryEvent) -> String {
     let line = format!("{}  {:<20}  {}", clock(event.time.as_ref()), escape::first_line(subject), event_text(event));
-    escape::continued(&line, &format!("{:36}| ", ""))
+    escape::continued(&line, &format!("{}{:24}| ", clock(None), ""))
 }
 
 /// The text of an event. If the event ends a step or a run, the status in it has its colour.
 fn event_text(event: &HistoryEvent) -> String {
-    let text = quorus_spec::text::event(event);
+    let due = event.due_at.as_ref();
+    let text = quorus_spec::text::event(event).replacen(&text::utc_time(due), &text::time(due), 1);
     let (style, status) = match event.r#type() {
         EventType::StepEnded => (step_style(event.step_status()), step_status(event.step_status())),
         EventType::RunEnded => (run_style(event.run_status()), run_status(event.run_status())),
@@ -176,7 +178,7 @@ mod tests {
         let failure = Failure { r#type: "ExitCode".to_owned(), message: "exit code 1".to_owned(), ..Default::default() };
         let event =
             HistoryEvent { outcome: "failed".to_owned(), failure: Some(failure), due_at: at(5), ..event(EventType::AttemptEnded, 1) };
-        let expected = "20:00:01.000  a                     attempt 1 failed: ExitCode: exit code 1, next at 2025-11-24 20:00:05Z";
+        let expected = "20:00:01.000Z  a                     attempt 1 failed: ExitCode: exit code 1, next at 2025-11-24 20:00:05Z";
         assert_eq!(plain(&line(&event)), expected);
     }
 
@@ -206,7 +208,7 @@ mod tests {
         let queued = event(EventType::StepQueued, 1);
         view.apply(&WatchRunResponse { events: vec![queued, waiting, leased], ..WatchRunResponse::default() });
         let lines: Vec<_> = view.lines(&at(5).unwrap()).iter().map(|line| plain(line)).collect();
-        assert_eq!(lines, ["a  leased       attempt 1  3.0s  w1", "b  waiting      3.0s, 55.0s left"]);
+        assert_eq!(lines, ["a  running      attempt 1  3.0s  w1", "b  waiting      3.0s, 55.0s left"]);
         view.apply(&WatchRunResponse { events: vec![event(EventType::StepEnded, 6)], ..WatchRunResponse::default() });
         assert_eq!(view.lines(&at(7).unwrap()).len(), 1);
     }

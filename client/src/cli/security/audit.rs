@@ -66,6 +66,9 @@ pub(crate) struct List {
     /// Only changes of definitions, access and the cluster, kept for 400 days
     #[arg(long)]
     changes: bool,
+    /// Only actions and refused calls, without the reads
+    #[arg(long)]
+    without_reads: bool,
     /// At most this many, the newest ones
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     limit: usize,
@@ -96,10 +99,10 @@ fn ago(duration: Duration) -> Option<Timestamp> {
 
 async fn list(args: List, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
-    let List { since, who, object, verdict, changes, limit } = args;
+    let List { since, who, object, verdict, changes, without_reads, limit } = args;
     let verdict = verdict.unwrap_or_default();
     let mut request =
-        ListAuditEntriesRequest { since: ago(since), who, object, verdict, changes, page_size: PAGE, ..ListAuditEntriesRequest::default() };
+        ListAuditEntriesRequest { since: ago(since), who, object, verdict, changes, without_reads, page_size: PAGE, ..Default::default() };
     let (mut newest, mut missing, mut left_out) = (VecDeque::new(), Vec::new(), false);
     loop {
         let page = client.list_audit_entries(request.clone()).await?;

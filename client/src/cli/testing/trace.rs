@@ -113,6 +113,11 @@ impl Trace {
             }
             EventKind::BudgetRaised { by, .. } => self.line(event, "run", &format!("may use {} more", text::amount(*by))),
             EventKind::RunResumed { .. } => self.line(event, "run", "was resumed"),
+            EventKind::SearchValuesSet { values, problems } => {
+                let found = values.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("is found by {name}={value}"));
+                let missing = problems.iter().map(|(name, why)| format!("is not found by {name}: {why}"));
+                found.chain(missing).for_each(|text| self.line(event, "run", &text));
+            }
             EventKind::RunLate => self.line(event, "run", "is late"),
             EventKind::PolicyViolated { step, violation } => {
                 self.violations.push(violation.as_ref().clone());

@@ -14,7 +14,10 @@ use quorus_spec::text::named;
 
 use crate::cli::{
     base::Failure,
-    output::{escape, text::painted},
+    output::{
+        escape,
+        text::{self, painted},
+    },
     runs::view,
 };
 
@@ -149,7 +152,7 @@ impl Followed {
             let mut lines = client.get_run_logs(request).await?.lines;
             let subject = named(&step, lines.last().map_or("", |line| &line.item_name));
             // The lines are in the column of the texts of events.
-            let origin = format!("{:14}{:<20}  | ", "", escape::first_line(&format!("{}{subject}", self.prefix)));
+            let origin = format!("{}  {:<20}  | ", text::clock(None), escape::first_line(&format!("{}{subject}", self.prefix)));
             let next = self.positions.entry((step, attempt)).or_default();
             lines.retain(|line| line.position >= *next);
             for line in lines {

@@ -31,9 +31,10 @@ use super::{
         args::{key_value, labels},
         client,
         failure::INTERRUPTED,
+        input::{self, InputArgs},
         names,
     },
-    definitions::{apply, source},
+    definitions::{apply, definition::Resource, source},
     output::{
         term,
         text::{plural, span},
@@ -41,7 +42,6 @@ use super::{
     runs::{
         dry_run::{self, Report},
         files::of_run,
-        lifecycle,
         watch::{self, Show},
     },
 };
@@ -55,7 +55,7 @@ Without --dry-run, the commands of the workflow are really executed, in the curr
 Ctrl-C cancels the run, which undoes its steps; a second Ctrl-C stops at once.
 
 Examples:
-  quorus try hello.yaml --input '{\"name\": \"Ada\"}'
+  quorus try hello.yaml --input name=Ada
   QUORUS_SECRET_TOKEN=... quorus try release.yaml deploy.yaml --approve";
 
 #[derive(Debug, clap::Args)]
@@ -70,9 +70,8 @@ pub(crate) struct Args {
     /// The workflow to start [default: the one that no other one starts]
     #[arg(long, short, value_name = "NAME")]
     workflow: Option<String>,
-    /// What expressions read as `input`: JSON, @FILE, or - for stdin
-    #[arg(long, short, value_name = "JSON")]
-    input: Option<String>,
+    #[command(flatten)]
+    input: InputArgs,
     /// Label of the run, as key=value; may be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = key_value)]
     label: Vec<(String, String)>,
@@ -113,7 +112,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let paths = [args.paths.as_slice(), &args.file].concat();
-    if args.input.as_deref() == Some("-") && paths.iter().any(|path| path == "-") {
+    if args.input.reads_stdin() && paths.iter().any(|path| path == "-") {
         return Err(Failure::usage("the workflow and --input can't both be stdin"));
     }
     // After the run it would be too late: its files end with the node.
@@ -123,7 +122,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
             return Err(Failure::usage(format!("--files-to {}: the folder is not empty", folder.display())));
         }
     }
-    let input = lifecycle::payload("--input", args.input.as_deref())?;
+    let input = args.input.read()?;
     let mut answers = Answers::new(args.approve, &args.signal)?;
     let checked = source::check(&source::read_all(&paths)?, Severity::Error, globals);
     checked.report()?;
@@ -136,10 +135,14 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     for remark in &setup.remarks {
         term::remark(globals, remark);
     }
+    let workflow = setup.resources.iter().find_map(|resource| match resource {
+        Resource::Workflow { loaded, .. } if loaded.plan.name == setup.workflow.name => Some(&loaded.workflow),
+        _ => None,
+    });
     let request = v1::StartRunRequest {
         workflow: setup.workflow.name.clone(),
         run_id: "try".to_owned(),
-        input,
+        input: input::payload(input.json(workflow)?),
         labels: labels(args.label.clone()),
         ..Default::default()
     };
@@ -178,9 +181,10 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
 
 /// Fetches the files of the run before the node removes them, or says how to.
 async fn keep_files(run: &v1::Run, folder: Option<&Path>, globals: &Globals) -> Result<(), Failure> {
-    let files = of_run::list(&client::connect_to_wait(globals, None)?, run).await?;
+    let client = client::connect_to_wait(globals, None)?;
+    let files = of_run::list(&client, run).await?;
     match folder {
-        Some(folder) => return of_run::fetch(&files, None, folder, globals).await,
+        Some(folder) => return of_run::fetch(&client, run, &files, None, folder, globals).await,
         None if files.is_empty() => {}
         None => term::remark(globals, &format!("the run has stored {}; `--files-to DIR` keeps files", plural(files.len(), "file"))),
     }

@@ -88,7 +88,7 @@ impl Runtime {
     pub(super) async fn kept_outputs(&self, attempt: &Attempt) -> Result<BTreeMap<String, StoredFile>, TaskError> {
         match self {
             Self::Engine(engine) => engine.outputs(attempt, true).await,
-            Self::Pods(pods) => pods.kept_outputs(&attempt.job).await,
+            Self::Pods(pods) => pods.kept_outputs(&attempt.job, &attempt.context).await,
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-use quorus_client::v1::{Run, RunStatus};
+use quorus_client::v1::{Run, RunParent, RunRepair, RunStatus};
 use quorus_spec::{
     EventCounter,
     report::{Period, millis},
@@ -137,8 +137,14 @@ impl Exported {
 fn run_of(run: &Value) -> Option<Run> {
     let text = |field: &str| run[field].as_str().map(str::to_owned);
     let members = |field: &str| run[field].as_object().into_iter().flatten();
+    let failure_type = |repair: &Value| repair["failure_type"].as_str().unwrap_or_default().to_owned();
+    let repairs = run["repairs"].as_array().into_iter().flatten();
     Some(Run {
         namespace: text("namespace")?,
+        run_id: text("run_id").unwrap_or_default(),
+        parent: run["parent"].is_object().then(RunParent::default),
+        repaired: run["repaired"].as_bool().unwrap_or(false),
+        repairs: repairs.map(|repair| RunRepair { failure_type: failure_type(repair), ..RunRepair::default() }).collect(),
         run_uid: text("run_uid")?,
         workflow: text("workflow")?,
         status: RunStatus::from_str_name(&format!("RUN_STATUS_{}", text("status")?.to_uppercase())).unwrap_or_default().into(),

@@ -65,8 +65,8 @@ In brackets: from 1970-01-08 00:00:00Z to 1970-01-15 00:00:00Z
 
 TEAM     RUNS   OPEN   SUCCESS       P50            P95            PREEMPTIONS  REPAIRS  DENIED STEPS  TIME SAVED
 a        4 (1)  1 (-)  66.6% (100%)  10.0s (20.0s)  30.0s (20.0s)  3 (0)        1 (0)    2 (0)         1.5h (-)
-(none)   0 (1)  -      - (0%)        -              -              0 (0)        0 (0)    0 (0)         -
-(total)  4 (2)  1 (-)  66.6% (50%)   10.0s (20.0s)  30.0s (20.0s)  3 (0)        1 (0)    2 (0)         1.5h (-)
+(none)   0 (1)  -      -             -              -              0 (0)        0 (0)    0 (0)         -
+(total)  4 (2)  1 (-)  66.6% (100%)  10.0s (20.0s)  30.0s (20.0s)  3 (0)        1 (0)    2 (0)         1.5h (-)
 
 TEAM     UNIT  USAGE     PER RUN   PER ITEM
 a        usd   4 (8)     1 (8)     0.0025 (-)
@@ -81,7 +81,7 @@ Note: a note
     let value = view::value(&report, &[]);
     assert_eq!([&value["groups"][0]["name"], &value["groups"][1]["name"]], [&json!(null), &json!("a")]);
     let current = json!({
-        "runs": 4, "ended": 3, "succeeded": 2, "success": 2.0 / 3.0, "p50_seconds": 10.0, "p95_seconds": 30.0,
+        "runs": 4, "ended": 3, "succeeded": 2, "repaired": 0, "success": 2.0 / 3.0, "p50_seconds": 10.0, "p95_seconds": 30.0,
         "items": 400, "preemptions": 3, "repairs": 1, "denied_steps": 2, "minutes_saved": 90.0,
         "usage": {"usd": 4.0}, "usage_per_run": {"usd": 1.0}, "usage_per_item": {"usd": 0.0025},
     });
@@ -134,6 +134,19 @@ fn a_report_from_exports_counts_the_newest_whole_copy_of_each_run() {
     assert!(notes[0].ends_with("before 1970-01-09 00:00:00Z") && notes[1].contains("of 1 run is incomplete"), "{notes:?}");
     let counts = Some(RunCounts { repairs: 1, ..RunCounts::default() });
     assert_eq!(exported.into_runs(), [Run { counts, ..repaired }, dry]);
+}
+
+#[test]
+fn a_report_from_an_export_knows_repairs_and_redrives() {
+    let good = |day| labelled(ran("a", day * DAY, RunStatus::Succeeded, day, 1.0), MANUAL_MINUTES, "60");
+    let repairs = vec![v1::RunRepair { failure_type: "Full".to_owned(), ..Default::default() }];
+    let parent = Some(v1::RunParent { run_id: "fleet".to_owned(), ..Default::default() });
+    let redrive = Run { run_id: format!("redrive-{}", good(17).run_uid), parent, ..good(17) };
+    let text = [good(15), Run { repaired: true, repairs, ..good(16) }, redrive].map(|run| export(&run, 0)).concat();
+    let value = view::value(&report_of(&read(&text).unwrap().into_runs()), &[]);
+    let figures = &value["total"]["current"];
+    let counted = ["runs", "repaired", "success", "p95_seconds", "minutes_saved"].map(|name| figures[name].to_string());
+    assert_eq!((counted.join(" "), &figures["usage"]["usd"]), ("2 1 0.5 15.0 120.0".to_owned(), &json!(3.0)));
 }
 
 #[test]

@@ -36,16 +36,17 @@ fn runs_table(group: &str, rows: &[(&str, &Compared)]) -> String {
             count(|figures| figures.runs),
             cell(compared, |figures| Some(figures.runs - figures.ended).filter(|open| *open > 0).map(|open| open.to_string())),
             cell(compared, success),
-            cell(compared, |figures| figures.duration(50).map(span)),
-            cell(compared, |figures| figures.duration(95).map(span)),
+            cell(compared, |figures| Some(figures.results.repaired).filter(|runs| *runs > 0).map(|runs| runs.to_string())),
+            cell(compared, |figures| figures.results.duration(50).map(span)),
+            cell(compared, |figures| figures.results.duration(95).map(span)),
             count(|figures| figures.counts.preemptions),
             count(|figures| figures.counts.repairs),
             count(|figures| figures.counts.denied_steps),
             cell(compared, |figures| figures.minutes_saved.map(|minutes| format!("{:.1}h", minutes / 60.0))),
         ]
     };
-    let header = [group, "RUNS", "OPEN", "SUCCESS", "P50", "P95", "PREEMPTIONS", "REPAIRS", "DENIED STEPS", "TIME SAVED"];
-    table_with(header, &["OPEN", "SUCCESS", "P50", "P95", "TIME SAVED"], rows.iter().map(row))
+    let header = [group, "RUNS", "OPEN", "SUCCESS", "REPAIRED", "P50", "P95", "PREEMPTIONS", "REPAIRS", "DENIED STEPS", "TIME SAVED"];
+    table_with(header, &["OPEN", "SUCCESS", "REPAIRED", "P50", "P95", "TIME SAVED"], rows.iter().map(row))
 }
 
 fn usage_table(group: &str, rows: &[(&str, &Compared)]) -> String {
@@ -96,7 +97,7 @@ pub(super) fn value(report: &Report, notes: &[String]) -> Value {
 }
 
 fn figures(figures: &Figures) -> Value {
-    let seconds = |percent| figures.duration(percent).as_ref().map(Duration::as_secs_f64);
+    let seconds = |percent| figures.results.duration(percent).as_ref().map(Duration::as_secs_f64);
     let by_unit = |of: fn(&Figures, &str) -> Option<f64>| -> Map<String, Value> {
         figures.usage.keys().filter_map(|unit| Some((unit.clone(), Value::from(of(figures, unit)?)))).collect()
     };
@@ -104,7 +105,8 @@ fn figures(figures: &Figures) -> Value {
         "runs": figures.runs,
         "ended": figures.ended,
         "succeeded": figures.succeeded(),
-        "success": figures.success(),
+        "repaired": figures.results.repaired,
+        "success": figures.results.success(),
         "p50_seconds": seconds(50),
         "p95_seconds": seconds(95),
         "items": figures.counts.items,

@@ -10,7 +10,7 @@ use std::{
 use indicatif::HumanBytes;
 use quorus_client::{
     Client, exit_code,
-    files::{FileErrorKind, Storage, StoredFile},
+    files::{FileError, FileErrorKind, Storage, StoredFile, fetch_from_node},
     v1::{self, EventType},
 };
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,7 @@ const HASH_SHOWN: usize = 12;
 
 pub(crate) const EXAMPLES: &str = "\
 Files are read from the storage to which they were written. --files names it if it has another name on this machine.
+If this machine can't read the storage, the nodes are asked for the files.
 
 Examples:
   quorus runs files nightly-17
@@ -78,6 +79,10 @@ impl Listed {
 pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let run = client.run_outline(v1::GetRunRequest { run_id: args.run.clone(), ..Default::default() }).await?;
+    if run.data_hidden {
+        let message = format!("you may not see the outputs of run {}, which name its files", run.run_id);
+        return Err(Failure::new(exit_code::DENIED, message).hint("this needs the permission `data`, which the role operator has"));
+    }
     let mut files = list(&client, &run).await?;
     files.retain(|file| args.step.as_ref().is_none_or(|step| file.is_in(step)) && args.name.as_ref().is_none_or(|name| *name == file.name));
     if files.is_empty() {
@@ -88,7 +93,7 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
         }
         term::remark(globals, &format!("run {} has no files", run.run_id));
     } else if let Some(folder) = &args.to {
-        fetch(&files, args.storage.open()?.as_ref(), folder, globals).await?;
+        fetch(&client, &run, &files, args.storage.open()?, folder, globals).await?;
     }
     let row = |Listed { step, name, file }: &Listed| {
         let name = if file.folder { format!("{name}/") } else { name.clone() };
@@ -121,31 +126,89 @@ fn named_in(output: &[u8]) -> Vec<(String, StoredFile)> {
     log.into_iter().chain(files).collect()
 }
 
-/// Fetches files into a folder. Without a storage, each is read from the one that its URL names.
-pub(crate) async fn fetch(files: &[Listed], storage: Option<&Storage>, folder: &Path, globals: &Globals) -> Result<(), Failure> {
+/// Where the files of a run are read: in their storage, or else through the nodes.
+struct Sources<'s> {
+    client: &'s Client,
+    run: &'s v1::Run,
+    /// The other runs that have stored files which this one hands on, by their uids.
+    others: BTreeMap<String, Option<v1::Run>>,
+    /// The storage of `--files`. Without it, each file is read from the one that its URL names.
+    named: Option<Storage>,
+    /// The storages by their URLs in the files, or why they can't be read.
+    known: BTreeMap<String, Result<Storage, FileError>>,
+}
+
+impl Sources<'_> {
+    /// The run that has stored a file, such as a child run. If that is not found, the node says so for this run.
+    async fn owner(&mut self, file: &StoredFile) -> &v1::Run {
+        let Some(uid) = file.url.rsplit('/').nth(2).filter(|uid| *uid != self.run.run_uid) else { return self.run };
+        if !self.others.contains_key(uid) {
+            let filter = format!("uid={uid}");
+            let mut request = v1::ListRunsRequest { namespace: self.run.namespace.clone(), filter, page_size: 1, ..Default::default() };
+            let found = loop {
+                match self.client.list_runs(request.clone()).await {
+                    Ok(page) if page.runs.is_empty() && !page.next_page_token.is_empty() => request.page_token = page.next_page_token,
+                    page => break page.ok().and_then(|mut page| page.runs.pop()),
+                }
+            };
+            self.others.insert(uid.to_owned(), found);
+        }
+        self.others[uid].as_ref().unwrap_or(self.run)
+    }
+
+    async fn fetch(&mut self, file: &StoredFile, path: &Path) -> Result<(), FileError> {
+        use FileErrorKind::{FileMissing, StorageUnavailable};
+        let url = file.storage()?;
+        let storage = self.known.entry(url.to_owned()).or_insert_with(|| self.named.clone().map_or_else(|| Storage::open(url), Ok));
+        let direct = match storage {
+            Ok(storage) => storage.fetch(file, path).await,
+            Err(error) => Err(error.clone()),
+        };
+        let mut first = match direct {
+            Err(error) if matches!(error.kind, FileMissing | StorageUnavailable) => error,
+            direct => return direct,
+        };
+        if first.kind == StorageUnavailable {
+            *storage = Err(first.clone());
+        }
+        match fetch_from_node(self.client, self.owner(file).await, file, path).await {
+            Err(second) if matches!(second.kind, FileMissing | StorageUnavailable) => {
+                first.message = format!("{first}. The cluster can't deliver the file either: {second}");
+                first.kind = if second.kind == FileMissing { FileMissing } else { first.kind };
+                Err(first)
+            }
+            through_node => through_node,
+        }
+    }
+}
+
+/// Fetches files of a run into a folder.
+pub(crate) async fn fetch(
+    client: &Client,
+    run: &v1::Run,
+    files: &[Listed],
+    storage: Option<Storage>,
+    folder: &Path,
+    globals: &Globals,
+) -> Result<(), Failure> {
     if let Some(path) = files.iter().map(|file| file.path(folder)).find(|path| path.symlink_metadata().is_ok()) {
         return Err(Failure::usage(format!("{} exists, so no file was fetched", path.display())).hint("remove it, or name another folder"));
     }
-    let mut opened: Option<Storage> = None;
+    let mut sources = Sources { client, run, others: BTreeMap::new(), named: storage, known: BTreeMap::new() };
     let mut failed = 0;
     for listed in files {
-        let storage = match storage {
-            Some(storage) => storage,
-            None => {
-                let url = listed.file.storage()?;
-                let known = opened.take().filter(|storage| storage.url() == url).map_or_else(|| Storage::open(url), Ok);
-                &*opened.insert(known.map_err(|error| Failure::from(error).hint("--files names the storage as this machine reaches it"))?)
-            }
-        };
         let path = listed.path(folder);
         let parent = path.parent().unwrap_or(folder);
         std::fs::create_dir_all(parent).map_err(|error| Failure::error(format!("can't make {}: {error}", parent.display())))?;
-        match storage.fetch(&listed.file, &path).await {
+        match sources.fetch(&listed.file, &path).await {
             Ok(()) => term::remark(globals, &format!("fetched {}", path.display())),
             // These would fail for each further file.
-            Err(error) if matches!(error.kind, FileErrorKind::StorageUnavailable | FileErrorKind::DiskFull) => return Err(error.into()),
+            Err(error) if error.kind == FileErrorKind::DiskFull => return Err(error.into()),
+            Err(error) if error.kind == FileErrorKind::StorageUnavailable => {
+                return Err(Failure::from(error).hint("--files names the storage as this machine reaches it"));
+            }
             Err(error) => {
-                term::note(&format!("{} was not fetched: {error}", path.display()));
+                term::note(&format!("{} was not fetched: {error}\n", path.display()));
                 failed += 1;
             }
         }

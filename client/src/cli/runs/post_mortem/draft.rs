@@ -1,5 +1,6 @@
 //! The text of a report. Every text that people or workers have chosen passes `markdown.rs`.
 
+use quorus_spec::states::run_status;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_client::v1::{self, CompensationState, EventType, RunStatus, StepStatus};
@@ -9,7 +10,7 @@ use super::{
     markdown::{block, code},
     material::{Event, Material, is_failed_attempt},
 };
-use crate::cli::output::text::{between, cut, named, run_status, span, time, usage};
+use crate::cli::output::text::{between, cut, named, span, usage, utc_time as time};
 
 /// Maximum number of entries of the timeline, and of each other list that grows with the items of a run.
 const ENTRIES_MAX: usize = 200;

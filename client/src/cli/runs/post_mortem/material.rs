@@ -218,6 +218,7 @@ fn matters(event: &v1::HistoryEvent) -> bool {
         EventType::StepQueued
         | EventType::StepCheckpointed
         | EventType::StepJournaled
+        | EventType::SearchValuesSet
         | EventType::UsageReported
         | EventType::ChildStarted
         | EventType::ParentNotified

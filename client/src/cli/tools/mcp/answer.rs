@@ -22,7 +22,7 @@ const WAS_CUT: &str = "The answer was too long. Each place where something is le
 
 /// The names of the fields that have data of runs: each payload of the API, and texts that are made from payloads.
 static DATA_FIELDS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    let mut names = BTreeSet::from(["item_name", "description", "last_lines"].map(str::to_owned));
+    let mut names = BTreeSet::from(["item_name", "description", "last_lines", "search"].map(str::to_owned));
     // The messages of workers have payloads with names such as `succeeded`, which are counts elsewhere.
     let is_for_clients = |file: &str| file.starts_with("quorus/v1/") && file != "quorus/v1/worker.proto";
     for message in POOL.all_messages().filter(|message| is_for_clients(message.parent_file().name())) {
@@ -133,6 +133,7 @@ mod tests {
         let run = |data: &str| json!({"input": data, "labels": {"input": "a"}, "scope": {"succeeded": 2}, "steps": [step(data)], "payload": data});
         assert_eq!(answer(&run("private"), false), (run(REDACTED), vec![WAS_REDACTED.to_owned()]));
         assert_eq!(answer(&run("private"), true), (run("private"), Vec::new()));
+        assert_eq!(answer(&json!({"search": {"customer": "private"}}), false).0, json!({"search": REDACTED}));
     }
 
     #[test]

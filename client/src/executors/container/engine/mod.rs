@@ -256,8 +256,8 @@ impl Engine {
         let out = folder.path().join(OUT);
         fs::create_dir(&out).map_err(|error| FileError::local("make", &out, &error))?;
         self.copy(&format!("{}:{FOLDER}/{OUT}/.", attempt.job.attempt_name()), &out.display().to_string()).await?;
-        let (origin, on_retry) = (Origin::of(&attempt.context), |error: &FileError| attempt.context.log(format!("{error}; trying again")));
-        Ok(storage.store_outputs_with(&origin, &attempt.job.files, folder.path(), has_failed, &on_retry).await?)
+        let (origin, report) = (Origin::of(&attempt.context), |problem| attempt.context.log(problem));
+        Ok(storage.store_outputs_with(&origin, &attempt.job.files, folder.path(), has_failed, &report).await?)
     }
 
     pub(super) async fn terminate(&self, job: &Job) -> Result<(), String> {

@@ -11,6 +11,7 @@ mod status;
 mod transfer;
 mod upkeep;
 
+use crate::TaskContext;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -285,7 +286,7 @@ impl Pods {
     }
 
     /// The outputs that a step has left before it failed.
-    pub(super) async fn kept_outputs(&self, job: &Job) -> Result<BTreeMap<String, StoredFile>, TaskError> {
+    pub(super) async fn kept_outputs(&self, job: &Job, context: &TaskContext) -> Result<BTreeMap<String, StoredFile>, TaskError> {
         let lost = |why: &str| TaskError::failed("FileUnusable", why);
         if job.files.outputs.is_empty() {
             return Ok(BTreeMap::new());
@@ -301,8 +302,9 @@ impl Pods {
         if let Ok(Err(why)) = tokio::time::timeout(KEPT_WITHIN, self.stream_log(job, &query, true, keep)).await {
             return Err(lost(&why));
         }
-        let result = transfer::result_in(&String::from_utf8_lossy(&log));
-        Ok(result.ok_or_else(|| lost("the pod has not stored them within its `terminationGracePeriodSeconds`"))??)
+        let log = String::from_utf8_lossy(&log);
+        transfer::problems_in(&log).for_each(|problem| context.log(problem));
+        Ok(transfer::result_in(&log).ok_or_else(|| lost("the pod has not stored them within its `terminationGracePeriodSeconds`"))??)
     }
 
     pub(super) async fn copy_failure(&self, job: &Job, container: &str) -> TaskError {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
@@ -12,6 +13,7 @@ use crate::executors::results::{self, Contents, Links};
 use crate::files::{FileError, Files, IN, OUT, Origin, Storage, StoredFile};
 
 const RESULTS_MEMBER: &str = "results";
+const PROBLEM_MEMBER: &str = "problem";
 /// The file by which `keep` knows that `store` has run.
 const STORED_MARK: &str = ".stored";
 
@@ -54,7 +56,8 @@ impl Transfer {
         if folder.join(STORED_MARK).exists() {
             return Ok(BTreeMap::new());
         }
-        Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, folder, true, &|_| {}).await
+        let report = |problem| drop(writeln!(io::stdout(), "{}", serde_json::json!({PROBLEM_MEMBER: problem})));
+        Storage::open(&self.storage)?.store_outputs_with(&self.origin, &self.files, folder, true, &report).await
     }
 
     /// The results of the step, as a line for the log of `store`. `None` if it names none.
@@ -72,4 +75,9 @@ pub(super) fn result_in(log: &str) -> Option<Transferred> {
 /// Finds the contents of the results in the log of `store`.
 pub(super) fn contents_in(log: &str) -> Option<Contents> {
     log.lines().find_map(|line| serde_json::from_str::<BTreeMap<String, Contents>>(line).ok()?.remove(RESULTS_MEMBER))
+}
+
+/// Finds the problems in the log of `keep`, such as outputs that it has left out.
+pub(super) fn problems_in(log: &str) -> impl Iterator<Item = String> {
+    log.lines().filter_map(|line| serde_json::from_str::<BTreeMap<String, String>>(line).ok()?.remove(PROBLEM_MEMBER))
 }

@@ -1,15 +1,23 @@
 //! Shows a run with all of its details, for people.
 
+pub(crate) mod compare;
+
 use std::fmt::Write;
 
-use quorus_client::v1::{CompensationState, Decision, Run, RunBudget, RunStatus, StepState, StepStatus};
+use quorus_client::{
+    Client,
+    v1::{CompensationState, Decision, GetWorkflowRequest, PlannedStep, Run, RunBudget, RunStatus, StepState, StepStatus},
+};
 use quorus_engine::{UNITS_MAX, failed_step};
-use quorus_spec::text::{step_kind, tree};
+use quorus_spec::{
+    states::{self, Items, Rollback, Settled},
+    text::{approvals, person, step_kind, tree},
+};
 
-use super::lifecycle_view;
+use super::{family, lifecycle_view};
 use crate::cli::output::{
     escape, table,
-    text::{self, age, between, cut, failure, now, painted, payload, run_status, run_style, span, step_status, step_style, time, usage},
+    text::{self, age, between, cut, failure, now, painted, payload, run_style, span, step_style, time, usage},
 };
 
 /// Longest value that is shown, in characters.
@@ -17,23 +25,76 @@ const VALUE_MAX: usize = 200;
 /// The number of entries of items that a node sends at most.
 const ITEM_STEPS_MAX: usize = 1_000;
 
-pub(crate) fn run(run: &Run) -> String {
+/// Reads what is needed beside the run, and describes it. `with_usage` adds what its descendants have used.
+pub(crate) async fn read(client: &Client, run: &Run, with_usage: bool) -> String {
+    let mut run = run.clone();
+    states::mark_repairs(&mut run);
+    let mut with_children = String::new();
+    if with_usage && family::has_children(client, &run).await {
+        with_children = match family::descendants(client, &run).await {
+            Ok(descendants) if descendants.iter().all(|child| child.usage.is_empty()) => String::new(),
+            Ok(descendants) => usage(&family::total(&run, &descendants)),
+            Err(failure) => format!("not known: {}", failure.message()),
+        };
+    }
+    described(&run, &plan(client, &run).await, with_children)
+}
+
+/// The steps of the plan if the states of the run depend on them, and if its workflow can be read. Otherwise none.
+async fn plan(client: &Client, run: &Run) -> Vec<PlannedStep> {
+    if !states::needs_plan(run) {
+        return Vec::new();
+    }
+    let request = GetWorkflowRequest { namespace: run.namespace.clone(), name: run.workflow.clone(), version: run.workflow_version };
+    let workflow = client.get_workflow(request).await.ok().and_then(|version| version.workflow);
+    let plan = workflow.and_then(|workflow| quorus_spec::check(&states::workflow_of_run(run, workflow)).0);
+    plan.iter().flat_map(|plan| plan.steps.iter().map(|step| quorus_spec::planned_step(plan, step))).collect()
+}
+
+/// The state of a run that has its steps, with its colour.
+fn state(run: &Run) -> String {
+    painted(run_style(run.status()), &states::of_run(run, run.steps.iter().any(states::asks_people)))
+}
+
+/// The state of a step or an item, with its colour.
+pub(super) fn step_state(step: &StepState, rollback: Rollback) -> String {
+    let looks_like = match (step.status(), Settled::of(step)) {
+        (StepStatus::Failed, Some(Settled::Redriven)) => StepStatus::Succeeded,
+        (StepStatus::Failed, Some(_)) => StepStatus::Skipped,
+        (StepStatus::Succeeded, _) if rollback != Rollback::None => StepStatus::Cancelled,
+        (StepStatus::Cancelled, _) if !states::has_begun(step) => StepStatus::Pending,
+        (status, _) => status,
+    };
+    painted(step_style(looks_like), &states::of_step(step, rollback))
+}
+
+/// Names the run that has redriven an item, or is to. Empty if there is none.
+pub(super) fn redrive(item: &StepState) -> String {
+    match item.repair.as_deref().filter(|repair| item.kind == "item" && !repair.redrive_run_id.is_empty()) {
+        Some(repair) if repair.redriven => format!("by run {}", repair.redrive_run_id),
+        Some(repair) => format!("run {} has not succeeded", repair.redrive_run_id),
+        None => String::new(),
+    }
+}
+
+fn described(run: &Run, plan: &[PlannedStep], used_with_children: String) -> String {
     let duration = between(run.started_at.as_ref(), Some(&run.ended_at.unwrap_or_else(now))).map(span).unwrap_or_default();
     let started_by = run.started_by.as_ref().map(|principal| {
-        let verified = if principal.verified { "" } else { " (unverified)" };
         let poster = if principal.poster.is_empty() { String::new() } else { format!(", for an event of {}", principal.poster) };
-        format!("{}{verified}{poster}", principal.subject)
+        format!("{}{poster}", person(Some(principal)))
     });
+    let search: Vec<_> = run.search.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let labels: Vec<_> = run.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let mut text = table::facts([
         ("Run", run.run_id.clone()),
         ("Uid", run.run_uid.clone()),
         ("Namespace", run.namespace.clone()),
         ("Workflow", format!("{}, version {}", run.workflow, run.workflow_version)),
-        ("Status", painted(run_style(run.status()), &run_status(run.status()))),
+        ("Status", state(run)),
         ("Dry run", if run.dry_run { "only steps that change nothing are executed" } else { "" }.to_owned()),
         ("Paused", run.paused_by.as_ref().filter(|_| run.paused).map(decision).unwrap_or_default()),
         ("Used", used(run)),
+        ("Used with children", used_with_children),
         ("Budget", run.budget.as_ref().map(of_budget).unwrap_or_default()),
         (
             if run.dry_run && run.status() == RunStatus::Succeeded { "Stopped" } else { "Failure" },
@@ -50,13 +111,16 @@ pub(crate) fn run(run: &Run) -> String {
         ("Parent", run.parent.as_ref().map(|parent| format!("{}, step {}", parent.run_id, parent.step)).unwrap_or_default()),
         ("Unread signals", lifecycle_view::unread(run)),
         ("Labels", labels.join(", ")),
+        ("Search", search.join(", ")),
         ("Shard", run.shard.to_string()),
         ("Trace", run.traceparent.clone()),
         ("Input", run.input.as_ref().map(|input| payload(input, VALUE_MAX)).unwrap_or_default()),
         ("Output", run.output.as_ref().map(|output| payload(output, VALUE_MAX)).unwrap_or_default()),
         ("Steps", quorus_spec::text::steps_ended(run)),
     ]);
-    let rows = tree::ordered(&run.steps).into_iter().map(|(depth, state)| step(run, depth, state));
+    let rollbacks = states::rollbacks(run, plan, &[]);
+    let row = |(depth, state): (usize, &StepState)| step(run, depth, state, rollbacks.get(&state.step).copied().unwrap_or_default());
+    let rows = tree::ordered(&run.steps).into_iter().map(row);
     let steps = table::table(["STEP", "KIND", "STATUS", "ATTEMPT", "DURATION", "DETAIL"], rows);
     let _ = write!(text, "\n{steps}");
     if run.item_steps_left_out > 0 {
@@ -102,13 +166,13 @@ fn used(run: &Run) -> String {
     }
 }
 
-fn step(run: &Run, depth: usize, step: &StepState) -> [String; 6] {
+fn step(run: &Run, depth: usize, step: &StepState, rollback: Rollback) -> [String; 6] {
     let until = step.ended_at.unwrap_or_else(now);
     let duration = between(step.started_at.or(step.ready_at).as_ref(), Some(&until)).map(span).unwrap_or_default();
     let attempt = if step.attempt == 0 { String::new() } else { step.attempt.to_string() };
-    let status = painted(step_style(step.status()), &step_status(step.status()));
+    let status = step_state(step, rollback);
     let name = format!("{}{}", "  ".repeat(depth), tree::label(step));
-    [name, step_kind(run, step).to_owned(), status, attempt, duration, detail(step, run.undone.contains(&step.step))]
+    [name, step_kind(run, step).to_owned(), status, attempt, duration, detail(run, step)]
 }
 
 /// By when the run should be done, and whether it is late.
@@ -131,8 +195,9 @@ fn decision(decision: &Decision) -> String {
     if decision.reason.is_empty() { by.to_owned() } else { format!("{by}: {}", decision.reason) }
 }
 
-/// The most useful detail of a step in its current status. `remains` is true if the effect of the step was not undone.
-fn detail(step: &StepState, remains: bool) -> String {
+/// The most useful detail of a step in its current status.
+fn detail(run: &Run, step: &StepState) -> String {
+    let (remains, redrive) = (run.undone.contains(&step.step), redrive(step));
     let due = step.due_at.as_ref().map(|due| format!("until {}", time(Some(due)))).unwrap_or_default();
     // The containers between this one and the cause would leave no room for the cause.
     let inner = step.failure.as_ref().and_then(|own| Some((&own.r#type, failed_step(&own.message)?)));
@@ -146,6 +211,7 @@ fn detail(step: &StepState, remains: bool) -> String {
         StepStatus::BackingOff => format!("{due}; {failure}"),
         StepStatus::Skipped => format!("because of {}", step.skip_cause),
         StepStatus::Succeeded => step.output.as_ref().map(|output| payload(output, 80)).unwrap_or_default(),
+        _ if !redrive.is_empty() => format!("{redrive}; {failure}"),
         _ => failure,
     };
     let mut add = |more: String| {
@@ -153,7 +219,7 @@ fn detail(step: &StepState, remains: bool) -> String {
             text = if text.is_empty() { more } else { format!("{text}; {more}") };
         }
     };
-    add(scope(step));
+    add(scope(run, step));
     match step.compensation() {
         CompensationState::Unspecified => {}
         CompensationState::Completed if step.kind == "item" => add("rolled back".to_owned()),
@@ -175,16 +241,15 @@ fn detail(step: &StepState, remains: bool) -> String {
 /// What a waiting step waits for.
 fn waits_for(step: &StepState, due: String) -> String {
     if let Some(approval) = &step.approval {
-        let given = approval.decisions.iter().filter(|decision| decision.approved).count();
         let question =
             if approval.description.is_empty() { String::new() } else { format!(": {}", text::brief(&approval.description, VALUE_MAX)) };
-        return format!("{given} of {} approvals by {}{question}", approval.required, approval.approvers.join(", "));
+        return format!("{}{question}", approvals(approval));
     }
     match (&step.child, step.signal.as_str()) {
         (Some(child), _) if child.status() == RunStatus::Unspecified => {
             format!("child {} has not started; it may wait for a quota", child.run_id)
         }
-        (Some(child), _) => format!("child {} is {}", child.run_id, run_status(child.status())),
+        (Some(child), _) => format!("child {} is {}", child.run_id, states::run_status(child.status())),
         (None, "") => due,
         (None, signal) => match &step.journal {
             Some(journal) => format!("signal {} {due}", journal.signals.join(" or ")).trim_end().to_owned(),
@@ -194,13 +259,15 @@ fn waits_for(step: &StepState, due: String) -> String {
 }
 
 /// Number of finished items or steps in a container.
-fn scope(step: &StepState) -> String {
+fn scope(run: &Run, step: &StepState) -> String {
     let Some(counts) = &step.scope else { return String::new() };
     if counts.total == 0 {
         return String::new();
     }
-    let failed = if counts.failed == 0 { String::new() } else { format!(", {} failed", counts.failed) };
-    format!("{}/{} done{failed}", counts.succeeded, counts.total)
+    let items = Items::of(run, step);
+    let failed = if items.failed == 0 { String::new() } else { format!(", {} failed", items.failed) };
+    let settled = if items.failed == counts.failed { String::new() } else { format!(", {}", items.settled()) };
+    format!("{}/{} done{failed}{settled}", counts.succeeded, counts.total)
 }
 
 #[cfg(test)]
@@ -208,6 +275,10 @@ mod tests {
     use quorus_client::v1::{Failure, RunParent};
 
     use super::*;
+
+    fn run(run: &Run) -> String {
+        described(run, &[], String::new())
+    }
 
     #[test]
     fn a_compensation_that_was_skipped_is_not_called_completed() {
@@ -222,7 +293,7 @@ mod tests {
         let message = "step a[1] failed: step a[1].b failed: step a[1].b[0] failed: step a[1].b[0].c failed: no space".to_owned();
         let failure = Some(Failure { r#type: "ExitCode".into(), message, ..Failure::default() });
         let outer = StepState { status: StepStatus::Failed.into(), failure, ..StepState::default() };
-        assert_eq!(detail(&outer, false), "ExitCode: step a[1].b[0].c failed: no space");
+        assert_eq!(detail(&Run::default(), &outer), "ExitCode: step a[1].b[0].c failed: no space");
     }
 
     #[test]
