@@ -31,6 +31,8 @@ const FILES: [(&str, &str); 7] = [
 ];
 /// The regions of the first three nodes, by node id.
 const REGIONS: [(u64, &str); 3] = [(1, "eu-west"), (2, "eu-central"), (3, "us-east")];
+/// The folder for the files of steps, beside the data folders of the nodes.
+const STORAGE: &str = "storage";
 /// Time limit of the script, which takes a minute or two.
 const FILL_PATIENCE: Duration = Duration::from_secs(600);
 /// Pause between two checks of the processes.
@@ -57,6 +59,7 @@ pub(super) fn prepare_successor(cluster: &mut Cluster, new: u64, lost: u64) {
 fn configure(cluster: &mut Cluster, id: u64, region: &str) {
     cluster.set_variable(id, "QUORUS_LABELS", &format!("region={region}"));
     cluster.set_variable(id, "QUORUS_CONSOLE", "write");
+    cluster.set_variable(id, "QUORUS_FILES", &cluster.data_of(id).with_file_name(STORAGE).to_string_lossy());
     cluster.set_variable(id, "QUORUS_UNVERIFIED_APPROVALS", "allow");
 }
 
@@ -82,7 +85,7 @@ pub(super) async fn keep_open(stage: &mut Stage, folder: &Path) -> anyhow::Resul
 
 /// Starts two workers with a price, and with a storage for the files of steps.
 fn start_workers(folder: &Path, endpoints: &[String]) -> anyhow::Result<Workers> {
-    let storage = folder.join("storage");
+    let storage = folder.join(STORAGE);
     fs::create_dir_all(&storage).with_context(|| format!("making {}", storage.display()))?;
     let mut program = WorkerProgram::exec(&folder.join("quorus"), 8);
     // The price is high, because the steps take less than a second.

@@ -1,7 +1,7 @@
 //! HTTP responses of the console: pages and errors.
 
 use axum::{
-    body::Body,
+    body::{Body, to_bytes},
     http::{HeaderMap, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use crate::{frame, params::Params, parts::with_code, session, visitor::Visitor};
+use crate::{frame, params::Params, parts::with_code, readable, session, visitor::Visitor};
 
 /// The Content-Security-Policy of all pages. They load scripts, styles, images and data only from the console itself,
 /// and no other site can show them in a frame.
@@ -119,16 +119,22 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// Adds the headers that every answer of the console has.
+/// Adds the headers that every answer of the console has, and makes the texts of a page safe to read.
 ///
 /// A [`Refusal`] does not know its request. Here, its menu gets the namespace and the button for logging out.
 pub(super) async fn protect(params: Params, request: HeaderMap, mut response: Response) -> Response {
     if let Some(page) = response.extensions_mut().remove::<Page>() {
         *response.body_mut() = Body::from(frame::page("", session::is_open(&request), &params, &page).into_string());
+    }
+    let is_html = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
+    if is_html && !response.headers().contains_key(header::CONTENT_DISPOSITION) {
+        // A page is in memory, so reading it can't fail.
+        let page = to_bytes(std::mem::take(response.body_mut()), usize::MAX).await.unwrap_or_default();
+        *response.body_mut() = Body::from(readable::html(&String::from_utf8_lossy(&page)));
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(POLICY));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("same-origin"));
     // A page depends on the permissions of its visitor, so no proxy may cache it for others.
@@ -150,7 +156,7 @@ mod tests {
         let refusal = Refusal::from(Status::permission_denied("the permission `<data>` is missing"));
         let response = protect(Params::parse("namespace=shop"), HeaderMap::new(), refusal.into_response()).await;
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
-        let text = String::from_utf8(axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap().to_vec()).unwrap();
+        let text = String::from_utf8(to_bytes(response.into_body(), usize::MAX).await.unwrap().to_vec()).unwrap();
         assert!(text.contains("runs?namespace=shop") && text.contains("<code>&lt;data&gt;</code>"), "{text}");
     }
 }

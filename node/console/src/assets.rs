@@ -19,6 +19,7 @@ const STYLE: &str = concat!(
     include_str!("assets/styles/graph.css"),
     include_str!("assets/styles/charts.css"),
     include_str!("assets/styles/run.css"),
+    include_str!("assets/styles/files.css"),
     include_str!("assets/styles/pages.css"),
 );
 
@@ -38,6 +39,10 @@ const FILES: &[(&str, &str, &[u8])] = &[
     script!("main.js"),
     script!("live.js"),
     script!("times.js"),
+    script!("zone.js"),
+    script!("namespaces.js"),
+    script!("picks.js"),
+    script!("views.js"),
     script!("keys.js"),
     script!("login.js"),
     script!("run.js"),

@@ -14,7 +14,7 @@ use quorus_node_access::Access;
 use quorus_node_base::connection::ConnectedPeer;
 use quorus_proto::v1::{
     access_service_client::AccessServiceClient, audit_log_service_client::AuditLogServiceClient,
-    cluster_service_client::ClusterServiceClient, index_service_client::IndexServiceClient,
+    cluster_service_client::ClusterServiceClient, file_service_client::FileServiceClient, index_service_client::IndexServiceClient,
     lifecycle_service_client::LifecycleServiceClient, limit_service_client::LimitServiceClient, log_service_client::LogServiceClient,
     policy_service_client::PolicyServiceClient, queue_service_client::QueueServiceClient, run_service_client::RunServiceClient,
     schedule_service_client::ScheduleServiceClient, slo_service_client::SloServiceClient, trigger_service_client::TriggerServiceClient,
@@ -70,6 +70,10 @@ impl Calls {
 
     pub(super) fn cluster(&self) -> ClusterServiceClient<Self> {
         ClusterServiceClient::new(self.clone())
+    }
+
+    pub(super) fn files(&self) -> FileServiceClient<Self> {
+        FileServiceClient::new(self.clone())
     }
 
     pub(super) fn index(&self) -> IndexServiceClient<Self> {

@@ -8,6 +8,8 @@ use prost_types::Timestamp;
 pub(crate) use quorus_spec::report::timestamp;
 use quorus_spec::{report::millis, text};
 
+use crate::zone;
+
 pub(crate) const SECOND: i64 = 1000;
 pub(crate) const MINUTE: i64 = 60 * SECOND;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
@@ -45,8 +47,9 @@ pub(crate) fn time_step(least_ms: i64) -> i64 {
     steps.find(|step| *step >= least_ms).unwrap_or_else(|| (least_ms + 30 * DAY - 1) / (30 * DAY) * 30 * DAY)
 }
 
-/// A time in UTC, as precise as ticks need it that are `step_ms` apart. Midnight is shown as the date.
+/// A time in the chosen zone, as precise as ticks need it that are `step_ms` apart. Midnight is shown as the date.
 pub(crate) fn time_label(at_ms: i64, step_ms: i64) -> String {
+    let at_ms = zone::local_ms(at_ms);
     let whole = text::time(Some(&timestamp(at_ms)));
     let part = match step_ms {
         _ if at_ms % DAY == 0 => 5..10,
@@ -56,9 +59,9 @@ pub(crate) fn time_label(at_ms: i64, step_ms: i64) -> String {
     whole.get(part).unwrap_or(&whole).to_owned()
 }
 
-/// A time in UTC on an axis that covers `covered_ms`. It has its date if the axis is longer than a few hours.
+/// A time in the chosen zone, on an axis that covers `covered_ms`. It has its date if the axis is longer than a few hours.
 pub(crate) fn moment(at_ms: i64, covered_ms: i64) -> String {
-    let whole = text::time(Some(&timestamp(at_ms)));
+    let whole = zone::time(Some(&timestamp(at_ms)));
     whole.get(if covered_ms > 6 * HOUR { 5..16 } else { 11..19 }).unwrap_or(&whole).to_owned()
 }
 

@@ -1,9 +1,19 @@
-//! The layout of all pages: the menu, the namespace, and the list of keyboard shortcuts.
+//! The layout of all pages: the search, the menu, the choices of namespace and time zone, and the list of keyboard shortcuts.
 
+use axum::{
+    http::header,
+    response::{IntoResponse as _, Response},
+};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use quorus_spec::text::after_colour;
 
-use crate::{answer::Page, assets, params::Params, parts::icon};
+use crate::{
+    answer::{Page, Refusal},
+    assets,
+    params::{ALL_NAMESPACES, Params},
+    parts::icon,
+    visitor::Visitor,
+    zone,
+};
 
 /// A page in the menu: its address, title and icon.
 type Entry = (&'static str, &'static str, &'static str);
@@ -30,6 +40,7 @@ const KEYS: &[(&str, &str)] = &[
     ("j", "next row"),
     ("k", "previous row"),
     ("Enter", "open the row"),
+    ("x", "select the run of the row"),
     ("?", "show or hide this list"),
 ];
 
@@ -38,7 +49,7 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
     let elsewhere = params.elsewhere();
     html! {
         (DOCTYPE)
-        html lang="en" {
+        html lang="en" data-zone=(zone::name()) {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
@@ -54,9 +65,10 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                     a class="product" href=(elsewhere.link("")) { img src=(assets::address("icon.svg")) alt="" width="24" height="24"; "Quorus" }
                     form role="search" action="runs" {
                         @for (name, value) in elsewhere.except(&[]) { input type="hidden" name=(name) value=(value); }
-                        input id="find" type="search" name="filter" placeholder="Find a run" aria-label="Find a run by its id, or by a filter"
-                            autocomplete="off" spellcheck="false";
+                        input id="find" type="search" name="filter" placeholder="Search runs"
+                            aria-label="Search runs by id, workflow, label, search value or error" autocomplete="off" spellcheck="false";
                     }
+                    (chooser(params, page))
                     nav aria-label="Pages" {
                         @for (group, entries) in MENU {
                             @if !group.is_empty() { span { (group) } }
@@ -65,9 +77,9 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                             }
                         }
                     }
-                    form action="./" {
-                        label for="namespace" { "Namespace" }
-                        input id="namespace" name="namespace" value=(params.namespace()) autocomplete="off" spellcheck="false";
+                    div class="choice" hidden {
+                        label for="zone" { "Times" }
+                        select id="zone" autocomplete="off" { option value="" { "UTC" } }
                     }
                     @if !visitor.is_empty() { span class="quiet" { (visitor) } }
                     @if has_session {
@@ -75,7 +87,7 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
                     }
                 }
                 p id="lost" role="status" hidden {}
-                main id="main" { (PreEscaped(without_colours(&page.body.0))) }
+                main id="main" { (page.body) }
                 dialog id="keys" aria-label="Keys" {
                     table {
                         @for (key, what) in KEYS { tr { th scope="row" { kbd { (key) } } td { (what) } } }
@@ -87,41 +99,44 @@ pub(super) fn page(visitor: &str, has_session: bool, params: &Params, page: &Pag
     }
 }
 
-/// Removes the sequences that set colours in a terminal. The message of a failure often has some, because it is a line
-/// of a command's output. A sequence that was cut off loses only its escape character.
-/// Attributes and text areas stay as they are, because forms send their values back.
-fn without_colours(html: &str) -> String {
-    let mut clean = String::with_capacity(html.len());
-    let (mut in_tag, mut in_text_area) = (false, false);
-    for (index, mut piece) in html.split('\x1b').enumerate() {
-        if index > 0 && (in_tag || in_text_area) {
-            clean.push('\x1b');
-        } else if index > 0 {
-            piece = after_colour(piece).unwrap_or(piece);
+/// The choice of the namespace. It leads to the list that the page belongs to, and the list of runs keeps its filter.
+fn chooser(params: &Params, page: &Page) -> Markup {
+    let entry = MENU.iter().flat_map(|(_, entries)| *entries).find(|(_, title, _)| *title == page.menu());
+    let address = Params::default().link(entry.map_or("", |(address, ..)| address));
+    let kept = html! {
+        @for (name, value) in params.except(&["namespace", "page"]).filter(|_| page.title == "Runs") {
+            input type="hidden" name=(name) value=(value);
         }
-        clean.push_str(piece);
-        // Texts and attributes are escaped, so only tags have angle brackets.
-        in_text_area = piece.rfind('<').map_or(in_text_area, |at| piece[at..].starts_with("<textarea"));
-        in_tag = piece.rfind(['<', '>']).map_or(in_tag, |at| piece[at..].starts_with('<'));
+    };
+    let name = if params.is_all_namespaces() { "All namespaces" } else { params.namespace() };
+    html! {
+        div class="choice" {
+            label for="namespace" { "Namespace" }
+            button id="namespace" type="button" popovertarget="namespaces" aria-label={ "Namespace: " (name) } { span { (name) } (icon("down")) }
+            div id="namespaces" popover {
+                form action=(address) {
+                    (kept)
+                    button name="namespace" value=(ALL_NAMESPACES) aria-current=[params.is_all_namespaces().then_some("true")] { "All namespaces" }
+                    div data-current=(params.namespace()) {}
+                }
+                form action=(address) {
+                    (kept)
+                    input name="namespace" placeholder="Another name" aria-label="Name of a namespace" autocomplete="off" spellcheck="false" required;
+                }
+            }
+        }
     }
-    clean
+}
+
+/// Responds with the names of the namespaces as JSON. The chooser asks when it is opened, so that no page waits for them.
+pub(super) async fn namespaces(visitor: Visitor) -> Result<Response, Refusal> {
+    let names = visitor.namespaces(&Params::default().in_namespace(ALL_NAMESPACES)).await?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], serde_json::Value::from(names).to_string()).into_response())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn colours_of_terminals_are_left_out_and_markup_stays() {
-        assert_eq!(without_colours("\x1b[1;31merror\x1b[0m: 503 <b>\x1b[3</b>"), "error: 503 <b>[3</b>");
-    }
-
-    #[test]
-    fn the_values_of_forms_keep_their_colours() {
-        let red = "\x1b[31mno\x1b[0m";
-        let page = |shown: &str| html! { input value=(red); p { (shown) } textarea title=(red) { (red) } (shown) }.into_string();
-        assert_eq!(without_colours(&page(red)), page("no"));
-    }
 
     #[test]
     fn a_page_loads_nothing_from_elsewhere_and_has_nothing_inline() {

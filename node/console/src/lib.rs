@@ -8,7 +8,9 @@
 //! - `calls.rs`: calls the API within the process, with the credential of the visitor.
 //! - `parts.rs`: tables, statuses and other parts of pages. `offer.rs`: buttons, dialogs and commands. `graph/`: the
 //!   boxes of a graph, which a script lays out. `chart.rs`: the axes of charts. `frame.rs`: the layout of all pages.
+//! - `zone.rs`: times in the zone that the visitor has chosen. `readable.rs`: makes users' texts safe in each response.
 //! - `answer.rs`: the HTTP response. `assets.rs`: styles, scripts and fonts.
+//! - `files/`: previews and downloads of the files of steps.
 //!
 //! To add a page:
 //! 1. Write `async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal>` in a module of `pages/`. It
@@ -39,6 +41,7 @@ mod approver;
 mod assets;
 mod calls;
 mod chart;
+mod files;
 mod frame;
 mod graph;
 mod guard;
@@ -46,8 +49,10 @@ mod offer;
 mod pages;
 mod params;
 mod parts;
+mod readable;
 mod session;
 mod visitor;
+mod zone;
 
 use std::sync::{Arc, OnceLock};
 
@@ -92,6 +97,7 @@ impl Console {
             .route("/ui/", get(pages::now::page))
             .route("/ui/runs", get(pages::runs::page))
             .route("/ui/run", get(pages::run::page).post(pages::change::change))
+            .route("/ui/namespaces", get(frame::namespaces))
             .route("/ui/failures", get(pages::failures::page))
             .route("/ui/bulk", get(pages::bulk::page).post(pages::bulk::change))
             .route("/ui/deadletters", get(pages::deadletters::page).post(pages::deadletters::change))
@@ -108,11 +114,13 @@ impl Console {
             .route("/ui/policies", get(pages::policies::page).post(pages::policies::change))
             .route("/ui/costs", get(pages::costs::page))
             .route("/ui/log", get(pages::run::download))
+            .route("/ui/file", get(files::download))
             .route("/ui/start", get(pages::start::page).post(pages::start::start))
             .route("/ui/login", get(pages::login::page).post(pages::login::change))
             .route("/ui/{page}", get(no_page))
             .merge(assets::routes())
             .layer(map_response(answer::protect))
+            .layer(axum::middleware::from_fn(zone::follow))
             .with_state(self.clone())
     }
 }

@@ -8,6 +8,9 @@ use form_urlencoded::Serializer;
 /// The name of the parameter with the namespace. Links between pages keep it.
 const NAMESPACE: &str = "namespace";
 
+/// Its value for all namespaces, as in the API.
+pub(super) const ALL_NAMESPACES: &str = "*";
+
 /// Parameters by name. Empty ones are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Params(BTreeMap<String, String>);
@@ -32,6 +35,26 @@ impl Params {
     /// The namespace that the page is about.
     pub(super) fn namespace(&self) -> &str {
         Some(self.get(NAMESPACE)).filter(|namespace| !namespace.is_empty()).unwrap_or(quorus_spec::DEFAULT_NAMESPACE)
+    }
+
+    /// True if the page is about all namespaces that the visitor may read.
+    pub(super) fn is_all_namespaces(&self) -> bool {
+        self.get(NAMESPACE) == ALL_NAMESPACES
+    }
+
+    /// The same parameters for one namespace, such as that of a row in a list of all.
+    pub(super) fn in_namespace(&self, namespace: &str) -> Self {
+        if namespace == self.namespace() { self.clone() } else { self.with(NAMESPACE, namespace) }
+    }
+
+    /// The parameters for a page that can't be about all namespaces. It takes the default one in their place.
+    pub(super) fn in_one_namespace(&self) -> Self {
+        if self.is_all_namespaces() { self.with(NAMESPACE, "") } else { self.clone() }
+    }
+
+    /// The words for the namespace in a sentence: `the namespace shop` or `any namespace`.
+    pub(super) fn namespace_words(&self) -> String {
+        if self.is_all_namespaces() { "any namespace".to_owned() } else { format!("the namespace {}", self.namespace()) }
     }
 
     /// The same parameters with another value for one of them. An empty value removes the parameter.

@@ -6,7 +6,7 @@ use quorus_proto::v1::{Principal, RunStatus, StepStatus};
 use quorus_spec::text;
 use tonic::Status;
 
-use crate::params::Params;
+use crate::{params::Params, zone};
 
 /// The meaning of a status: it determines the colour and the icon. The status is always shown as a word, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,7 +189,7 @@ pub(super) fn step_tone(status: StepStatus) -> Tone {
 
 /// The words for a status: `needs attention`.
 pub(super) fn run_words(status: RunStatus) -> String {
-    text::run_status(status).replace('_', " ")
+    quorus_spec::states::run_status(status)
 }
 
 pub(super) fn run_badge(status: RunStatus) -> Markup {
@@ -198,9 +198,12 @@ pub(super) fn run_badge(status: RunStatus) -> Markup {
 
 /// A point in time. The script replaces it by its age, such as `5m ago`, so the words around it must fit both.
 pub(super) fn when(time: Option<&Timestamp>) -> Markup {
-    let Some(time) = time else { return Markup::default() };
-    let text = text::time(Some(time));
-    html! { time datetime=(text.replace(' ', "T")) { (text) } }
+    html! { @if time.is_some() { time datetime=(text::time(time).replace(' ', "T")) { (zone::time(time)) } } }
+}
+
+/// A point in time in the zone that the visitor has chosen, with its label.
+pub(super) fn moment(time: Option<&Timestamp>) -> Markup {
+    html! { (zone::time(time)) }
 }
 
 /// How long something took. If it has not ended, the script shows the time since its begin.
@@ -208,8 +211,7 @@ pub(super) fn duration(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Mark
     match text::between(from, to) {
         Some(span) => html! { (text::span(span)) },
         None if to.is_none() && from.is_some() => {
-            let since = text::time(from);
-            html! { time data-going datetime=(since.replace(' ', "T")) { "since " (since) } }
+            html! { time data-going datetime=(text::time(from).replace(' ', "T")) { "since " (zone::time(from)) } }
         }
         None => Markup::default(),
     }

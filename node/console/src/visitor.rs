@@ -29,6 +29,17 @@ pub(super) struct Visitor {
     pub(super) has: String,
 }
 
+impl Visitor {
+    /// The namespaces that a list is about: that of the address, or all that the visitor may read.
+    pub(super) async fn namespaces(&self, params: &Params) -> Result<Vec<String>, tonic::Status> {
+        if !params.is_all_namespaces() {
+            return Ok(vec![params.namespace().to_owned()]);
+        }
+        let listed = self.api.index().list_namespaces(v1::ListNamespacesRequest {}).await?.into_inner();
+        Ok(listed.namespaces.into_iter().map(|namespace| namespace.name).collect())
+    }
+}
+
 impl FromRequestParts<Console> for Visitor {
     type Rejection = Refusal;
 

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{PlannedStep, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_spec::{states::Settled, text};
 
 use super::{Content, Look, Opened, Outline, Progress, Rollback, is_loop, items};
 use crate::{
@@ -273,7 +273,7 @@ impl<'d> Shown<'d> {
     fn facts_of_all(&self, step: &PlannedStep, path: &str) -> Facts<'d> {
         let (begin, end) = (format!("{path}["), format!("].{}", step.step));
         let listed: Vec<&StepState> = self.progress.beginning_with(&begin).filter(|state| state.step.ends_with(&end)).collect();
-        let failed: Vec<_> = listed.iter().filter(|state| state.status() == StepStatus::Failed).collect();
+        let failed: Vec<_> = listed.iter().filter(|state| state.status() == StepStatus::Failed && Settled::of(state).is_none()).collect();
         let unfinished: Vec<_> = listed.iter().filter(|state| state.ready_at.is_some() && state.ended_at.is_none()).collect();
         let (found, tone, words) = if failed.is_empty() { (unfinished, Tone::Busy, "unfinished") } else { (failed, Tone::Bad, "failed") };
         let Some(first) = found.first() else { return Facts::default() };
@@ -282,7 +282,7 @@ impl<'d> Shown<'d> {
     }
 
     fn counts(&self, container: &StepState) -> Markup {
-        let counts = items::counts(container, self.progress.rollback(container));
+        let counts = items::counts(self.progress.run, container, self.progress.rollback(container));
         html! {
             div class="graph-counts" {
                 (items::bar(&counts))

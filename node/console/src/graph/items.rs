@@ -2,10 +2,13 @@
 
 use maud::{Markup, html};
 use quorus_engine::StepId;
-use quorus_proto::v1::{StepState, StepStatus};
-use quorus_spec::text;
+use quorus_proto::v1::{Run, StepState, StepStatus};
+use quorus_spec::{
+    states::{Items, Settled},
+    text,
+};
 
-use super::{Look, Rollback};
+use super::{Look, Rollback, look_of_rollback};
 use crate::parts::Tone;
 
 /// The largest number of items in the open box of a loop.
@@ -27,15 +30,15 @@ pub(crate) struct Count {
 pub(crate) fn class_of(item: &StepState) -> &'static str {
     match item.status() {
         StepStatus::Succeeded | StepStatus::Skipped => "succeeded",
-        StepStatus::Failed => "failed",
+        StepStatus::Failed => Settled::of(item).filter(|settled| *settled != Settled::Unknown).map_or("failed", Settled::word),
         _ => "unfinished",
     }
 }
 
 /// The counts of a container that are not zero.
-pub(crate) fn counts(container: &StepState, rollback: Rollback) -> Vec<Count> {
+pub(crate) fn counts(run: &Run, container: &StepState, rollback: Rollback) -> Vec<Count> {
     let Some(scope) = &container.scope else { return Vec::new() };
-    let (tone, words) = rollback.look().unwrap_or((Tone::Good, "succeeded"));
+    let (tone, words) = look_of_rollback(rollback).unwrap_or((Tone::Good, "succeeded"));
     // Some of the items may be undone and others not. The counts don't tell how many.
     let good = match rollback {
         Rollback::Running => (tone, "in rollback"),
@@ -43,9 +46,13 @@ pub(crate) fn counts(container: &StepState, rollback: Rollback) -> Vec<Count> {
         _ => (tone, words),
     };
     let open = if container.ended_at.is_some() { (Tone::Quiet, "cancelled") } else { (Tone::Busy, "running") };
+    let items = Items::of(run, container);
+    let settled = |settled: Settled, tone, number| (settled.word(), (tone, settled.word()), number);
     let all = [
         ("succeeded", good, scope.succeeded),
-        ("failed", (Tone::Bad, "failed"), scope.failed),
+        settled(Settled::Redriven, Tone::Good, items.redriven),
+        ("failed", (Tone::Bad, "failed"), items.failed),
+        settled(Settled::Discarded, Tone::Quiet, items.discarded),
         ("unfinished", open, scope.started.saturating_sub(scope.succeeded + scope.failed)),
         ("", (Tone::Pending, "not begun"), scope.total.saturating_sub(scope.started)),
     ];
@@ -95,7 +102,8 @@ pub(crate) fn cell(item: &StepState, rollback: Rollback, link: &str, is_here: bo
 /// Chooses the items for the box of a loop. If not all fit, the selected one, failed ones and unfinished ones come first.
 pub(super) fn for_box<'s>(first: &'s [StepState], listed: impl Iterator<Item = &'s StepState>, selected: &str) -> Vec<&'s StepState> {
     let position = |item: &StepState| StepId::from(item.step.as_str()).as_item().map(|(_, position)| position);
-    let urgency = |item: &StepState| ["failed", "unfinished", "succeeded"].iter().position(|class| *class == class_of(item));
+    let classes = ["failed", "unfinished", "redriven", "discarded", "succeeded"];
+    let urgency = |item: &StepState| classes.iter().position(|class| *class == class_of(item));
     let mut items: Vec<&StepState> = first.iter().chain(listed).collect();
     items.sort_by_key(|item| position(item));
     items.dedup_by_key(|item| position(item));

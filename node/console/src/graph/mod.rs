@@ -3,8 +3,8 @@
 //! The node sends a box for each step, with the ids of its needs. `graph.js` places the boxes and draws the edges.
 //! Without the script, the boxes are a nested list.
 //!
-//! - `outline.rs`: which steps a container holds. `opened.rs`: which containers are open.
-//! - `progress.rs`: the states of a run's steps, and how far each is undone. `look.rs`: how a state looks.
+//! - `opened.rs`: which containers are open.
+//! - `progress.rs`: the states of a run's steps, which [`quorus_spec::states`] decides. `look.rs`: how a state looks.
 //! - `boxes.rs`: the markup of the boxes. `items.rs`: that of the items of a loop, and of their counts.
 //!
 //! Invariant: each edge is a need. Guards and the steps of `finally` and `on_attention` need no step of the body, so
@@ -14,20 +14,19 @@ mod boxes;
 pub(crate) mod items;
 mod look;
 mod opened;
-mod outline;
 mod progress;
 #[cfg(test)]
 mod tests;
 
 use maud::{Markup, html};
 use quorus_proto::v1::PlannedStep;
+pub(crate) use quorus_spec::states::{Outline, Rollback, compensation_inside, has_begun, is_loop, lists_remaining};
 
 use self::boxes::Drawing;
 pub(crate) use self::{
-    look::{Look, Rollback, has_begun},
+    look::{Look, look_of_rollback},
     opened::Opened,
-    outline::{Outline, is_loop},
-    progress::{Content, Progress, compensation_inside, lists_remaining},
+    progress::{Content, Progress},
 };
 use crate::{params::Params, parts::icon};
 

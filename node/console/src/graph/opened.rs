@@ -32,7 +32,7 @@ impl Opened {
     }
 
     pub(super) fn has_group(&self, key: &str, outline: &Outline<'_>) -> bool {
-        self.has(key) || (!self.closed.contains(key) && outline.len() <= OPEN_GROUPS_STEPS_MAX)
+        self.has(key) || (!self.closed.contains(key) && outline.count() <= OPEN_GROUPS_STEPS_MAX)
     }
 
     /// Parameters with which all open containers stay open, whichever step is selected.

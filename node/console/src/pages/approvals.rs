@@ -1,11 +1,14 @@
 //! The page of pending approvals: which runs wait for one, and who may give it.
 
+use std::collections::BTreeMap;
+
 use axum::response::Response;
 use maud::{Markup, html};
 use quorus_proto::v1;
 use quorus_spec::text;
 use tonic::Status;
 
+use super::across;
 use crate::{
     answer::{Page, Refusal},
     approver::Approver,
@@ -15,67 +18,68 @@ use crate::{
 };
 
 /// The number of approvals on a page.
-const APPROVALS: u32 = 100;
+const APPROVALS: usize = 100;
 /// The largest number of approvals that other pages know of. A condition of a filter can't name more runs.
 const KNOWN_MAX: usize = 1000;
-/// The largest number of API calls for one page. The API may return empty pages before the last one.
+/// The largest number of parts that are read for one page. The API may return empty parts before the last one.
 const READS: usize = 20;
 
 /// Shows the pending approvals. With the parameter `role`, only those that this role may give.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let (answer, approver) = tokio::join!(list(&visitor, &params), Approver::of(&visitor, &params));
-    Ok(visitor.show(&params, Page::new("Approvals", body(&params, &answer?, &approver?))))
+    let listed = list(&visitor, &params, params.get("role"), (params.get("page"), APPROVALS)).await?;
+    let mut approvers = BTreeMap::new();
+    for (namespace, _) in &listed.entries {
+        if !approvers.contains_key(namespace) {
+            approvers.insert(namespace.clone(), Approver::of(&visitor, &params.in_namespace(namespace)).await?);
+        }
+    }
+    Ok(visitor.show(&params, Page::new("Approvals", body(&params, &listed, &approvers))))
 }
 
-/// Returns the pending approvals of the namespace. The answer has a page token if there may be more.
+/// Returns the pending approvals of the namespace, or of all. The answer has a page token if there may be more.
 pub(crate) async fn all(visitor: &Visitor, params: &Params) -> Result<v1::ListApprovalsResponse, Status> {
-    let mut all = v1::ListApprovalsResponse::default();
-    for _ in 0..READS {
-        let (page_size, page_token) = ((KNOWN_MAX - all.approvals.len()) as u32, all.next_page_token);
-        let request = v1::ListApprovalsRequest { namespace: params.namespace().to_owned(), role: String::new(), page_size, page_token };
+    let Listed { entries, next } = list(visitor, params, "", ("", KNOWN_MAX)).await?;
+    Ok(v1::ListApprovalsResponse { approvals: entries.into_iter().map(|(_, pending)| pending).collect(), next_page_token: next })
+}
+
+/// Approvals with their namespaces, and the token for the next ones.
+struct Listed {
+    entries: Vec<(String, v1::PendingApproval)>,
+    next: String,
+}
+
+async fn list(visitor: &Visitor, params: &Params, role: &str, (token, size): (&str, usize)) -> Result<Listed, Status> {
+    let read = |namespace: String, page_size, page_token| async move {
+        let request = v1::ListApprovalsRequest { namespace: namespace.clone(), role: role.to_owned(), page_size, page_token };
         let answer = visitor.api.lifecycle().list_approvals(request).await?.into_inner();
-        all.approvals.extend(answer.approvals);
-        all.next_page_token = answer.next_page_token;
-        if all.next_page_token.is_empty() || all.approvals.len() >= KNOWN_MAX {
-            break;
-        }
-    }
-    Ok(all)
-}
-
-/// Returns a page of pending approvals.
-async fn list(visitor: &Visitor, params: &Params) -> Result<v1::ListApprovalsResponse, Status> {
-    let mut request = v1::ListApprovalsRequest {
-        namespace: params.namespace().to_owned(),
-        role: params.get("role").to_owned(),
-        page_size: APPROVALS,
-        page_token: params.get("page").to_owned(),
+        let entries: Vec<_> = answer.approvals.into_iter().map(|pending| (namespace.clone(), pending)).collect();
+        Ok::<_, Status>((entries, answer.next_page_token))
     };
-    let mut answer = v1::ListApprovalsResponse::default();
+    let mut listed = Listed { entries: Vec::new(), next: token.to_owned() };
     for _ in 0..READS {
-        answer = visitor.api.lifecycle().list_approvals(request.clone()).await?.into_inner();
-        if !answer.approvals.is_empty() || answer.next_page_token.is_empty() {
+        let (entries, next) = across::page(visitor, params, ((size - listed.entries.len()) as u32, &listed.next), read).await?;
+        listed.entries.extend(entries);
+        listed.next = next;
+        if listed.next.is_empty() || listed.entries.len() >= size {
             break;
         }
-        request.page_token.clone_from(&answer.next_page_token);
     }
-    Ok(answer)
+    Ok(listed)
 }
 
-fn body(params: &Params, answer: &v1::ListApprovalsResponse, approver: &Approver) -> Markup {
-    let next = answer.next_page_token.as_str();
-    let mut approvals: Vec<_> = answer.approvals.iter().collect();
-    approvals.sort_by_key(|pending| since(pending));
+fn body(params: &Params, listed: &Listed, approvers: &BTreeMap<String, Approver>) -> Markup {
+    let next = listed.next.as_str();
+    let mut approvals: Vec<_> = listed.entries.iter().collect();
+    approvals.sort_by_key(|(_, pending)| since(pending));
+    let rows: Vec<_> = approvals.iter().map(|(namespace, pending)| row(params, namespace, pending, approvers.get(namespace))).collect();
     let role = params.get("role");
     html! {
         (heading("Approvals", &search(params, "approvals", "role", ("Role", "any role"), &Markup::default())))
         section id="approvals" class="approval-list" aria-label="Pending approvals" data-live {
             @if approvals.is_empty() && next.is_empty() {
-                p class="empty" {
-                    "No run of the namespace " (params.namespace()) " waits for an approval" @if !role.is_empty() { " by " (role) } "."
-                }
+                p class="empty" { "No run of " (across::place(params)) " waits for an approval" @if !role.is_empty() { " by " (role) } "." }
             } @else {
-                (table("Pending approvals", &HEADERS, &approvals.iter().map(|pending| row(params, pending, approver)).collect::<Vec<_>>()))
+                (table("Pending approvals", &HEADERS, &rows))
             }
             (pages(params, ("approvals", "page"), next, ("First page", "Next page")))
         }
@@ -112,14 +116,15 @@ pub(crate) fn review(params: &Params, pending: &v1::PendingApproval) -> Markup {
     html! { div class="actions" { a class="button small" href=(address(params, pending)) { "Review" } } }
 }
 
-fn row(params: &Params, pending: &v1::PendingApproval, approver: &Approver) -> Vec<Markup> {
+fn row(params: &Params, namespace: &str, pending: &v1::PendingApproval, approver: Option<&Approver>) -> Vec<Markup> {
+    let there = params.in_namespace(namespace);
     let step = pending.step.clone().unwrap_or_default();
     let approval = step.approval.clone().unwrap_or_default();
-    let is_for_visitor = approver.why_not(&approval, pending.started_by.as_ref()).is_none();
+    let is_for_visitor = approver.is_some_and(|approver| approver.why_not(&approval, pending.started_by.as_ref()).is_none());
     let of_role = |role: &str| params.with("role", role).with("page", "").link("approvals");
     vec![
-        link(params, pending),
-        plain(pending.started_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default()),
+        html! { (across::tag(params, &there)) (link(&there, pending)) },
+        plain(&text::person(pending.started_by.as_ref().filter(|by| !by.subject.is_empty()))),
         html! {
             @for role in &approval.approvers { a class="chip" href=(of_role(role)) { (role) } " " }
             @if is_for_visitor { (badge(Tone::Approval, "you can")) }
@@ -127,13 +132,13 @@ fn row(params: &Params, pending: &v1::PendingApproval, approver: &Approver) -> V
         so_far(&approval),
         when(step.ready_at.as_ref()),
         when(step.due_at.as_ref()),
-        review(params, pending),
+        review(&there, pending),
     ]
 }
 
 /// How many approvals were given, of how many, and by whom.
 pub(crate) fn so_far(approval: &v1::ApprovalState) -> Markup {
-    let by: Vec<_> = approval.decisions.iter().filter_map(|decision| decision.principal.as_ref()).map(|by| by.subject.as_str()).collect();
+    let by: Vec<_> = approval.decisions.iter().map(|decision| text::person(decision.principal.as_ref())).collect();
     html! {
         (approval.decisions.iter().filter(|decision| decision.approved).count()) " of " (approval.required)
         @if !by.is_empty() { ": " (text::cut(&by.join(", "), 100)) }
@@ -153,19 +158,19 @@ mod tests {
         let step = Some(v1::StepState { step: "sign_off".into(), approval: Some(approval), ..v1::StepState::default() });
         let pending =
             v1::PendingApproval { run_id: "release-7".into(), run_uid: "a1".into(), step, started_by: by("bob"), ..Default::default() };
-        let answer = v1::ListApprovalsResponse { approvals: vec![pending], next_page_token: "2.".into() };
-        let text = body(&Params::parse("role=managers"), &answer, &Approver::default()).into_string();
+        let answer = Listed { entries: vec![("default".to_owned(), pending)], next: "2.".into() };
+        let text = body(&Params::parse("role=managers"), &answer, &[("default".to_owned(), Approver::default())].into()).into_string();
         for part in [
             "approval?id=release-7&amp;step=sign_off&amp;uid=a1",
             "managers",
             "bob",
-            "1 of 2: ada",
+            "1 of 2: ada (unverified)",
             "you can",
             "approvals?page=2.&amp;role=managers",
         ] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
-        let none = body(&Params::default(), &v1::ListApprovalsResponse::default(), &Approver::default()).into_string();
+        let none = body(&Params::default(), &Listed { entries: Vec::new(), next: String::new() }, &BTreeMap::new()).into_string();
         assert!(none.contains("waits for an approval"), "{none}");
     }
 }

@@ -9,13 +9,13 @@ use axum::response::Response;
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, AuditEntry};
-use quorus_spec::{report::timestamp, text};
+use quorus_spec::report::timestamp;
 use tonic::{Code, Status};
 
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, badge, heading, plain, table},
+    parts::{Tone, badge, heading, moment, plain, table},
     visitor::Visitor,
 };
 
@@ -39,7 +39,7 @@ struct Found {
 }
 
 /// Shows the newest audit log entries that match the parameters `who`, `object`, `verdict` and `changes`, from the time
-/// `since` on.
+/// `since` on. Reads that were not refused are shown only with the parameter `reads`.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
     let list = |request: v1::ListAuditEntriesRequest| {
         let mut audit = visitor.api.audit();
@@ -68,6 +68,7 @@ where
         object: params.get("object").to_owned(),
         verdict: params.get("verdict").to_owned(),
         changes: !params.get("changes").is_empty(),
+        without_reads: params.get("reads").is_empty(),
         newest_first: true,
         ..v1::ListAuditEntriesRequest::default()
     };
@@ -102,13 +103,13 @@ fn form(params: &Params) -> Markup {
     let since = Some(params.get("since")).filter(|since| !since.is_empty()).unwrap_or(SINCE);
     html! {
         form class="choose audit-filter" action="audit" {
-            @for (name, value) in params.except(&["who", "object", "verdict", "since", "until", "page", "changes"]) {
+            @for (name, value) in params.except(&["who", "object", "verdict", "since", "until", "page", "changes", "reads"]) {
                 input type="hidden" name=(name) value=(value);
             }
             label for="filter" { "Who" }
             input id="filter" type="search" name="who" value=(params.get("who")) autocomplete="off" spellcheck="false" placeholder="anybody";
             label for="object" { "Object" }
-            input id="object" type="search" name="object" value=(params.get("object")) autocomplete="off" spellcheck="false" placeholder="any run, workflow or key";
+            input id="object" type="search" name="object" value=(params.get("object")) autocomplete="off" spellcheck="false" placeholder="run, workflow, key";
             label for="verdict" { "Result" }
             select id="verdict" name="verdict" {
                 @for verdict in VERDICTS {
@@ -117,6 +118,7 @@ fn form(params: &Params) -> Markup {
             }
             label for="since" { "Within the last" }
             input id="since" name="since" value=(since) size="5" autocomplete="off";
+            label { input type="checkbox" name="reads" value="1" checked[!params.get("reads").is_empty()]; " with reads" }
             label { input type="checkbox" name="changes" value="1" checked[!params.get("changes").is_empty()]; " only definitions, access and the cluster" }
             button { "Find" }
         }
@@ -131,6 +133,9 @@ fn list(params: &Params, found: &Found) -> Markup {
     html! {
         @for node in &found.missing_nodes { p class="unsure" { "Node " (node) " does not answer: its entries are missing." } }
         @if has_stopped { p class="unsure" { "The search has stopped, because it takes long. Older entries may match, too." } }
+        @if params.get("reads").is_empty() && params.get("changes").is_empty() {
+            p class="quiet" { "These are actions and refused calls. Reads are left out." }
+        }
         @if rows.is_empty() {
             p class="empty" { (if has_stopped { "No entry matches so far." } else { "There are no such entries in this time." }) }
         } @else {
@@ -161,7 +166,7 @@ fn row(params: &Params, entry: &AuditEntry) -> Vec<Markup> {
     };
     let method = entry.method.rsplit('/').next().unwrap_or_default();
     vec![
-        plain(&text::time(entry.time.as_ref())),
+        moment(entry.time.as_ref()),
         html! {
             @if entry.subject.is_empty() {
                 span class="quiet" { "not named" }

@@ -4,9 +4,14 @@
 //! times, so runs that start later are not changed. Each request stops after some seconds. If something is left, the
 //! response has a form that continues from there. So the node stores nothing between two requests.
 
+pub(crate) mod picked;
+
 use std::time::Duration;
 
-use axum::{http::StatusCode, response::Response};
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse as _, Redirect, Response},
+};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use maud::{Markup, html};
 use quorus_engine::Timestamp;
@@ -45,6 +50,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// The largest numbers of runs and of items that are counted for the first page.
 const RUNS_COUNTED: u64 = 1_000_000;
 const ITEMS_COUNTED: u64 = 10_000;
+/// The largest number of API calls that look for the runs to list. Each reads a part of the list, which may have no match.
+const READS: usize = 20;
 /// The largest number of runs or items that are listed before the change, and of failures that are listed after it.
 const SHOWN: usize = 20;
 
@@ -167,18 +174,64 @@ struct Preview {
     first: Markup,
 }
 
+impl Preview {
+    /// Reads what a change would affect now. Returns its filter with fixed times, too.
+    async fn read(visitor: &Visitor, params: &Params, verb: Verb) -> Result<(Self, String), Refusal> {
+        let fixed = fixed(params.namespace(), &format!("{} {}", params.get("filter"), verb.only()), SystemClock.now())?;
+        let preview = match verb {
+            Verb::Runs(_) => runs(visitor, params, &fixed).await?,
+            Verb::Items(_) => items(visitor, params, &fixed).await?,
+        };
+        Ok((preview, fixed))
+    }
+
+    /// The number with its noun, such as `more than 10000 items`.
+    fn words(&self, verb: Verb) -> String {
+        format!(
+            "{}{}",
+            if self.more { "more than " } else { "" },
+            text::plural(usize::try_from(self.count).unwrap_or(usize::MAX), verb.noun())
+        )
+    }
+}
+
 /// Shows how many runs or items the parameter `filter` finds, and asks whether to change them.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let mut selected = picked::by_namespace(&params);
+    if selected.is_empty() && !params.get(picked::FORM).is_empty() {
+        return Ok(visitor.show(&params, Page::new("Change runs", picked::none(&params)).under("Runs")));
+    }
     let verb = Verb::of(&params)?;
-    let fixed = fixed(params.namespace(), &format!("{} {}", params.get("filter"), verb.only()), SystemClock.now())?;
-    let preview = match verb {
-        Verb::Runs(_) => runs(&visitor, &params, &fixed).await?,
-        Verb::Items(_) => items(&visitor, &params, &fixed).await?,
-    };
+    // Proxies refuse a redirect to an address that is as long as that of a selection.
+    let params = if selected.len() == 1 { selected.remove(0) } else { params };
+    if !selected.is_empty() || params.is_all_namespaces() {
+        return Box::pin(choose_namespace(&visitor, &params, verb, selected)).await;
+    }
+    let (preview, fixed) = Preview::read(&visitor, &params, verb).await?;
     let why_not = offer::why_not(&visitor, &params, verb.method()).await;
     let request = format!("console-{:032x}", SystemClock.unique());
     let body = question(&params, verb, &preview, vec![("found", fixed), ("request", request)], why_not.as_deref());
     Ok(visitor.show(&params, verb.page(&body)))
+}
+
+/// Asks in which namespace the change is made, unless only one has something to change.
+async fn choose_namespace(visitor: &Visitor, params: &Params, verb: Verb, mut choices: Vec<Params>) -> Result<Response, Refusal> {
+    if choices.is_empty() {
+        choices = visitor.namespaces(params).await?.iter().map(|namespace| params.in_namespace(namespace)).collect();
+    }
+    let mut found = Vec::new();
+    for choice in &choices {
+        let (preview, _) = Preview::read(visitor, choice, verb).await?;
+        if preview.count > 0 {
+            found.push((choice.clone(), preview.words(verb)));
+        }
+    }
+    let body = match found.as_slice() {
+        [(only, _)] if picked::uids(only).is_empty() => return Ok(Redirect::to(&only.link("bulk")).into_response()),
+        [] => result(Tone::Quiet, &format!("No {} can be {}", verb.noun(), verb.done()), &[]),
+        _ => picked::namespaces(&found),
+    };
+    Ok(visitor.show(params, verb.page(&body)))
 }
 
 /// Replaces relative times in a filter by absolute ones, and excludes runs that start after `now`.
@@ -190,10 +243,27 @@ fn fixed(namespace: &str, filter: &str, now: Timestamp) -> Result<String, Refusa
 async fn runs(visitor: &Visitor, params: &Params, filter: &str) -> Result<Preview, Status> {
     let (namespace, filter) = (params.namespace().to_owned(), filter.to_owned());
     let count = v1::CountRunsRequest { namespace: namespace.clone(), filter: filter.clone(), max: RUNS_COUNTED, ..Default::default() };
-    let list = v1::ListRunsRequest { namespace, filter, page_size: SHOWN as u32, ..Default::default() };
-    let counted = visitor.api.index().count_runs(count).await?.into_inner();
-    let first = visitor.api.runs().list_runs(list).await?.into_inner();
-    Ok(Preview { count: counted.count, more: counted.more, first: run_table(params, &first.runs) })
+    let is_selection = !picked::uids(params).is_empty();
+    let wanted = if is_selection { FOUND } else { SHOWN as u32 };
+    let mut list = v1::ListRunsRequest { namespace, filter, page_size: wanted, with_failed_items: true, ..Default::default() };
+    let mut first = Vec::new();
+    for _ in 0..READS {
+        let mut answer = visitor.api.runs().list_runs(list.clone()).await?.into_inner();
+        picked::retain(params, &mut answer.runs);
+        first.extend(answer.runs);
+        list.page_token = answer.next_page_token;
+        if list.page_token.is_empty() || (first.len() >= SHOWN && !is_selection) {
+            break;
+        }
+    }
+    let (count, more) = if is_selection {
+        (first.len() as u64, !list.page_token.is_empty())
+    } else {
+        let counted = visitor.api.index().count_runs(count).await?.into_inner();
+        (counted.count, counted.more)
+    };
+    first.truncate(SHOWN);
+    Ok(Preview { count, more, first: run_table(params, &first) })
 }
 
 async fn items(visitor: &Visitor, params: &Params, filter: &str) -> Result<Preview, Status> {
@@ -225,11 +295,9 @@ async fn found_items(
 }
 
 fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'static str, String)>, why_not: Option<&str>) -> Markup {
-    let &Preview { count, more, .. } = preview;
-    let several = text::plural(usize::try_from(count).unwrap_or(usize::MAX), verb.noun());
-    let at_least = if more { "more than " } else { "" };
+    let (count, several) = (preview.count, preview.words(verb));
     let label = if verb == Verb::Runs(Change::Skip) { "skip it in" } else { verb.name() };
-    let change = verb.offer(params).labelled(format!("{label} {at_least}{several}"));
+    let change = verb.offer(params).labelled(format!("{label} {several}"));
     let tone = match change.look {
         _ if count == 0 => Tone::Quiet,
         Look::Danger => Tone::Unsure,
@@ -241,16 +309,19 @@ fn question(params: &Params, verb: Verb, preview: &Preview, fields: Vec<(&'stati
     } else {
         format!("{given} {}", verb.only())
     };
+    let selected = picked::uids(params).len();
     let found_by = html! {
-        @if filter.trim().is_empty() { "All runs" } @else { "Found by " code { (filter.trim()) } }
-        " in the namespace " (params.namespace()) ". Runs that start later are not changed."
+        @if selected > 0 {
+            "You have selected " (text::plural(selected, "run")) " in the namespace " (params.namespace()) "."
+            @if count < selected as u64 && !verb.only().is_empty() { " Only those with " code { (verb.only()) } " can be changed." }
+        } @else {
+            @if filter.trim().is_empty() { "All runs" } @else { "Found by " code { (filter.trim()) } }
+            " in the namespace " (params.namespace()) ". Runs that start later are not changed."
+        }
     };
     let offers = Offers { address: params.link("bulk"), fields, offers: vec![change], ..Offers::default() };
-    let words = if count == 0 {
-        format!("No {} can be {}", verb.noun(), verb.done())
-    } else {
-        format!("{at_least}{several} would be {}", verb.done())
-    };
+    let words =
+        if count == 0 { format!("No {} can be {}", verb.noun(), verb.done()) } else { format!("{several} would be {}", verb.done()) };
     html! {
         (result(tone, &capital(&words), &[plain(&sentence(verb.about())), found_by]))
         @if count > 0 {
@@ -295,7 +366,7 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
     let until = Instant::now() + ANSWER_WITHIN;
     let mut summary = Summary { next: fields.get("page").to_owned(), ..Summary::default() };
     loop {
-        let (changes, next) = match find(&visitor.api, verb, params.namespace(), (&fields, &values), &summary.next).await {
+        let (changes, next) = match find(&visitor.api, verb, &params, (&fields, &values), &summary.next).await {
             Ok(found) => found,
             Err(status) => {
                 summary.fault = Some(status.message().to_owned());
@@ -316,11 +387,11 @@ pub(crate) async fn change(params: Params, form: Form) -> Result<Response, Refus
 async fn find(
     api: &Calls,
     verb: Verb,
-    namespace: &str,
+    params: &Params,
     (fields, values): (&Params, &Values),
     token: &str,
 ) -> Result<(Vec<Pending>, String), Status> {
-    let (filter, reason) = (fields.get("found"), values.reason.as_str());
+    let (namespace, filter, reason) = (params.namespace(), fields.get("found"), values.reason.as_str());
     match verb {
         Verb::Runs(change) => {
             let request = v1::ListRunsRequest {
@@ -330,7 +401,8 @@ async fn find(
                 page_token: token.to_owned(),
                 ..v1::ListRunsRequest::default()
             };
-            let answer = api.runs().list_runs(request).await?.into_inner();
+            let mut answer = api.runs().list_runs(request).await?.into_inner();
+            picked::retain(params, &mut answer.runs);
             let pending = |run: v1::Run| {
                 let (api, namespace, values) = (api.clone(), namespace.to_owned(), values.clone());
                 // If the form is sent again, the request ids are the same, so nothing is changed twice.

@@ -1,5 +1,7 @@
 //! The page of dead letters: runs that need attention, and items that failed for good in runs that went on without them.
 
+use std::collections::BTreeMap;
+
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use quorus_node_request::wire::room::is_item;
@@ -7,7 +9,10 @@ use quorus_proto::v1::{self, DeadLetter};
 use quorus_spec::text;
 use tonic::{Code, Status};
 
-use super::change::{Change, unknown};
+use super::{
+    across,
+    change::{Change, unknown},
+};
 use crate::{
     answer::{Page, Refusal},
     calls::Calls,
@@ -88,27 +93,41 @@ impl Settle {
 /// Shows the dead letters of runs that match the parameter `filter`. The parameters `id`, `uid` and `item` choose an
 /// item to show in detail.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let request = v1::ListDeadLettersRequest {
-        namespace: params.namespace().to_owned(),
-        filter: params.get("filter").to_owned(),
-        page_size: LETTERS,
-        page_token: params.get("page").to_owned(),
+    let (api, filter) = (&visitor.api, params.get("filter"));
+    let read = |namespace, page_size, page_token| async move {
+        let request = v1::ListDeadLettersRequest { namespace, filter: filter.to_owned(), page_size, page_token };
+        let answer = api.index().list_dead_letters(request).await?.into_inner();
+        Ok::<_, Status>((answer.dead_letters, answer.next_page_token))
     };
-    let found = match visitor.api.index().list_dead_letters(request).await {
-        Ok(answer) => Ok(answer.into_inner()),
+    let found = match across::page(&visitor, &params, (LETTERS, params.get("page")), read).await {
+        Ok((dead_letters, next_page_token)) => Ok(v1::ListDeadLettersResponse { dead_letters, next_page_token }),
         // A mistake in the filter is shown beside it.
         Err(status) if status.code() == Code::InvalidArgument => Err(status),
         Err(status) => return Err(status.into()),
     };
     let item = if params.get("item").is_empty() { None } else { item(&visitor, &params).await? };
-    let why_not = offer::why_not(&visitor, &params, "RedriveDeadLetter").await;
-    Ok(visitor.show(
-        &params,
-        Page::new(
-            "Dead letters",
-            body(&params, &found, item.as_ref(), why_not.as_deref(), offer::Permitted::read(&visitor, &params).await),
-        ),
-    ))
+    let mut why_not = WhyNot::new();
+    for letter in found.iter().flat_map(|found| &found.dead_letters).chain(&item) {
+        if !why_not.contains_key(&letter.namespace) {
+            let why = offer::why_not(&visitor, &params.in_namespace(&letter.namespace), "RedriveDeadLetter").await;
+            why_not.insert(letter.namespace.clone(), why);
+        }
+    }
+    // For all namespaces, the page for many runs asks for one, and checks the permission there.
+    let permitted = if params.is_all_namespaces() { offer::Permitted::ALL } else { offer::Permitted::read(&visitor, &params).await };
+    Ok(visitor.show(&params, Page::new("Dead letters", body(&params, &found, item.as_ref(), &why_not, permitted))))
+}
+
+/// Why the visitor can't settle items, for each namespace on the page.
+type WhyNot = BTreeMap<String, Option<String>>;
+
+fn refusal<'w>(why_not: &'w WhyNot, letter: &DeadLetter) -> Option<&'w str> {
+    why_not.get(&letter.namespace)?.as_deref()
+}
+
+/// The parameters for the links and forms of a dead letter.
+fn of_letter(params: &Params, letter: &DeadLetter) -> Params {
+    if params.is_all_namespaces() { params.in_namespace(&letter.namespace).with("page", "") } else { params.clone() }
 }
 
 /// Finds the item that the parameters name. `None` if it was settled.
@@ -135,20 +154,23 @@ async fn item(visitor: &Visitor, params: &Params) -> Result<Option<DeadLetter>, 
 }
 
 fn of_item(params: &Params, letter: &DeadLetter) -> String {
-    params.with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters")
+    of_letter(params, letter).with("id", &letter.run_id).with("uid", &letter.run_uid).with("item", &letter.step).link("deadletters")
 }
 
 fn body(
     params: &Params,
     found: &Result<v1::ListDeadLettersResponse, Status>,
     item: Option<&DeadLetter>,
-    why_not: Option<&str>,
+    why_not: &WhyNot,
     permitted: offer::Permitted,
 ) -> Markup {
     html! {
         (heading("Dead letters", &Markup::default()))
-        @if let Some(letter) = item { (detail(params, letter, why_not)) }
-        @if item.is_none() && !params.get("item").is_empty() { p { "The item " (params.get("item")) " is settled." } }
+        @if let Some(letter) = item { (detail(params, letter, refusal(why_not, letter))) }
+        @if item.is_none() && !params.get("item").is_empty() {
+            @let to_item = params.to_run(params.get("id"), params.get("uid")).with("step", params.get("item")).link("run");
+            p { "The item " (params.get("item")) " is settled. " a href=(to_item) { "Show what became of it" } }
+        }
         (search(params, "deadletters", "filter", ("Filter", "workflow=release label.team=payments started>2h"), &Markup::default()))
         @match found {
             Ok(answer) => section id="deadletters" data-live { (list(params, answer, why_not, permitted)) },
@@ -157,16 +179,16 @@ fn body(
     }
 }
 
-fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&str>, permitted: offer::Permitted) -> Markup {
+fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: &WhyNot, permitted: offer::Permitted) -> Markup {
     let (next, filter) = (answer.next_page_token.as_str(), params.get("filter"));
     let (items, runs): (Vec<&DeadLetter>, Vec<&DeadLetter>) = answer.dead_letters.iter().partition(|letter| is_item(letter));
     let held = format!("{filter} status=needs_attention");
     let of_runs = [Change::Retry, Change::Compensate, Change::Terminate].map(|change| (change.name(), change.about()));
     let of_items = Settle::ALL.map(|settle| (settle.name(), settle.about()));
     let run_row = |letter: &&DeadLetter| {
-        let link = params.to_run(&letter.run_id, &letter.run_uid).link("run");
+        let link = of_letter(params, letter).to_run(&letter.run_id, &letter.run_uid).link("run");
         vec![
-            html! { a class="unbroken" href=(link) { (letter.run_id) } },
+            html! { (across::tag(params, &of_letter(params, letter))) a class="unbroken" href=(link) { (letter.run_id) } },
             html! { span class="unbroken" { (letter.workflow) } },
             badge(Tone::Unsure, cause(letter)),
             when(letter.since.as_ref()),
@@ -182,17 +204,20 @@ fn list(params: &Params, answer: &v1::ListDeadLettersResponse, why_not: Option<&
                     @if letter.item_name.is_empty() { (letter.step) } @else { (letter.item_name) " " span class="quiet" { (letter.step) } }
                 }
             },
-            html! { a class="unbroken" href=(params.to_run(&letter.run_id, &letter.run_uid).link("run")) { (letter.run_id) } },
+            html! {
+                (across::tag(params, &of_letter(params, letter)))
+                a class="unbroken" href=(of_letter(params, letter).to_run(&letter.run_id, &letter.run_uid).link("run")) { (letter.run_id) }
+            },
             when(letter.since.as_ref()),
             failure(letter),
-            if is_chosen { Markup::default() } else { offers(params, letter).show(why_not) },
+            if is_chosen { Markup::default() } else { offers(&of_letter(params, letter), letter).show(refusal(why_not, letter)) },
         ]
     };
     html! {
         @if answer.dead_letters.is_empty() && next.is_empty() {
             p class="empty" {
                 @if filter.is_empty() { "No run needs attention, and no item has failed for good" } @else { "No dead letter matches the filter" }
-                " in the namespace " (params.namespace()) "."
+                " in " (across::place(params)) "."
             }
         }
         @if !runs.is_empty() {
@@ -284,7 +309,7 @@ mod tests {
     fn a_run_leads_to_its_page_and_an_item_to_its_form() {
         let dead_letters = vec![letter("deploy", "no_return"), letter("hosts[12]", "item_failed")];
         let answer = Ok(v1::ListDeadLettersResponse { dead_letters, next_page_token: "1.a".into() });
-        let text = body(&Params::parse("filter=workflow%3Dscan"), &answer, None, None, offer::Permitted::ALL).into_string();
+        let text = body(&Params::parse("filter=workflow%3Dscan"), &answer, None, &WhyNot::new(), offer::Permitted::ALL).into_string();
         for part in [
             "run?id=scan-3&amp;uid=a1",
             "deadletters?filter=workflow%3Dscan&amp;id=scan-3&amp;item=hosts%5B12%5D&amp;uid=a1",

@@ -7,9 +7,12 @@ use maud::{Markup, html};
 use quorus_engine::{FailureKey, failed_step};
 use quorus_proto::v1;
 use quorus_spec::text;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::runs::choices::{Options, choices, quoted, wanted};
+use super::runs::{
+    choices::{Options, choices, quoted, wanted},
+    is_about_filter,
+};
 use crate::{
     answer::{Page, Refusal},
     params::Params,
@@ -27,9 +30,13 @@ const MESSAGE_MAX: usize = 200;
 /// Longest id of a run, in characters.
 const ID_MAX: usize = 28;
 
+/// The filter for the runs whose failure a repair has cleared.
+const REPAIRED: &str = "repaired=true error=\"\"";
+
 /// The group that a failed run belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
+    namespace: String,
     workflow: String,
     /// The step's id in the definition, without the positions of loop items. Empty if no step made the run fail.
     step: String,
@@ -45,6 +52,8 @@ struct Groups {
     runs: usize,
     /// True if there are older failed runs that were not counted.
     more: bool,
+    /// The count of repaired runs. A repair clears the failure of a run, so they are in no group.
+    repaired: v1::CountRunsResponse,
 }
 
 impl Groups {
@@ -52,7 +61,7 @@ impl Groups {
     fn add(&mut self, run: v1::Run) {
         let Some(failure) = run.failure.as_ref().filter(|_| !run.dry_run) else { return };
         let FailureKey { step, kind } = FailureKey::new(&failure.r#type, &failure.message);
-        let key = Key { workflow: run.workflow.clone(), step, kind };
+        let key = Key { namespace: run.namespace.clone(), workflow: run.workflow.clone(), step, kind };
         self.runs += 1;
         self.groups.entry(key).or_insert((0, run)).0 += 1;
     }
@@ -67,10 +76,9 @@ impl Groups {
 
 /// Shows the steps that made runs fail, the most frequent first.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let (found, options) = tokio::join!(read(&visitor, &params), Options::read(&visitor.api, &params));
+    let (found, options) = tokio::join!(read(&visitor, &params), Options::read(&visitor, &params));
     let found = match found {
-        Err(status) if status.code() != Code::InvalidArgument => return Err(status.into()),
-        // A mistake in the filter is shown beside it.
+        Err(status) if !is_about_filter(&params, &status) => return Err(status.into()),
         found => found,
     };
     Ok(visitor.show(&params, Page::new("Failures", body(&params, &options, &found)).under("Runs")))
@@ -83,7 +91,9 @@ async fn read(visitor: &Visitor, params: &Params) -> Result<Groups, Status> {
         page_size: RUNS,
         ..v1::ListRunsRequest::default()
     };
-    let mut groups = Groups::default();
+    let (namespace, filter) = (request.namespace.clone(), format!("{} {REPAIRED}", wanted(params)));
+    let repaired = visitor.api.index().count_runs(v1::CountRunsRequest { namespace, filter, ..Default::default() }).await?.into_inner();
+    let mut groups = Groups { repaired, ..Groups::default() };
     for _ in 0..READS {
         let answer = visitor.api.runs().list_runs(request.clone()).await?.into_inner();
         answer.runs.into_iter().for_each(|run| groups.add(run));
@@ -114,17 +124,26 @@ fn name(key: &Key) -> &str {
 
 fn list(params: &Params, groups: &Groups) -> Markup {
     let sorted = groups.sorted();
+    let to_repaired = params.with("filter", format!("{} {REPAIRED}", params.get("filter")).trim()).link("runs");
+    let count = format!("{}{}", if groups.repaired.more { "≥ " } else { "" }, text::plural(groups.repaired.count as usize, "repaired run"));
+    let link = html! { "Not counted: " a class="in-text" href=(to_repaired) { (count) } "." };
+    let repaired = Vec::from_iter((groups.repaired.count > 0).then_some(link));
     let Some((worst, count, _)) = sorted.first() else {
-        return result(Tone::Good, "No run failed", &[]);
+        let unfinished =
+            || result(Tone::Unsure, "None of the newest runs failed", &[html! { "Choose a shorter time to search all of it." }]);
+        let words = if repaired.is_empty() { "No run failed" } else { "All runs that failed were repaired" };
+        return if groups.more { unfinished() } else { result(Tone::Good, words, &repaired) };
     };
     let most = *count;
     let row = |(key, count, newest): &(&Key, usize, &v1::Run)| {
         let filter = format!("{} workflow={} error={}", params.get("filter"), quoted(&key.workflow), quoted(&key.kind));
         let failure = newest.failure.clone().unwrap_or_default();
         let message = failed_step(&failure.message).map_or(failure.message.as_str(), |(_, message)| message);
+        let is_of_all = params.is_all_namespaces();
+        let params = if is_of_all { params.in_namespace(&key.namespace) } else { params.clone() };
         let of_run = params.to_run(&newest.run_id, &newest.run_uid);
         vec![
-            html! { a href=(of_run.link("run")) { (name(key)) } div class="quiet" { (key.workflow) } },
+            html! { a href=(of_run.link("run")) { (name(key)) } div class="quiet" { @if is_of_all { (key.namespace) " / " } (key.workflow) } },
             html! {
                 a class="share-bar bad" href=(params.with("filter", filter.trim()).link("runs"))
                     title="The runs of the workflow with this type of failure" {
@@ -146,7 +165,7 @@ fn list(params: &Params, groups: &Groups) -> Markup {
         equal => format!("{equal} steps failed equally often: each in {count} of {runs}"),
     };
     html! {
-        (result(Tone::Bad, &words, &[]))
+        (result(Tone::Bad, &words, &repaired))
         @if groups.more { p class="unsure" { "Only the newest " (groups.runs) " failed runs were counted. Choose a shorter time to count all." } }
         div class="failure-list" { (table("Failures by step", &["Step", "Runs", "Failure", "Newest run"], &rows)) }
         @if sorted.len() > GROUPS { p class="quiet" { (quorus_spec::text::plural(sorted.len() - GROUPS, "more step")) "." } }
@@ -189,6 +208,9 @@ mod tests {
     #[test]
     fn no_failure_is_a_good_result_and_a_mistake_is_shown() {
         assert!(body(&Params::default(), &Options::default(), &Ok(Groups::default())).into_string().contains("No run failed"));
+        let repaired = v1::CountRunsResponse { count: 31, more: true, ..Default::default() };
+        let text = list(&Params::default(), &Groups { repaired, ..Groups::default() }).into_string();
+        assert!(text.contains("≥ 31 repaired runs") && !text.contains("No run failed"), "{text}");
         let mistake = Err(Status::invalid_argument("filter: column 1: <it>"));
         assert!(body(&Params::default(), &Options::default(), &mistake).into_string().contains("column 1: &lt;it&gt;"));
     }

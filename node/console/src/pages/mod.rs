@@ -1,5 +1,6 @@
 //! One module for each page. It calls the API, and turns the responses into HTML.
 
+mod across;
 pub(crate) mod approvals;
 pub(crate) mod audit;
 pub(crate) mod bulk;

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, MaintenanceStatus, Metadata, SloStatus};
 use quorus_spec::text;
 
+use super::across;
 use crate::{
     answer::{Page, Refusal},
     offer,
@@ -18,19 +19,26 @@ use crate::{
 
 /// Shows the objectives and the maintenance of a namespace.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let namespace = || params.namespace().to_owned();
-    let (mut objectives, mut maintenances) = (visitor.api.slos(), visitor.api.slos());
-    let (objectives, maintenances) = tokio::join!(
-        objectives.list_slos(v1::ListSlosRequest { namespace: namespace(), name: String::new() }),
-        maintenances.list_maintenances(v1::ListMaintenancesRequest { namespace: namespace(), name: String::new() }),
-    );
-    let (objectives, maintenances) = (objectives?.into_inner(), maintenances?.into_inner());
+    let (mut objectives, mut maintenances) = (v1::ListSlosResponse::default(), v1::ListMaintenancesResponse::default());
+    for namespace in visitor.namespaces(&params).await? {
+        let (mut of_objectives, mut of_maintenances) = (visitor.api.slos(), visitor.api.slos());
+        let (slos, times) = tokio::join!(
+            of_objectives.list_slos(v1::ListSlosRequest { namespace: namespace.clone(), name: String::new() }),
+            of_maintenances.list_maintenances(v1::ListMaintenancesRequest { namespace, name: String::new() }),
+        );
+        let (slos, times) = (slos?.into_inner(), times?.into_inner());
+        objectives.slos.extend(slos.slos);
+        objectives.left_out += slos.left_out;
+        maintenances.maintenances.extend(times.maintenances);
+        maintenances.left_out += times.left_out;
+    }
     let why_not = offer::why_not(&visitor, &params, "OverrideSlo").await;
     Ok(visitor.show(&params, Page::new("Objectives", body(&params, &objectives, &maintenances, why_not.as_deref()))))
 }
 
 fn body(params: &Params, objectives: &v1::ListSlosResponse, maintenances: &v1::ListMaintenancesResponse, why_not: Option<&str>) -> Markup {
-    let objective = objectives.slos.iter().find(|status| !params.get("slo").is_empty() && metadata(status).name == params.get("slo"));
+    let is_chosen = !params.get("slo").is_empty() && !params.is_all_namespaces();
+    let objective = objectives.slos.iter().find(|status| is_chosen && metadata(status).name == params.get("slo"));
     html! {
         (heading("Objectives", &Markup::default()))
         @if let Some(status) = objective { (detail(params, status, why_not)) }
@@ -47,23 +55,24 @@ fn spec(status: &SloStatus) -> v1::SloSpec {
     status.slo.as_ref().and_then(|slo| slo.spec.clone()).unwrap_or_default()
 }
 
-const HEADERS: [&str; 6] = ["Objective", "Workflows", "Target", "Runs", "Budget left", "State"];
+pub(crate) const HEADERS: [&str; 6] = ["Objective", "Workflows", "Target", "Runs", "Budget left", "State"];
 
 fn list(params: &Params, objectives: &[SloStatus]) -> Markup {
     html! {
         @if objectives.is_empty() {
-            p class="empty" { "There are no objectives in the namespace " (params.namespace()) ". " code { "quorus slo --help" } " has an example." }
+            p class="empty" { "There are no objectives in " (across::place(params)) ". " code { "quorus slo --help" } " has an example." }
         } @else {
-            (table("Objectives", &HEADERS, &objectives.iter().map(|status| row(params, status)).collect::<Vec<_>>()))
+            (table("Objectives", &HEADERS, &objectives.iter().map(|status| row(params, &across::of_row(params, &metadata(status).namespace), status)).collect::<Vec<_>>()))
         }
     }
 }
 
-fn row(params: &Params, status: &SloStatus) -> Vec<Markup> {
+/// `own` are the parameters for the links of the row.
+pub(crate) fn row(params: &Params, own: &Params, status: &SloStatus) -> Vec<Markup> {
     let (name, spec) = (metadata(status).name, spec(status));
     vec![
-        html! { a href=(params.elsewhere().with("slo", &name).link("objectives")) { (name) } },
-        workflows(params, &spec.workflows),
+        html! { (across::tag(params, own)) a href=(own.with("slo", &name).link("objectives")) { (name) } },
+        workflows(own, &spec.workflows),
         plain(&text::slo_demand(&spec)),
         html! { (reached(status)) " " span class="quiet" { (status.good) " good, " (status.bad) " bad" } },
         left(status),
@@ -101,11 +110,6 @@ fn state(status: &SloStatus) -> Markup {
         _ => Tone::Good,
     };
     badge(tone, text::slo_state(status))
-}
-
-/// Headers and rows for objectives whose budget is spent, for the first page.
-pub(crate) fn spent(params: &Params, answer: &v1::ListSlosResponse) -> (&'static [&'static str], Vec<Vec<Markup>>) {
-    (&HEADERS, answer.slos.iter().filter(|status| status.spent).map(|status| row(params, status)).collect())
 }
 
 fn detail(params: &Params, status: &SloStatus, why_not: Option<&str>) -> Markup {
@@ -147,7 +151,7 @@ fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
         let maintenance = status.maintenance.clone().unwrap_or_default();
         let (metadata, spec) = (maintenance.metadata.unwrap_or_default(), maintenance.spec.unwrap_or_default());
         vec![
-            plain(&metadata.name),
+            html! { (across::tag(params, &across::of_row(params, &metadata.namespace))) (metadata.name) },
             html! { @if spec.workflows.is_empty() { "all" } @else { (spec.workflows.join(", ")) } },
             html! { @if status.until.is_some() { (badge(Tone::Busy, "under way")) ", ends " (when(status.until.as_ref())) } },
             when(status.next.as_ref()),
@@ -158,7 +162,7 @@ fn maintenance(params: &Params, maintenances: &[MaintenanceStatus]) -> Markup {
     let headers = ["Maintenance", "Workflows", "Now", "Next", "Lasts", "Description"];
     html! {
         @if maintenances.is_empty() {
-            p class="empty" { "There is no maintenance in the namespace " (params.namespace()) ". " code { "quorus maintenance start" } " begins maintenance." }
+            p class="empty" { "There is no maintenance in " (across::place(params)) ". " code { "quorus maintenance start" } " begins maintenance." }
         } @else {
             (table("Maintenance", &headers, &maintenances.iter().map(row).collect::<Vec<_>>()))
         }
@@ -220,11 +224,5 @@ mod tests {
         let status = SloStatus { overridden: made, holds_changes: false, ..spent_budget() };
         let text = shown(status);
         assert!(text.contains("spent, overridden") && text.contains("the fix") && text.contains(r#"value="end""#), "{text}");
-    }
-
-    #[test]
-    fn the_first_page_lists_only_spent_budgets() {
-        let answer = v1::ListSlosResponse { slos: vec![SloStatus::default(), spent_budget()], ..v1::ListSlosResponse::default() };
-        assert_eq!(spent(&Params::default(), &answer).1.len(), 1);
     }
 }

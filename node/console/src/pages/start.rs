@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
-use quorus_node_request::wire::{errors, errors::reason};
+use quorus_node_request::wire::{errors, errors::reason, limits};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_spec::Schema;
 use serde_json::Value;
 use tonic::Status;
 use tonic_types::StatusExt as _;
@@ -28,6 +28,7 @@ use crate::{
     params::Params,
     parts::{Tone, heading, icon, plain, result, web_link},
     visitor::{Form, Visitor},
+    zone,
 };
 
 /// A workflow with the fields for its input.
@@ -52,6 +53,7 @@ const AS_JSON: &str = "json";
 
 /// Shows the form for the workflow that the parameter `workflow` names.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let params = params.in_one_namespace();
     let mut subject = Subject::find(&visitor, &params).await?;
     let (params, filled) = match params.get("again") {
         "" => (params.clone(), Filled { given: params, ..Filled::default() }),
@@ -93,13 +95,25 @@ fn new_request() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
+fn input_schema(workflow: &v1::WorkflowVersion) -> Option<Value> {
+    serde_json::from_str(&workflow.workflow.as_ref()?.spec.as_ref()?.input_schema.as_ref()?.json).ok()
+}
+
 impl Subject {
     /// The request for the values of a form.
     fn start_request(&self, params: &Params, given: &Params) -> Result<v1::StartRunRequest, Mistakes> {
-        let (input, labels): (Option<Value>, BTreeMap<_, _>) = match (fields::read(&self.fields, given), fields::read_labels(given)) {
-            (Ok(input), Ok(labels)) => (input, labels),
-            (input, labels) => return Err(input.err().into_iter().chain(labels.err()).flatten().collect()),
-        };
+        let (input, mut mistakes) = fields::read_all(&self.fields, given);
+        let labels = fields::read_labels(given).unwrap_or_else(|wrong| {
+            mistakes.extend(wrong);
+            BTreeMap::new()
+        });
+        let run_id = given.get(fields::RUN_ID).trim();
+        if !run_id.is_empty() && !limits::is_name(run_id) {
+            mistakes.insert(fields::RUN_ID.to_owned(), limits::NAME_RULE.to_owned());
+        }
+        if !mistakes.is_empty() {
+            return Err(self.violations(input.as_ref()).into_iter().chain(mistakes).collect());
+        }
         if !params.get("again").is_empty() && input.as_ref().is_some_and(has_hidden) {
             let why = "Nothing was started: the input still has \"[redacted]\" in place of a hidden value. Enter the real one.";
             return Err([(String::new(), why.to_owned())].into());
@@ -107,13 +121,23 @@ impl Subject {
         Ok(v1::StartRunRequest {
             namespace: params.namespace().to_owned(),
             workflow: params.get("workflow").to_owned(),
-            run_id: given.get(fields::RUN_ID).trim().to_owned(),
+            run_id: run_id.to_owned(),
             request_id: format!("console-{}", given.get("request")),
             input: input.map(|input| v1::Payload { data: input.to_string().into(), encoding: "json".to_owned() }),
             labels,
             principal: offer::principal(),
             ..v1::StartRunRequest::default()
         })
+    }
+
+    /// The fields whose values violate the schema. If other fields can't be read, the API is not asked and can't name them.
+    fn violations(&self, input: Option<&Value>) -> Mistakes {
+        let schema = input_schema(&self.workflow).and_then(|schema| Schema::compile(&schema).ok());
+        let found = schema.zip(input).map(|(schema, input)| schema.violations(input)).unwrap_or_default();
+        let mut mistakes = fields::beside(&self.fields, found.into_iter().map(|one| (format!("input{}", one.path), one.message)));
+        // The input as a whole lacks the fields that can't be read.
+        mistakes.remove("");
+        mistakes
     }
 
     /// Fills in the form like an earlier run. If the fields can't hold its input exactly, one field for JSON replaces
@@ -142,9 +166,7 @@ impl Subject {
     }
 
     fn new(workflow: v1::WorkflowVersion) -> Self {
-        let spec = workflow.workflow.as_ref().and_then(|workflow| workflow.spec.as_ref());
-        let schema = spec.and_then(|spec| serde_json::from_str(&spec.input_schema.as_ref()?.json).ok());
-        Self { fields: fields::of(schema.as_ref()), workflow }
+        Self { fields: fields::of(input_schema(&workflow).as_ref()), workflow }
     }
 
     /// Assigns the mistakes in an error of the API to the fields of the form.
@@ -173,7 +195,7 @@ impl Subject {
                     @for difference in &filled.differences { p class="unsure" { (Tone::Unsure.icon()) " " (difference) } }
                 }
                 @if let Some(paused) = &self.workflow.paused {
-                    @let since = format!("Since {}. The run waits until somebody resumes the workflow.", text::time(paused.since.as_ref()));
+                    @let since = format!("Since {}. The run waits until somebody resumes the workflow.", zone::time(paused.since.as_ref()));
                     @let reasons: Vec<_> = [since.as_str(), paused.reason.as_str()].into_iter().filter(|text| !text.is_empty()).map(plain).collect();
                     (result(Tone::Paused, "This workflow is paused", &reasons))
                 }

@@ -1,19 +1,17 @@
 //! The list of workflows, each with the results of its last runs.
 
 use axum::response::Response;
-use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
 use quorus_proto::v1;
-use quorus_spec::text;
+use quorus_spec::{report::Results, text};
 use tonic::Status;
 
-use super::workflow::{
-    metadata,
-    runs::{self, Summary},
+use super::{
+    across,
+    workflow::{metadata, runs},
 };
 use crate::{
     answer::{Page, Refusal},
-    chart::span,
     offer::Permitted,
     params::Params,
     parts::{Tone, badge, heading, icon, missing, pages, plain, table, when},
@@ -23,8 +21,6 @@ use crate::{
 /// The number of workflows on a page, and of the runs that are read for each.
 const WORKFLOWS: u32 = 50;
 const RUNS: u32 = 20;
-/// The number of requests for runs at a time.
-const AT_A_TIME: usize = 4;
 /// The page is requested again after this many seconds.
 const UPDATE_SECONDS: u32 = 5;
 /// Longest description of a workflow in the list, in characters.
@@ -32,15 +28,17 @@ const TEXT_MAX: usize = 100;
 
 /// Shows the latest version of each workflow.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
-    let request = v1::ListWorkflowsRequest {
-        namespace: params.namespace().to_owned(),
-        page_size: WORKFLOWS,
-        page_token: params.get("page").to_owned(),
+    let list = |namespace, page_size, page_token| {
+        let mut workflows = visitor.api.workflows();
+        async move {
+            let page = workflows.list_workflows(v1::ListWorkflowsRequest { namespace, page_size, page_token }).await?.into_inner();
+            Ok((page.workflows, page.next_page_token))
+        }
     };
-    let answer = visitor.api.workflows().list_workflows(request).await?.into_inner();
-    let names: Vec<_> = answer.workflows.iter().map(|version| metadata(version).name).collect();
-    let requests: Vec<_> = names.iter().map(|name| runs::last(&visitor, &params, name, RUNS)).collect();
-    let runs: Vec<_> = stream::iter(requests).buffered(AT_A_TIME).collect().await;
+    let (workflows, next_page_token) = across::page(&visitor, &params, (WORKFLOWS, params.get("page")), list).await?;
+    let names: Vec<_> = workflows.iter().map(metadata).map(|about| (across::of_row(&params, &about.namespace), about.name)).collect();
+    let reads: Vec<_> = names.iter().map(|(own, name)| runs::last(&visitor, own, name, RUNS)).collect();
+    let (runs, answer) = (across::all(reads).await, v1::ListWorkflowsResponse { workflows, next_page_token });
     let pending = runs::pending(&visitor, &params, &runs.iter().flatten().flatten().collect::<Vec<_>>()).await;
     Ok(visitor.show(&params, Page::new("Workflows", body(&params, &answer, &runs, &pending, Permitted::read(&visitor, &params).await))))
 }
@@ -59,9 +57,9 @@ fn body(
         (heading("Workflows", &html! { a class="button" href=(params.elsewhere().link("try")) { (icon("plus")) "New workflow" } }))
         div id="workflows" data-live data-every=(UPDATE_SECONDS) {
             @if rows.is_empty() {
-                p class="empty" { "There are no workflows in the namespace " (params.namespace()) ". " code { "quorus apply -f FILE" } " adds one." }
+                p class="empty" { "There are no workflows in " (across::place(params)) ". " code { "quorus apply -f FILE" } " adds one." }
             } @else {
-                (table("Workflows", &["Workflow", "Last run", &format!("Last {RUNS} runs"), "Succeeded", "Median", "Version", "Actions"], &rows))
+                (table("Workflows", &["Workflow", "Last run", &format!("Last {RUNS} runs"), "Success rate", "Median", "Version", "Actions"], &rows))
             }
             (pages(params, ("workflows", "page"), next, ("First", "More")))
         }
@@ -76,7 +74,8 @@ fn row(
     permitted: Permitted,
 ) -> Vec<Markup> {
     let (metadata, known) = (metadata(version), runs.as_deref().unwrap_or_default());
-    let (name, summary) = (&metadata.name, Summary::of(known));
+    let (name, results, own) = (&metadata.name, Results::of(known), across::of_row(params, &metadata.namespace));
+    let (tag, params) = (across::tag(params, &own), &own);
     let last = match runs.as_deref() {
         Ok([]) => html! { span class="quiet" { "none" } },
         Ok([run, ..]) => html! { (runs::state_link(params, run, pending)) " " span class="quiet" { (when(run.started_at.as_ref())) } },
@@ -84,14 +83,17 @@ fn row(
     };
     vec![
         html! {
-            a href=(params.elsewhere().with("name", name).link("workflow")) { (name) }
+            (tag) a href=(params.elsewhere().with("name", name).link("workflow")) { (name) }
             @if version.paused.is_some() { " " (badge(Tone::Paused, "paused")) }
             bdi class="quiet" { (text::brief(&metadata.description, TEXT_MAX)) }
         },
         last,
         runs::strip(params, known, pending),
-        html! { @if !known.is_empty() { (summary.success()) } },
-        plain(&summary.median_ms.map(span).unwrap_or_default()),
+        html! {
+            @if !known.is_empty() { (results.success_text().as_deref().unwrap_or("–")) }
+            @if let Some(repaired) = results.repaired_text() { " " span class="unsure" { (repaired) } }
+        },
+        plain(&results.duration(50).map(text::span).unwrap_or_default()),
         html! { (version.version) },
         html! {
             span class="actions" {

@@ -1,5 +1,7 @@
 // Tells what changes in the cluster while its page is open, and marks the shards that a node has taken over.
 
+import { timeText } from "./zone.js";
+
 const MARKED_MS = 15000;
 const ENTRIES_MAX = 100;
 const NAMED_MAX = 12;
@@ -34,7 +36,7 @@ function watch(card) {
   function tell(tone, text) {
     const [entry, time] = [document.createElement("li"), document.createElement("time")];
     entry.className = tone;
-    time.textContent = new Date().toLocaleTimeString();
+    time.textContent = timeText(new Date());
     entry.append(time, document.createElement("i"), text);
     list.prepend(entry);
     list.children[ENTRIES_MAX]?.remove();

@@ -50,6 +50,12 @@ function inputOf(fields) {
   return `{${members.map((field) => `${JSON.stringify(field.name.slice("input.".length))}:${jsonOf(field)}`).join(",")}}`;
 }
 
+/** JSON with escapes for the characters that are invisible, or that change the direction of a text. @param {string} json */
+const visible = (json) =>
+  json.replace(/[\p{Cf}\p{Zl}\p{Zp}]/gu, (found) =>
+    found.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`),
+  );
+
 /** Writes the values of a form into its commands. @param {Element} form */
 function followFields(form) {
   const fields = fieldsOf(form);
@@ -57,7 +63,7 @@ function followFields(form) {
     if (!(part instanceof HTMLElement)) continue;
     const { field: name, option = "", placeholder } = part.dataset;
     const field = fields.find((one) => one.name === name);
-    const value = name === "input" ? inputOf(fields) : field ? valueOf(field).trim() : "";
+    const value = name === "input" ? visible(inputOf(fields)) : field ? valueOf(field).trim() : "";
     if (!value) part.textContent = placeholder ? argument(option, placeholder) : "";
     else if (name === "input") part.textContent = argument(option, value);
     else if (field?.type === "checkbox") part.textContent = ` ${option}`;

@@ -20,6 +20,7 @@ const actions = {
   f: () => focus("main :is([data-offer], form[method=post] :is(input, select, textarea))"),
   j: () => move(1),
   k: () => move(-1),
+  x: () => document.activeElement?.closest(".run-list tbody tr")?.querySelector("input")?.click(),
   "?": () => {
     const list = document.querySelector("dialog#keys");
     if (list instanceof HTMLDialogElement) return list.open ? list.close() : list.showModal();
@@ -27,7 +28,7 @@ const actions = {
 };
 
 document.addEventListener("keydown", (event) => {
-  const isTyping = event.target instanceof Element && event.target.closest("input, textarea, select");
+  const isTyping = event.target instanceof Element && event.target.closest("input:not(.run-list *), textarea, select");
   if (isTyping || document.querySelector(":popover-open")) return;
   const action = actions[event.key];
   if (event.ctrlKey || event.metaKey || event.altKey || !action) return;

@@ -3,6 +3,7 @@
 // A live part is an element with an `id` and `data-live`; live parts are not nested. A part is replaced when its HTML
 // has changed. If the new page has other live parts, all of `main` is replaced. `quorus:before` and `quorus:update`
 // are fired on `document` before and after each change.
+import { timeText } from "./zone.js";
 
 const LOOK_EVERY_MS = 2000;
 const LOOK_LATER_MS = 10000;
@@ -21,9 +22,13 @@ function isInUse(part) {
   const selection = getSelection();
   if (selection && !selection.isCollapsed && part.contains(selection.anchorNode)) return true;
   if (part.querySelector(":popover-open, dialog[open]")) return true;
-  if (part.contains(document.activeElement) && document.activeElement?.matches("input, textarea, select")) return true;
+  // picks.js restores the checkboxes of runs.
+  const typedIn = document.activeElement?.closest(":is(input, textarea, select):not(.run-list *)");
+  if (typedIn && part.contains(typedIn)) return true;
   const fields = [...part.querySelectorAll("input"), ...part.querySelectorAll("textarea")];
-  return fields.some((field) => field.checkVisibility() && field.value !== field.defaultValue);
+  return fields.some(
+    (field) => field.type !== "checkbox" && field.checkVisibility() && field.value !== field.defaultValue,
+  );
 }
 
 /**
@@ -48,7 +53,7 @@ function carryOver(old, change, isSameView) {
   });
   if (!focused) return;
   const address = focused.getAttribute("href");
-  const candidates = [...fresh.querySelectorAll("a, button, summary, [tabindex]")];
+  const candidates = [...fresh.querySelectorAll("a, button, summary, input[id], [tabindex]")];
   const same =
     candidates.find((one) => (focused.id ? one.id === focused.id : address && one.getAttribute("href") === address)) ??
     candidates.find((one) => one.tagName === focused.tagName && one.textContent === focused.textContent);
@@ -113,6 +118,8 @@ async function refresh() {
     // A proxy may respond with another page, such as its login.
     if (answer.status === 401) throw new Error("your login has ended. Load the page again.");
     if (!answer.ok || !text.includes('id="lost"')) throw new Error(`${location.host} answers ${answer.status}.`);
+    // A search leads to another page once a run has its word as id.
+    if (new URL(answer.url).pathname !== location.pathname) return location.replace(answer.url);
     [version, waiting] = [answer.headers.get("ETag") ?? "", text];
   }
   if (waiting && update(waiting, isSameView)) waiting = "";
@@ -129,7 +136,7 @@ async function look() {
   } catch (error) {
     next = LOOK_LATER_MS;
     const cause = error instanceof Error ? error.message : String(error);
-    lost.textContent = `This page shows the state of ${new Date(since).toLocaleTimeString()}: ${cause}`;
+    lost.textContent = `This page shows the state of ${timeText(new Date(since))}: ${cause}`;
     lost.hidden = false;
   }
   // A page that is costly to build names a longer pause, in seconds.

@@ -2,11 +2,14 @@
 // live.js comes first: it notes the page before others change it.
 import { keepCurrent } from "./live.js";
 import "./times.js";
+import "./namespaces.js";
 import "./keys.js";
 import "./run.js";
 import "./graph.js";
 import "./charts.js";
 import "./lists.js";
+import "./picks.js";
+import "./views.js";
 import "./forms.js";
 import "./editor.js";
 import "./cluster.js";

@@ -16,7 +16,7 @@ function tellAges() {
     const at = new Date(time.dateTime);
     const away = Date.now() - at.getTime();
     const text = away < -999 ? `in ${span(-away)}` : span(away) + ("going" in time.dataset ? " so far" : " ago");
-    time.title ||= at.toLocaleString();
+    time.title ||= time.textContent ?? "";
     if (time.textContent !== text) time.textContent = text;
   }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorus_engine::{Plan, StepId};
+use quorus_engine::{OnItemFailure, Plan, PlannedKind, StepId};
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_spec::{states::Settled, text};
 
 use super::{
     Change,
@@ -154,12 +154,20 @@ impl Subject<'_> {
         let stuck = self.run.steps.iter().find(|state| state.step == undo.as_str() && self.is_stuck(state));
         let offers = [
             (status == StepStatus::Awaiting && !step.signal.is_empty()).then(|| self.signal(Some(step))).flatten(),
-            (is_item && has_failed && self.has_ended() && loop_succeeded()).then(|| self.redrive(step)),
+            (is_item && has_failed && self.has_ended() && loop_succeeded() && self.is_dead_letter(step)).then(|| self.redrive(step)),
             (possible.skip && has_begun(step)).then(|| self.skip(step)),
             stuck.filter(|_| possible.skip_compensation).map(|compensation| self.skip(compensation)),
             (possible.restart && is_own_work).then(|| self.restart(step)),
         ];
         offers.into_iter().flatten().collect()
+    }
+
+    /// False for a failed item that is settled, or that its loop drops.
+    fn is_dead_letter(&self, item: &StepState) -> bool {
+        let container = self.repairs.plan.and_then(|plan| plan.planned(&StepId::from(item.parent.as_str())));
+        let drops =
+            container.is_some_and(|step| matches!(&step.kind, PlannedKind::ForEach(each) if each.on_item_failure == OnItemFailure::Drop));
+        Settled::of(item).is_none() && !drops && self.run.status() != RunStatus::Terminated
     }
 
     /// The offer of a change of this run. `arguments` follow the id of the run in the command.

@@ -6,14 +6,14 @@ use axum::response::Response;
 use maud::{Markup, html};
 use quorus_proto::v1::{self, GetClusterStatusResponse, NodeState, ReplicaMove, ShardState};
 use quorus_spec::text::{
-    ShardGroup, groups_summary, move_progress, move_reason, moved_shards, plural, shard_groups, shard_names, shard_numbers, shard_problem,
-    time,
+    ShardGroup, WorkStop, groups_summary, lacking_replicas, lacks_replica, move_progress, move_reason, moved_shards, plural, shard_groups,
+    shard_names, shard_numbers, shard_problem, work_stop,
 };
 
 use crate::{
     answer::{Page, Refusal},
     params::Params,
-    parts::{Tone, badge, heading, pairs, plain, result, table},
+    parts::{Tone, badge, heading, moment, pairs, plain, result, table, with_code},
     visitor::Visitor,
 };
 
@@ -30,7 +30,10 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
 
 fn body(status: &GetClusterStatusResponse) -> Markup {
     let reasons = problems(status);
-    let (tone, words) = if reasons.is_empty() {
+    let stop = work_stop(status);
+    let (tone, words) = if stop.is_some() {
+        (Tone::Bad, "Work has stopped")
+    } else if reasons.is_empty() {
         (Tone::Good, "All nodes and shards are healthy")
     } else {
         (Tone::Bad, "Some nodes or shards are not healthy")
@@ -40,7 +43,10 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
     let groups = shard_groups(status);
     let about = vec![
         ("Nodes", html! { (answering) " of " (status.nodes.len()) " answer" }),
-        ("Shards", html! { (led) " of " (status.shards.len()) " have a leader, including group 0" }),
+        (
+            "Shards",
+            html! { (led) " of " (status.shards.len()) " have a leader, including group 0" @if let Some(lacking) = lacking_replicas(status) { "; " (lacking) } },
+        ),
         ("Groups", plain(&groups_summary(status))),
         ("Replicas to move", html! { (status.moves.len()) }),
         ("Leaders in", plain(&status.leader_regions.join(", else "))),
@@ -48,10 +54,15 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
         ("Cluster", html! { code { (status.cluster_id) } }),
         ("Answered by", html! { "node " (status.answered_by) }),
     ];
-    // The map comes first, so that it does not move when problems appear.
+    // Only a stop of work comes before the map, so that the map does not move when other problems appear.
     html! {
         div class="cluster" {
             (heading("Cluster", &html! { span id="health" data-live { span class={ "badge pill " (tone.class()) } { (tone.icon()) (words) } } }))
+            div id="stop" data-live {
+                @if let Some(stop) = &stop {
+                    div class="verdict bad" { strong { (Tone::Bad.icon()) (stop.what) } ul { @for remedy in remedies(stop) { li { (remedy) } } } }
+                }
+            }
             (map::map(status))
             div id="problems" data-live { @if !reasons.is_empty() { (result(tone, "Problems", &reasons)) } }
             div class="columns" {
@@ -66,11 +77,16 @@ fn body(status: &GetClusterStatusResponse) -> Markup {
             section id="shards" data-live {
                 details open[groups.len() <= GROUPS_OPEN] {
                     summary { h2 { (plural(status.shards.len(), "shard")) } }
-                    (table("Shards", &SHARD_HEADERS, &groups.iter().map(group_row).collect::<Vec<_>>()))
+                    (table("Shards", &SHARD_HEADERS, &groups.iter().map(|group| group_row(status, group)).collect::<Vec<_>>()))
                 }
             }
         }
     }
+}
+
+/// The ways to recover from a stop of work.
+pub(crate) fn remedies(stop: &WorkStop) -> Vec<Markup> {
+    stop.remedies.iter().map(|remedy| html! { (with_code(remedy)) "." }).collect()
 }
 
 /// Describes the problems of nodes and shards. Empty if there are none.
@@ -78,10 +94,10 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
     let mut problems = Vec::new();
     if let Some(held) = &status.held {
         problems
-            .push(html! { "No run continues, because the cluster has been held since " (time(held.since.as_ref())) ": " (held.reason) });
+            .push(html! { "No run continues, because the cluster has been held since " (moment(held.since.as_ref())) ": " (held.reason) });
     }
     for node in status.nodes.iter().filter(|node| !node.reachable) {
-        problems.push(html! { "Node " (node.node_id) " has not answered since " (time(node.silent_since.as_ref())) });
+        problems.push(html! { "Node " (node.node_id) " has not answered since " (moment(node.silent_since.as_ref())) });
     }
     for node in &status.nodes {
         problems.extend(node.problems.iter().map(|problem| html! { "Node " (node.node_id) ": " (problem) }));
@@ -102,6 +118,11 @@ pub(crate) fn problems(status: &GetClusterStatusResponse) -> Vec<Markup> {
     for group in shard_groups(status).into_iter().filter(|group| !group.status.unfit_nodes.is_empty()) {
         let nodes: Vec<_> = group.status.unfit_nodes.iter().map(u64::to_string).collect();
         problems.push(html! { "Node " (nodes.join(", ")) " can't lead " (shard_names(group.shards)) ". Its log says why" });
+    }
+    // A silent node, or one that can't lead, is the cause of a lacking replica, and is listed already.
+    if problems.is_empty() {
+        problems
+            .extend(lacking_replicas(status).map(|lacking| html! { "Shards: " (lacking) ". The replicas to move say what they wait for" }));
     }
     problems
 }
@@ -125,10 +146,16 @@ fn moves(moves: &[ReplicaMove]) -> Markup {
 
 const SHARD_HEADERS: [&str; 5] = ["Shard", "Leader", "Replicas on", "Health", "Term"];
 
-fn group_row(group: &ShardGroup<'_>) -> Vec<Markup> {
+fn group_row(status: &GetClusterStatusResponse, group: &ShardGroup<'_>) -> Vec<Markup> {
     let shard = group.status;
-    let replicas: Vec<_> = shard.replica_nodes.iter().map(u64::to_string).collect();
-    let health = if shard.healthy { badge(Tone::Good, "healthy") } else { badge(Tone::Bad, shard_problem(shard.state())) };
+    let is_silent = |id: &u64| status.nodes.iter().any(|node| node.node_id == *id && !node.reachable);
+    let replicas: Vec<_> =
+        shard.replica_nodes.iter().map(|id| if is_silent(id) { format!("{id} (silent)") } else { id.to_string() }).collect();
+    let health = match (shard.healthy, lacks_replica(status, shard)) {
+        (true, false) => badge(Tone::Good, "healthy"),
+        (true, true) => badge(Tone::Unsure, "lacks a replica"),
+        (false, _) => badge(Tone::Bad, shard_problem(shard.state())),
+    };
     vec![
         html! { (group.numbers()) },
         html! { @if shard.leader_node == 0 { "none" } @else { "node " (shard.leader_node) } },

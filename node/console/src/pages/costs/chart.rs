@@ -6,9 +6,10 @@ use maud::{Markup, html};
 use quorus_spec::report::{Period, amount, instant};
 
 use super::{
-    name,
+    moment, name,
     sums::{Group, MINUTE_MS, Sums},
 };
+use crate::zone;
 
 /// The number of groups that have a colour of their own.
 pub(super) const SERIES: usize = 6;
@@ -63,7 +64,7 @@ pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Marku
         minutes.iter().for_each(|(minute, used)| bars.entry(minute - minute % length).or_default()[place] += used);
     }
     let head = html! {
-        div class="titled" { h2 { (unit) " per " (length_words(length)) } span class="quiet" { "by the start of the run, in UTC" } (choices) }
+        div class="titled" { h2 { (unit) " per " (length_words(length)) } span class="quiet" { "by the start of the run, in " (zone::name()) } (choices) }
     };
     let most = bars.values().map(|parts| parts.iter().sum()).fold(0.0, f64::max);
     if !most.is_normal() {
@@ -78,7 +79,7 @@ pub(super) fn chart(sums: &Sums, unit: &str, ranking: &[&Group], choices: &Marku
         let shown = || parts.iter().enumerate().filter(|(_, used)| **used > 0.0);
         let name = |place: usize| ranking.get(place).filter(|_| place < SERIES).map_or("others", |group| name(group));
         let lines: Vec<_> = shown().map(|(place, used)| format!("{}: {}", name(place), amount(*used))).collect();
-        let title = format!("{} {unit} from {}\n{}", amount(parts.iter().sum()), instant(time), lines.join("\n"));
+        let title = format!("{} {unit} from {}\n{}", amount(parts.iter().sum()), moment(time), lines.join("\n"));
         html! {
             a href=(link(time.max(period.since), (time + length).min(period.until))) {
                 title { (title) }
@@ -118,11 +119,12 @@ fn short(number: f64) -> String {
     format!("{}{letter}", quorus_spec::text::amount(number / if letter == "k" { 1e3 } else { size }))
 }
 
-/// Round times for the axis, with their texts in UTC.
+/// Round times for the axis, with their texts.
 fn times(begin: i64, span: i64, bar_ms: i64) -> Vec<(i64, String)> {
     let round = [5, 10, 30, 60, 240, 720, 1440].map(|minutes| minutes * 60_000).into_iter().chain((2..).map(|days| days * DAY_MS));
     let step = round.take(4000).find(|step| step % bar_ms == 0 && span / step <= TIMES).unwrap_or(span);
     let words = |time: i64| {
+        let time = zone::local_ms(time);
         let place = if bar_ms > 7 * DAY_MS {
             0..10
         } else if time % DAY_MS == 0 {
@@ -132,11 +134,7 @@ fn times(begin: i64, span: i64, bar_ms: i64) -> Vec<(i64, String)> {
         };
         instant(time).get(place).unwrap_or_default().to_owned()
     };
-    (0..=TIMES + 1)
-        .map(|number| (begin / step + number) * step)
-        .filter(|time| (begin..begin + span).contains(time))
-        .map(|time| (time, words(time)))
-        .collect()
+    zone::ticks(begin, begin + span - 1, step).into_iter().map(|time| (time, words(time))).collect()
 }
 
 #[cfg(test)]

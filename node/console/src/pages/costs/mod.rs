@@ -28,6 +28,7 @@ use crate::{
     params::Params,
     parts::{Tone, heading, result},
     visitor::Visitor,
+    zone,
 };
 
 /// The largest number of groups that are listed.
@@ -106,13 +107,17 @@ fn choices(params: &Params, sums: Option<&Sums>) -> Markup {
                     @for label in labels { @let value = format!("label.{label}"); option value=(value) selected[value == by] { "label " (label) } }
                 }
             }
-            label { "Since " input name="since" size="10" value=(or(params.get("since"), SINCE)) autocomplete="off"; }
+            label title="A duration ago, a day in UTC, or an RFC 3339 time" { "Since " input name="since" size="10" value=(or(params.get("since"), SINCE)) autocomplete="off"; }
             label { "Until " input name="until" size="10" value=(params.get("until")) placeholder="now" autocomplete="off"; }
             input id="filter" class="long" type="search" name="filter" value=(params.get("filter")) autocomplete="off" spellcheck="false"
                 aria-label="Filter for runs" placeholder="Only some runs, such as label.team=payments";
             button { "Show" }
         }
     }
+}
+
+fn moment(at_ms: i64) -> String {
+    zone::time(Some(&timestamp(at_ms)))
 }
 
 fn name(group: &Group) -> &str {
@@ -144,7 +149,8 @@ fn figures(params: &Params, sums: &Sums) -> Markup {
     let Report { total, groups, current, .. } = &sums.report;
     let units: BTreeSet<&str> = total.current.usage.keys().chain(total.previous.usage.keys()).map(String::as_str).collect();
     let unit = [params.get("unit"), "usd"].into_iter().find(|unit| units.contains(unit)).or(units.first().copied());
-    let mut ranking: Vec<(&Group, &Compared)> = groups.iter().filter(|(_, group)| group.current.runs > 0 || sums.is_comparable()).collect();
+    let mut ranking: Vec<(&Group, &Compared)> =
+        groups.iter().filter(|(_, group)| group.current.runs > 0 || !group.current.usage.is_empty() || sums.is_comparable()).collect();
     let rank = |group: &Compared| used(&group.current, unit.unwrap_or_default());
     ranking.sort_by(|(_, one), (_, other)| rank(other).total_cmp(&rank(one)).then(other.current.runs.cmp(&one.current.runs)));
     let names: Vec<&Group> = ranking.iter().map(|(name, _)| *name).collect();
@@ -166,7 +172,7 @@ fn figures(params: &Params, sums: &Sums) -> Markup {
             p class="empty" { "No run has reported usage. " code { "quorus worker exec --price usd=1.10/h" } " gives a worker a price." }
         }
         @if ranking.is_empty() {
-            p class="empty" { "No run started between " (instant(current.since)) " and " (instant(current.until)) "." }
+            p class="empty" { "No run started between " (moment(current.since)) " and " (moment(current.until)) "." }
         } @else {
             (table(params, sums, unit, &ranking))
         }
@@ -185,7 +191,7 @@ fn unread(params: &Params, sums: &Sums) -> Markup {
         _ if sums.is_comparable() => return Markup::default(),
         Some(cut) => (
             format!("Only the newest {} are counted", text::plural(sums.report.total.current.runs as usize, "run")),
-            format!("Runs that started before {} are left out. ", instant(cut)),
+            format!("Runs that started before {} are left out. ", moment(cut)),
         ),
         None => ("The period before is not compared".to_owned(), "It has too many runs to read them at once. ".to_owned()),
     };
@@ -222,7 +228,8 @@ fn totals(sums: &Sums, units: &BTreeSet<&str>) -> Markup {
         ul class="facts" {
             @for unit in units { (fact(unit, &|figures| Some(amount(used(figures, unit))), trend(used(current, unit), used(previous, unit)))) }
             (fact("runs", &|figures| Some(figures.runs.to_string()), trend(current.runs as f64, previous.runs as f64)))
-            (fact("of the ended runs succeeded", &success, None))
+            (fact("success rate", &success, None))
+            (fact("succeeded after a repair", &|figures| Some(figures.results.repaired).filter(|runs| *runs > 0).map(|runs| runs.to_string()), None))
             (fact("of manual work saved", &hours_saved, None))
         }
     }
@@ -243,8 +250,9 @@ fn columns<'a>(unit: Option<&'a str>, has_counts: bool) -> Vec<Column<'a>> {
         column("Runs", |figures| Some(figures.runs.to_string())),
         column("Open", |figures| Some(figures.runs - figures.ended).filter(|open| *open > 0).map(|open| open.to_string())),
         column("Success", success),
-        column("p50", |figures| figures.duration(50).map(text::span)),
-        column("p95", |figures| figures.duration(95).map(text::span)),
+        column("Repaired", |figures| Some(figures.results.repaired).filter(|runs| *runs > 0).map(|runs| runs.to_string())),
+        column("p50", |figures| figures.results.duration(50).map(text::span)),
+        column("p95", |figures| figures.results.duration(95).map(text::span)),
         counted("Preemptions", |figures| figures.counts.preemptions),
         counted("Repairs", |figures| figures.counts.repairs),
         counted("Denied steps", |figures| figures.counts.denied_steps),
@@ -257,10 +265,16 @@ fn table(params: &Params, sums: &Sums, unit: Option<&str>, ranking: &[(&Group, &
     let compares = sums.is_comparable() && total.previous.runs > 0;
     let mut columns = columns(unit, sums.has_counts);
     columns.retain(|(_, figure)| figure(&total.current).is_some() || (compares && figure(&total.previous).is_some()));
-    let condition = |group: &Group| match (by, group) {
-        (By::Workflow, _) => format!("workflow={}", quoted(name(group))),
-        (By::Label(label), Some(value)) => format!("label.{label}={}", quoted(value)),
-        (By::Label(label), None) => format!("!label.{label}"),
+    let link = |group: &Group| {
+        let (own, condition) = match (by, group) {
+            (By::Workflow, _) => {
+                let (namespace, workflow) = name(group).split_once('/').unwrap_or((params.namespace(), name(group)));
+                (params.in_namespace(namespace), format!("workflow={}", quoted(workflow)))
+            }
+            (By::Label(label), Some(value)) => (params.clone(), format!("label.{label}={}", quoted(value))),
+            (By::Label(label), None) => (params.clone(), format!("!label.{label}")),
+        };
+        runs(&own, current.since, current.until, &condition)
     };
     html! {
         div class="scroll" tabindex="0" role="group" aria-label="Figures" {
@@ -276,7 +290,7 @@ fn table(params: &Params, sums: &Sums, unit: Option<&str>, ranking: &[(&Group, &
                         tr {
                             td {
                                 @if unit.is_some() { span class={ "swatch " (chart::colour(place)) } {} }
-                                a href=(runs(params, current.since, current.until, &condition(group))) { (name(group)) }
+                                a href=(link(group)) { (name(group)) }
                             }
                             @if let Some(unit) = unit {
                                 td class="shares" { (meter(used(&figures.current, unit) / used(&total.current, unit), &chart::colour(place))) }
@@ -292,7 +306,7 @@ fn table(params: &Params, sums: &Sums, unit: Option<&str>, ranking: &[(&Group, &
                 }
             }
         }
-        @if compares { p class="quiet" { "The second line of each row is the period before, from " (instant(sums.report.previous.since)) "." } }
+        @if compares { p class="quiet" { "The second line of each row is the period before, from " (moment(sums.report.previous.since)) "." } }
         @if ranking.len() > COST_ROWS { p class="unsure" { (ranking.len() - COST_ROWS) " more with less usage are not listed. The totals include them." } }
     }
 }

@@ -9,7 +9,7 @@ use quorus_proto::v1;
 use quorus_spec::report::{By, Period, Report, figure_notes, millis, removed_notes, timestamp};
 use tonic::Status;
 
-use crate::calls::Calls;
+use crate::{calls::Calls, params::ALL_NAMESPACES};
 
 /// No further page of runs is read after this time.
 const READ_TIME: Duration = Duration::from_millis(500);
@@ -92,7 +92,12 @@ impl Sums {
         loop {
             let page = api.runs().list_runs(request.clone()).await?.into_inner();
             oldest = page.runs.last().and_then(|run| run.started_at).map_or(oldest, millis);
-            page.runs.into_iter().for_each(|run| self.add(run));
+            for mut run in page.runs {
+                if namespace == ALL_NAMESPACES {
+                    run.workflow = format!("{}/{}", run.namespace, run.workflow);
+                }
+                self.add(run);
+            }
             if page.next_page_token.is_empty() {
                 break;
             }

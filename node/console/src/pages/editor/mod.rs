@@ -45,6 +45,7 @@ enum Stage {
 }
 
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
+    let params = params.in_one_namespace();
     let text = first_text(&visitor, &params).await?;
     let checked = check(&text, &params).await?;
     Ok(show(&visitor, &params, &Params::default(), &text, &checked, &Stage::Checked))
@@ -72,7 +73,7 @@ async fn check(text: &str, params: &Params) -> Result<Checked, Refusal> {
 pub(crate) async fn send(visitor: Result<Visitor, Refusal>, params: Params, headers: HeaderMap, body: Body) -> Result<Response, Refusal> {
     // The sender is checked first, so that another site does not find out whether the browser is logged in.
     let fields = visitor::fields(&headers, body).await?;
-    let visitor = visitor?;
+    let (visitor, params) = (visitor?, params.in_one_namespace());
     let text = applying::plain(fields.get("text").to_owned());
     let checked = check(&text, &params).await?;
     let stage = match fields.get("change") {

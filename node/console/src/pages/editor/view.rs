@@ -73,11 +73,13 @@ fn is_marked(checked: &Checked, line: u32) -> bool {
 
 fn findings(checked: &Checked) -> Markup {
     let (all, mistakes) = (checked.diagnostics.len(), checked.mistakes());
-    let steps: usize = checked.plans.iter().map(|(_, steps)| steps.len()).sum();
+    // The graph shows a compensation inside of its step.
+    let planned = || checked.plans.iter().flat_map(|(_, steps)| steps);
+    let compensations = planned().filter(|step| step.role == "compensation").count();
     let others = checked.definitions.len() - checked.plans.len();
     let mut parts = Vec::new();
     if mistakes == 0 {
-        parts.extend([(checked.plans.len(), "workflow"), (steps, "step")]);
+        parts.extend([(checked.plans.len(), "workflow"), (planned().count() - compensations, "step"), (compensations, "compensation")]);
         parts.push((others, if checked.plans.is_empty() { "definition" } else { "other definition" }));
     }
     parts.push((all - mistakes, "warning"));

@@ -2,24 +2,35 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, RunStatus};
-use quorus_spec::text;
+use quorus_spec::{report::Results, text};
 
-use super::{Answers, LISTED, SINCE};
+use super::{Answers, LISTED, SINCE, needs::Needs};
 use crate::{
-    pages::runs::{
-        chart::{self, number},
-        counts::Counts,
-        state::State,
-        table::table,
-        tree::Row,
+    pages::{
+        across,
+        runs::{
+            chart::{self, number},
+            counts::Counts,
+            state::State,
+            table::table,
+            tree::Row,
+        },
     },
     params::Params,
     parts::{Tone, icon, when},
 };
 
 /// The number of open runs with a status.
-pub(super) fn open(answers: &Answers, status: RunStatus) -> u64 {
+fn open(answers: &Answers, status: RunStatus) -> u64 {
     answers.open.iter().flat_map(|open| &open.by_status).filter(|part| part.status() == status).map(|part| part.count).sum()
+}
+
+/// The number of the day's runs without redrives and dry runs, as reports have it, and the number of these.
+fn whole_runs(answers: &Answers, day: &Counts, status: Option<RunStatus>) -> (String, u64) {
+    let parts = answers.partial.iter().flat_map(|partial| &partial.by_status);
+    let others = parts.filter(|part| status.is_none_or(|status| part.status() == status)).map(|part| part.count).sum();
+    let whole = day.runs(status.map(State::Status)).saturating_sub(others);
+    (format!("{}{}", if day.is_whole() { "" } else { "≥ " }, number(whole)), others)
 }
 
 /// The title of a section, and a link at its right.
@@ -27,15 +38,21 @@ pub(super) fn title(name: &Markup, address: &str, words: &str) -> Markup {
     html! { div class="now-title" { h2 { (name) } a href=(address) { (words) (icon("right")) } } }
 }
 
-/// The share of the runs that succeeded among those that succeeded or failed. It is 100% only if none failed.
-fn success(counts: &Counts) -> String {
-    let [good, failed, terminated] =
-        [RunStatus::Succeeded, RunStatus::Failed, RunStatus::Terminated].map(|status| counts.runs(Some(State::Status(status))));
-    match (good * 1000).checked_div(good + failed + terminated) {
-        None => "–".to_owned(),
-        Some(permille) if permille % 10 == 0 => format!("{}%", permille / 10),
-        Some(permille) => format!("{}.{}%", permille / 10, permille % 10),
-    }
+/// The needs of the namespace that the page is about, or of all.
+pub(super) fn chosen<'n>(params: &Params, needs: &'n [Needs]) -> Vec<&'n Needs> {
+    needs.iter().filter(|needs| params.is_all_namespaces() || needs.namespace == params.namespace()).collect()
+}
+
+/// The success rate of the newest runs of the day, and what it covers.
+fn success(rated: &v1::ListRunsResponse) -> (String, String) {
+    let results = Results::of(&rated.runs);
+    let covers = if rated.next_page_token.is_empty() {
+        "in 24 hours".to_owned()
+    } else {
+        format!("of the last {}", number(rated.runs.len() as u64))
+    };
+    let repaired = results.repaired_text().map(|repaired| format!(", {repaired}")).unwrap_or_default();
+    (results.success_text().unwrap_or_else(|| "–".to_owned()), format!("{covers}{repaired}"))
 }
 
 /// A row of figures. Each is a link to its page. Those that the visitor can't see are left out.
@@ -52,10 +69,13 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
                 (figure(elsewhere.with("filter", "status=open").link("runs"), "Open runs", value, &note))
             }
             @if let Ok(day) = &answers.day {
-                @let time = if day.is_whole() { "in 24 hours" } else { "of the counted runs" };
-                (figure(of_day.link("runs"), "Started", chart::runs(day, None), "in 24 hours"))
-                (figure(of_day.with("state", "succeeded").link("runs"), "Success rate", success(day), time))
-                (figure(of_day.link("failures"), "Failed", chart::runs(day, Some(State::Status(RunStatus::Failed))), "in 24 hours"))
+                @let (started, others) = whole_runs(answers, day, None);
+                @let note = if others > 0 { format!("in 24 hours, without {} redriven or dry", number(others)) } else { "in 24 hours".to_owned() };
+                (figure(of_day.link("runs"), "Started", started, &note))
+                @if let Ok((rate, covers)) = answers.rated.as_ref().map(success) {
+                    (figure(of_day.with("state", "succeeded").link("runs"), "Success rate", rate, &covers))
+                }
+                (figure(of_day.link("failures"), "Failed", whole_runs(answers, day, Some(RunStatus::Failed)).0, "in 24 hours, not repaired"))
             }
             @if let Ok(queues) = &answers.queues {
                 @let note = match queues.queues.iter().filter(|queue| queue.waiting > 0).count() {
@@ -68,7 +88,7 @@ pub(super) fn figures(params: &Params, answers: &Answers) -> Markup {
             @if let Ok(cluster) = &answers.cluster {
                 @let up = format!("{} of {}", cluster.nodes.iter().filter(|node| node.reachable).count(), cluster.nodes.len());
                 @let note = match cluster.shards.iter().filter(|shard| !shard.healthy).count() {
-                    0 => "shards healthy".to_owned(),
+                    0 => text::lacking_replicas(cluster).map_or_else(|| "shards healthy".to_owned(), |lacking| format!("shards: {lacking}")),
                     ill => format!("{} not healthy", text::plural(ill, "shard")),
                 };
                 (figure(elsewhere.link("cluster"), "Nodes up", up, &note))
@@ -97,7 +117,7 @@ pub(super) fn activity(params: &Params, answers: &Answers) -> Markup {
                     (title(&html! { "Latest runs" }, &elsewhere.link("runs"), "All runs"))
                     @if latest.runs.is_empty() && latest.next_page_token.is_empty() {
                         div class="empty" {
-                            p { "The namespace " (params.namespace()) " has no runs yet." }
+                            p { @if params.is_all_namespaces() { "There are" } @else { "The namespace " (params.namespace()) " has" } " no runs yet." }
                             a class="button" href=(elsewhere.link("try")) { (icon("code")) "Write a workflow" }
                         }
                     } @else {
@@ -126,22 +146,30 @@ fn next_firings(params: &Params, answers: &Answers) -> Vec<Markup> {
     fn next(state: &v1::ScheduleState) -> Option<(prost_types::Timestamp, &str)> {
         Some((state.next.first().filter(|_| state.pause.is_none())?.due_at?, &state.schedule.as_ref()?.metadata.as_ref()?.name))
     }
-    let mut firings: Vec<_> = answers.schedules.iter().flat_map(|answer| &answer.schedules).filter_map(next).collect();
-    firings.sort_by_key(|(due, _)| due.seconds);
-    let line = |(due, name): &(_, &str)| html! { a href=(params.elsewhere().with("schedule", name).link("schedules")) { (name) } (when(Some(due))) };
+    let mut firings = Vec::new();
+    for needs in chosen(params, answers.needs()) {
+        let found = needs.schedules.iter().flat_map(|answer| &answer.schedules).filter_map(next);
+        firings.extend(found.map(|(due, name)| (due, name, across::of_row(params, &needs.namespace))));
+    }
+    firings.sort_by_key(|(due, ..)| due.seconds);
+    let line = |(due, name, own): &(_, &str, Params)| {
+        html! { a href=(own.with("schedule", name).link("schedules")) { (across::tag(params, own)) (name) } (when(Some(due))) }
+    };
     firings.iter().take(LISTED).map(line).collect()
 }
 
 /// The objectives of whose budgets least is left.
 fn budgets(params: &Params, answers: &Answers) -> Vec<Markup> {
     let left = |status: &v1::SloStatus| (status.budget.saturating_sub(status.bad) * 100).checked_div(status.budget).unwrap_or(100);
-    let mut objectives: Vec<_> = answers.objectives.iter().flat_map(|answer| &answer.slos).collect();
+    let answered = chosen(params, answers.needs()).into_iter().flat_map(|needs| &needs.objectives);
+    let mut objectives: Vec<_> = answered.flat_map(|answer| &answer.slos).collect();
     objectives.sort_by_key(|status| left(status));
     let line = |status: &v1::SloStatus| {
-        let name = status.slo.as_ref().and_then(|slo| slo.metadata.as_ref()).map_or("", |metadata| &metadata.name);
+        let v1::Metadata { name, namespace, .. } = status.slo.as_ref().and_then(|slo| slo.metadata.clone()).unwrap_or_default();
+        let own = across::of_row(params, &namespace);
         let tone = if status.spent { Tone::Bad } else { Tone::Good };
         html! {
-            a href=(params.elsewhere().with("slo", name).link("objectives")) { (name) }
+            a href=(own.with("slo", &name).link("objectives")) { (across::tag(params, &own)) (name) }
             span class={ "share-bar " (tone.class()) } {
                 b { (text::slo_left(status)) }
                 svg aria-hidden="true" { rect width={ (left(status)) "%" } height="100%" rx="2" {} }
@@ -153,18 +181,10 @@ fn budgets(params: &Params, answers: &Answers) -> Vec<Markup> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::tests::quiet, *};
-    use crate::pages::runs::counts::Bar;
-
-    #[test]
-    fn the_success_rate_is_not_rounded_up_to_all() {
-        let rate = |succeeded, failed| {
-            let by_state = [(RunStatus::Succeeded, succeeded), (RunStatus::Failed, failed), (RunStatus::Running, 9)];
-            let by_state = by_state.map(|(status, runs)| (State::Status(status), runs)).into();
-            success(&Counts { bars: vec![Bar { by_state, ..Bar::default() }], ..Counts::default() })
-        };
-        assert_eq!([rate(99_999, 1), rate(3, 1), rate(5, 0), rate(0, 0)], ["99.9%", "75%", "100%", "–"]);
-    }
+    use super::{
+        super::tests::{no_needs, with},
+        *,
+    };
 
     #[test]
     fn the_next_starts_are_in_order_and_without_paused_schedules() {
@@ -175,7 +195,7 @@ mod tests {
             ..Default::default()
         };
         let schedules = vec![schedule("weekly", 9, false), schedule("paused", 1, true), schedule("hourly", 5, false)];
-        let answers = Answers { schedules: Ok(v1::ListSchedulesResponse { schedules, ..Default::default() }), ..quiet() };
+        let answers = with(Needs { schedules: Ok(v1::ListSchedulesResponse { schedules, ..Default::default() }), ..no_needs("default") });
         let lines: Vec<_> = next_firings(&Params::default(), &answers).into_iter().map(Markup::into_string).collect();
         assert!(lines.len() == 2 && lines[0].contains("hourly") && lines[1].contains("weekly"), "{lines:?}");
     }

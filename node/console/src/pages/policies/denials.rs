@@ -13,7 +13,7 @@ use quorus_spec::{
 };
 use tonic::{Code, Status};
 
-use crate::calls::Calls;
+use crate::{calls::Calls, params::ALL_NAMESPACES};
 
 /// The largest number of denied runs that are read.
 const DENIALS_READ: usize = 1000;
@@ -29,6 +29,7 @@ pub(super) struct Denial {
     /// Empty if it is not known.
     pub(super) policy: String,
     pub(super) message: String,
+    pub(super) namespace: String,
     pub(super) workflow: String,
     /// The id, the uid and the step of the run. Empty if no run began.
     pub(super) run_id: String,
@@ -38,7 +39,7 @@ pub(super) struct Denial {
     pub(super) by: String,
 }
 
-/// The denials of a period in one namespace.
+/// The denials of a period in one namespace, or in all.
 #[derive(Debug, Default)]
 pub(super) struct Denials {
     /// The newest first.
@@ -95,6 +96,7 @@ fn of_run(run: &v1::Run) -> Vec<Denial> {
     let unnamed = Denial {
         time: run.ended_at.or(run.started_at).unwrap_or_default(),
         at: PolicyPoint::Step,
+        namespace: run.namespace.clone(),
         workflow: run.workflow.clone(),
         run_id: run.run_id.clone(),
         run_uid: run.run_uid.clone(),
@@ -137,8 +139,8 @@ async fn of_calls(api: &Calls, namespace: &str, period: Period, deadline: Instan
 }
 
 fn of_entry(mut entry: v1::AuditEntry, namespace: &str) -> Option<Denial> {
-    let own = entry.object.get("namespace").map_or(DEFAULT_NAMESPACE, String::as_str);
-    if entry.error != reason::POLICY_DENIED || own != namespace {
+    let own = entry.object.get("namespace").map_or(DEFAULT_NAMESPACE, String::as_str).to_owned();
+    if entry.error != reason::POLICY_DENIED || (own != namespace && namespace != ALL_NAMESPACES) {
         return None;
     }
     let (at, field) = match entry.method.as_str() {
@@ -147,7 +149,7 @@ fn of_entry(mut entry: v1::AuditEntry, namespace: &str) -> Option<Denial> {
         _ => return None,
     };
     let workflow = entry.object.remove(field).unwrap_or_default();
-    Some(Denial { time: entry.time.unwrap_or_default(), at, workflow, by: entry.subject, ..Denial::default() })
+    Some(Denial { time: entry.time.unwrap_or_default(), at, namespace: own, workflow, by: entry.subject, ..Denial::default() })
 }
 
 #[cfg(test)]

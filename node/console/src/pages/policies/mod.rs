@@ -13,6 +13,7 @@ use quorus_spec::{report::Period, text};
 
 use self::denials::{Denial, Denials};
 pub(crate) use self::overrides::change;
+use super::across;
 use crate::{
     answer::{Page, Refusal},
     offer::{self, command_line},
@@ -99,7 +100,7 @@ impl View {
             vec![
                 html! { (self.link(&metadata.name)) @if !metadata.description.is_empty() { div class="quiet" { (metadata.description) } } },
                 mode(&spec).0,
-                plain(judged(spec.at())),
+                html! { (judged(spec.at())) @if !spec.r#match.is_empty() { " for which " (condition(&text::brief(&spec.r#match, 120))) } },
                 condition(&text::brief(&spec.require, 120)),
                 plain(&metadata.owner),
                 html! {
@@ -146,7 +147,8 @@ impl View {
             ("Changed", html! { (when(status.changed_at.as_ref())) " by " (by) ", revision " (status.revision) }),
         ];
         let exceptions: Vec<_> = spec.except.iter().map(|one| vec![condition(&one.when), plain(&one.until), plain(&one.reason)]).collect();
-        let check = format!("quorus policies check {}{}", text::shell_word(&metadata.name), offer::in_namespace(&self.params));
+        let check =
+            format!("quorus policies check {}{}", text::shell_word(&metadata.name), offer::in_namespace(&across::of_row(&self.params, "")));
         // The audit log does not name the policy, so each denial at the same point may be from this one.
         let may_be_own = |denial: &Denial| denial.policy == metadata.name || (denial.policy.is_empty() && denial.at == spec.at());
         html! {
@@ -190,7 +192,7 @@ impl View {
         html! {
             section id="denials" {
                 div class="titled" {
-                    h2 { "Denials in the namespace " (self.params.namespace()) }
+                    h2 { "Denials in " (across::place(&self.params)) }
                     div class="actions" {
                         @for (time, words) in TIMES {
                             a class="chip" href=(self.params.with("since", time).with("unconfirmed", "").link("policies"))
@@ -213,7 +215,8 @@ impl View {
     }
 
     fn denial(&self, denial: &Denial) -> Vec<Markup> {
-        let run = self.params.to_run(&denial.run_id, &denial.run_uid).with("step", &denial.step).link("run");
+        let own = across::of_row(&self.params, &denial.namespace);
+        let run = own.to_run(&denial.run_id, &denial.run_uid).with("step", &denial.step).link("run");
         vec![
             match denial.at {
                 PolicyPoint::Apply => plain("a new version"),
@@ -222,7 +225,7 @@ impl View {
                     html! { a href=(run) { (denial.run_id) } @if !denial.step.is_empty() { span class="quiet" { " at " } code { (denial.step) } } }
                 }
             },
-            plain(&denial.workflow),
+            html! { (across::tag(&self.params, &own)) (denial.workflow) },
             if denial.policy.is_empty() {
                 html! { span class="quiet" { "not recorded" } }
             } else {

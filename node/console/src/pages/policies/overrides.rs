@@ -13,6 +13,7 @@ use super::{View, denials::Denial, metadata, spec};
 use crate::{
     answer::Refusal,
     offer::{self, Offer, Offers, Question},
+    pages::across,
     params::Params,
     parts::{Tone, badge, plain, table, when},
     visitor::Form,
@@ -65,7 +66,8 @@ fn only(view: &View, mut offers: Offers, change: &str, adapt: impl Fn(Offer) -> 
 
 /// The button that overrides a policy. Its dialog asks for the scope.
 pub(super) fn of_policy(view: &View, status: &PolicyStatus) -> Markup {
-    let namespace = Question::text("within", "Only in the namespace", "-n").filled(view.params.namespace());
+    let chosen = if view.params.is_all_namespaces() { "" } else { view.params.namespace() };
+    let namespace = Question::text("within", "Only in the namespace", "-n").filled(chosen);
     only(view, Scope::default().offers(view, &metadata(status).name), "override", |mut offer| {
         if spec(status).at() != PolicyPoint::Apply {
             offer = offer.ask(Question::text("run", "Only for the run", "--run").hint("Its id. The run need not exist yet."));
@@ -79,7 +81,8 @@ pub(super) fn of_policy(view: &View, status: &PolicyStatus) -> Markup {
 /// The button that overrides a policy for the run of a denial, or a note that this was done.
 pub(super) fn of_denial(view: &View, denial: &Denial) -> Markup {
     let Some(status) = view.policies.iter().find(|status| metadata(status).name == denial.policy) else { return Markup::default() };
-    let scope = Scope { namespace: view.params.namespace(), workflow: &denial.workflow, run_id: &denial.run_id };
+    let own = across::of_row(&view.params, &denial.namespace);
+    let scope = Scope { namespace: own.namespace(), workflow: &denial.workflow, run_id: &denial.run_id };
     if status.overrides.iter().any(|made| Scope::of(made).covers(scope)) {
         return badge(Tone::Unsure, "overridden");
     }

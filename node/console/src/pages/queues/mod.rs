@@ -114,6 +114,7 @@ fn state(queue: &QueueStatus) -> Markup {
     match &queue.paused {
         Some(_) => badge(Tone::Paused, "paused"),
         None if queue.waiting > 0 && queue.workers == 0 => badge(Tone::Bad, "no worker serves it"),
+        None if queue.without_worker > 0 => badge(Tone::Bad, "some tasks have no worker"),
         None if queue.waiting > 0 && queue.limited == queue.waiting => badge(Tone::Waiting, "waits for limits"),
         None => badge(Tone::Good, "open"),
     }
@@ -127,6 +128,7 @@ fn detail(params: &Params, queue: &QueueStatus, why_not: Option<&str>) -> Markup
         ("Waiting tasks", html! { (queue.waiting) }),
         ("By priority", plain(&by_priority.join(", "))),
         ("Wait for limits", html! { @if queue.limited > 0 { (queue.limited) " of them" } }),
+        ("Without a worker", html! { @if queue.without_worker > 0 { (queue.without_worker) " of them" } }),
         ("Oldest", when(queue.oldest_since.as_ref())),
         ("Workers", html! { (queue.workers) }),
         ("In use", in_use(queue.in_use.into(), queue.capacity.into())),

@@ -1,7 +1,12 @@
 //! Shows a line of a terminal: its colours become classes, and all other control sequences are removed.
+//! Addresses of the web become links.
+
+use std::ops::Range;
 
 use anstyle_parse::{Params, Parser, Perform};
 use maud::{Markup, html};
+
+use crate::parts::is_web_address;
 
 /// The names of the first eight colours, as classes in the style sheet. Bright colours are shown as these, too.
 const COLOURS: [&str; 8] = ["grey", "red", "green", "yellow", "blue", "magenta", "cyan", "white"];
@@ -75,13 +80,39 @@ pub(super) fn plain(text: &str) -> String {
     text.lines().map(|line| Line::parse(line, &mut Style::default()).text()).collect::<Vec<_>>().join("\n")
 }
 
+/// Where a text has addresses of the web. A link always shows the whole address to which it leads.
+fn links(text: &str) -> Vec<Range<usize>> {
+    let is_inside = |character: char| character.is_ascii_graphic() && !"<>\"'`\\|{}^".contains(character);
+    let (mut links, mut read) = (Vec::new(), 0);
+    for (start, _) in text.match_indices("http") {
+        let rest = &text[start..];
+        if start < read || !is_web_address(rest) {
+            continue;
+        }
+        let (word, after) = rest.split_at(rest.find(|character| !is_inside(character)).unwrap_or(rest.len()));
+        read = start + word.len();
+        // A closing bracket belongs to the text around the address, unless the address has opened one.
+        let is_around =
+            |last: char| ".,;:!?".contains(last) || (last == ')' && !word.contains('(')) || (last == ']' && !word.contains('['));
+        let address = word.trim_end_matches(is_around);
+        let is_cut = after.starts_with(|next: char| next == '…' || next.is_alphanumeric());
+        // A user's name before the host can look like the host.
+        if !is_cut && reqwest::Url::parse(address).is_ok_and(|url| url.username().is_empty() && url.password().is_none()) {
+            links.push(start..start + address.len());
+        }
+    }
+    links
+}
+
 /// A line, in parts that have one style each.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     parts: Vec<(Style, String)>,
     style: Style,
-    /// True after a carriage return: the next text replaces the line, as in a progress bar.
+    /// True after a carriage return: in a terminal, the next text would replace the line.
     has_returned: bool,
+    /// The number of parts that are dim already, because a carriage return follows them.
+    overwritten: usize,
 }
 
 impl Line {
@@ -99,8 +130,28 @@ impl Line {
     }
 
     pub(super) fn markup(&self) -> Markup {
+        let text = self.text();
+        let links = links(&text);
+        // Where the text before each link begins, and the text after the last one.
+        let starts: Vec<usize> = std::iter::once(0).chain(links.iter().map(|link| link.end)).collect();
         html! {
-            @for (style, text) in &self.parts {
+            @for (link, start) in links.iter().zip(&starts) {
+                (self.styled(*start..link.start))
+                a class="in-text" href=(&text[link.clone()]) rel="noreferrer" { (self.styled(link.clone())) }
+            }
+            (self.styled(starts[links.len()]..text.len()))
+        }
+    }
+
+    /// A range of the text, with its styles.
+    fn styled(&self, range: Range<usize>) -> Markup {
+        let pieces = self.parts.iter().scan(0, |end: &mut usize, (style, text)| {
+            let start = std::mem::replace(end, *end + text.len());
+            let inside = |at: usize| at.saturating_sub(start).min(text.len());
+            Some((style, &text[inside(range.start)..inside(range.end)]))
+        });
+        html! {
+            @for (style, text) in pieces.filter(|(_, text)| !text.is_empty()) {
                 @if *style == Style::default() { (text) } @else { span class=(style.classes()) { (text) } }
             }
         }
@@ -108,7 +159,10 @@ impl Line {
 
     fn push(&mut self, character: char) {
         if std::mem::take(&mut self.has_returned) {
-            self.parts.clear();
+            // What a terminal would overwrite stays readable, so that a line can't hide a part of itself.
+            self.parts.iter_mut().skip(self.overwritten).for_each(|(style, _)| style.dim = true);
+            self.parts.push((Style { dim: true, ..Style::default() }, '␍'.into()));
+            self.overwritten = self.parts.len();
         }
         match self.parts.last_mut() {
             Some((style, text)) if *style == self.style => text.push(character),
@@ -129,7 +183,7 @@ impl Perform for Line {
             b'\t' => self.push('\t'),
             // A line break would look like a further line of the log.
             b'\n' => self.push('␤'),
-            b'\r' => self.has_returned = true,
+            b'\r' => self.has_returned = !self.parts.is_empty(),
             _ => {}
         }
     }
@@ -161,9 +215,22 @@ mod tests {
     #[test]
     fn other_control_sequences_are_removed() {
         assert_eq!(shown("\x1b[2K\x1b]8;;javascript:x\x1b\\link\x1b]8;;\x07\x07\u{9b}\tend\r"), "link\tend");
-        assert_eq!(shown("10%\r55%\r100%"), "100%");
+        assert_eq!(shown("\r10%\r100%"), r#"<span class="ansi-dim">10%</span><span class="ansi-dim">␍</span>100%"#);
+        assert_eq!(plain("denied\r\r55%\rok\r\n"), "denied␍55%␍ok");
         assert_eq!(shown("one\ntwo"), "one␤two");
         assert_eq!(plain("exit code 1:\n\x1b[31mno space\x1b[0m"), "exit code 1:\nno space");
+    }
+
+    #[test]
+    fn addresses_of_the_web_are_links() {
+        let found = |text: &'static str| links(text).into_iter().map(|link| &text[link]).collect::<Vec<_>>();
+        assert_eq!(
+            found("see (https://a.org/x?u=http://b), \"http://c.org/d_(e)\"."),
+            ["https://a.org/x?u=http://b", "http://c.org/d_(e)"]
+        );
+        assert!(found("javascript:x http:// https://a.org@b.org https://a.org/cu… https://bänk.org").is_empty());
+        let link = r#"ü <a class="in-text" href="http://a/b" rel="noreferrer">http://a/<span class="ansi-red">b</span></a>"#;
+        assert_eq!(shown("ü http://a/\x1b[31mb c"), format!(r#"{link}<span class="ansi-red"> c</span>"#));
     }
 
     #[test]

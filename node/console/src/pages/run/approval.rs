@@ -21,7 +21,7 @@ use super::{
 use crate::{
     answer::{Page, Refusal, fingerprint},
     approver::Approver,
-    offer::{Offer, Offers, in_namespace},
+    offer::{Offer, Offers, Question, in_namespace},
     pages::{
         approvals::so_far,
         change::{still_newest, unknown},
@@ -81,7 +81,7 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
     let words = match step.status() {
         StepStatus::Awaiting => format!("waits for {}", text::plural((approval.required as usize).saturating_sub(given), "approval")),
         StepStatus::Succeeded => "approved".to_owned(),
-        status => text::step_status(status).replace('_', " "),
+        _ => quorus_spec::states::of_step(step, Default::default()),
     };
     let tone = if step.status() == StepStatus::Awaiting { Tone::Approval } else { step_tone(step.status()) };
     let failure = text::failure(step.failure.as_ref());
@@ -100,23 +100,24 @@ fn body(params: &Params, shown: &Shown, approver: &Approver) -> Markup {
 /// The form for the decision, or the reason why the visitor can't decide.
 fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver: &Approver) -> Markup {
     let Shown { run, step, .. } = shown;
-    let role = if approver.is_asked() { " --role ROLE" } else { "" };
-    let command =
-        |change: &str| format!("quorus runs {change} {} {}{role}{}", run.run_id, text::shell_word(&step.step), in_namespace(params));
-    let reject = Offer { needs_reason: true, ..Offer::new("reject", "the step fails", command("reject")) }.danger();
+    let offer = |change: &'static str, about: &'static str| {
+        let (run_id, path) = (text::shell_word(&run.run_id), text::shell_word(&step.step));
+        let offer = Offer::new(change, about, format!("quorus runs {change} {run_id} {path}{}", in_namespace(params)));
+        let roles = approval.approvers.iter().map(|role| (role.clone(), role.clone())).collect();
+        if approver.is_asked() { offer.ask(Question::choice("role", "Your role", "--role", roles)) } else { offer }
+    };
+    let reject = Offer { needs_reason: true, ..offer("reject", "the step fails") }.danger();
     let questions = html! {
         @if approver.is_asked() {
             label for="name" { "Your name" }
             input id="name" name="name" maxlength="200" autocomplete="username" required;
-            label for="role" { "Your role" }
-            select id="role" name="role" { @for role in &approval.approvers { option { (role) } } }
         }
     };
     let offers = Offers {
         address: params.link("approval"),
         fields: vec![("uid", run.run_uid.clone()), ("sequence", run.sequence.to_string())],
         questions,
-        offers: vec![Offer::new("approve", "the run continues when enough people have approved", command("approve")), reject],
+        offers: vec![offer("approve", "the run continues when enough people have approved"), reject],
     };
     // For a child run, the person who started its first ancestor counts. This response does not have that name, so
     // the API alone checks it.
@@ -127,14 +128,14 @@ fn decide(params: &Params, shown: &Shown, approval: &v1::ApprovalState, approver
 fn about(params: &Params, run: &v1::Run, step: &StepState, approval: &v1::ApprovalState) -> Markup {
     let labels: Vec<_> = run.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let decision = |decision: &v1::Decision| {
-        let by = decision.principal.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+        let by = text::person(decision.principal.as_ref());
         let what = if decision.approved { "approved by" } else { "rejected by" };
         html! { li { (what) " " (by) " " (when(decision.time.as_ref())) @if !decision.reason.is_empty() { ": " (decision.reason) } } }
     };
     let rows = vec![
         ("Run", html! { a href=(of_run(params).link("run")) { (run.run_id) } }),
         ("Workflow", html! { (run.workflow) ", version " (run.workflow_version) }),
-        ("Started by", plain(run.started_by.as_ref().map(|by| by.subject.as_str()).unwrap_or_default())),
+        ("Started by", plain(&text::person(run.started_by.as_ref().filter(|by| !by.subject.is_empty())))),
         ("Labels", plain(&labels.join(", "))),
         ("Who may approve", plain(&approval.approvers.join(", "))),
         ("Excluded", if approval.exclude_starter { plain("the person who started the run") } else { Markup::default() }),
@@ -210,9 +211,7 @@ mod tests {
     fn people_see_what_they_approve() {
         let params = Params::parse("id=r&uid=a1&step=hosts%5B3%5D.ok");
         let text = body(&params, &shown(StepStatus::Awaiting), &Approver::default()).into_string();
-        for part in
-            ["waits for 2 approvals", "Look at the plan.", "&lt;b&gt;", "2 to destroy", r#"value="approve""#, "<option>managers</option>"]
-        {
+        for part in ["waits for 2 approvals", "Look at the plan.", "&lt;b&gt;", "2 to destroy", r#"value="approve""#, " --role managers"] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
         let text = body(&params, &shown(StepStatus::Succeeded), &Approver::default()).into_string();

@@ -67,7 +67,8 @@ pub(super) fn json(mut value: Value) -> Markup {
     }
 }
 
-fn terminal(lines: &str) -> Markup {
+/// Lines as a terminal shows them, with links.
+pub(crate) fn terminal(lines: &str) -> Markup {
     let mut style = Style::default();
     html! { @for line in lines.lines() { (Line::parse(line, &mut style).markup()) "\n" } }
 }

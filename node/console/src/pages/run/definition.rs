@@ -1,8 +1,7 @@
 //! The definition that a run executes, with its plan.
 
-use quorus_engine::StepId;
 use quorus_proto::v1;
-use quorus_spec::{Plan, item_workflow, planned_step};
+use quorus_spec::{Plan, planned_step, states};
 use tonic::{Code, Status};
 
 use super::Subject;
@@ -24,14 +23,16 @@ impl Definition {
         let explain = |status: Status| if status.code() == Code::NotFound { Status::not_found("the workflow was deleted") } else { status };
         let version = visitor.api.workflows().get_workflow(request).await.map_err(explain)?.into_inner().workflow;
         let workflow = version.and_then(|version| version.workflow).unwrap_or_default();
-        let redriven = run.parent.as_ref().and_then(|parent| StepId::from(parent.step.as_str()).as_item());
-        let planned = move || {
-            // The run of a redrive executes only the loop of its item.
-            let of_item = redriven.and_then(|(container, _)| item_workflow(&workflow, container.planned(), "any"));
-            Self::of(of_item.map_or(workflow, |item| item.workflow))
-        };
+        let of_run = v1::Run { parent: run.parent.clone(), ..v1::Run::default() };
+        let planned = move || Self::of(states::workflow_of_run(&of_run, workflow));
         // A large plan takes too long for a thread that serves requests.
         tokio::task::spawn_blocking(planned).await.map_err(|_| Status::internal("the workflow could not be planned"))?
+    }
+
+    /// The steps of the plan if the states of the run depend on them, and if they can be read. Otherwise none.
+    pub(super) async fn steps_for_states(visitor: &Visitor, subject: &Subject<'_>, run: &v1::Run) -> Vec<v1::PlannedStep> {
+        let definition = if states::needs_plan(run) { Box::pin(Self::read(visitor, subject, run)).await.ok() } else { None };
+        definition.map(|definition| definition.steps).unwrap_or_default()
     }
 
     pub(crate) fn of(workflow: v1::Workflow) -> Result<Self, Status> {

@@ -1,33 +1,42 @@
 //! The upper part of the page: the run's name, facts and buttons, what has happened, and what the run waits for.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
-use quorus_spec::text;
+use quorus_spec::{
+    states::{self, asks_people},
+    text,
+};
 
 use super::{
-    ansi, of_run,
-    story::{Story, asks_people},
+    ansi,
+    family::{Family, quoted},
+    of_run, other_run,
+    story::Story,
     to_step,
 };
 use crate::{
     params::Params,
-    parts::{self, Tone, duration, is_web_address, run_tone, run_words, table, when},
+    parts::{self, Tone, duration, is_web_address, run_tone, table, when},
 };
 
 /// The largest number of waiting steps that are listed.
 const WAITING: usize = 20;
 
 /// The tone and the words of the run's state.
-fn state(run: &v1::Run) -> (Tone, String) {
-    let (tone, words) = match run.status() {
-        status if run.paused => (Tone::Paused, format!("{}, paused", run_words(status))),
-        RunStatus::Running if run.steps.iter().any(asks_people) => (Tone::Approval, "waits for approval".to_owned()),
-        status => (run_tone(status), run_words(status)),
+pub(super) fn state(run: &v1::Run) -> (Tone, String) {
+    let waits_for_approval = run.steps.iter().any(asks_people);
+    let tone = match run.status() {
+        _ if run.paused => Tone::Paused,
+        RunStatus::Running if waits_for_approval => Tone::Approval,
+        status => run_tone(status),
     };
+    let words = states::of_run(run, waits_for_approval);
     (tone, if run.dry_run { format!("{words}, dry run") } else { words })
 }
 
-pub(super) fn title(params: &Params, run: &v1::Run, buttons: &Markup) -> Markup {
+pub(super) fn title(params: &Params, run: &v1::Run, family: &Family, buttons: &Markup) -> Markup {
     let (tone, words) = state(run);
     html! {
         div id="run-head" data-live {
@@ -36,15 +45,16 @@ pub(super) fn title(params: &Params, run: &v1::Run, buttons: &Markup) -> Markup 
                 span class={ "badge " (tone.class()) } { (tone.icon()) (words) }
                 div class="actions" { (buttons) }
             }
-            ul class="about" { @for fact in facts(params, run) { li { (fact) } } }
+            ul class="about" { @for fact in facts(params, run, family) { li { (fact) } } }
         }
     }
 }
 
-fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
+fn facts(params: &Params, run: &v1::Run, family: &Family) -> Vec<Markup> {
     let workflow = params.elsewhere().with("name", &run.workflow).link("workflow");
     let runs = |filter: String| params.elsewhere().with("filter", &filter).link("runs");
     let by = run.started_by.as_ref().filter(|by| !by.subject.is_empty());
+    let used = used(run, family);
     let facts = [
         html! { a href=(workflow) { (run.workflow) } " v" (run.workflow_version) },
         html! {
@@ -54,7 +64,7 @@ fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
         },
         html! {
             "started " (when(run.started_at.as_ref()))
-            @if let Some(by) = by { " by " bdi { (by.subject) } @if !by.verified { " (unverified)" } }
+            @if let Some(by) = by { " by " bdi { (text::person(Some(by))) } }
         },
         html! { @if run.ended_at.is_some() { "took " (duration(run.started_at.as_ref(), run.ended_at.as_ref())) } },
         html! { @if run.ended_at.is_none() { "steps: " (text::steps_ended(run)) } },
@@ -62,25 +72,50 @@ fn facts(params: &Params, run: &v1::Run) -> Vec<Markup> {
             @if run.late_since.is_some() { span class="unsure" { "became late " (when(run.late_since.as_ref())) } }
             @else if run.expected_by.is_some() && run.ended_at.is_none() { "due " (when(run.expected_by.as_ref())) }
         },
-        html! {
-            @if let Some(budget) = &run.budget { "used " (text::budget(budget)) } @else if !run.usage.is_empty() { "used " (rounded_usage(run)) }
-        },
+        html! { @if !used.is_empty() { "used " (used) } },
         html! { @if run.unread_signals > 0 { (text::plural(run.unread_signals as usize, "unread signal")) } },
-        html! { @if run.steps.iter().any(|step| step.child.is_some() || step.journal.is_some()) { a href=(runs(format!("parent={}", run.run_id))) { "child runs" } } },
+        html! {
+            @if family.runs > 0 || run.steps.iter().any(|step| step.child.is_some()) {
+                a href=(runs(format!("parent={}", quoted(&run.run_id)))) { "child runs" }
+            }
+        },
+        html! {
+            @for (name, value) in run.search.iter().filter(|_| !run.data_hidden) {
+                a class="chip" href=(runs(format!("search.{name}={}", quoted(value)))) title="Find the runs with this value" {
+                    (parts::icon("search")) (name) ": " bdi { (value) }
+                }
+            }
+        },
         html! { @for (name, value) in &run.labels { span class="chip" { bdi { (name) "=" (value) } } } },
     ];
     facts.into_iter().filter(|fact| !fact.0.is_empty()).collect()
 }
 
-/// What the run has used. Fractions are rounded to three significant digits.
-fn rounded_usage(run: &v1::Run) -> String {
+/// What the run has used, alone and with its descendants.
+fn used(run: &v1::Run, family: &Family) -> String {
+    let own = run.budget.as_ref().map_or_else(|| rounded(&run.usage), text::budget);
+    let mut total = family.usage.clone();
+    run.usage.iter().for_each(|(unit, amount)| *total.entry(unit.clone()).or_default() += amount);
+    let at_least = if family.is_partial { "at least " } else { "" };
+    let together = format!("{at_least}{} with {}", rounded(&total), text::plural(family.runs, "child run"));
+    match (own.is_empty(), family.usage.is_empty()) {
+        (false, true) if family.is_partial => format!("{own} itself; not all child runs could be read"),
+        (_, true) => own,
+        (true, false) => together,
+        (false, false) => format!("{own} itself, {together}"),
+    }
+}
+
+/// Fractions are rounded to three significant digits.
+fn rounded(usage: &BTreeMap<String, f64>) -> String {
     let rounded = |amount: f64| if amount.abs() < 100.0 { format!("{amount:.2e}").parse().unwrap_or(amount) } else { amount.round() };
-    text::usage(&run.usage.iter().map(|(unit, amount)| (unit.clone(), rounded(*amount))).collect())
+    text::usage(&usage.iter().map(|(unit, amount)| (unit.clone(), rounded(*amount))).collect())
 }
 
 /// The sentence about the run, and beside it the comparison with earlier runs.
 pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> Markup {
     let (tone, _) = state(story.run);
+    let has_problem = !story.run.dry_run && story.run.failure.is_some() && story.run.status() != RunStatus::Succeeded;
     let is_link = is_web_address(runbook);
     let notes: Vec<_> = story.notes().into_iter().chain([story.without_compensation()]).filter(|note| !note.0.is_empty()).collect();
     html! {
@@ -93,7 +128,10 @@ pub(super) fn summary(story: &Story<'_>, runbook: &str, comparison: &Markup) -> 
                     @if !notes.is_empty() { ul class="notes" tabindex="0" { @for note in &notes { li { (note) } } } }
                     @if !is_link && !runbook.is_empty() { p class="quiet" { "Runbook: " (runbook) } }
                 }
-                @if is_link { a class="button small" href=(runbook) rel="noreferrer" { "Runbook" } }
+                div class="links" {
+                    @if has_problem { (other_run::link(story.params)) }
+                    @if is_link { a class="button small" href=(runbook) rel="noreferrer" { "Runbook" } }
+                }
             }
             section id="earlier" aria-label="Earlier runs" data-live { (comparison) }
         }
@@ -177,7 +215,7 @@ mod tests {
     #[test]
     fn only_a_run_with_children_links_to_them() {
         let mut run = v1::Run { workflow: "release".into(), steps: vec![step("a", StepStatus::Running)], ..v1::Run::default() };
-        let head = |run: &v1::Run| title(&Params::default(), run, &Markup::default());
+        let head = |run: &v1::Run| title(&Params::default(), run, &Family::default(), &Markup::default());
         assert!(head(&run).0.contains(r#"href="workflow?name=release""#) && !words(&head(&run)).contains("child"));
         run.steps[0].child = Some(v1::ChildState::default());
         assert!(words(&head(&run)).contains("child runs"));

@@ -5,7 +5,7 @@ use quorus_proto::v1::{self, HistoryEvent};
 use quorus_spec::text;
 
 use super::{Subject, ansi, to_step};
-use crate::{answer::Refusal, params::Params, parts::table, visitor::Visitor};
+use crate::{answer::Refusal, params::Params, parts::table, visitor::Visitor, zone};
 
 /// The number of events on a page.
 const EVENTS: u64 = 100;
@@ -19,18 +19,24 @@ pub(super) async fn view(visitor: &Visitor, params: &Params, subject: &Subject<'
     Ok(list(params, from, run.sequence, &answer))
 }
 
+/// The text of an event, whose due time is in the visitor's zone.
+fn said(event: &HistoryEvent) -> String {
+    let (said, due) = (text::event(event), event.due_at.as_ref());
+    if due.is_some() { said.replace(&text::time(due), &zone::time(due)) } else { said }
+}
+
 fn list(params: &Params, from: u64, last: u64, answer: &v1::GetRunHistoryResponse) -> Markup {
     let row = |event: &HistoryEvent| {
         vec![
             html! { (event.sequence) },
-            html! { span title=(text::time(event.time.as_ref())) { (text::clock(event.time.as_ref())) } },
+            html! { span title=(zone::time(event.time.as_ref())) { (zone::clock(event.time.as_ref())) } },
             html! { @if event.step.is_empty() { "run" } @else { a data-swap href=(to_step(params, &event.step)) { (text::named(&event.step, &event.item_name)) } } },
-            html! { bdi { (text::brief(&ansi::plain(&text::event(event)), TEXT_MAX)) } },
+            html! { bdi { (text::brief(&ansi::plain(&said(event)), TEXT_MAX)) } },
         ]
     };
     let link = |from: u64| params.with("from", &from.to_string()).link("run");
     html! {
-        (table("Events", &["#", "Time (UTC)", "Step", "What happened"], &answer.events.iter().map(row).collect::<Vec<_>>()))
+        (table("Events", &["#", &format!("Time ({})", zone::name()), "Step", "What happened"], &answer.events.iter().map(row).collect::<Vec<_>>()))
         p class="pages quiet" {
             @if from > 1 { a class="button small" href=(link(from.saturating_sub(EVENTS).max(1))) rel="prev" { "Earlier" } " " }
             @if !answer.next_page_token.is_empty() { a class="button small" href=(params.with("from", &answer.next_page_token).link("run")) rel="next" { "Later" } " " }

@@ -4,8 +4,8 @@
 
 use maud::{Markup, html};
 use quorus_engine::failed_step;
-use quorus_proto::v1::{self, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_proto::v1::{self, StepState};
+use quorus_spec::{states::Items, text};
 
 use super::Subject;
 use crate::{
@@ -65,7 +65,7 @@ fn add(found: &mut v1::ListItemsResponse, page: v1::ListItemsResponse, params: &
 fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::ListItemsResponse) -> Markup {
     let (step, selected) = (params.get("items"), params.get("step"));
     let state = progress.state(step);
-    let counts = state.map(|state| items::counts(state, progress.rollback(state))).unwrap_or_default();
+    let counts = state.map(|state| items::counts(run, state, progress.rollback(state))).unwrap_or_default();
     let first = params.with("from", "");
     let back = first.with("items", "").with("state", "").with("name", "").with("tab", "graph");
     let choice = |class: &str| (params.get("state") == class).then_some("true");
@@ -116,9 +116,9 @@ fn page(params: &Params, run: &v1::Run, progress: &Progress<'_>, found: &v1::Lis
 
 /// The first failed items with their failures, on whichever page they are.
 fn failures(params: &Params, run: &v1::Run, state: Option<&StepState>) -> Markup {
-    let is_failed = |item: &&StepState| item.kind == "item" && item.parent == params.get("items") && item.status() == StepStatus::Failed;
+    let is_failed = |item: &&StepState| item.kind == "item" && item.parent == params.get("items") && items::class_of(item) == "failed";
     let failed: Vec<&StepState> = run.steps.iter().filter(is_failed).take(FAILURES).collect();
-    let more = state.and_then(|state| state.scope.as_ref()).map_or(0, |scope| (scope.failed as usize).saturating_sub(failed.len()));
+    let more = state.map_or(0, |state| (Items::of(run, state).failed as usize).saturating_sub(failed.len()));
     html! {
         @if !failed.is_empty() {
             div class="items-failures bad" {
@@ -143,6 +143,8 @@ fn cause(item: &StepState) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorus_proto::v1::StepStatus;
+
     use super::*;
 
     fn item(position: usize) -> StepState {

@@ -16,7 +16,7 @@ use super::{
     ansi::{self, Line, Style},
     to_step,
 };
-use crate::{answer::Refusal, params::Params, parts::icon, visitor::Visitor};
+use crate::{answer::Refusal, params::Params, parts::icon, visitor::Visitor, zone};
 
 /// The largest number of lines on a page. A fifth of them are the first lines, and the others the last ones.
 const LINES: usize = 1000;
@@ -115,7 +115,12 @@ impl Log {
     pub(super) fn show(&self, is_growing: bool) -> Markup {
         let source = is_growing.then(|| self.params.with(OF, &self.step).with("lines", "yes").link("log"));
         let label = if self.step.is_empty() { "Log of the run".to_owned() } else { format!("Log of {}", self.step) };
-        html! { div id=(self.id()) class="log" tabindex="0" role="region" aria-label=(label) data-source=[source] { (self.lines()) } }
+        html! {
+            div id=(self.id()) class="log" tabindex="0" role="region" aria-label=(label) data-source=[source] {
+                (self.lines())
+                p class="log-zone" { "Times in " (zone::name()) }
+            }
+        }
     }
 
     fn lines(&self) -> Markup {
@@ -149,7 +154,7 @@ impl Log {
                 }
                 @let style = styles.entry((&line.step, line.attempt, &line.stream)).or_default();
                 li class=[["stderr", "gap", "worker"].into_iter().find(|stream| *stream == line.stream)] {
-                    span { (text::clock(time(line).as_ref()).split('.').next().unwrap_or_default().trim()) }
+                    span { (zone::clock(time(line).as_ref()).split('.').next().unwrap_or_default().trim()) }
                     @if self.step.is_empty() { a data-swap href=(to_step(&self.params, &line.step)) { (origin(line)) } }
                     code { (Line::parse(&text::cut(&line.text, LINE_MAX), style).markup()) }
                 }

@@ -1,8 +1,8 @@
 //! The page about a run. It has a head, and below it a view of the run beside the panel of one step.
 //!
 //! - The head: `head.rs`. `story.rs` says what has happened, `undone.rs` what was undone, and `comparison.rs` what earlier
-//!   runs tell.
-//! - The views: `graph.rs` and `items.rs`, `timeline/`, `steps.rs`, `history.rs`, `logs.rs` and `data.rs`.
+//!   runs tell. `family.rs` adds up what its children have used.
+//! - The views: `graph.rs` and `items.rs`, `timeline/`, `steps.rs`, `history.rs`, `logs.rs`, `data.rs` and `other_run.rs`.
 //! - The panel: `panel.rs`, `sections.rs` and `journal.rs`. `selection.rs` chooses its step, and `trace.rs` finds the step's events.
 //! - For all parts: `definition.rs` has the plan, and `rollback.rs` how far each step is undone.
 //! - `ansi.rs`: the colours in log lines. `version.rs`: finds out cheaply whether the browser has the current page.
@@ -16,12 +16,14 @@ pub(crate) mod approval;
 mod comparison;
 mod data;
 pub(crate) mod definition;
+mod family;
 mod graph;
 mod head;
 mod history;
 mod items;
 mod journal;
 mod logs;
+mod other_run;
 mod panel;
 pub(crate) mod rollback;
 mod sections;
@@ -41,9 +43,10 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, ExplainRunResponse, RunStatus, StepStatus};
 use tonic::Status;
 
-pub(crate) use self::logs::page as download;
+pub(crate) use self::{data::terminal, logs::page as download};
 use self::{
     definition::Definition,
+    family::Family,
     logs::Log,
     panel::{Context, Panel},
     rollback::Rollbacks,
@@ -59,8 +62,15 @@ use crate::{
 };
 
 /// The views: values of the parameter `tab`, and titles.
-const TABS: &[(&str, &str)] =
-    &[("", "Graph"), ("timeline", "Timeline"), ("steps", "Steps"), ("history", "History"), ("logs", "Logs"), ("data", "Data")];
+const TABS: &[(&str, &str)] = &[
+    ("", "Graph"),
+    ("timeline", "Timeline"),
+    ("steps", "Steps"),
+    ("history", "History"),
+    ("logs", "Logs"),
+    ("data", "Data"),
+    ("compare", "Compare"),
+];
 
 /// The run that a page is about.
 struct Subject<'p> {
@@ -121,7 +131,8 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let context = Context { params: &params, run: &run, definition, explained: &explained, hidden: hidden.as_deref(), may_approve };
     let (plan, possible) = (known.map(|known| &known.plan), explained.possible_repairs.unwrap_or_default());
     // Boxed, because the compiler limits how deep futures are nested.
-    let (view, panel, repairs) = tokio::join!(
+    let (family, view, panel, repairs) = tokio::join!(
+        Family::read(&visitor, &run).boxed(),
         view(&visitor, &subject, &context, selected).boxed(),
         Panel::read(&visitor, &subject, &context, selected).boxed(),
         async { if is_newest { Some(Repairs::read(&visitor, &params, &run, plan, possible).await) } else { None } }.boxed(),
@@ -145,7 +156,7 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
     let runbook = known.and_then(|known| known.workflow.metadata.as_ref()).filter(|_| has_problem).map_or("", |about| &about.runbook);
     let body = html! {
         div class="workspace" {
-            (head::title(&params, &run, &buttons))
+            (head::title(&params, &run, &family, &buttons))
             (head::summary(&story, runbook, &html! { @if is_newest && !run.dry_run { (comparison::link(&params, &run)) } }))
             (head::waiting(&params, &explained, may_approve))
             div class="panes" { (view?) (panel) }
@@ -168,6 +179,7 @@ async fn view(visitor: &Visitor, subject: &Subject<'_>, context: &Context<'_>, s
             live(steps::view(params, run, &Rollbacks::new(run, context.plan(), &[]), selected))
         }
         ("history", _) => live(history::view(visitor, params, subject, run).await?),
+        ("compare", _) => live(other_run::view(visitor, context).boxed().await),
         ("logs" | "data", Some(why)) => live(panel::not_permitted(why)),
         ("logs", None) => {
             let log = Log::read(visitor, params, &subject.run_uid, "").await?;
@@ -204,7 +216,7 @@ fn to_step(params: &Params, step: &str) -> String {
 }
 
 /// Reads a run with its steps. A run can have more steps than fit into one response, so this may take several calls.
-async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Refusal> {
+async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Status> {
     let mut request = v1::GetRunRequest {
         namespace: subject.namespace.to_owned(),
         run_id: subject.run_id.to_owned(),
@@ -218,6 +230,7 @@ async fn whole(visitor: &Visitor, subject: &Subject<'_>) -> Result<v1::Run, Refu
         run.steps.extend(next.steps);
         run.more_steps = next.more_steps;
     }
+    quorus_spec::states::mark_repairs(&mut run);
     Ok(run)
 }
 

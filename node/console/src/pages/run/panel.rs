@@ -3,7 +3,10 @@
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{self, ExplainRunResponse, StepState, StepStatus};
-use quorus_spec::text::{self, tree};
+use quorus_spec::{
+    states::{Settled, asks_people},
+    text::{self, tree},
+};
 use serde_json::Value;
 use tonic::Status;
 
@@ -16,9 +19,7 @@ use super::{
     rollback::Rollbacks,
     sections::{self, Section},
     selection::Selected,
-    steps,
-    story::asks_people,
-    to_step,
+    steps, to_step,
 };
 use crate::{
     graph::{has_begun, is_loop},
@@ -40,6 +41,8 @@ pub(super) struct Panel {
     log: Option<Result<Log, Status>>,
     /// `None` unless the section is the journal.
     journal: Option<Result<v1::GetRunHistoryResponse, Status>>,
+    /// `None` unless the section is the files.
+    files: Option<Markup>,
 }
 
 /// What a panel needs of its page.
@@ -89,13 +92,18 @@ impl Panel {
             () if may_see && sections::result(&selected.step).is_some() => Section::Output,
             () => Section::Details,
         });
+        let mut files = None;
+        if may_see && section == Section::Files {
+            let params = context.params.with("step", &selected.step.step);
+            files = Some(crate::files::section(visitor, &params, context.run, executed, &sections::files(&selected)).await);
+        }
         let rollbacks = Rollbacks::new(context.run, context.plan(), &selected.unlisted());
-        Ok(Some(Self { selected, rollbacks, section, journal, log: log.filter(|_| section == Section::Log) }))
+        Ok(Some(Self { selected, rollbacks, section, journal, files, log: log.filter(|_| section == Section::Log) }))
     }
 
     pub(super) fn show(&self, context: &Context<'_>, buttons: &Markup) -> Markup {
-        let Context { params, run, hidden, .. } = *context;
-        let Self { selected, rollbacks, section, log, journal } = self;
+        let Context { params, hidden, .. } = *context;
+        let Self { selected, rollbacks, section, log, journal, files } = self;
         let tabs = html! {
             @for tab in Section::of(selected) {
                 a data-swap href=(params.with("step", &selected.step.step).with("show", tab.name()).link("run"))
@@ -112,7 +120,7 @@ impl Panel {
                 Some(Ok(page)) => {
                     html! { div class="scroll section" tabindex="0" { (super::journal::show(params, &selected.step.step, page)) } }
                 }
-                None => html! { div class="scroll section" tabindex="0" { (section.show(params, run, selected)) } },
+                None => html! { div class="scroll section" tabindex="0" { (files.clone().unwrap_or_else(|| section.show(selected))) } },
             },
         };
         layout(&head(context, selected, rollbacks, buttons), &tabs, &tools, &body)
@@ -166,10 +174,10 @@ fn head(context: &Context<'_>, selected: &Selected, rollbacks: &Rollbacks, butto
             @if step.attempt > 1 { li { "attempt " (step.attempt) } }
             @if !step.worker.is_empty() { li { "on " bdi { (step.worker) } } }
             @if until.is_some() && step.status() == StepStatus::Leased { li { "times out " (when(until.as_ref())) } }
-            @if let Some(scope) = step.scope.as_ref().filter(|scope| scope.total > 0) { li { (steps::counts(scope)) } }
+            @if step.scope.as_ref().is_some_and(|scope| scope.total > 0) { li { (steps::counts(run, step)) } }
         }
         @if let Some(failure) = step.failure.as_ref().filter(|_| step.status() != StepStatus::Succeeded) {
-            p class="failure bad" tabindex="0" {
+            p class=(if Settled::of(step).is_some() { "failure soft" } else { "failure bad" }) tabindex="0" {
                 strong { (failure.r#type) } " " bdi { (text::cut(&steps::message(step, failure), TEXT_MAX)) }
             }
         }
@@ -206,6 +214,7 @@ fn notes(context: &Context<'_>, Selected { step, in_item, .. }: &Selected, rollb
     let undo = run.steps.iter().chain(in_item).find(|undo| undo.step == undo_id.as_str() && has_begun(undo));
     let question = step.approval.as_ref().map(|approval| approval.description.as_str()).unwrap_or_default();
     let notes = [
+        steps::repair(params, step),
         html! { @if let Some(waits) = waits { "Waits for " (with_code(&waits.reason)) "." } },
         html! { @if let Some(why) = steps::why_skipped(step) { (capital(&why)) "." } },
         html! { @if !question.is_empty() { q { bdi { (text::cut(question, TEXT_MAX)) } } } },
@@ -262,8 +271,15 @@ mod tests {
             hidden,
             may_approve: true,
         };
-        Panel { rollbacks: Rollbacks::new(context.run, &[], &selected.unlisted()), selected, section, log: None, journal: None }
-            .show(&context, &Markup::default())
+        Panel {
+            rollbacks: Rollbacks::new(context.run, &[], &selected.unlisted()),
+            selected,
+            section,
+            log: None,
+            journal: None,
+            files: None,
+        }
+        .show(&context, &Markup::default())
     }
 
     #[test]

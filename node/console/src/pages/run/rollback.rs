@@ -1,12 +1,13 @@
-//! How far each step of a run is undone. All views take this from the graph, so that they agree.
+//! How far each step of a run is undone. All views take this from here, so that they agree.
 
 use std::collections::BTreeMap;
 
-use quorus_proto::v1::{self, CompensationState, PlannedStep, StepState};
+use quorus_proto::v1::{self, PlannedStep, StepState};
+use quorus_spec::states;
 
 use super::{Subject, definition::Definition};
 use crate::{
-    graph::{Look, Outline, Progress, Rollback, compensation_inside, has_begun},
+    graph::{Look, Rollback},
     visitor::Visitor,
 };
 
@@ -17,21 +18,12 @@ pub(crate) struct Rollbacks(BTreeMap<String, Rollback>);
 impl Rollbacks {
     /// `unlisted` has items, and steps in them, that the run may not list.
     pub(crate) fn new(run: &v1::Run, plan: &[PlannedStep], unlisted: &[StepState]) -> Self {
-        if !run.steps.iter().chain(unlisted).any(shows_rollback) {
-            return Self::default();
-        }
-        let outline = Outline::new(plan);
-        let progress = Progress::new(run, &outline, unlisted);
-        let all = progress.beginning_with("").map(|state| (state, progress.rollback(state)));
-        Self(all.filter(|(_, rollback)| *rollback != Rollback::None).map(|(state, rollback)| (state.step.clone(), rollback)).collect())
+        Self(states::rollbacks(run, plan, unlisted))
     }
 
-    /// Reads the plan only if it matters. Without it, a step is not known to be in a container.
     pub(crate) async fn read(visitor: &Visitor, run: &v1::Run) -> Self {
-        let needs_plan = run.steps.iter().any(|step| step.scope.is_some()) && run.steps.iter().any(shows_rollback);
         let subject = Subject { namespace: &run.namespace, run_id: &run.run_id, run_uid: run.run_uid.clone() };
-        let definition = if needs_plan { Box::pin(Definition::read(visitor, &subject, run)).await.ok() } else { None };
-        Self::new(run, &definition.map(|definition| definition.steps).unwrap_or_default(), &[])
+        Self::new(run, &Definition::steps_for_states(visitor, &subject, run).await, &[])
     }
 
     pub(crate) fn of(&self, path: &str) -> Rollback {
@@ -43,14 +35,9 @@ impl Rollbacks {
     }
 }
 
-fn shows_rollback(state: &StepState) -> bool {
-    [state.compensation(), compensation_inside(state)] != [CompensationState::Unspecified; 2]
-        || (state.step.ends_with(":compensate") && has_begun(state))
-}
-
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::StepStatus;
+    use quorus_proto::v1::{CompensationState, StepStatus};
 
     use super::{
         super::testing::{partly_undone, step},

@@ -1,9 +1,8 @@
-//! The sections of a step's panel: input, output, attempts, files and details. `logs.rs` has the log.
+//! The sections of a step's panel: input, output, attempts, files and details. `logs.rs` has the log, and `crate::files` lists the files.
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, Payload, StepState, StepStatus};
 use quorus_spec::text;
-use serde_json::Value;
 
 use super::{
     ansi,
@@ -14,9 +13,9 @@ use super::{
     trace::Attempt,
 };
 use crate::{
-    offer::{capital, command_line, in_namespace},
-    params::Params,
-    parts::{Tone, badge, duration, icon, pairs, plain, step_tone, when},
+    files::File,
+    offer::capital,
+    parts::{Tone, badge, duration, pairs, plain, step_tone, when},
 };
 
 /// A value of the parameter `show`.
@@ -58,7 +57,7 @@ impl Section {
             Self::Log | Self::Attempts => is_executed(executed),
             Self::Input => step.ready_at.is_some() && (executed.attempt > 0 || step.status() == StepStatus::Queued || step.child.is_some()),
             Self::Output => result(step).or(result(executed)).or(executed.checkpoint.as_ref()).is_some(),
-            Self::Files => !files(executed).is_empty(),
+            Self::Files => !files(selected).is_empty(),
             Self::Details => true,
         };
         Self::ALL.into_iter().filter(has).collect()
@@ -73,25 +72,24 @@ impl Section {
         let count = match self {
             Self::Journal => calls(selected.worker_step()),
             Self::Attempts => selected.worker_step().attempt as usize,
-            Self::Files => files(selected.worker_step()).len(),
+            Self::Files => files(selected).len(),
             _ => 0,
         };
         html! { (capital(self.name())) @if count > 1 { " " span class="count" { (count) } } }
     }
 
-    pub(super) fn show(self, params: &Params, run: &v1::Run, selected: &Selected) -> Markup {
+    pub(super) fn show(self, selected: &Selected) -> Markup {
         let Selected { step, trace, .. } = selected;
         let executed = selected.worker_step();
         html! {
             @match self {
-                Self::Journal | Self::Log => {}
+                Self::Journal | Self::Log | Self::Files => {}
                 Self::Input => {
                     @let input = trace.input(&step.step).or(trace.input(&executed.step));
                     (input.and_then(readable_input).map_or_else(|| value_or_none(input), json))
                 }
                 Self::Output => (output(if result(step).is_some() { step } else { executed })),
                 Self::Attempts => ol class="entries" { @for one in trace.attempts(&executed.step) { li { (attempt(&one)) } } },
-                Self::Files => (file_list(params, run, executed)),
                 Self::Details => (details(step)),
             }
             @if trace.is_partial && matches!(self, Self::Input | Self::Attempts) {
@@ -141,57 +139,32 @@ fn attempt(Attempt { leased, ended }: &Attempt<'_>) -> Markup {
     }
 }
 
-/// The files that a step has stored, by name: the members of `files` in its result, and its `log`.
-fn files(step: &StepState) -> Vec<(String, Value)> {
-    let result = result(step).and_then(parsed).unwrap_or_default();
-    let named = result["files"].as_object().into_iter().flatten().map(|(name, file)| (name.as_str(), file));
-    let is_file = |file: &Value| file["url"].is_string() && file["sha256"].is_string();
-    named.chain([("log", &result["log"])]).filter(|(_, file)| is_file(file)).map(|(name, file)| (name.to_owned(), file.clone())).collect()
-}
-
-fn file_list(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
-    let (run_id, id) = (text::shell_word(&run.run_id), text::shell_word(&step.step));
-    html! {
-        ul class="entries" {
-            @for (name, file) in files(step) {
-                li {
-                    div class="actions" {
-                        (icon("file")) strong { bdi { (name) } @if file["folder"] == true { "/" } }
-                        span class="quiet" { (size(file["bytes"].as_u64().unwrap_or_default())) }
-                    }
-                    p class="quiet" { samp { (file["url"].as_str().unwrap_or_default()) } }
-                    p class="quiet" { "SHA-256 " samp { (file["sha256"].as_str().unwrap_or_default()) } }
-                }
-            }
-        }
-        p class="quiet" { "Files stay in the storage of the workers. This command fetches them:" }
-        (command_line(&format!("quorus runs files {run_id} {id}{} --to .", in_namespace(params)), &[]))
+/// The files that a step has stored: those in its result, and then those of its failed attempts, the newest first.
+pub(super) fn files(selected: &Selected) -> Vec<File> {
+    let step = selected.worker_step();
+    let mut files = Vec::new();
+    File::collect(&result(step).and_then(parsed).unwrap_or_default(), None, &mut files);
+    for Attempt { leased, ended } in selected.trace.attempts(&step.step).into_iter().rev() {
+        let details = ended.and_then(|end| end.failure.as_ref()?.details.as_ref()).and_then(parsed);
+        File::collect(&details.unwrap_or_default(), Some(leased.attempt), &mut files);
     }
-}
-
-/// For example `12 B` or `1.5 MiB`.
-fn size(bytes: u64) -> String {
-    match bytes.max(1).ilog(1024).min(4) {
-        0 => format!("{bytes} B"),
-        power => format!("{:.1} {}iB", bytes as f64 / 1024_f64.powi(power as i32), ["K", "M", "G", "T"][power as usize - 1]),
-    }
+    files
 }
 
 fn details(step: &StepState) -> Markup {
     let decision = |decision: &v1::Decision| {
-        let by = decision.principal.as_ref().map(|by| by.subject.as_str()).unwrap_or_default();
+        let by = text::person(decision.principal.as_ref());
         let what = if decision.approved { "approved by " } else { "rejected by " };
         html! { li { (what) bdi { (by) } @if !decision.reason.is_empty() { ": " bdi { (decision.reason) } } } }
     };
     let approval = step.approval.as_ref().map(|approval| {
         html! {
-            (approval.required) " of " (approval.approvers.join(", "))
+            (text::approvals(approval))
             @if !approval.decisions.is_empty() { ul { @for one in &approval.decisions { (decision(one)) } } }
         }
     });
     let times = |count: u32| html! { @if count > 0 { (text::plural(count as usize, "time")) } };
-    let time =
-        |time: Option<&prost_types::Timestamp>| html! { @if time.is_some() { (text::time(time)) " " span class="quiet" { (when(time)) } } };
+    let time = |time: Option<&prost_types::Timestamp>| html! { @if time.is_some() { (crate::parts::moment(time)) " " span class="quiet" { (when(time)) } } };
     let rows = vec![
         ("Approvals", approval.unwrap_or_default()),
         ("Signal", plain(&step.journal.as_ref().map_or_else(|| step.signal.clone(), |journal| journal.signals.join(" or ")))),
@@ -220,7 +193,7 @@ mod tests {
     use serde_json::json;
 
     use super::{
-        super::testing::{self, step, words},
+        super::testing::{self, step},
         *,
     };
 
@@ -230,10 +203,7 @@ mod tests {
         let output = Some(testing::json(&json!({"files": {"app": file, "no file": 7}, "log": "a text"})));
         let selected = Selected { step: StepState { output, ..step("build", StepStatus::Succeeded) }, ..Selected::default() };
         assert!(Section::of(&selected).contains(&Section::Files));
-        let run = v1::Run { run_id: "r".into(), ..v1::Run::default() };
-        let text = words(&Section::Files.show(&Params::default(), &run, &selected));
-        assert!(text.starts_with("app1.5 MiBs3://b/n/r/build/app") && text.contains("quorus runs files r build --to ."), "{text}");
-        assert!(!text.contains("no file"), "{text}");
+        assert_eq!(files(&selected).len(), 1);
         let pending = Selected { step: step("build", StepStatus::Pending), ..Selected::default() };
         assert_eq!(Section::of(&pending), [Section::Details]);
     }

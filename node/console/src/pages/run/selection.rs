@@ -2,11 +2,12 @@
 
 use quorus_engine::StepId;
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepState, StepStatus};
+use quorus_spec::states::asks_people;
 use tonic::{Code, Status};
 
 use super::{
     Subject,
-    story::{active, asks_people, cause, tolerant_loops},
+    story::{active, cause, tolerant_loops},
     trace::{Trace, order},
 };
 use crate::visitor::Visitor;

@@ -2,7 +2,10 @@
 
 use maud::{Markup, html};
 use quorus_proto::v1::{self, StepState, StepStatus};
-use quorus_spec::text::{self, tree};
+use quorus_spec::{
+    states::{Items, Settled},
+    text::{self, tree},
+};
 
 use super::{ansi, rollback::Rollbacks, to_step};
 use crate::{
@@ -31,7 +34,7 @@ pub(super) fn view(params: &Params, run: &v1::Run, rollbacks: &Rollbacks, select
             plain(text::step_kind(run, step)),
             state(step, rollbacks),
             duration(step.started_at.or(step.ready_at).as_ref(), step.ended_at.as_ref()),
-            detail(params, step),
+            detail(params, run, step),
         ]
     };
     let shown: Vec<_> = steps.iter().skip(from).take(STEPS).map(row).collect();
@@ -55,8 +58,27 @@ pub(super) fn state(step: &StepState, rollbacks: &Rollbacks) -> Markup {
     badge(tone, &words)
 }
 
-pub(super) fn counts(scope: &v1::ScopeCounts) -> Markup {
-    html! { (scope.succeeded) " of " (scope.total) " done" @if scope.failed > 0 { ", " span class="bad" { (scope.failed) " failed" } } }
+pub(super) fn counts(run: &v1::Run, container: &StepState) -> Markup {
+    let (scope, items) = (container.scope.clone().unwrap_or_default(), Items::of(run, container));
+    html! {
+        (scope.succeeded) " of " (scope.total) " done"
+        @if items.failed > 0 { ", " span class="bad" { (items.failed) " failed" } }
+        @if items.failed < scope.failed { ", " (items.settled()) }
+    }
+}
+
+/// What people have done about a failed item, with a link to its redrive. Empty for other steps.
+pub(super) fn repair(params: &Params, step: &StepState) -> Markup {
+    let Some(repair) = step.repair.as_deref().filter(|_| step.status() == StepStatus::Failed) else { return Markup::default() };
+    let redrive = |words: &str| html! { a href=(params.to_run(&repair.redrive_run_id, "").link("run")) { (words) } };
+    html! {
+        @match Settled::of(step) {
+            Some(Settled::Redriven) => { (redrive("Its redrive")) " has succeeded." }
+            None => { (redrive("Its redrive")) " has not succeeded yet." }
+            Some(Settled::Discarded) => { "Somebody has discarded the item. The history has the reason." }
+            Some(Settled::Unknown) => { "The item was redriven or discarded. The history says which." }
+        }
+    }
 }
 
 /// The address that shows the items of a loop.
@@ -65,12 +87,20 @@ pub(super) fn to_items(params: &Params, step: &str) -> String {
 }
 
 /// The most useful detail of a step in its current status.
-fn detail(params: &Params, step: &StepState) -> Markup {
+fn detail(params: &Params, run: &v1::Run, step: &StepState) -> Markup {
     let failure = || {
         html! { @if let Some(failure) = &step.failure { (failure.r#type) " " bdi { (text::brief(&message(step, failure), DETAIL_MAX)) } } }
     };
-    if let Some(scope) = step.scope.as_ref().filter(|_| step.kind != "item") {
-        return html! { @if is_loop(&step.kind) { a data-swap href=(to_items(params, &step.step)) { (counts(scope)) } } @else { (counts(scope)) } };
+    if step.scope.is_some() && step.kind != "item" {
+        let counts = counts(run, step);
+        return if is_loop(&step.kind) {
+            html! { a data-swap href=(to_items(params, &step.step)) { (counts) } }
+        } else {
+            counts
+        };
+    }
+    if step.kind == "item" && step.repair.is_some() {
+        return repair(params, step);
     }
     if let Some(child) = &step.child {
         return html! { a href=(params.to_run(&child.run_id, &child.run_uid).link("run")) { "run of " (child.workflow) } };

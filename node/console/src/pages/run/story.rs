@@ -3,7 +3,10 @@
 use maud::{Markup, html};
 use quorus_engine::{failed_step, message_of_child};
 use quorus_proto::v1::{self, RunReasonKind, RunStatus, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_spec::{
+    states::{Items, asks_people},
+    text,
+};
 
 use super::{
     ansi,
@@ -37,11 +40,6 @@ pub(super) fn active(run: &v1::Run) -> impl Iterator<Item = &StepState> {
     use StepStatus::{Awaiting, BackingOff, Leased, Queued, Running, Waiting};
     let is_open = |step: &StepState| matches!(step.status(), Awaiting | BackingOff | Leased | Queued | Running | Waiting);
     run.steps.iter().filter(move |step| is_open(step) && step.kind != "group" && step.role != "guard" && !step.step.contains('['))
-}
-
-/// True if a step waits for the decision of people.
-pub(super) fn asks_people(step: &StepState) -> bool {
-    step.approval.is_some() && step.status() == StepStatus::Awaiting
 }
 
 /// The reasons in an explanation. A leader of an older version sends only their sentences.
@@ -170,7 +168,12 @@ impl Story<'_> {
             let is_own = |step: &&StepState| step.status() == StepStatus::Failed && step.parent.is_empty() && step.role.is_empty();
             failures.extend(self.run.steps.iter().filter(is_own).map(|step| self.link(step)));
         }
-        (!failures.is_empty()).then(|| html! { (listed(&failures)) " failed, which the workflow tolerates" })
+        let add =
+            |sum: Items, items: Items| Items { redriven: sum.redriven + items.redriven, discarded: sum.discarded + items.discarded, ..sum };
+        let settled = tolerant_loops(self.run).map(|step| Items::of(self.run, step)).fold(Items::default(), add).settled();
+        (!failures.is_empty()).then(|| {
+            html! { (listed(&failures)) " failed, which the workflow tolerates" @if !settled.is_empty() { " (since then: " (settled) ")" } }
+        })
     }
 
     /// The reasons that the sentence does not give, without the commands that they suggest.

@@ -6,7 +6,10 @@
 
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
-use quorus_spec::report::{millis, timestamp};
+use quorus_spec::{
+    report::{millis, timestamp},
+    states::Settled,
+};
 
 use crate::{answer::fingerprint, params::Params, visitor::Visitor};
 
@@ -28,6 +31,8 @@ struct Version {
     /// The last event on the page.
     sequence: u64,
     made_ms: i64,
+    /// True if the page shows a redrive that has not succeeded. Its success adds no event to this run.
+    awaits_redrive: bool,
     /// A hash of [`state`].
     state: String,
     /// A hash of [`view`].
@@ -57,7 +62,8 @@ pub(super) async fn is_current(visitor: &Visitor, params: &Params) -> bool {
 
 /// What a page depends on beside the run. The next visitor with the same browser may have fewer permissions.
 fn view(visitor: &Visitor, params: &Params) -> String {
-    fingerprint(format!("{} {:?} {} {}", env!("CARGO_PKG_VERSION"), visitor.read_only, params.text(), visitor.name).as_bytes())
+    let (version, zone) = (env!("CARGO_PKG_VERSION"), crate::zone::name());
+    fingerprint(format!("{version} {:?} {} {} {zone}", visitor.read_only, params.text(), visitor.name).as_bytes())
 }
 
 /// What a page must show at once when it changes.
@@ -68,13 +74,15 @@ fn state(run: &v1::Run) -> String {
 impl Version {
     fn of(run: &v1::Run, made_ms: i64, view: String) -> Self {
         let started_ms = run.started_at.map_or(0, millis);
-        Self { run_uid: run.run_uid.clone(), started_ms, sequence: run.sequence, made_ms, state: state(run), view }
+        let awaits_redrive = run.steps.iter().any(|step| step.repair.is_some() && Settled::of(step).is_none());
+        Self { run_uid: run.run_uid.clone(), started_ms, sequence: run.sequence, made_ms, awaits_redrive, state: state(run), view }
     }
 
     fn is_valid(&self, run: &v1::Run, now_ms: i64) -> bool {
         // The last log lines can arrive after the end of a run.
         let has_ended = run.ended_at.is_some_and(|end| millis(end).saturating_add_unsigned(ACTIVE_MS) < self.made_ms);
         let valid_ms = match run.sequence == self.sequence {
+            true if self.awaits_redrive => LARGE_MS,
             true if has_ended || run.status() == v1::RunStatus::NeedsAttention => AT_REST_MS,
             true => ACTIVE_MS,
             false if self.sequence > MANY_EVENTS => LARGE_MS,
@@ -84,7 +92,8 @@ impl Version {
     }
 
     fn to_text(&self) -> String {
-        format!("\"{}.{}.{}.{}.{}.{}\"", self.run_uid, self.started_ms, self.sequence, self.made_ms, self.state, self.view)
+        let Self { run_uid, started_ms, sequence, made_ms, awaits_redrive, state, view } = self;
+        format!("\"{run_uid}.{started_ms}.{sequence}.{made_ms}.{}.{state}.{view}\"", u8::from(*awaits_redrive))
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -92,7 +101,16 @@ impl Version {
         let run_uid = parts.next()?.to_owned();
         let mut number = || parts.next()?.parse::<i64>().ok();
         let (started_ms, sequence, made_ms) = (number()?, u64::try_from(number()?).ok()?, number()?);
-        Some(Self { run_uid, started_ms, sequence, made_ms, state: parts.next()?.to_owned(), view: parts.next()?.to_owned() })
+        let awaits_redrive = number()? == 1;
+        Some(Self {
+            run_uid,
+            started_ms,
+            sequence,
+            made_ms,
+            awaits_redrive,
+            state: parts.next()?.to_owned(),
+            view: parts.next()?.to_owned(),
+        })
     }
 }
 

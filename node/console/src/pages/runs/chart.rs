@@ -1,17 +1,16 @@
 //! Draws the chart of runs by start time and state. Each bar is a link to its runs.
 
 use maud::{Markup, html};
-use prost_types::Timestamp;
-use quorus_spec::text;
 
 use super::{
     counts::{Bar, Counts, WIDTHS},
     state::State,
 };
 use crate::{
-    chart::{DAY, MINUTE, SECOND, percent},
+    chart::{DAY, MINUTE, percent, timestamp},
     params::Params,
     parts::Tone,
+    zone,
 };
 
 /// The height of the highest bar, in percent of the drawing. The times are below it.
@@ -74,9 +73,11 @@ pub(crate) fn chart(params: &Params, counts: &Counts) -> Markup {
             }
         }
     };
+    // The clock may have been changed during the time of the chart.
+    let label = Some(zone::label(first.from)).filter(|label| *label == zone::label(last.until)).unwrap_or_else(|| "local".to_owned());
     html! {
         div class="run-chart" {
-            div class="scale" aria-hidden="true" { span { (number(most.max(1))) } span { "UTC" } }
+            div class="scale" aria-hidden="true" { span { (number(most.max(1))) } span title=(zone::name()) { (label) } }
             svg role="group" aria-label="Runs by start time" {
                 line class="top-line" x2="100%" {}
                 line x2="100%" y1=(percent(HEIGHT)) y2=(percent(HEIGHT)) {}
@@ -121,10 +122,10 @@ fn summary(bar: &Bar, chosen: Option<State>) -> String {
     counted.chain((!bar.is_whole).then(|| "not all runs are counted".to_owned())).collect::<Vec<_>>().join("\n")
 }
 
-/// The day and the time of day in UTC, such as `Nov 24` and `20:00:01`.
+/// The day and the time of day in the chosen zone, such as `Nov 24` and `20:00:01`.
 fn day_and_clock(ms: i64) -> (String, String) {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let time = text::time(Some(&Timestamp { seconds: ms.div_euclid(SECOND), nanos: 0 }));
+    let time = zone::time(Some(&timestamp(ms)));
     let number = |at: usize| time.get(at..at + 2).and_then(|digits| digits.parse::<usize>().ok()).unwrap_or_default();
     let month = MONTHS.get(number(5).wrapping_sub(1)).unwrap_or(&"");
     (format!("{month} {}", number(8)), time.get(11..19).unwrap_or_default().to_owned())
@@ -135,8 +136,10 @@ pub(super) fn period(from: i64, until: i64) -> String {
     let ((first_day, first), (last_day, last)) = (day_and_clock(from), day_and_clock(until));
     let digits = if from % MINUTE == 0 && until % MINUTE == 0 { 5 } else { 8 };
     let (first, last) = (text_begin(&first, digits), text_begin(&last, digits));
-    let last_day = if from.div_euclid(DAY) == until.div_euclid(DAY) { String::new() } else { format!("{last_day}, ") };
-    format!("{first_day}, {first} to {last_day}{last} UTC")
+    let is_one_day = zone::local_ms(from).div_euclid(DAY) == zone::local_ms(until).div_euclid(DAY);
+    let last_day = if is_one_day { String::new() } else { format!("{last_day}, ") };
+    let first_label = if zone::offset_ms(from) == zone::offset_ms(until) { String::new() } else { format!(" {}", zone::label(from)) };
+    format!("{first_day}, {first}{first_label} to {last_day}{last} {}", zone::label(until))
 }
 
 fn text_begin(text: &str, length: usize) -> &str {
@@ -149,17 +152,13 @@ fn ticks(from: i64, until: i64) -> Vec<(i64, String)> {
     let words = |time: i64| {
         let (day, clock) = day_and_clock(time);
         match step {
-            _ if step > 28 * DAY => text_begin(&text::time(Some(&Timestamp { seconds: time / SECOND, nanos: 0 })), 10).to_owned(),
-            _ if time % DAY == 0 => day,
+            _ if step > 28 * DAY => text_begin(&zone::time(Some(&timestamp(time))), 10).to_owned(),
+            _ if zone::local_ms(time) % DAY == 0 => day,
             ..MINUTE => clock,
             _ => text_begin(&clock, 5).to_owned(),
         }
     };
-    (from.div_euclid(step)..=until.div_euclid(step))
-        .map(|number| number * step)
-        .filter(|time| *time >= from)
-        .map(|time| (time, words(time)))
-        .collect()
+    zone::ticks(from, until, step).into_iter().map(|time| (time, words(time))).collect()
 }
 
 #[cfg(test)]
@@ -167,7 +166,7 @@ mod tests {
     use quorus_proto::v1::RunStatus;
 
     use super::*;
-    use crate::chart::HOUR;
+    use crate::chart::{HOUR, SECOND};
 
     /// 2025-11-24 20:00:00 UTC.
     const EIGHT: i64 = 1_764_014_400_000;
@@ -211,5 +210,9 @@ mod tests {
         assert_eq!(words(EIGHT + MINUTE, EIGHT + 6 * HOUR), ["21:00", "22:00", "23:00", "Nov 25", "01:00", "02:00"]);
         assert_eq!(words(EIGHT - 9 * SECOND, EIGHT + 39 * SECOND), ["20:00:00", "20:00:10", "20:00:20", "20:00:30"]);
         assert_eq!(period(EIGHT, EIGHT + DAY), "Nov 24, 20:00 to Nov 25, 20:00 UTC");
+        zone::within("Asia/Calcutta", || {
+            assert_eq!(words(EIGHT - 3 * HOUR, EIGHT + 3 * HOUR), ["23:00", "Nov 25", "01:00", "02:00", "03:00", "04:00"]);
+            assert_eq!(period(EIGHT, EIGHT + HOUR), "Nov 25, 01:30 to 02:30 UTC+5:30");
+        });
     }
 }

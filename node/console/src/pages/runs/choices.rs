@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use quorus_proto::v1;
 
 use super::chart::period;
-use crate::{calls::Calls, params::Params, parts::icon};
+use crate::{params::Params, parts::icon, visitor::Visitor};
 
 /// The choices for the start time: values of the parameter `since`, and what they mean.
 const TIMES: &[(&str, &str)] =
@@ -18,6 +18,9 @@ const TIMES: &[(&str, &str)] =
 const WORKFLOWS_MAX: u32 = 1000;
 /// Examples of conditions, and the runs that they find.
 const EXAMPLES: &[(&str, &str)] = &[
+    ("fleet refused", "with both words in their id, workflow, labels, search values, failed step or error"),
+    ("\"connection refused\"", "with this phrase in one of them"),
+    ("search.customer=acme", "with this search value"),
     ("id=release-*", "ids that begin like this"),
     ("workflow=etl,report version>=3", "of one of these workflows, from version 3 on"),
     ("status=failed,terminated", "with one of these statuses; also open and ended"),
@@ -65,13 +68,18 @@ pub(crate) struct Options {
 
 impl Options {
     /// The workflows of the namespace, and their labels. If they can't be read, the text still filters by them.
-    pub(crate) async fn read(api: &Calls, params: &Params) -> Self {
-        let request =
-            v1::ListWorkflowsRequest { namespace: params.namespace().to_owned(), page_size: WORKFLOWS_MAX, page_token: String::new() };
-        let listed = api.workflows().list_workflows(request).await.map(tonic::Response::into_inner).unwrap_or_default();
-        let mut options = Self { has_more: !listed.next_page_token.is_empty(), ..Self::default() };
-        for metadata in listed.workflows.into_iter().filter_map(|version| version.workflow?.metadata) {
-            options.add(&metadata.name, &metadata.labels);
+    pub(crate) async fn read(visitor: &Visitor, params: &Params) -> Self {
+        let mut options = Self::default();
+        for namespace in visitor.namespaces(params).await.unwrap_or_default() {
+            let request = v1::ListWorkflowsRequest { namespace, page_size: WORKFLOWS_MAX, page_token: String::new() };
+            let listed = visitor.api.workflows().list_workflows(request).await.map(tonic::Response::into_inner).unwrap_or_default();
+            for metadata in listed.workflows.into_iter().filter_map(|version| version.workflow?.metadata) {
+                options.add(&metadata.name, &metadata.labels);
+            }
+            if !listed.next_page_token.is_empty() || options.workflows.len() > WORKFLOWS_MAX as usize {
+                options.has_more = true;
+                break;
+            }
         }
         options
     }
@@ -95,14 +103,12 @@ pub(crate) fn choices(params: &Params, page: &str, options: &Options) -> Markup 
             }
         }
     };
-    // Only the list of runs looks for a pasted id.
-    let example = format!("{} such as error=ExitCode started>2h", if page == "runs" { "A run's id, or a filter" } else { "A filter" });
     html! {
         form class="run-filter" action=(page) {
             @for (name, value) in params.except(&["filter", "workflow", "label", "page"]) { input type="hidden" name=(name) value=(value); }
             div class="typed" {
                 input id="filter" type="search" name="filter" value=(params.get("filter")) aria-label="Filter" autocomplete="off"
-                    spellcheck="false" placeholder=(example);
+                    spellcheck="false" placeholder="Words of an id, an error or a label, or a filter such as started>2h";
                 button aria-label="Find" title="Find" { (icon("search")) }
                 button type="button" popovertarget="filter-help" aria-label="How to write a filter" title="How to write a filter" { "?" }
             }

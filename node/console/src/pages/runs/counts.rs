@@ -10,13 +10,14 @@ use quorus_engine::Timestamp;
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_node_state::query::{self, Comparison, Condition, Pattern, RunFilter};
 use quorus_proto::v1;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::state::State;
 use crate::{
     calls::Calls,
-    chart::{DAY, HOUR, MINUTE, SECOND},
+    chart::{DAY, HOUR, MINUTE, SECOND, ms},
+    zone,
 };
 
 /// The largest number of bars.
@@ -123,7 +124,9 @@ pub(crate) async fn read(
         }
     };
     let parsed = query::parse(namespace, filter, Timestamp(now)).map_err(|error| Status::invalid_argument(format!("filter: {error}")))?;
-    let scanned = scanned(&parsed).to_text();
+    let scanned = scanned(&parsed);
+    // A count stops at a number of matches. If it skips runs, one bar can take as long as a search of all runs.
+    let (skips_runs, scanned) = (scanned != parsed, scanned.to_text());
     let (from, until) = times(&parsed, now);
     let end = until.unwrap_or(now + 1);
     let mut begin = from.unwrap_or_default();
@@ -147,7 +150,9 @@ pub(crate) async fn read(
     let calls: Vec<_> = counts.bars.iter().rev().enumerate().map(of_bar).collect();
     let mut answers = stream::iter(calls).buffered(if counts.is_large { 1 } else { AT_ONCE });
     for bar in counts.bars.iter_mut().rev() {
-        let Some(answer) = answers.next().await.transpose()? else { break };
+        let next = answers.next();
+        let answer = if counts.is_large && skips_runs { timeout_at(deadline, next).await.ok().flatten() } else { next.await };
+        let Some(answer) = answer.transpose()? else { break };
         bar.by_state = answer.by_status.iter().map(|part| (State::Status(part.status()), part.count)).collect();
         bar.is_whole = !answer.more;
         if counts.is_large && Instant::now() > deadline {
@@ -155,11 +160,12 @@ pub(crate) async fn read(
         }
     }
     if !approvals.approvals.is_empty() {
-        let filter = format!("{filter} {}", State::Approval.conditions(approvals));
+        let filter = format!("{filter} {}", State::Approval.conditions(namespace, approvals));
         let mut request = v1::ListRunsRequest { namespace: namespace.to_owned(), filter, page_size: 1000, ..Default::default() };
         for _ in 0..READS {
             let answer = api.runs().list_runs(request.clone()).await?.into_inner();
-            answer.runs.iter().filter_map(|run| run.started_at).for_each(|at| counts.note_approval(at.seconds * SECOND));
+            let waiting = answer.runs.iter().filter(|run| State::of(run, approvals) == State::Approval);
+            waiting.filter_map(|run| run.started_at).for_each(|at| counts.note_approval(at.seconds * SECOND));
             if answer.next_page_token.is_empty() {
                 break;
             }
@@ -169,11 +175,30 @@ pub(crate) async fn read(
     Ok(counts)
 }
 
+/// The counts for a filter whose runs are all listed. They need no second search.
+pub(super) fn of_listed(filter: &str, runs: &[v1::Run], approvals: &v1::ListApprovalsResponse, now: i64) -> Counts {
+    let started = |run: &v1::Run| run.started_at.as_ref().map_or(0, ms);
+    let (from, until) = times(&query::parse("", filter, Timestamp(now)).unwrap_or_default(), now);
+    let end = until.unwrap_or(now + 1);
+    let mut bars = bars(from.unwrap_or_else(|| runs.iter().map(started).fold(end - MINUTE, i64::min)), end);
+    for bar in &mut bars {
+        bar.is_whole = true;
+    }
+    for run in runs {
+        if let Some(bar) = bars.iter_mut().rfind(|bar| bar.from <= started(run)) {
+            *bar.by_state.entry(State::of(run, approvals)).or_default() += 1;
+        }
+    }
+    Counts { bars, from, until, is_large: false }
+}
+
 /// The filter of all runs that a count reads: only the conditions that select a part of an index.
 fn scanned(filter: &RunFilter) -> RunFilter {
     let is_indexed = |condition: &&Condition| match condition {
         Condition::Started(..) => true,
-        Condition::Workflow { negated: false, any } => matches!(any.as_slice(), [Pattern::Exact(_)]),
+        Condition::Workflow { negated: false, any }
+        | Condition::Label { negated: false, any, .. }
+        | Condition::SearchValue { negated: false, any, .. } => matches!(any.as_slice(), [Pattern::Exact(_)]),
         Condition::Status { negated: false, any } => any.iter().all(|status| !status.is_final()),
         _ => false,
     };
@@ -196,9 +221,10 @@ fn times(filter: &RunFilter, now: i64) -> (Option<i64>, Option<i64>) {
 
 /// Empty bars that cover a time. They begin at round times, so they stay the same while the page is updated.
 fn bars(from: i64, until: i64) -> Vec<Bar> {
-    let numbers = |width: i64| from.div_euclid(width)..(until - 1).div_euclid(width) + 1;
+    let offset = zone::offset_ms(until);
+    let numbers = |width: i64| (from + offset).div_euclid(width)..(until + offset - 1).div_euclid(width) + 1;
     let width = WIDTHS.into_iter().find(|width| numbers(*width).end - numbers(*width).start <= BARS_MAX).unwrap_or(i64::MAX);
-    numbers(width).map(|number| Bar { from: number * width, until: (number + 1) * width, ..Bar::default() }).collect()
+    numbers(width).map(|number| Bar { from: number * width - offset, until: (number + 1) * width - offset, ..Bar::default() }).collect()
 }
 
 #[cfg(test)]
@@ -234,7 +260,7 @@ mod tests {
 
     #[test]
     fn only_conditions_with_an_index_reduce_what_is_read() {
-        assert_eq!(scanned(&parsed("workflow=a label.team=b status=failed started>=@5")).to_text(), "workflow=a started>=@5");
+        assert_eq!(scanned(&parsed("workflow=a label.team=b status=failed started>=@5")).to_text(), "workflow=a label.team=b started>=@5");
         assert_eq!(scanned(&parsed("workflow=a* status=queued error=Full")).to_text(), "status=queued");
     }
 

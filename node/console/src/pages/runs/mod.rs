@@ -1,6 +1,7 @@
 //! The page of runs that match a filter, newest first, with a chart of their start times.
 //!
-//! - `choices.rs`: the form and the filter. `find.rs`: a pasted id. `state.rs`: the states of runs.
+//! - `choices.rs`: the form and the filter. `find.rs`: a pasted id. `search.rs`: why words have found a run.
+//! - `state.rs`: the states of runs.
 //! - `counts.rs` counts the runs, and `chart.rs` draws them.
 //! - `tree.rs` reads the runs of a page, and `table.rs` shows them.
 
@@ -8,12 +9,14 @@ pub(crate) mod chart;
 pub(crate) mod choices;
 pub(crate) mod counts;
 mod find;
+mod search;
 pub(crate) mod state;
 pub(crate) mod table;
 pub(crate) mod tree;
 
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::{Markup, html};
+use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1;
 use tonic::{Code, Status};
 
@@ -21,15 +24,16 @@ pub(crate) use self::table::run_table;
 use self::{
     choices::{Options, choices, wanted},
     counts::{Axis, Counts},
+    search::Search,
     state::State,
     table::Waits,
     tree::{Listed, Row},
 };
-use super::{approvals, change::Change};
+use super::{approvals, bulk::picked, change::Change};
 use crate::{
     answer::{Page, Refusal},
-    offer::{Permitted, for_all},
-    params::Params,
+    offer::{Permitted, capital, for_all},
+    params::{ALL_NAMESPACES, Params},
     parts::{heading, icon},
     visitor::Visitor,
 };
@@ -48,19 +52,31 @@ struct Found {
     waits: Waits,
 }
 
-/// Shows the runs that match the parameter `filter` and the choices. If `filter` is a single word, leads to what it names.
+/// Shows the runs that match the parameter `filter` and the choices. If `filter` is the id or uid of a run, leads to that.
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
     if let Some(address) = find::address(&visitor.api, &params).await {
         return Ok(Redirect::to(&address).into_response());
     }
-    let (found, mut options) = tokio::join!(read(&visitor, &params), Options::read(&visitor.api, &params));
+    let (found, mut options) = tokio::join!(read(&visitor, &params), Options::read(&visitor, &params));
     let found = match found {
-        Err(status) if status.code() != Code::InvalidArgument => return Err(status.into()),
-        // A mistake in the filter is shown beside it.
+        Err(status) if !is_about_filter(&params, &status) => return Err(status.into()),
         found => found,
     };
-    found.iter().flat_map(|found| &found.listed.runs).for_each(|run| options.add(&run.workflow, &run.labels));
-    Ok(visitor.show(&params, Page::new("Runs", body(&params, &options, &found, Permitted::read(&visitor, &params).await))))
+    let runs = found.as_ref().map(|found| found.listed.runs.as_slice()).unwrap_or_default();
+    if let Some(address) = find::by_uid(&params, runs) {
+        return Ok(Redirect::to(&address).into_response());
+    }
+    for run in runs {
+        options.add(&run.workflow, &run.labels);
+    }
+    // A change of all namespaces asks for one, and checks the permission there.
+    let permitted = if params.is_all_namespaces() { Permitted::ALL } else { Permitted::read(&visitor, &params).await };
+    Ok(visitor.show(&params, Page::new("Runs", body(&params, &options, &found, permitted))))
+}
+
+/// True for an error that is shown beside the filter: a mistake, or search values that the visitor may not see.
+pub(super) fn is_about_filter(params: &Params, status: &Status) -> bool {
+    status.code() == Code::InvalidArgument || (status.code() == Code::PermissionDenied && params.get("filter").contains("search."))
 }
 
 async fn read(visitor: &Visitor, params: &Params) -> Result<Found, Status> {
@@ -68,18 +84,27 @@ async fn read(visitor: &Visitor, params: &Params) -> Result<Found, Status> {
     let approvals = approvals::all(visitor, params).await?;
     let filter = match (params.get("state"), State::named(params.get("state"))) {
         ("", _) => wanted.clone(),
-        (_, Some(state)) => format!("{wanted} {}", state.conditions(&approvals)).trim_start().to_owned(),
+        (_, Some(state)) => format!("{wanted} {}", state.conditions(namespace, &approvals)).trim_start().to_owned(),
         (name, None) => {
             return Err(Status::invalid_argument(format!("`{name}` is not a state; there are {}", State::ALL.map(State::name).join(", "))));
         }
     };
-    let page_token = params.get("page").to_owned();
-    let first = v1::ListRunsRequest { namespace: namespace.to_owned(), filter: filter.clone(), page_token, ..Default::default() };
+    let first = v1::ListRunsRequest {
+        namespace: namespace.to_owned(),
+        filter: filter.clone(),
+        page_token: params.get("page").to_owned(),
+        with_failed_items: true,
+        ..Default::default()
+    };
     let list = |request: v1::ListRunsRequest| async move { api.runs().list_runs(request).await.map(tonic::Response::into_inner) };
     let listed = tree::read(list, first, children(params)).await?;
     let shown: Vec<_> = tree::rows(&listed.runs, children(params)).iter().filter_map(Row::run).collect();
     let waits = Waits::read(api, &shown, approvals).await;
-    let counts = counts::read(api, (namespace, &wanted), &waits.approvals, Axis::OfFilter).await?;
+    let counts = if listed.is_all && filter == wanted {
+        counts::of_listed(&wanted, &listed.runs, &waits.approvals, SystemClock.now().0)
+    } else {
+        counts::read(api, (namespace, &wanted), &waits.approvals, Axis::OfFilter).await?
+    };
     Ok(Found { filter, listed, counts, waits })
 }
 
@@ -92,6 +117,7 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permi
     let is_live = found.as_ref().is_ok_and(|found| !found.listed.is_long_search);
     let actions = html! {
         @if let Ok(found) = found { div id="all" class="actions" data-live[is_live] { (all(params, found, permitted)) } }
+        button id="offer-view" type="button" popovertarget="save-view" hidden { "Save view" }
         @if permitted.start {
             a class="button primary not-on-phones" href=(params.elsewhere().link("workflows")) { (icon("play")) "Start a run" }
         }
@@ -99,6 +125,7 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permi
     html! {
         (heading("Runs", &actions))
         (choices(params, "runs", options))
+        (views())
         @match found {
             Ok(found) => {
                 @let is_empty = found.counts.is_empty() && params.get("state").is_empty();
@@ -110,17 +137,56 @@ fn body(params: &Params, options: &Options, found: &Result<Found, Status>, permi
                         p class="quiet" { "Not all pending approvals could be read, so some of their runs may count as running." }
                     }
                 }
-                section id="runs" aria-label="Newest first" data-live[is_live] { (list(params, found)) }
+                section id="runs" aria-label="Newest first" data-live[is_live] { (list(params, found, permitted)) }
+                (selection(params, permitted))
             }
             Err(status) => p class="mistake bad" role="alert" { (status.message()) },
         }
     }
 }
 
+/// The saved views, and the form that saves one. `views.js` fills them in.
+fn views() -> Markup {
+    html! {
+        div id="saved-views" role="group" aria-label="Saved views" {}
+        form id="save-view" popover {
+            label for="view-name" { "Name of the view" }
+            input id="view-name" maxlength="60" pattern=".*\\S.*" autocomplete="off" required autofocus;
+            p class="quiet" { "This browser stores the filter and the choices. A view with the same name is replaced." }
+            p class="refusal" role="alert" hidden { "This browser does not let the console store anything. Use a bookmark." }
+            button class="primary" { "Save" }
+        }
+    }
+}
+
+/// The names and descriptions of the changes of runs that the visitor may make.
+fn changes(permitted: Permitted) -> Vec<(&'static str, &'static str)> {
+    let is_permitted = |change: &Change| if *change == Change::Signal { permitted.start } else { permitted.repair };
+    Change::ALL.into_iter().filter(is_permitted).map(|change| (change.name(), change.about())).collect()
+}
+
+/// The form that sends the checkboxes. It is no live part, so `picks.js` can keep a selection in it.
+fn selection(params: &Params, permitted: Permitted) -> Markup {
+    let changes = changes(permitted);
+    html! {
+        @if !changes.is_empty() {
+            form id=(picked::FORM) action="bulk" {
+                @for (name, value) in params.elsewhere().with(picked::FORM, "yes").except(&[]) { input type="hidden" name=(name) value=(value); }
+                span class="gone" hidden {}
+                output { "Selected runs" }
+                button type="button" class="primary" popovertarget="picked-changes" { "Change selected" (icon("down")) }
+                div id="picked-changes" class="offer-menu" popover {
+                    @for (change, about) in changes { button name="change" value=(change) { (capital(change)) small { (about) } } }
+                }
+                button type="reset" { "Clear" }
+            }
+        }
+    }
+}
+
 /// Links to the failures of all runs that match, and to changes of all of them.
 fn all(params: &Params, found: &Found, permitted: Permitted) -> Markup {
-    let is_permitted = |change: &Change| if *change == Change::Signal { permitted.start } else { permitted.repair };
-    let changes: Vec<_> = Change::ALL.into_iter().filter(is_permitted).map(|change| (change.name(), change.about())).collect();
+    let changes = changes(permitted);
     html! {
         a class="button" href=(params.with("state", "").with("page", "").link("failures")) { "Which steps failed" }
         @if !changes.is_empty() {
@@ -133,23 +199,29 @@ fn all(params: &Params, found: &Found, permitted: Permitted) -> Markup {
     }
 }
 
-fn list(params: &Params, found: &Found) -> Markup {
-    let Listed { runs, next, is_long_search } = &found.listed;
+fn list(params: &Params, found: &Found, permitted: Permitted) -> Markup {
+    let Listed { runs, next, is_long_search, .. } = &found.listed;
+    let search = Search::of(&found.filter);
     html! {
         @if !runs.is_empty() {
-            (table::table(params, &tree::rows(runs, children(params)), &found.waits))
+            (table::searched_table(params, &tree::rows(runs, children(params)), &found.waits, &search, !changes(permitted).is_empty()))
         } @else if !next.is_empty() {
             p class="empty" { "No match yet. The button below searches older runs." }
-        } @else if found.filter.is_empty() {
-            p class="empty" { "The namespace " (params.namespace()) " has no runs yet." }
         } @else {
             p class="empty" {
-                "There are no such runs in the namespace " (params.namespace()) ". " a href=(params.elsewhere().link("runs")) { "Show all runs" }
+                "There are no " @if !params.get("page").is_empty() { "older " } @else if !found.filter.is_empty() { "such " }
+                "runs in " (params.namespace_words()) ". "
+                @if !params.is_all_namespaces() {
+                    a href=(params.in_namespace(ALL_NAMESPACES).with("page", "").link("runs")) { "Search all namespaces" }
+                    @if !found.filter.is_empty() { " · " }
+                }
+                @if !found.filter.is_empty() { a href=(params.elsewhere().link("runs")) { "Show all runs" } }
             }
         }
         div class="pages" {
             @if !params.get("page").is_empty() { a class="button" href=(params.with("page", "").link("runs")) { "Newest" } }
             @if !next.is_empty() { a class="button" href=(params.with("page", next).link("runs")) rel="next" { "Older" (icon("right")) } }
+            @if search.has_words() || (!next.is_empty() && runs.len() < tree::RUNS) { span class="quiet" { (search::reach(next)) } }
             @if *is_long_search {
                 span class="quiet" { "This search reads many runs, so the page is not updated automatically." }
             } @else if let Some(seconds) = found.counts.every() {
@@ -169,7 +241,7 @@ mod tests {
 
     fn listed(runs: usize) -> Listed {
         let run = v1::Run { run_id: "r".into(), labels: [("team".into(), "web".into())].into(), ..v1::Run::default() };
-        Listed { runs: vec![run; runs], next: "7.a".to_owned(), is_long_search: false }
+        Listed { runs: vec![run; runs], next: "7.a".to_owned(), ..Listed::default() }
     }
 
     #[test]

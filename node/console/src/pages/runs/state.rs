@@ -63,13 +63,15 @@ impl State {
     }
 
     /// The conditions of a filter that finds the runs in this state. Filters know no approvals, so these name the runs.
-    pub(crate) fn conditions(self, approvals: &v1::ListApprovalsResponse) -> String {
-        let ids: BTreeSet<_> = approvals.approvals.iter().map(|pending| pending.run_id.as_str()).collect();
-        let ids = Vec::from_iter(ids).join(",");
+    /// Ids are shorter, but only uids are unique in all namespaces.
+    pub(crate) fn conditions(self, namespace: &str, approvals: &v1::ListApprovalsResponse) -> String {
+        let is_all = namespace == crate::params::ALL_NAMESPACES;
+        let ids: BTreeSet<_> = approvals.approvals.iter().map(|pending| if is_all { &*pending.run_uid } else { &pending.run_id }).collect();
+        let (field, ids) = (if is_all { "uid" } else { "id" }, Vec::from_iter(ids).join(","));
         match self {
             Self::Approval if ids.is_empty() => "status=running id=\"\"".to_owned(),
-            Self::Approval => format!("status=running id={ids}"),
-            Self::RUNNING if !ids.is_empty() => format!("status=running id!={ids}"),
+            Self::Approval => format!("status=running {field}={ids}"),
+            Self::RUNNING if !ids.is_empty() => format!("status=running {field}!={ids}"),
             Self::Status(_) => format!("status={}", self.name()),
         }
     }
@@ -88,7 +90,8 @@ mod tests {
         };
         assert_eq!((state("uid-a", RunStatus::Running), state("uid-c", RunStatus::Running)), (State::Approval, State::RUNNING));
         assert_eq!(state("uid-a", RunStatus::NeedsAttention), State::Status(RunStatus::NeedsAttention));
-        let both = |approvals| [State::Approval, State::RUNNING].map(|state| state.conditions(approvals));
+        let both = |approvals| [State::Approval, State::RUNNING].map(|state| state.conditions("shop", approvals));
+        assert_eq!(State::RUNNING.conditions("*", &approvals), "status=running uid!=uid-a,uid-b");
         assert_eq!(both(&approvals), ["status=running id=a,b", "status=running id!=a,b"]);
         assert_eq!(both(&v1::ListApprovalsResponse::default()), ["status=running id=\"\"", "status=running"]);
     }

@@ -8,9 +8,10 @@ use quorus_engine::failed_step;
 use quorus_proto::v1::{self, CompensationState, RunStatus, StepStatus};
 use quorus_spec::text;
 
-use super::{state::State, tree::Row};
+use super::{search::Search, state::State, tree::Row};
 use crate::{
     calls::Calls,
+    pages::bulk::picked,
     params::Params,
     parts::{Tone, badge, duration, icon, when},
 };
@@ -23,6 +24,8 @@ const EXPLAINED_EVENTS_MAX: u64 = 20_000;
 const EXPLAIN_WITHIN: Duration = Duration::from_millis(400);
 /// The number of runs that are explained at the same time.
 const AT_ONCE: usize = 8;
+/// The API stops counting the failed items of a run at this number.
+const FAILED_ITEMS_MAX: u32 = 100;
 /// The deepest row that is indented further than its parent.
 const DEPTH_MAX: usize = 4;
 
@@ -32,6 +35,8 @@ pub(crate) struct Waits {
     pub(crate) approvals: v1::ListApprovalsResponse,
     /// By the uid of the run.
     explained: BTreeMap<String, v1::ExplainRunResponse>,
+    /// True if some open runs were not explained: they are too large, or their answer was late.
+    pub(crate) is_incomplete: bool,
 }
 
 impl Waits {
@@ -40,7 +45,7 @@ impl Waits {
         let is_unknown = |run: &&v1::Run| run.ended_at.is_none() && run.failure.is_none() && State::of(run, &approvals) != State::Approval;
         let mut open: Vec<_> = runs.iter().copied().filter(is_unknown).collect();
         open.sort_by_key(|run| run.sequence);
-        let (mut calls, mut events) = (Vec::new(), 0);
+        let (mut calls, mut events, wanted) = (Vec::new(), 0, open.len());
         for run in open {
             events += run.sequence;
             if events > EXPLAINED_EVENTS_MAX {
@@ -52,7 +57,13 @@ impl Waits {
         }
         let answers: Vec<_> = stream::iter(calls).buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(EXPLAIN_WITHIN)).collect().await;
         let by_uid = |answer: v1::ExplainRunResponse| Some((answer.run.as_ref()?.run_uid.clone(), answer));
-        Self { approvals, explained: answers.into_iter().flatten().filter_map(|answer| by_uid(answer.into_inner())).collect() }
+        let explained: BTreeMap<_, _> = answers.into_iter().flatten().filter_map(|answer| by_uid(answer.into_inner())).collect();
+        Self { approvals, is_incomplete: explained.len() < wanted, explained }
+    }
+
+    /// The runs that have a step which no worker can take, each with the first such step.
+    pub(crate) fn without_worker(&self) -> impl Iterator<Item = (&v1::Run, &v1::WaitingReason)> {
+        self.explained.values().filter_map(|answer| Some((answer.run.as_ref()?, answer.waiting.iter().find(|step| step.no_worker)?)))
     }
 }
 
@@ -63,21 +74,29 @@ pub(crate) fn run_table(params: &Params, runs: &[v1::Run]) -> Markup {
 
 /// `params` are those of the list of runs to which a label leads.
 pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Markup {
-    let of_parent = |parent: &v1::RunParent| {
-        params.with("namespace", if parent.namespace == params.namespace() { params.get("namespace") } else { &parent.namespace })
-    };
+    searched_table(params, rows, waits, &Search::default(), false)
+}
+
+/// Like [`table`]. It shows why a search has found each run, and may have checkboxes.
+pub(super) fn searched_table(params: &Params, rows: &[Row<'_>], waits: &Waits, search: &Search, has_checkboxes: bool) -> Markup {
+    let of_parent = |parent: &v1::RunParent| within(params, &parent.namespace);
     let to_children = |parent: &v1::RunParent| {
-        params.with("page", "").with("filter", format!("{} parent={}", params.get("filter"), parent.run_id).trim()).link("runs")
+        of_parent(parent).with("page", "").with("filter", format!("{} parent={}", params.get("filter"), parent.run_id).trim()).link("runs")
     };
     html! {
         div class="scroll" {
-            table class="run-list" {
+            table class={ "run-list" @if has_checkboxes { " picking" } } {
                 caption { "Runs" }
-                thead { tr { @for header in ["Run", "State", "Workflow", "Details", "Started", "Took"] { th scope="col" { (header) } } } }
+                thead {
+                    tr {
+                        th scope="col" { @if has_checkboxes { input id="pick-all" type="checkbox" aria-label="Select all listed runs" hidden; } "Run" }
+                        @for header in ["State", "Workflow", "Details", "Started", "Took"] { th scope="col" { (header) } }
+                    }
+                }
                 tbody {
                     @for row in rows {
                         @match row {
-                            Row::Run(depth, run) => (run_row(params, *depth, run, waits)),
+                            Row::Run(depth, run) => (run_row(params, (*depth, run), waits, search, has_checkboxes)),
                             Row::Parent(parent) => tr class="note" {
                                 td colspan="6" {
                                     "Child runs of "
@@ -99,7 +118,12 @@ pub(crate) fn table(params: &Params, rows: &[Row<'_>], waits: &Waits) -> Markup 
     }
 }
 
-fn run_row(params: &Params, depth: usize, run: &v1::Run, waits: &Waits) -> Markup {
+fn within(params: &Params, namespace: &str) -> Params {
+    if namespace.is_empty() { params.clone() } else { params.in_namespace(namespace) }
+}
+
+fn run_row(params: &Params, (depth, run): (usize, &v1::Run), waits: &Waits, search: &Search, has_checkbox: bool) -> Markup {
+    let own = within(params, &run.namespace);
     let state = State::of(run, &waits.approvals);
     // Quorus names a child by its uid. Under its parent, the step that started it says more.
     let step = run.parent.as_ref().filter(|_| depth > 0 && run.run_id.ends_with(&run.run_uid)).map(|parent| parent.step.as_str());
@@ -109,23 +133,29 @@ fn run_row(params: &Params, depth: usize, run: &v1::Run, waits: &Waits) -> Marku
     };
     let labels: Vec<_> = run.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let Progress { step: at, words, marks } = progress(run, waits);
+    let reasons = search.reasons(run);
     html! {
         tr data-depth=[(depth > 0).then_some(depth.min(DEPTH_MAX))] {
-            td { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (name) } }
+            td {
+                @if has_checkbox { (picked::checkbox(run)) }
+                @if own.namespace() != params.namespace() { span class="namespace" { (run.namespace) " / " } }
+                a href=(own.to_run(&run.run_id, &run.run_uid).link("run")) title=(run.run_id) { (search.marked(&name)) }
+            }
             td { (badge(state.tone(), &state.words())) }
-            td { a href=(params.elsewhere().with("name", &run.workflow).link("workflow")) title=(run.workflow) { (run.workflow) } }
+            td { a href=(own.elsewhere().with("name", &run.workflow).link("workflow")) title=(run.workflow) { (search.marked(&run.workflow)) } }
             // The labels take the room that the words leave. The title has all of both.
             td title=(format!("{at} {words}\n{}", labels.join("\n")).trim()) {
                 div class="details" {
                     span {
                         @for (tone, mark) in marks { span class={ "mark " (tone.class()) } { (mark) } " " }
                         @if !at.is_empty() { code { (at) } " " }
-                        bdi { (words) }
+                        (words)
                     }
                     @for label in &labels {
-                        a href=(params.with("page", "").with("label", label).link("runs")) tabindex="-1" { bdi { (label) } }
+                        a href=(params.with("page", "").with("label", label).link("runs")) tabindex="-1" { (label) }
                     }
                 }
+                @for reason in reasons { div class="reason" { (reason) } }
             }
             td { (when(run.started_at.as_ref())) }
             td { (duration(run.started_at.as_ref(), run.ended_at.as_ref())) }
@@ -139,18 +169,24 @@ struct Progress {
     /// The step at which it failed or waits. Empty if there is none.
     step: String,
     words: String,
-    marks: Vec<(Tone, &'static str)>,
+    marks: Vec<(Tone, String)>,
 }
 
 fn progress(run: &v1::Run, waits: &Waits) -> Progress {
+    let failed_items = match run.failed_items {
+        count @ FAILED_ITEMS_MAX.. => format!("≥ {count} failed items"),
+        count => text::plural(count as usize, "failed item"),
+    };
     let marks = [
+        (run.failed_items > 0, Tone::Bad, failed_items.as_str()),
         (run.dry_run, Tone::Quiet, "dry run"),
         (run.paused, Tone::Paused, "paused"),
         (run.late_since.is_some(), Tone::Unsure, "late"),
+        (run.ended_at.is_none() && run.budget.as_ref().is_some_and(|budget| budget.exceeded), Tone::Unsure, "over budget"),
         (run.repaired, Tone::Quiet, "repaired"),
         (run.compensation() == CompensationState::Completed, Tone::Undone, "rolled back"),
     ];
-    let marks = marks.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, tone, mark)| (tone, mark)).collect();
+    let marks = marks.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, tone, mark)| (tone, mark.to_owned())).collect();
     let (step, words) =
         stop(run).or_else(|| approval(run, waits)).or_else(|| wait(waits.explained.get(&run.run_uid)?)).unwrap_or_else(|| {
             let steps = text::plural(run.steps_total as usize, "step");
@@ -204,7 +240,7 @@ mod tests {
 
     fn said(run: &v1::Run, waits: &Waits) -> String {
         let Progress { step, words, marks } = progress(run, waits);
-        format!("{}|{step}|{words}", marks.iter().map(|(_, mark)| *mark).collect::<Vec<_>>().join(","))
+        format!("{}|{step}|{words}", marks.iter().map(|(_, mark)| mark.as_str()).collect::<Vec<_>>().join(","))
     }
 
     #[test]
@@ -235,5 +271,6 @@ mod tests {
         assert_eq!(said(&run(RunStatus::Running), &Waits { explained, ..Waits::default() }), "|hosts[0].scan +1|waits for a free worker");
         assert_eq!(said(&run(RunStatus::Running), &Waits::default()), "||2 of 7 steps ended");
         assert_eq!(said(&run(RunStatus::Succeeded), &Waits::default()), "||7 steps");
+        assert_eq!(said(&v1::Run { failed_items: 3, ..run(RunStatus::Succeeded) }, &Waits::default()), "3 failed items||7 steps");
     }
 }

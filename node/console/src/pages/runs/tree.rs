@@ -3,10 +3,16 @@
 //! The API lists runs by start time. A loop may start thousands of children, which would fill many pages. So only a few
 //! children of each parent are shown, with a link to all of them, and the list is read on without the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorus_proto::v1::{self, RunStatus};
+use tokio::time::Instant;
 use tonic::Status;
+
+use super::search::Search;
 
 /// The number of runs on a page.
 pub(super) const RUNS: usize = 50;
@@ -14,8 +20,10 @@ pub(super) const RUNS: usize = 50;
 pub(crate) const CHILDREN: usize = 5;
 /// The largest number of API calls for one page. Each call reads a part of the list, which may have no matching run.
 const READS: usize = 20;
-/// The same for calls that find fewer runs than were asked for, once the page has a run.
+/// The same for calls that find fewer runs than were asked for, once the page has a run. A search for words reads on.
 const SHORT_READS: usize = 3;
+/// No further call begins after this time, unless all calls have found as many runs as were asked for.
+const SEARCH_WITHIN: Duration = Duration::from_millis(1100);
 
 /// A row of the list. Its number is the depth: 0 if it is under no other row.
 #[derive(Debug, PartialEq)]
@@ -42,6 +50,8 @@ pub(super) struct Listed {
     pub(super) next: String,
     /// True if several calls found no run. Such a search costs too much to be repeated while the page is open.
     pub(super) is_long_search: bool,
+    /// True if these are all runs of the filter.
+    pub(super) is_all: bool,
 }
 
 /// Reads a page. `list` calls the API. Of each parent, `children` runs will be shown.
@@ -50,6 +60,7 @@ where
     F: Future<Output = Result<v1::ListRunsResponse, Status>>,
 {
     let (mut listed, mut short_reads) = (Listed::default(), 0);
+    let (deadline, has_words) = (Instant::now() + SEARCH_WITHIN, Search::of(&first.filter).has_words());
     // The parents whose further children are left out.
     let mut crowded = BTreeSet::new();
     let mut request = v1::ListRunsRequest { page_size: RUNS as u32, ..first.clone() };
@@ -61,10 +72,14 @@ where
         let rows = rows(&listed.runs, children);
         let shown = rows.iter().filter_map(Row::run).count();
         // Without any run, a filter that matches only old runs would seem to find nothing.
-        if listed.next.is_empty() || shown >= RUNS || (short_reads >= SHORT_READS && shown > 0) {
+        if listed.next.is_empty() || shown >= RUNS || (short_reads >= SHORT_READS && shown > 0 && !has_words) {
             break;
         }
-        listed.is_long_search = short_reads >= SHORT_READS;
+        let is_late = short_reads > 0 && Instant::now() > deadline;
+        listed.is_long_search = short_reads >= SHORT_READS || is_late;
+        if is_late {
+            break;
+        }
         crowded.extend(rows.iter().filter_map(|row| if let Row::More(_, parent) = row { Some(parent.run_id.clone()) } else { None }));
         if !crowded.is_empty() {
             request.filter = format!("{} parent!={}", first.filter, any_of(&crowded));
@@ -72,6 +87,7 @@ where
         request.page_size = (RUNS - shown) as u32;
         request.page_token.clone_from(&listed.next);
     }
+    listed.is_all = first.page_token.is_empty() && listed.next.is_empty() && crowded.is_empty();
     if !crowded.is_empty() {
         // Children that have succeeded must not hide one that has failed.
         let oldest = listed.runs.last().and_then(|run| run.started_at).unwrap_or_default().seconds * 1000;
@@ -203,6 +219,7 @@ mod tests {
             (listed.runs.len(), listed.next, listed.is_long_search)
         };
         assert_eq!(search("id=r7").await, (1, "300".to_owned(), false));
+        assert_eq!(search("r195").await, (11, "2000".to_owned(), true), "words are searched beyond the first match");
         assert_eq!(search("id=r950").await, (1, "1000".to_owned(), true));
         assert_eq!(search("id=r2500").await, (0, "2000".to_owned(), true), "the link to older runs continues the search");
     }

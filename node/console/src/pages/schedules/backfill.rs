@@ -17,7 +17,7 @@ use crate::{
     offer,
     offer::{Offer, Offers, Question},
     params::Params,
-    parts::{Tone, heading, plain, result, table, when},
+    parts::{Tone, heading, moment, plain, result, table, when},
     visitor::Visitor,
 };
 
@@ -146,8 +146,8 @@ pub(super) fn list(params: &Params, state: &ScheduleState, why_not: Option<&str>
         let fields = vec![("backfill", backfill.id.clone())];
         vec![
             html! { a href=(runs) { (backfill.id) } },
-            plain(&text::time(backfill.from.as_ref())),
-            plain(&text::time(backfill.until.as_ref())),
+            moment(backfill.from.as_ref()),
+            moment(backfill.until.as_ref()),
             plain(OVERLAPS.iter().find(|(policy, _)| *policy == backfill.overlap()).map_or("", |(_, label)| label)),
             plain(backfill.principal.as_ref().map(|by| by.subject.as_str()).unwrap_or_default()),
             Offers { address: params.link("schedules"), fields, offers: vec![cancel], ..Offers::default() }.show(why_not),

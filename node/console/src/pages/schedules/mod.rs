@@ -16,6 +16,7 @@ use tonic::Status;
 
 pub(crate) use self::outcomes::Outcomes;
 use self::schedule::Chosen;
+use super::across;
 use crate::{
     answer::{Page, Refusal},
     calls::Calls,
@@ -81,24 +82,39 @@ pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, R
             triggers.get_trigger(get).await?.into_inner().trigger
         }
     };
-    let of_schedules = v1::ListSchedulesRequest { namespace: namespace(), page_size: LISTED, page_token: params.get("page").to_owned() };
-    let of_triggers = v1::ListTriggersRequest { namespace: namespace(), page_size: LISTED, page_token: params.get("triggers").to_owned() };
+    let of_schedules = |namespace, page_size, page_token| {
+        let mut schedules = visitor.api.schedules();
+        async move {
+            let page = schedules.list_schedules(v1::ListSchedulesRequest { namespace, page_size, page_token }).await?.into_inner();
+            Ok((page.schedules, page.next_page_token))
+        }
+    };
+    let of_triggers = |namespace, page_size, page_token| {
+        let mut triggers = visitor.api.triggers();
+        async move {
+            let page = triggers.list_triggers(v1::ListTriggersRequest { namespace, page_size, page_token }).await?.into_inner();
+            Ok((page.triggers, page.next_page_token))
+        }
+    };
     let mut calendars = visitor.api.schedules();
     let why_not = |method| offer::why_not(&visitor, &params, method);
     let (schedules, triggers, calendars, repair, start, of_calendars) = tokio::join!(
-        schedules.list_schedules(of_schedules),
-        triggers.list_triggers(of_triggers),
+        across::page(&visitor, &params, (LISTED, params.get("page")), of_schedules),
+        across::page(&visitor, &params, (LISTED, params.get("triggers")), of_triggers),
         calendars.list_calendars(v1::ListCalendarsRequest::default()),
         why_not("PauseSchedule"),
         why_not("TriggerSchedule"),
         why_not("OverrideCalendar"),
     );
-    let (schedules, triggers, calendars) = (schedules?.into_inner(), triggers?.into_inner(), calendars.map(tonic::Response::into_inner));
-    let mut firings: Vec<_> = schedules.schedules.iter().filter_map(|state| state.recent.first()).collect();
+    let schedules = schedules.map(|(schedules, next_page_token)| v1::ListSchedulesResponse { schedules, next_page_token })?;
+    let triggers = triggers.map(|(triggers, next_page_token)| v1::ListTriggersResponse { triggers, next_page_token })?;
+    let calendars = calendars.map(tonic::Response::into_inner);
+    let own = |state: &v1::ScheduleState| across::of_row(&params, &schedule::metadata(state).namespace);
+    let mut firings: Vec<_> = schedules.schedules.iter().filter_map(|state| Some((own(state), state.recent.first()?))).collect();
     if let Some(chosen) = &schedule {
-        firings.extend(&chosen.firings.firings);
+        firings.extend(chosen.firings.firings.iter().map(|firing| (params.elsewhere(), firing)));
     }
-    let outcomes = Outcomes::read(&visitor.api, params.namespace(), firings).await;
+    let outcomes = Outcomes::read(&visitor.api, firings).await;
     let answers = Answers { schedules, triggers, calendars, outcomes, schedule, trigger };
     Ok(visitor.show(&params, Page::new("Schedules", body(&params, &answers, &Denials { repair, start, calendars: of_calendars }))))
 }
@@ -123,8 +139,8 @@ fn state(is_paused: bool, warnings: &[Problem]) -> Markup {
     }
 }
 
-/// The owner of a schedule or trigger. Without an owner, the unverified name of the person who applied it.
-fn owner(applied_by: Option<&Principal>) -> Markup {
+/// In whose name a schedule or trigger starts its runs: that of the person who applied it.
+fn starts_as(applied_by: Option<&Principal>) -> Markup {
     match text::owner(applied_by) {
         owner if !owner.is_empty() => plain(&owner),
         _ => html! { @if let Some(by) = applied_by.filter(|by| !by.subject.is_empty()) { (by.subject) " (unverified)" } },
@@ -174,10 +190,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_owner_has_the_form_of_grants() {
+    fn who_starts_the_runs_has_the_form_of_grants() {
         let by = Principal { subject: "ada".into(), issuer: "corp".into(), verified: true, ..Principal::default() };
-        assert_eq!(owner(Some(&by)).into_string(), "corp:ada");
-        assert_eq!(owner(Some(&Principal { verified: false, ..by })).into_string(), "ada (unverified)");
+        assert_eq!(starts_as(Some(&by)).into_string(), "corp:ada");
+        assert_eq!(starts_as(Some(&Principal { verified: false, ..by })).into_string(), "ada (unverified)");
         let warning = Problem { message: "<it> never fires".into(), hint: "look".into(), ..Problem::default() };
         assert!(state(true, &[warning]).into_string().contains("paused</span> <span class=\"unsure\">&lt;it&gt; never fires; look"));
     }

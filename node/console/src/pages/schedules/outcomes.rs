@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, stream};
 use maud::{Markup, html};
-use prost_types::Timestamp;
 use quorus_proto::v1::{self, Firing, FiringStatus, RunStatus};
+use quorus_spec::report::run_of_firing;
 
 use crate::{
     calls::Calls,
@@ -15,43 +15,32 @@ use crate::{
 
 /// The number of runs that are read at the same time.
 const AT_ONCE: usize = 16;
-/// How much the clocks of two nodes may differ, in seconds.
-const CLOCK_MARGIN: i64 = 60;
 
-/// The runs of firings, by their ids.
+/// The runs of firings, by namespace and id.
 #[derive(Debug, Default)]
-pub(crate) struct Outcomes(pub(super) BTreeMap<String, v1::Run>);
+pub(crate) struct Outcomes(pub(super) BTreeMap<(String, String), v1::Run>);
 
 impl Outcomes {
     /// Reads the runs that the firings started. Those that were removed or can't be read are missing.
-    pub(crate) async fn read(api: &Calls, namespace: &str, firings: Vec<&Firing>) -> Self {
-        let moved = |time: Option<Timestamp>, seconds: i64| time.map(|time| Timestamp { seconds: time.seconds + seconds, ..time });
-        // The id determines the shard, and the times a short part of its index.
-        let request = |firing: &Firing| v1::ListRunsRequest {
-            namespace: namespace.to_owned(),
-            filter: format!("id={}", firing.run_id),
-            started_after: moved(firing.decided_at, -CLOCK_MARGIN),
-            started_before: moved(firing.started_at, CLOCK_MARGIN),
-            page_size: 1,
-            ..v1::ListRunsRequest::default()
-        };
-        let requests: Vec<_> = firings.into_iter().filter(|firing| firing.status() == FiringStatus::Started).map(request).collect();
+    pub(crate) async fn read(api: &Calls, firings: Vec<(Params, &Firing)>) -> Self {
+        let requests: Vec<_> = firings.into_iter().filter_map(|(own, firing)| run_of_firing(own.namespace(), firing)).collect();
         let read = |request| {
             let mut runs = api.runs();
             async move { runs.list_runs(request).await.ok().and_then(|answer| answer.into_inner().runs.pop()) }
         };
         let reads: Vec<_> = requests.into_iter().map(read).collect();
         let runs: Vec<Option<v1::Run>> = stream::iter(reads).buffer_unordered(AT_ONCE).collect().await;
-        Self(runs.into_iter().flatten().map(|run| (run.run_id.clone(), run)).collect())
+        Self(runs.into_iter().flatten().map(|run| ((run.namespace.clone(), run.run_id.clone()), run)).collect())
     }
 
-    pub(super) fn run(&self, firing: &Firing) -> Option<&v1::Run> {
-        self.0.get(&firing.run_id).filter(|run| firing.status() == FiringStatus::Started && run.status() != RunStatus::Unspecified)
+    pub(super) fn run(&self, params: &Params, firing: &Firing) -> Option<&v1::Run> {
+        let found = self.0.get(&(params.namespace().to_owned(), firing.run_id.clone()));
+        found.filter(|run| firing.status() == FiringStatus::Started && run.status() != RunStatus::Unspecified)
     }
 
     /// The result of a firing, which leads to its run.
     pub(crate) fn show(&self, params: &Params, firing: &Firing) -> Markup {
-        if let Some(run) = self.run(firing) {
+        if let Some(run) = self.run(params, firing) {
             return html! { a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) { (run_badge(run.status())) } };
         }
         match firing.status() {

@@ -4,9 +4,10 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, Firing, Metadata, ScheduleState};
 use quorus_spec::text;
 
-use super::{Denials, Outcomes, backfill, owner, state};
+use super::{Denials, Outcomes, backfill, starts_as, state};
 use crate::{
     offer::{Offer, Offers, chosen, in_namespace},
+    pages::across,
     params::Params,
     parts::{block, duration, pages, pairs, plain, switched, table, when},
 };
@@ -20,7 +21,7 @@ pub(super) struct Chosen {
     pub(super) firings: v1::ListFiringsResponse,
 }
 
-fn metadata(state: &ScheduleState) -> Metadata {
+pub(super) fn metadata(state: &ScheduleState) -> Metadata {
     state.schedule.as_ref().and_then(|schedule| schedule.metadata.clone()).unwrap_or_default()
 }
 
@@ -30,25 +31,26 @@ pub(super) fn spec(state: &ScheduleState) -> v1::ScheduleSpec {
 
 pub(super) fn list(params: &Params, answer: &v1::ListSchedulesResponse, outcomes: &Outcomes) -> Markup {
     let row = |schedule: &ScheduleState| {
-        let (name, spec) = (metadata(schedule).name, spec(schedule));
+        let (Metadata { name, namespace, owner, .. }, spec) = (metadata(schedule), spec(schedule));
+        let own = across::of_row(params, &namespace);
         let next = schedule.next.first().filter(|_| schedule.pause.is_none());
         vec![
-            html! { a href=(params.elsewhere().with("schedule", &name).link("schedules")) { (name) } },
+            html! { (across::tag(params, &own)) a href=(own.with("schedule", &name).link("schedules")) { (name) } },
             html! { code { (text::schedule_timing(&spec)) } },
-            workflow(params, &spec.run.unwrap_or_default().workflow),
+            workflow(&own, &spec.run.unwrap_or_default().workflow),
             when(next.and_then(|next| next.due_at.as_ref())),
             schedule
                 .recent
                 .first()
-                .map(|firing| last(params, firing, outcomes))
+                .map(|firing| last(&own, firing, outcomes))
                 .unwrap_or_else(|| html! { span class="quiet" { "has not fired yet" } }),
-            owner(schedule.applied_by.as_ref()),
+            plain(&owner),
             state(schedule.pause.is_some(), &schedule.warnings),
         ]
     };
     html! {
         @if answer.schedules.is_empty() {
-            p class="empty" { "There are no schedules in the namespace " (params.namespace()) ". " code { "quorus schedules create" } " makes one." }
+            p class="empty" { "There are no schedules in " (across::place(params)) ". " code { "quorus schedules create" } " makes one." }
         } @else {
             (table("Schedules", &["Schedule", "When", "Starts", "Next", "Last result", "Owner", "State"], &answer.schedules.iter().map(row).collect::<Vec<_>>()))
         }
@@ -100,7 +102,8 @@ fn about(params: &Params, state: &ScheduleState) -> Markup {
             "Paused",
             state.pause.as_ref().map(|pause| switched(pause.since.as_ref(), pause.principal.as_ref(), &pause.reason)).unwrap_or_default(),
         ),
-        ("Owner", owner(state.applied_by.as_ref())),
+        ("Owner", plain(&metadata(state).owner)),
+        ("Starts runs as", starts_as(state.applied_by.as_ref())),
         ("Applied", when(state.applied_at.as_ref())),
         (
             "So far",
@@ -164,7 +167,7 @@ fn firing_list(params: &Params, answer: &v1::ListFiringsResponse, outcomes: &Out
             html! { (when(firing.scheduled_at.as_ref())) @if firing.skipped_until.is_some() { " to " (when(firing.skipped_until.as_ref())) } },
             outcomes.show(params, firing),
             html! { @if !firing.run_id.is_empty() { a href=(params.elsewhere().with("id", &firing.run_id).link("run")) { (firing.run_id) } } },
-            outcomes.run(firing).map(|run| duration(run.started_at.as_ref(), run.ended_at.as_ref())).unwrap_or_default(),
+            outcomes.run(params, firing).map(|run| duration(run.started_at.as_ref(), run.ended_at.as_ref())).unwrap_or_default(),
             html! { (cause) @if !by.is_empty() { ", by " (by) } },
             if firing.started_at.is_some() { duration(firing.due_at.as_ref(), firing.started_at.as_ref()) } else { Markup::default() },
             plain(&text::cut(&text::firing_reason(firing), REASON_MAX)),
@@ -214,7 +217,7 @@ mod tests {
     fn the_last_result_is_that_of_the_run() {
         let firing = Firing { status: FiringStatus::Started.into(), run_id: "n-1".into(), ..Firing::default() };
         let run = v1::Run { run_id: "n-1".into(), status: v1::RunStatus::Failed.into(), ..v1::Run::default() };
-        let text = last(&Params::default(), &firing, &Outcomes([("n-1".to_owned(), run)].into())).into_string();
+        let text = last(&Params::default(), &firing, &Outcomes([(("default".to_owned(), "n-1".to_owned()), run)].into())).into_string();
         assert!(text.contains("run?id=n-1") && text.contains("failed") && !text.contains("started"), "{text}");
         let text = last(&Params::default(), &firing, &Outcomes::default()).into_string();
         assert!(text.contains("result not known") && !text.contains("good"), "{text}");

@@ -4,10 +4,11 @@ use maud::{Markup, html};
 use quorus_proto::v1::{self, Metadata, TriggerState};
 use quorus_spec::text;
 
-use super::{owner, state};
+use super::{starts_as, state};
 use crate::parts::{Tone, badge};
 use crate::{
     offer::{Offer, Offers, chosen, in_namespace},
+    pages::across,
     params::Params,
     parts::{pages, pairs, plain, switched, table, when},
 };
@@ -22,19 +23,20 @@ fn spec(state: &TriggerState) -> v1::TriggerSpec {
 
 pub(super) fn list(params: &Params, answer: &v1::ListTriggersResponse) -> Markup {
     let row = |trigger: &TriggerState| {
-        let (name, spec) = (metadata(trigger).name, spec(trigger));
+        let (Metadata { name, namespace, owner, .. }, spec) = (metadata(trigger), spec(trigger));
+        let own = across::of_row(params, &namespace);
         vec![
-            html! { a href=(params.elsewhere().with("trigger", &name).link("schedules")) { (name) } },
+            html! { (across::tag(params, &own)) a href=(own.with("trigger", &name).link("schedules")) { (name) } },
             text::trigger_source(&spec).map_or_else(|| html! { code { "POST " (trigger.path) } }, |source| plain(&source)),
             plain(&text::trigger_format(&spec)),
             starts(&spec),
-            owner(trigger.applied_by.as_ref()),
+            plain(&owner),
             html! { (state(trigger.pause.is_some(), &trigger.warnings)) @if trigger.failure.is_some() { " " (badge(Tone::Bad, "fails")) } },
         ]
     };
     html! {
         @if answer.triggers.is_empty() {
-            p class="empty" { "There are no triggers in the namespace " (params.namespace()) ". " code { "quorus triggers apply" } " makes some." }
+            p class="empty" { "There are no triggers in " (across::place(params)) ". " code { "quorus triggers apply" } " makes some." }
         } @else {
             (table("Triggers", &["Trigger", "Takes", "Format", "Starts", "Owner", "State"], &answer.triggers.iter().map(row).collect::<Vec<_>>()))
         }
@@ -79,9 +81,10 @@ pub(super) fn detail(params: &Params, trigger: &TriggerState, why_not: Option<&s
         ("Id of the run", html! { @if !start.run_id.is_empty() { code { (start.run_id) } } }),
         ("Runs", html! { a href=(started) { "started by it" } }),
         ("Paused", pause.unwrap_or_default()),
-        ("Owner", owner(trigger.applied_by.as_ref())),
+        ("Owner", plain(&metadata.owner)),
+        ("Starts runs as", starts_as(trigger.applied_by.as_ref())),
         ("Applied", when(trigger.applied_at.as_ref())),
-        ("Refused", html! { a href=(refused) { "events without the owner's permission" } }),
+        ("Refused", html! { a href=(refused) { "events for which a permission was missing" } }),
         ("Warnings", html! { @for warning in &trigger.warnings { p class="unsure" { (warning.message) "; " (warning.hint) } } }),
     ];
     let command = |change: &str| format!("quorus triggers {change} {name}{}", in_namespace(params));

@@ -89,7 +89,7 @@ pub(super) fn read_labels(given: &Params) -> Result<BTreeMap<String, String>, Mi
     given.get(LABELS).lines().map(str::trim).filter(|line| !line.is_empty()).map(label).collect()
 }
 
-/// The values of a form for which [`read`] returns exactly this input. `None` if the fields can't hold it.
+/// The values of a form for which [`read_all`] returns exactly this input. `None` if the fields can't hold it.
 pub(super) fn fill(fields: &[Field], input: Option<&Value>) -> Option<Params> {
     let mut given = Params::default();
     for field in fields {
@@ -101,7 +101,8 @@ pub(super) fn fill(fields: &[Field], input: Option<&Value>) -> Option<Params> {
         }
         given = given.with(&field.name, &text);
     }
-    (read(fields, &given).ok()?.as_ref() == input).then_some(given)
+    let (read, mistakes) = read_all(fields, &given);
+    (mistakes.is_empty() && read.as_ref() == input).then_some(given)
 }
 
 /// The field for the id of the run.
@@ -110,8 +111,8 @@ pub(super) fn run_id() -> Field {
     Field { name: RUN_ID.to_owned(), title: "Id of the run".to_owned(), about, ..Field::default() }
 }
 
-/// Builds the input from the values of a form. `None` if all fields are empty.
-pub(super) fn read(fields: &[Field], given: &Params) -> Result<Option<Value>, Mistakes> {
+/// Builds the input from the fields that can be read, and returns the mistakes of the others. `None` if all fields are empty.
+pub(super) fn read_all(fields: &[Field], given: &Params) -> (Option<Value>, Mistakes) {
     let (mut input, mut mistakes) = (Map::new(), Mistakes::new());
     let mut whole = None;
     for field in fields {
@@ -123,7 +124,7 @@ pub(super) fn read(fields: &[Field], given: &Params) -> Result<Option<Value>, Mi
         }
     }
     let has_properties = fields.iter().any(|field| field.property().is_some());
-    if mistakes.is_empty() { Ok(if has_properties { Some(Value::Object(input)) } else { whole }) } else { Err(mistakes) }
+    (if has_properties { Some(Value::Object(input)) } else { whole }, mistakes)
 }
 
 /// Assigns mistakes to fields. `found` has the mistakes with their paths in the request, such as `input.regions[1]`.
@@ -314,6 +315,11 @@ mod tests {
                 "service": {"type": "string", "title": "Service to restart"},
             },
         })
+    }
+
+    fn read(fields: &[Field], given: &Params) -> Result<Option<Value>, Mistakes> {
+        let (input, mistakes) = read_all(fields, given);
+        if mistakes.is_empty() { Ok(input) } else { Err(mistakes) }
     }
 
     fn names(fields: &[Field]) -> Vec<&str> {

@@ -117,7 +117,8 @@ pub(super) fn view(
                 @for step in rows {
                     @let states = || columns.iter().filter_map(|column| state(column, step));
                     @let failed = states().filter(|state| has_failure(state)).count();
-                    @let succeeded = states().filter(|state| state.status() == StepStatus::Succeeded);
+                    @let unrepaired = columns.iter().filter(|column| !column.0.repaired).filter_map(|column| state(column, step));
+                    @let succeeded = unrepaired.filter(|state| state.status() == StepStatus::Succeeded);
                     tr {
                         th.inner[!step.parent.is_empty()] scope="row" title=(step.step) { (step.step) }
                         @for column in columns {

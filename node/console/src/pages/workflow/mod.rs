@@ -20,18 +20,18 @@ use axum::{
 use maud::{Markup, html};
 use quorus_node_base::clock::{Clock as _, SystemClock};
 use quorus_proto::v1::{self, Metadata, WorkflowVersion};
+use quorus_spec::{report::Results, text};
 use tonic::Status;
 
-use self::runs::Summary;
 pub(super) use self::versions::differences;
 use crate::{
     answer::{Page, Refusal, fingerprint},
-    chart::span,
     graph,
     offer::Permitted,
     params::Params,
     parts::{Tone, badge, icon, missing, web_link, when},
     visitor::Visitor,
+    zone,
 };
 
 /// The tabs: values of the parameter `tab`, and titles.
@@ -105,7 +105,7 @@ fn of_workflow(params: &Params) -> Params {
 fn version_of(visitor: &Visitor, other_parts: &str, runs: &[v1::Run]) -> String {
     let runs: Vec<_> = runs.iter().map(|run| (&run.run_uid, run.sequence)).collect();
     let period = SystemClock.now().0 / OUTDATED_MS;
-    format!("\"{}\"", fingerprint(format!("{} {period} {other_parts} {runs:?}", visitor.name).as_bytes()))
+    format!("\"{}\"", fingerprint(format!("{} {} {period} {other_parts} {runs:?}", visitor.name, zone::name()).as_bytes()))
 }
 
 fn head(params: &Params, shown: &WorkflowVersion, latest: u64, permitted: Permitted) -> Markup {
@@ -142,7 +142,7 @@ fn head(params: &Params, shown: &WorkflowVersion, latest: u64, permitted: Permit
             @if let Some(pause) = &shown.paused {
                 p class="unsure" {
                     "Paused" @if !pause.reason.is_empty() { ": " bdi { (pause.reason) } } ". Runs that wait: " (shown.parked_runs) ". "
-                    code { "quorus workflows resume " (metadata.name) (quorus_spec::text::namespace_option(params.namespace())) } " lets them begin."
+                    code { "quorus workflows resume " (metadata.name) (text::namespace_option(params.namespace())) } " lets them begin."
                 }
             }
             nav class="tabs" aria-label="Views" {
@@ -178,16 +178,21 @@ async fn overview(visitor: &Visitor, params: &Params, shown: &WorkflowVersion, r
 }
 
 fn figures(params: &Params, runs: &[v1::Run], pending: &v1::ListApprovalsResponse) -> Markup {
-    let (summary, newest) = (Summary::of(runs), &runs[0]);
-    let took = |ms: Option<i64>| ms.map_or_else(|| "–".to_owned(), span);
+    let (results, newest) = (Results::of(runs), &runs[0]);
+    let took = |percent: usize| results.duration(percent).map_or_else(|| "–".to_owned(), text::span);
+    let to_repaired = runs::link(params, params.get("name"), "repaired=true status=succeeded");
     let to_active = runs::link(params, params.get("name"), "status=open");
     html! {
         ul class="facts" {
             li { b { (runs::state_link(params, newest, pending)) } "last run, " (when(newest.started_at.as_ref())) }
-            li { b { (summary.success()) } "succeeded: " (summary.succeeded) " of the last " (summary.decided) }
-            li { b { (took(summary.median_ms)) } "median of successful runs" }
-            li { b { (took(summary.p95_ms)) } "95th percentile" }
-            li { b { a href=(to_active) { (summary.active) } } "active, of the last " (runs.len()) }
+            li {
+                b { (results.success_text().as_deref().unwrap_or("–")) }
+                "succeeded: " (results.good) " of the last " (results.counted())
+                @if let Some(repaired) = results.repaired_text() { a class="repaired" href=(to_repaired) { (repaired) } }
+            }
+            li { b { (took(50)) } "median of successful runs" }
+            li { b { (took(95)) } "95th percentile" }
+            li { b { a href=(to_active) { (runs.iter().filter(|run| run.ended_at.is_none()).count()) } } "active, of the last " (runs.len()) }
         }
     }
 }

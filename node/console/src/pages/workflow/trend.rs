@@ -1,15 +1,19 @@
 //! Charts of the last runs of a workflow over time: how long they took, and how they ended.
 
 use maud::{Markup, html};
-use quorus_proto::v1::Run;
-use quorus_spec::text;
+use quorus_proto::v1::{Run, RunStatus};
+use quorus_spec::{
+    report::{Outcome, Results},
+    text,
+};
 
-use super::runs::{self, Summary, describe, started_ms, took_ms};
+use super::runs::{self, describe, started_ms, took_ms};
 use crate::{
     chart::{exact_span, legend, moment, percent, percentile, time_label, time_step, timestamp},
     pages::runs::state::State,
     params::Params,
     parts::{Tone, run_tone},
+    zone,
 };
 
 /// The time of the runs is divided into at most about this many periods, and has at most about this many ticks.
@@ -18,9 +22,10 @@ const TICKS: i64 = 5;
 /// A duration of more than this many times the 95th percentile is drawn at the top, so that the others stay apart.
 const OUTLIER_TIMES: i64 = 3;
 /// The parts of a bar, from the bottom to the top. The last one has all other runs.
-const RESULTS: [(Tone, &str); 5] = [
+const RESULTS: [(Tone, &str); 6] = [
     (Tone::Bad, "failed"),
     (Tone::Unsure, "need attention"),
+    (Tone::Undone, "repaired"),
     (Tone::Good, "succeeded"),
     (Tone::Quiet, "cancelled"),
     (Tone::Busy, "active"),
@@ -47,7 +52,7 @@ impl Times {
 
     fn ticks(&self) -> Vec<(f64, String)> {
         let step = time_step((self.to_ms - self.from_ms) / TICKS);
-        let times = ((self.from_ms + step - 1) / step..).map(|number| number * step);
+        let times = zone::ticks(self.from_ms, self.to_ms, step).into_iter();
         times.map(|at_ms| (self.place(at_ms), time_label(at_ms, step))).take_while(|(place, _)| *place < 96.0).collect()
     }
 }
@@ -70,7 +75,8 @@ fn frame(ticks: &[(f64, String)], levels: &[String], marks: &Markup) -> Markup {
 /// Draws both charts. `runs` are sorted from the newest to the oldest.
 pub(super) fn view(params: &Params, runs: &[Run]) -> Markup {
     let times = Times::of(runs);
-    let about = format!("last {}, in the order of their start (UTC)", text::plural(runs.len(), "run"));
+    let about = format!("last {}, in the order of their start ({})", text::plural(runs.len(), "run"), zone::name());
+    let about = if runs.iter().any(|run| run.repaired) { format!("{about}, without repaired ones") } else { about };
     let is_there = |(part, _): &(usize, _)| runs.iter().any(|run| result(run) == *part);
     let results_there = RESULTS.into_iter().enumerate().filter(is_there).map(|(_, (tone, words))| (tone.class(), words));
     let cancelled = runs.iter().any(|run| run_tone(run.status()) == Tone::Quiet).then_some(("soft dot", "cancelled"));
@@ -81,7 +87,7 @@ pub(super) fn view(params: &Params, runs: &[Run]) -> Markup {
             (legend([("good dot", "succeeded"), ("bad dot", "failed")].into_iter().chain(cancelled).chain([("median", "median")])))
         }
         section class="card" {
-            h2 { "Results" span class="quiet" { "runs per " (exact_span(times.period_ms)) " (UTC)" } }
+            h2 { "Results" span class="quiet" { "runs per " (exact_span(times.period_ms)) " (" (zone::name()) ")" } }
             (results(params, runs, &times))
             (legend(results_there))
         }
@@ -107,7 +113,7 @@ fn durations(params: &Params, runs: &[Run]) -> Markup {
             line class="version" x1=(percent(place)) x2=(percent(place)) y1="-14" y2="100%" {}
             text class="version" x=(percent(place)) dx="4" y="-6" { "v" (version) }
         }
-        @if let Some(ms) = Summary::of(runs).median_ms { line class="median" x2="100%" y1=(y(ms)) y2=(y(ms)) {} }
+        @if let Some(ms) = Results::of(runs).duration(50).map(|median| median.as_millis() as i64) { line class="median" x2="100%" y1=(y(ms)) y2=(y(ms)) {} }
         @for (run, place, ms) in ended {
             a href=(params.to_run(&run.run_id, &run.run_uid).link("run")) tabindex="-1" {
                 title { (describe(run, State::Status(run.status()))) }
@@ -138,7 +144,10 @@ fn new_versions(runs: &[Run]) -> Vec<(f64, u64)> {
 
 /// The index of a run's part in [`RESULTS`].
 fn result(run: &Run) -> usize {
-    RESULTS.iter().position(|(tone, _)| *tone == run_tone(run.status())).unwrap_or(RESULTS.len() - 1)
+    let own = if Outcome::of(run) == Some(Outcome::Repaired) { Tone::Undone } else { run_tone(run.status()) };
+    // A run that is being compensated is active.
+    let own = if run.status() == RunStatus::Compensating { Tone::Busy } else { own };
+    RESULTS.iter().position(|(tone, _)| *tone == own).unwrap_or(RESULTS.len() - 1)
 }
 
 /// A bar for each period, which leads to its runs.
@@ -157,7 +166,7 @@ fn results(params: &Params, runs: &[Run], times: &Times) -> Markup {
             @let parts = || RESULTS.iter().zip(counts).enumerate().filter(|(_, (_, count))| **count > 0);
             @let words: Vec<_> = parts().map(|(_, ((_, words), count))| format!("{count} {words}")).collect();
             a href=(runs::link(params, params.get("name"), &format!("started>={} started<{}", time(index), time(index + 1)))) tabindex="-1" {
-                title { (text::time(Some(&time(index)))) ": " (words.join(", ")) }
+                title { (zone::time(Some(&time(index)))) ": " (words.join(", ")) }
                 @for (part, ((tone, _), count)) in parts() {
                     rect class=(tone.class()) x=(percent((index as f64 + 0.12) * width)) width=(percent(width * 0.76))
                         y=(percent(100.0 - height(counts[..=part].iter().sum()))) height=(percent(height(*count))) {}
@@ -170,8 +179,6 @@ fn results(params: &Params, runs: &[Run], times: &Times) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use quorus_proto::v1::RunStatus;
-
     use super::{runs::example, *};
 
     const DAY: i64 = 86_400;

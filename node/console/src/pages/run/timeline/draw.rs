@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 use quorus_engine::StepId;
 use quorus_proto::v1::{CompensationState, StepStatus};
-use quorus_spec::text;
+use quorus_spec::{
+    states::{self, Items, Settled},
+    text,
+};
 
 use super::{
     axis::{Axis, merged},
@@ -14,7 +17,7 @@ use super::{
 };
 use crate::{
     chart::{legend, percent, span},
-    graph::Rollback,
+    graph::{Rollback, look_of_rollback},
     pages::run::of_run,
     params::Params,
     parts::{Tone, icon, step_tone},
@@ -46,6 +49,8 @@ fn look(kind: Kind) -> (&'static str, &'static str) {
         Kind::Undo => ("undone", "undo"),
         Kind::Running => ("busy", "running"),
         Kind::Stopped => ("soft", "stopped"),
+        Kind::Redriven => ("good hollow", "redriven"),
+        Kind::Settled => ("soft hollow", "failed, settled"),
         Kind::Failed => ("bad", "failed"),
     }
 }
@@ -231,7 +236,7 @@ impl Drawing<'_> {
         let items = self.tree.items(line.row);
         let lanes: Vec<_> = items.chunks(items.len().div_ceil(LANES)).collect();
         let (mut paths, mut dots) = (BTreeMap::<Kind, String>::new(), BTreeMap::new());
-        let has_failed = |item: &&usize| self.tree.rows[**item].status == StepStatus::Failed;
+        let has_failed = |item: &&usize| self.tree.rows[**item].has_failed();
         for (lane, items) in lanes.iter().enumerate() {
             for (kind, begin, end) in self.merge(&items.iter().flat_map(|item| self.bars_in(*item)).collect::<Vec<_>>()) {
                 let width = (end - begin).max(WIDTH_MIN / 2.0);
@@ -245,11 +250,17 @@ impl Drawing<'_> {
         }
         let (failed, height) = (items.iter().filter(has_failed).count(), ITEMS - 12);
         let step = &self.tree.rows[line.row].step;
+        let count = |wanted| {
+            let settled = items.iter().filter_map(|item| self.tree.rows[*item].repaired.as_ref());
+            settled.filter(|(settled, _)| *settled == wanted).count() as u32
+        };
+        let settled = Items { failed: 0, redriven: count(Settled::Redriven), discarded: count(Settled::Discarded) }.settled();
         html! {
             a class="timeline-line timeline-items" href=(self.view.with("tab", "").with("items", step).with("step", step).link("run")) {
                 span data-depth=(line.depth.min(5)) {
                     span { (text::plural(items.len(), "item")) }
                     @if failed > 0 { span class="bad" { (failed) " failed" } }
+                    @if !settled.is_empty() { small class="soft" { (settled) } }
                     @if failed > FAILED_ITEMS_MAX { small class="soft" { "the first " (FAILED_ITEMS_MAX) " follow" } }
                 }
                 svg height=(ITEMS) aria-hidden="true" {
@@ -313,14 +324,17 @@ fn state(row: &Row, has_failed_items: bool) -> (Tone, String) {
         (Rollback::None, CompensationState::Running | CompensationState::Incomplete) => Rollback::Incomplete,
         (rollback, _) => rollback,
     };
-    if let Some((tone, words)) = rollback.look().filter(|_| row.status == StepStatus::Succeeded) {
+    if let Some((tone, words)) = look_of_rollback(rollback).filter(|_| row.status == StepStatus::Succeeded) {
         return (tone, words.to_owned());
+    }
+    if let Some((_, look)) = &row.repaired {
+        return (look.tone, look.words.clone());
     }
     match row.bars.last().map(|bar| (bar.kind, bar.to_ms)) {
         _ if row.step.is_empty() => (Tone::Paused, "waiting".to_owned()),
         _ if has_failed_items && row.status == StepStatus::Succeeded => (Tone::Unsure, "succeeded, but items failed".to_owned()),
-        Some((Kind::Approval, None)) => (Tone::Approval, "waits for approval".to_owned()),
-        _ => (step_tone(row.status), text::step_status(row.status).replace('_', " ")),
+        Some((Kind::Approval, None)) => (Tone::Approval, states::WAITS_FOR_APPROVAL.to_owned()),
+        _ => (step_tone(row.status), states::step_status(row.status, "")),
     }
 }
 

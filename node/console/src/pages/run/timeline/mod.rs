@@ -65,6 +65,7 @@ pub(super) async fn view(
     // The states of the run tell nothing about earlier tries.
     if let Some(last) = tries.last_mut() {
         last.roll_back(&Rollbacks::new(run, steps, &last.unlisted()));
+        last.mark_repairs(run);
     }
     Ok(html! { div id="timeline" data-live { (draw::timeline(params, &tries, &plan, &notes, SystemClock.now().0)) } })
 }

@@ -139,6 +139,20 @@ fn of_200_items_the_failed_ones_have_lines_with_their_names() {
     assert!(text.contains("200 items") && text.contains("3 failed") && text.contains("<bdi>&lt;host-60&gt;</bdi>"), "{text}");
     assert_eq!(text.matches("<circle").count(), 3);
     assert!(steps_in(&story.drawn("id=r&step=hosts[70]")).contains(&"hosts[70].scan"), "the selected item is open");
+
+    let settled = |item: &str, repair: v1::ItemRepair| {
+        let state =
+            |step| StepState { step, status: StepStatus::Failed.into(), repair: Some(Box::new(repair.clone())), ..Default::default() };
+        [state(item.to_owned()), state(format!("{item}.scan"))]
+    };
+    let redriven = settled("hosts[59]", v1::ItemRepair { redriven: true, ..Default::default() });
+    let discarded = settled("hosts[119]", v1::ItemRepair { discarded: true, ..Default::default() });
+    let mut tries = story.tries();
+    tries[0].mark_repairs(&v1::Run { steps: [redriven, discarded].concat(), ..Default::default() });
+    let text = draw::timeline(&Params::parse("id=r"), &tries, &story.plan(), &[], 999_000).into_string();
+    assert!(text.contains(">1 failed<") && text.contains("1 redriven, 1 discarded"), "{text}");
+    assert_eq!((text.matches("<circle").count(), text.matches("<rect class=\"bad\"").count()), (1, 1), "{text}");
+    assert_eq!(steps_in(&text), shown, "they keep their lines");
 }
 
 #[test]

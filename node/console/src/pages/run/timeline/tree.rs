@@ -134,7 +134,8 @@ impl<'t> Tree<'t> {
             lines.push(Line { row, depth: depth + 1, shape: Shape::Items, why: "" });
             let mut slowest = children.clone();
             slowest.sort_by_cached_key(|item| self.period(*item).0 - self.period(*item).1);
-            let failed = children.iter().filter(|item| self.rows[**item].status == StepStatus::Failed).take(FAILED_ITEMS_MAX);
+            let open_failures = children.iter().filter(|item| self.rows[**item].has_failed());
+            let failed = open_failures.chain(children.iter().filter(|item| self.rows[**item].repaired.is_some())).take(FAILED_ITEMS_MAX);
             shown.retain(|item, _| open.contains(item));
             shown.extend(slowest.iter().take(SLOW_ITEMS).map(|item| (*item, "slow")));
             shown.extend(children.iter().filter(|item| self.critical.contains(item)).map(|item| (*item, "last")));

@@ -4,13 +4,15 @@ use std::collections::HashMap;
 
 use prost_types::Timestamp;
 use quorus_engine::StepId;
-use quorus_node_request::wire::to_proto::scope_compensation;
 use quorus_proto::v1::{CompensationState, EventType, HistoryEvent, Run, StepState, StepStatus};
-use quorus_spec::text;
+use quorus_spec::{
+    states::{self, Settled, scope_compensation},
+    text,
+};
 
 use crate::{
     chart::ms,
-    graph::{Rollback, compensation_inside},
+    graph::{Look, Rollback, compensation_inside},
     pages::run::rollback::Rollbacks,
 };
 
@@ -36,6 +38,10 @@ pub(super) enum Kind {
     Running,
     /// An attempt that was cancelled, or lost its worker.
     Stopped,
+    /// It failed, and a redrive of its item has succeeded.
+    Redriven,
+    /// It failed, and its item was discarded, or is settled in a way that the node does not know.
+    Settled,
     Failed,
 }
 
@@ -73,6 +79,8 @@ pub(super) struct Row {
     pub(super) status: StepStatus,
     pub(super) attempts: u32,
     pub(super) rollback: Rollback,
+    /// The look of a failed item that is settled, of the failed steps in it, and of a loop whose failures are all redriven.
+    pub(super) repaired: Option<(Settled, Look)>,
     /// How far the steps in a container or an item are undone.
     pub(super) inside: CompensationState,
     /// The sequence of the event that ended it. It orders steps that ended in the same millisecond.
@@ -85,6 +93,11 @@ impl Row {
     /// Begin and end. `end_ms` is the end of the try.
     pub(super) fn period(&self, end_ms: i64) -> (i64, i64) {
         (self.bars.first().map_or(end_ms, |bar| bar.from_ms), self.bars.last().and_then(|bar| bar.to_ms).unwrap_or(end_ms))
+    }
+
+    /// True if it has failed, and is not settled.
+    pub(super) fn has_failed(&self) -> bool {
+        self.status == StepStatus::Failed && self.repaired.is_none()
     }
 
     /// The periods in which it was executed.
@@ -151,6 +164,17 @@ impl Try {
         self.rows.iter().filter(is_unlisted).filter(|row| !is_outdated(row)).map(state).collect()
     }
 
+    /// Marks the rows whose failures are settled, and their failed attempts.
+    pub(super) fn mark_repairs(&mut self, run: &Run) {
+        for (state, settled) in run.steps.iter().filter_map(|state| Some((state, Settled::of(state)?))) {
+            if let Some(row) = self.places.get(&state.step).and_then(|place| self.rows.get_mut(*place)) {
+                row.repaired = Some((settled, Look::of(state, Rollback::None)));
+                let kind = if settled == Settled::Redriven { Kind::Redriven } else { Kind::Settled };
+                row.bars.iter_mut().filter(|bar| bar.kind == Kind::Failed).for_each(|bar| bar.kind = kind);
+            }
+        }
+    }
+
     /// Marks the rows whose success a rollback has changed. The events tell that only of a step's own compensation.
     pub(super) fn roll_back(&mut self, rollbacks: &Rollbacks) {
         for row in self.rows.iter_mut().filter(|row| row.status == StepStatus::Succeeded && row.rollback == Rollback::None) {
@@ -191,7 +215,10 @@ pub(super) fn of_states(run: &Run, states: &[StepState]) -> Try {
             continue;
         }
         let (started_ms, ended_ms) = (time(&state.started_at), time(&state.ended_at).or(time(&run.ended_at)));
-        let words = text::brief(&format!("{} {}", text::step_status(state.status()), text::failure(state.failure.as_ref())), WORDS_MAX);
+        let words = text::brief(
+            &format!("{} {}", states::step_status(state.status(), &state.kind), text::failure(state.failure.as_ref())),
+            WORDS_MAX,
+        );
         let mut open = |at_ms, kind, words: &str| whole.open(&state.step, at_ms, kind, words.to_owned());
         match state.kind.as_str() {
             "group" | "for_each" | "repeat" => open(ready_ms, Kind::Inside, INSIDE),
