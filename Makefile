@@ -106,5 +106,5 @@ budget: setup ## What a step costs in fsyncs, bytes, messages and allocations, b
 	$(if $(WRITE),QUORUS_BUDGET=write) $(CARGO) test $(WORKSPACE) --test budget
 
 .PHONY: bench-peer
-bench-peer: setup ## Quorus beside a peer, alternating rounds, ratios (ARGS="--rounds 5", PROFILE=measure); needs npm
+bench-peer: setup ## Quorus beside a peer, alternating rounds, ratios (ARGS="--rounds 5", ARGS=--steady, PROFILE=measure); needs npm
 	@scripts/bench-peer.sh $(ARGS)

@@ -4,6 +4,7 @@
 # peer can't be installed, this script says so and succeeds.
 #
 #   scripts/bench-peer.sh                                   three rounds with 1, 64, 256 and 1024 clients, the build of `make dist`
+#   scripts/bench-peer.sh --steady                          three rounds of ten minutes with 256 clients, payloads and removal of ended runs
 #   PROFILE=measure scripts/bench-peer.sh --rounds 1 --concurrency 16
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

@@ -49,6 +49,7 @@ if [[ ${PGO:-} != last || ! -f $counts/node.profdata ]]; then
     train mixed --runs 3000 --concurrency 128
     train fanout --runs 4 --items 2000
     train waiting --parked 10000 --parking 128 --runs 1000 --concurrency 16
+    train steady --periods 2 --period 10 --retention 5
     "$tools/llvm-profdata" merge --output "$counts/node.profdata" "$counts/raw"
     rm -r "$counts/raw"
 fi

@@ -73,7 +73,7 @@ pub(crate) struct Spread {
 
 impl Spread {
     /// None if the figure is absent in a round.
-    fn of(figures: impl Iterator<Item = Option<f64>>) -> Option<Self> {
+    pub(crate) fn of(figures: impl Iterator<Item = Option<f64>>) -> Option<Self> {
         let mut figures = figures.collect::<Option<Vec<_>>>()?;
         figures.sort_by(f64::total_cmp);
         Some(Self { median: *figures.get(figures.len() / 2)?, least: *figures.first()?, most: *figures.last()? })
@@ -151,7 +151,7 @@ async fn points(configuration: &Configuration, growth: &Growth, curve: Curve) ->
         let workload = match curve {
             Curve::History => Workload::repeat(*at, queue),
             Curve::Steps => Workload::chain(*at, queue),
-            Curve::Payload => Workload::relay(STEPS, *at, queue),
+            Curve::Payload => Workload::relay(STEPS, (growth.shape, *at), queue),
             Curve::Parked | Curve::Shards => Workload::chain(STEPS, queue),
         };
         let (own, mut target) = cluster(configuration, growth, curve, *at).await?;

@@ -21,7 +21,7 @@ pub(crate) struct Load {
     pub(crate) clients: Clients,
     /// The workflows. Consecutive runs use them in turn.
     pub(crate) workflows: Vec<Applied>,
-    /// The input of every run.
+    /// Each run has an input like this one.
     pub(crate) input: Option<Payload>,
     /// The prefix of all run ids. The number of the run follows.
     pub(crate) prefix: String,
@@ -51,7 +51,7 @@ impl Load {
             workflow: workflow.name.clone(),
             workflow_version: workflow.version,
             run_id: run_id.to_owned(),
-            input: self.input.clone(),
+            input: self.input.as_ref().map(crate::payload::like),
             min_revision: workflow.revision,
             summary_only: self.wait,
             request_id: run_id.to_owned(),

@@ -5,11 +5,12 @@
 //!   explains each figure.
 //! - `session.rs` executes the tool from the options to the result. `target.rs` is the cluster
 //!   under load: one that the tool starts, or one that exists.
-//! - `workload.rs` defines the workflows; `random.rs` draws random plans; `pace.rs` decides when
-//!   runs start, and measures their latencies.
+//! - `workload.rs` defines the workflows; `random.rs` draws random plans, and `payload.rs` random values;
+//!   `pace.rs` decides when runs start, and measures their latencies.
 //! - `phase.rs` is one measurement; `load.rs` executes one run in it. `waiting.rs` and
 //!   `failover.rs` are the workloads that need more than one measurement.
-//! - `growth.rs` measures the same load while one quantity grows; `plot.rs` draws the curves.
+//! - `growth.rs` measures the same load while one quantity grows, and `steady.rs` while time passes;
+//!   `plot.rs` draws the curves.
 //! - `clients.rs` has the connections; `worker.rs` executes the tasks, and measures the time
 //!   between steps.
 //! - `observed.rs` turns on what people use to observe runs, to measure its cost.
@@ -31,11 +32,13 @@ mod load;
 mod nodes;
 mod observed;
 mod pace;
+mod payload;
 mod phase;
 mod plot;
 mod random;
 mod report;
 mod session;
+mod steady;
 mod target;
 mod waiting;
 mod worker;

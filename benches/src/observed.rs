@@ -12,11 +12,12 @@ const NAME: &str = "bench";
 const RECEIVER: &str = "http://127.0.0.1:9";
 
 /// Applies both to the cluster. `workflows` are those of the load.
-pub(crate) async fn apply(client: &Client, workflows: &[Applied]) -> anyhow::Result<()> {
+pub(crate) async fn apply(client: &Client, namespace: &str, workflows: &[Applied]) -> anyhow::Result<()> {
     let (api_version, metadata) = ("quorus/v1".to_owned(), v1::Metadata { name: NAME.to_owned(), ..v1::Metadata::default() });
+    let in_namespace = v1::Metadata { namespace: namespace.to_owned(), ..metadata.clone() };
     let workflows = workflows.iter().map(|applied| applied.name.clone()).collect();
     let spec = v1::SloSpec { workflows, objective: 99.0, ..v1::SloSpec::default() };
-    let slo = v1::Slo { api_version: api_version.clone(), kind: "Slo".to_owned(), metadata: Some(metadata.clone()), spec: Some(spec) };
+    let slo = v1::Slo { api_version: api_version.clone(), kind: "Slo".to_owned(), metadata: Some(in_namespace), spec: Some(spec) };
     client.apply_slo(v1::ApplySloRequest { slo: Some(slo), principal: None }).await.context("applying the objective")?;
 
     let events = [NotifierEvent::Failed, NotifierEvent::Late, NotifierEvent::NeedsAttention, NotifierEvent::ApprovalWaits];

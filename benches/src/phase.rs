@@ -70,9 +70,9 @@ impl Ready {
     ) -> anyhow::Result<Self> {
         let options = &configuration.options;
         let clients = Clients::new(target.endpoints(), &configuration.namespace, at_a_time, options.connections)?;
-        let workflows = workload.apply(clients.of(0)).await?;
+        let workflows = workload.apply(clients.of(0), &configuration.namespace).await?;
         if options.observed {
-            observed::apply(clients.of(0), &workflows).await?;
+            observed::apply(clients.of(0), &configuration.namespace, &workflows).await?;
         }
         let prefix = format!("bench-{}-", &uuid::Uuid::new_v4().simple().to_string()[..8]);
         let clock = Arc::new(StepClock::new(&prefix, workload.clone(), runs)?);
@@ -93,15 +93,17 @@ impl Ready {
             let load = load.clone();
             async move { load.run(turn).await }
         };
-        let worker_failed = async {
-            match &mut self.working {
-                Some(working) => working.failed().await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             outcome = pace::drive(pace, numbers, bar, run) => outcome,
-            error = worker_failed => Err(error),
+            error = self.worker_failed() => Err(error),
+        }
+    }
+
+    /// Waits until the worker of this process fails. Without one, this never ends.
+    pub(crate) async fn worker_failed(&mut self) -> anyhow::Error {
+        match &mut self.working {
+            Some(working) => working.failed().await,
+            None => std::future::pending().await,
         }
     }
 

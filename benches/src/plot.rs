@@ -18,6 +18,8 @@ const LEFT: f64 = 62.0;
 const RIGHT: f64 = 24.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 50.0;
+/// With more points than this, only some of them have a label.
+const LABELS_MAX: usize = 10;
 const PANELS_IN_A_ROW: usize = 2;
 /// The colour and the dashes of each line. The dashes are for readers who can't distinguish the
 /// colours.
@@ -92,7 +94,7 @@ impl Plot {
         }
         // The first and the last point have half a step of space beside them.
         let place = |index: usize| LEFT + (right - LEFT) * (index as f64 + 0.5) / self.places.len().max(1) as f64;
-        for (index, at) in self.places.iter().enumerate() {
+        for (index, at) in self.places.iter().enumerate().step_by(self.places.len().div_ceil(LABELS_MAX).max(1)) {
             let (x, y, text) = (place(index), bottom + 18.0, number_text(*at as f64, 1.0));
             let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\">{text}</text>");
         }

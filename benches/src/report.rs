@@ -123,11 +123,14 @@ impl Table for Report<'_> {
                 row(out, format_args!("node {}", node.address), format_args!("{:+.1} MiB, {each:.2} KiB a run", *more as f64 / MEBIBYTE))?;
             }
             measured(&self.measured, out)?;
-            let Lists { runs, open, count, approvals } = lists_ms;
+            let Lists { runs, open, count, approvals, by_id, by_word } = lists_ms;
             row(
                 out,
                 "lists",
-                format_args!("runs {runs:.1} ms, open runs {open:.1} ms, their count {count:.1} ms, approvals {approvals:.1} ms"),
+                format_args!(
+                    "runs {runs:.1} ms, open runs {open:.1} ms, their count {count:.1} ms, approvals {approvals:.1} ms, \
+                     a search by id {by_id:.1} ms, by a word {by_word:.1} ms"
+                ),
             )?;
             if let Some(seconds) = restart_seconds {
                 row(out, "restart", format_args!("{seconds:.2} s until all nodes were ready"))?;
@@ -223,7 +226,7 @@ fn summary(Summary { p50, p90, p99, p999, max, .. }: Summary) -> String {
     format!("p50 {p50:.2} ms, p90 {p90:.2}, p99 {p99:.2}, p99.9 {p999:.2}, max {max:.2}")
 }
 
-fn row(out: &mut impl Write, name: impl std::fmt::Display, text: impl std::fmt::Display) -> io::Result<()> {
+pub(crate) fn row(out: &mut impl Write, name: impl std::fmt::Display, text: impl std::fmt::Display) -> io::Result<()> {
     writeln!(out, "{:<22} {text}", name.to_string())
 }
 

@@ -4,6 +4,7 @@
 //! the waiting runs that it started on another cluster. A second Ctrl-C shortens this: the nodes
 //! are killed, and an error message names the runs that may still wait.
 
+use crate::steady;
 use std::{
     io::{self, Write as _},
     path::Path,
@@ -77,6 +78,14 @@ pub(crate) async fn run(configuration: Configuration) -> anyhow::Result<()> {
         let served = serve(&configuration, &target).await;
         target.stop().await;
         return served;
+    }
+    if let Work::Steady(options) = &configuration.options.work {
+        let held = tokio::select! {
+            held = steady::run(&configuration, options, machine, &mut target) => held,
+            () = ended() => Err(Interrupted.into()),
+        };
+        target.stop().await;
+        return report::print(&configuration, &held?);
     }
     let mut parking = None;
     let result = tokio::select! {
@@ -166,7 +175,7 @@ async fn work<'a>(
             return Ok(Report { configuration, machine, cluster, measured, gap_ms, events, waited: None });
         }
         // The caller has handled these subcommands already.
-        Work::Growth(_) | Work::Worker | Work::Repeat { .. } => bail!("this subcommand makes no load"),
+        Work::Growth(_) | Work::Steady(_) | Work::Worker | Work::Repeat { .. } => bail!("this subcommand makes no load"),
     };
     let measured = phase.measure(configuration, target).await?;
     Ok(Report { configuration, machine, cluster, measured, gap_ms: None, events: Vec::new(), waited: None })

@@ -103,6 +103,11 @@ impl Target {
         }
     }
 
+    /// The data folders of the nodes. Empty unless this tool started them.
+    pub(crate) fn folders(&self) -> Vec<PathBuf> {
+        self.own.iter().flat_map(|own| own.cluster.ids().into_iter().map(|id| own.cluster.data_of(id))).collect()
+    }
+
     /// The cluster that this tool started. Only its nodes may be stopped or killed.
     pub(crate) fn own(&mut self) -> Option<&mut Cluster> {
         self.own.as_mut().map(|own| &mut own.cluster)

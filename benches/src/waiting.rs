@@ -63,6 +63,10 @@ pub(crate) struct Lists {
     pub(crate) count: f64,
     /// The first page of steps that wait for an approval.
     pub(crate) approvals: f64,
+    /// A search for the oldest run by the beginning of its id, through all pages.
+    pub(crate) by_id: f64,
+    /// The same by a word, which reads the whole list.
+    pub(crate) by_word: f64,
 }
 
 /// The load with waiting runs, compared with the same load without them.
@@ -104,7 +108,19 @@ impl Parking {
         let filter = || "status=open".to_owned();
         let open = || ListRunsRequest { filter: filter(), ..Default::default() };
         let count = || CountRunsRequest { filter: filter(), max: u64::MAX, ..Default::default() };
+        let oldest = self.ready.load.run_id(0);
+        let search = |filter: String| async move {
+            let mut request = ListRunsRequest { filter, ..Default::default() };
+            loop {
+                request.page_token = client.list_runs(request.clone()).await?.next_page_token;
+                if request.page_token.is_empty() {
+                    return Ok(());
+                }
+            }
+        };
         Ok(Lists {
+            by_id: median_ms(|| search(format!("id={oldest}*"))).await?,
+            by_word: median_ms(|| search(oldest.clone())).await?,
             runs: median_ms(|| async { client.list_runs(ListRunsRequest::default()).await.map(drop) }).await?,
             open: median_ms(|| async { client.list_runs(open()).await.map(drop) }).await?,
             count: median_ms(|| async { client.count_runs(count()).await.map(drop) }).await?,

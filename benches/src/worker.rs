@@ -103,9 +103,8 @@ impl Working {
                 let execute = execute.clone();
                 async move {
                     execute(context.task());
-                    // A task returns its input, which goes on to the next step. Most tasks have no
-                    // input.
-                    Ok(context.task().input.clone().map_or_else(|| Output::from(()), Output::from))
+                    // Most tasks have no input, and no output.
+                    Ok(context.task().input.as_ref().map(crate::payload::like).map_or_else(|| Output::from(()), Output::from))
                 }
             });
         let key = std::env::var(KEY).ok().filter(|key| !key.trim().is_empty());

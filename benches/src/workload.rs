@@ -1,11 +1,11 @@
 //! The workflows of each load, and which tasks of a run wait for each other.
 
 use anyhow::Context as _;
-use quorus_bench_options::{Fanout, Mixed, WaitsFor};
+use quorus_bench_options::{Fanout, Mixed, Shape, WaitsFor};
 use quorus_proto::v1::{self, step::Kind};
 use quorus_sdk::Client;
 
-use crate::random;
+use crate::{payload, random};
 
 /// The type of all tasks.
 pub(crate) const TASK_TYPE: &str = "bench";
@@ -18,7 +18,7 @@ const FAR_AWAY_SECONDS: i64 = 30 * 24 * 3_600;
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
     plans: Vec<Plan>,
-    /// The input of every run.
+    /// Each run has an input like this one.
     input: Option<v1::Payload>,
 }
 
@@ -49,9 +49,8 @@ impl Workload {
         Self::single(format!("bench-chain-{count}"), steps, count, before)
     }
 
-    /// The same tasks with a text of `bytes` bytes. Each step receives it from the step before, and
-    /// passes it to the next one.
-    pub(crate) fn relay(count: usize, bytes: usize, queue: &str) -> Self {
+    /// The same tasks with values of `bytes` bytes. Each step receives the output of the step before.
+    pub(crate) fn relay(count: usize, (shape, bytes): (Shape, usize), queue: &str) -> Self {
         let mut relay = Self::chain(count, queue);
         for plan in &mut relay.plans {
             let spec = plan.workflow.spec.get_or_insert_default();
@@ -61,9 +60,16 @@ impl Workload {
             }
             plan.workflow.metadata.get_or_insert_default().name = format!("bench-relay-{count}");
         }
-        // Two of the bytes are the quotes.
-        let text = format!("\"{}\"", "x".repeat(bytes.saturating_sub(2)));
-        Self { input: Some(v1::Payload { data: text.into(), encoding: "json".to_owned() }), ..relay }
+        Self { input: Some(payload::random(shape, bytes)), ..relay }
+    }
+
+    /// The same workflows, whose ended runs are removed after this time.
+    pub(crate) fn kept_for(mut self, seconds: usize) -> Self {
+        for plan in &mut self.plans {
+            plan.workflow.spec.get_or_insert_default().retention = Some(prost_types::Duration { seconds: seconds as i64, nanos: 0 });
+            plan.workflow.metadata.get_or_insert_default().name.push_str("-removed");
+        }
+        self
     }
 
     /// One task that is repeated `count` times: a small plan with a long history.
@@ -132,7 +138,7 @@ impl Workload {
         Self { plans: vec![Plan { workflow: workflow(name, steps), tasks, before }], input: None }
     }
 
-    /// The input of every run.
+    /// Each run has an input like this one.
     pub(crate) fn input(&self) -> Option<v1::Payload> {
         self.input.clone()
     }
@@ -157,13 +163,13 @@ impl Workload {
         self.plans.get(number % self.plans.len().max(1))
     }
 
-    /// Applies the workflows to the cluster.
-    pub(crate) async fn apply(&self, client: &Client) -> anyhow::Result<Vec<Applied>> {
+    /// Applies the workflows to a namespace of the cluster.
+    pub(crate) async fn apply(&self, client: &Client, namespace: &str) -> anyhow::Result<Vec<Applied>> {
         let mut applied = Vec::new();
         for plan in &self.plans {
             let name = plan.workflow.metadata.as_ref().map(|metadata| metadata.name.clone()).unwrap_or_default();
             let definition = Some(v1::apply_workflow_request::Definition::Workflow(plan.workflow.clone()));
-            let request = v1::ApplyWorkflowRequest { definition, ..Default::default() };
+            let request = v1::ApplyWorkflowRequest { definition, namespace: namespace.to_owned(), ..Default::default() };
             let answer = client.apply_workflow(request).await.with_context(|| format!("applying the workflow {name}"))?;
             let version = answer.workflow.map_or(0, |workflow| workflow.version);
             applied.push(Applied { name, version, revision: answer.revision });
@@ -228,7 +234,7 @@ mod tests {
 
     #[test]
     fn each_step_of_a_relay_takes_what_the_one_before_gave() {
-        let relay = Workload::relay(3, 10, "q");
+        let relay = Workload::relay(3, (Shape::Text, 10), "q");
         let with: Vec<_> = steps(&relay).into_iter().map(|step| step.with.unwrap().json).collect();
         assert_eq!(with, [r#""${input}""#, r#""${steps.s0.output}""#, r#""${steps.s1.output}""#]);
         assert_eq!(relay.input().unwrap().data.len(), 10);

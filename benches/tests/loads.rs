@@ -132,7 +132,7 @@ fn the_load_on_top_of_waiting_runs_is_compared_with_the_load_without() {
         let compared = &result["compared"];
         assert!(compared["step_rate"].is_f64() && compared["step_latency_p50"].is_f64(), "{compared}");
         assert_eq!(compared["rss_bytes_more"].as_array().unwrap().len(), 1);
-        for list in ["runs", "open", "count", "approvals"] {
+        for list in ["runs", "open", "count", "approvals", "by_id", "by_word"] {
             assert!(result["lists_ms"][list].as_f64().unwrap() > 0.0, "{list}: {result}");
         }
         assert!(result["restart_seconds"].as_f64().unwrap() > 0.0, "the nodes were ready again: {result}");
@@ -159,6 +159,21 @@ fn what_grows_has_a_point_for_each_size_and_a_plot() {
         let plot = folder.path().join(format!("growth-{}.svg", curve["curve"].as_str().unwrap()));
         assert!(std::fs::read_to_string(plot).unwrap().ends_with("</svg>\n"));
     }
+}
+
+#[test]
+fn a_steady_load_goes_on_until_runs_are_removed_as_fast_as_they_start() {
+    let plot = tempfile::NamedTempFile::new().unwrap();
+    let load = "--periods 4 --period 2 --retention 1 --concurrency 2 --steps 2 --payload 600 --shape object -n team --observed";
+    let result = result(&format!("steady {ONE} {load} --quiet --plot {}", plot.path().display()));
+    let periods = result["periods"].as_array().unwrap();
+    assert!((4..=12).contains(&periods.len()) && (result["is_steady"] == true || periods.len() == 12), "{result}");
+    let (last, runs) = (periods.last().unwrap(), periods.iter().map(|period| period["runs"].as_u64().unwrap()).sum::<u64>());
+    assert!(last["stored_runs"].as_u64().unwrap() < runs, "{result}");
+    assert!(last["rss_bytes"]["median"].as_f64().unwrap() > 0.0 && last["disk_bytes"]["median"].as_f64().unwrap() > 0.0, "{last}");
+    assert_eq!(count(&result["lone_run_latency_ms"]), 30);
+    assert!(count(&result["run_latency_at_a_third_ms"]) > 0 && result["against_first_period"].is_f64(), "{result}");
+    assert!(std::fs::read_to_string(plot).unwrap().contains("stored runs"));
 }
 
 #[test]

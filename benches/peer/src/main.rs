@@ -6,11 +6,13 @@
 //! - `peer.rs` starts a cluster of the peer; `service.rs` is the service that the peer calls;
 //!   `load.rs` has the clients of the peer.
 //! - `ours.rs` starts the cluster, the worker and the clients of Quorus.
+//! - `steady.rs` has the options and the figures of the long load; `payload.rs` has its values for the peer.
 //! - `process.rs` has child processes that end with this process; `report.rs` has ratios, the table
 //!   and the JSON.
 //!
 //! Both systems have three nodes, sync every record on a quorum, and use one process for the clients and one for the
-//! work. Both execute the same number of runs. Quorus has its default settings, and the peer [`PARTITIONS`] partitions.
+//! work. Both execute the same number of runs or, in the long load, work for the same time. Quorus has its default
+//! settings, and the peer [`PARTITIONS`] partitions.
 //! Invariant: every run in a figure succeeded. A run that fails ends the comparison with an error.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -18,10 +20,12 @@
 mod compare;
 mod load;
 mod ours;
+mod payload;
 mod peer;
 mod process;
 mod report;
 mod service;
+mod steady;
 
 use std::{net::SocketAddr, process::ExitCode};
 

@@ -1,10 +1,13 @@
 //! The peer: three nodes with settings as in production (replication 2 of 3, synced write-ahead
 //! logs), and the service that they call.
 
-use std::{path::Path, process::Stdio};
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use anyhow::Context as _;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::{
@@ -13,19 +16,27 @@ use crate::{
 };
 
 const NODES: usize = 3;
+/// How often the peer looks for expired runs within one retention. Its default is once an hour,
+/// which would remove nothing during a load.
+const CLEANUPS: u32 = 6;
 
 /// A running cluster of the peer with its service.
 #[derive(Debug)]
 pub(crate) struct Peer {
     nodes: Vec<Process>,
     service: Process,
+    /// The HTTP address for administration of the first node.
+    admin: String,
+    /// The data folder of each node.
+    pub(crate) folders: Vec<PathBuf>,
     /// The HTTP addresses to which clients send their calls.
     pub(crate) ingresses: Vec<String>,
 }
 
 impl Peer {
     /// Starts the nodes and the service, and waits until every node can call the service.
-    pub(crate) async fn start(server: &Path, folder: &Path) -> anyhow::Result<Self> {
+    /// `retention` is in seconds; without it, the peer keeps ended runs for its default of a day.
+    pub(crate) async fn start(server: &Path, folder: &Path, retention: Option<u32>) -> anyhow::Result<Self> {
         let ports = free_ports(NODES * 3 + 1)?;
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
         let (own, rest) = ports.split_at(NODES);
@@ -33,7 +44,7 @@ impl Peer {
         let (admin, rest) = rest.split_at(NODES);
         let service_port = *rest.first().context("a port for the service")?;
         let addresses = serde_json::to_string(&own.iter().map(url).collect::<Vec<_>>())?;
-        let mut nodes = Vec::new();
+        let (mut nodes, mut folders) = (Vec::new(), Vec::new());
         for (index, ((own, ingress), admin)) in own.iter().zip(ingress).zip(admin).enumerate() {
             let name = format!("peer-{}", index + 1);
             let data = folder.join(&name);
@@ -60,22 +71,30 @@ impl Peer {
             ] {
                 command.env(format!("RESTATE_{variable}"), value);
             }
+            if let Some(seconds) = retention {
+                command.env("RESTATE_DEFAULT_JOURNAL_RETENTION", format!("{seconds}s"));
+                // The status and the result of a run are kept for this time, even if the client sends no idempotency key.
+                command.env("RESTATE_DEFAULT_IDEMPOTENCY_RETENTION", format!("{seconds}s"));
+                command.env("RESTATE_WORKER__CLEANUP_INTERVAL", format!("{}s", seconds.div_ceil(CLEANUPS)));
+            }
             command.env("RESTATE_BASE_DIR", &data);
+            folders.push(data);
             nodes.push(Process::start(&name, &mut command, &folder.join(format!("{name}.log")))?);
         }
         let this = std::env::current_exe().context("finding this program")?;
         let mut command = Command::new(this);
         command.args(["service", "--listen", &format!("127.0.0.1:{service_port}")]).stdout(Stdio::null());
         let service = Process::start("the service", &mut command, &folder.join("service.log"))?;
-        let mut peer = Self { nodes, service, ingresses: ingress.iter().map(url).collect() };
-        peer.register(&admin.iter().map(url).collect::<Vec<_>>(), &url(&service_port)).await?;
+        let admin = url(admin.first().context("a node for administration")?);
+        let mut peer = Self { nodes, service, admin, folders, ingresses: ingress.iter().map(url).collect() };
+        peer.register(&url(&service_port)).await?;
         Ok(peer)
     }
 
     /// Registers the service with the peer, and waits until every node can call it.
-    async fn register(&mut self, admins: &[String], service: &str) -> anyhow::Result<()> {
+    async fn register(&mut self, service: &str) -> anyhow::Result<()> {
         let client = reqwest::Client::builder().no_proxy().timeout(std::time::Duration::from_secs(5)).build()?;
-        let admin = admins.first().context("a node for administration")?;
+        let admin = &self.admin;
         let registered = || async {
             let answer = client.post(format!("{admin}/deployments")).json(&json!({ "uri": service })).send().await;
             answer.is_ok_and(|answer| answer.status().is_success())
@@ -94,6 +113,19 @@ impl Peer {
     /// Fails if a node or the service has ended by itself.
     pub(crate) fn must_live(&mut self) -> anyhow::Result<()> {
         self.nodes.iter_mut().chain([&mut self.service]).try_for_each(Process::must_live)
+    }
+
+    /// The number of runs that the peer has, open or ended.
+    pub(crate) async fn stored_runs(&self, client: &reqwest::Client) -> anyhow::Result<usize> {
+        let query = json!({ "query": "SELECT count(*) AS runs FROM sys_invocation_status" });
+        let request = client.post(format!("{}/query", self.admin)).header("accept", "application/json").json(&query);
+        let answer: Value = request.send().await?.error_for_status()?.json().await?;
+        Ok(answer["rows"][0]["runs"].as_u64().with_context(|| format!("the answer has no count: {answer}"))?.try_into()?)
+    }
+
+    /// The process ids of the nodes.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().filter_map(Process::pid).collect()
     }
 
     /// The resident memory of each node. None where the system does not tell it.

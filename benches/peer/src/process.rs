@@ -79,6 +79,12 @@ pub(crate) fn rss_bytes(pid: u32) -> Option<u64> {
     Some(kibibytes * 1024)
 }
 
+/// The size of all files below a folder. A file that a node deletes meanwhile is not counted.
+pub(crate) fn bytes_in(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.metadata().ok().map(|file| if file.is_dir() { bytes_in(&entry.path()) } else { file.len() })).sum()
+}
+
 /// The child processes that the main thread of a process started.
 pub(crate) fn children(pid: u32) -> Vec<u32> {
     let text = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde::{Serialize, Serializer, ser::SerializeStruct as _};
 
-use crate::{compare::Args, load::Load};
+use crate::{compare::Args, load::Load, steady::Held};
 
 /// The system that a figure belongs to, and how that system executed the steps.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -19,6 +19,10 @@ pub(crate) enum Side {
 }
 
 impl Side {
+    pub(crate) fn system(self) -> &'static str {
+        if self == Self::Quorus { "quorus" } else { "peer" }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Quorus => "dispatched tasks",
@@ -66,7 +70,7 @@ impl Measured {
     /// Creates the measurement, and prints it to standard error for people who wait.
     pub(crate) fn told(round: u32, side: Side, sample: Sample, rss_bytes: Vec<Option<u64>>) -> Self {
         let Sample { concurrency, steps_per_second, step_p50_ms, .. } = sample;
-        let whose = if side == Side::Quorus { "quorus" } else { "peer" };
+        let whose = side.system();
         eprintln!(
             "round {round}  {whose:<6}  {:<24}  {concurrency:>5} clients  {steps_per_second:>7.0} steps/s  p50 {step_p50_ms:.2} ms a step",
             side.name()
@@ -84,7 +88,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    fn of(mut values: Vec<f64>) -> Option<Self> {
+    pub(crate) fn of(mut values: Vec<f64>) -> Option<Self> {
         values.sort_by(f64::total_cmp);
         let (min, max) = (*values.first()?, *values.last()?);
         let middle = values.len() / 2;
@@ -114,18 +118,25 @@ pub(crate) struct Report<'a> {
     /// True if Quorus was built without optimisation. The peer never is, so the ratios mean nothing
     /// then.
     pub(crate) debug_build: bool,
+    /// Of a long load, these are the figures of the second half.
     pub(crate) samples: Vec<Measured>,
+    /// Empty in the short comparison.
+    pub(crate) long_loads: Vec<Held>,
 }
 
 impl Serialize for Report<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut report = serializer.serialize_struct("Report", 6)?;
+        let mut report = serializer.serialize_struct("Report", if self.long_loads.is_empty() { 6 } else { 8 })?;
         report.serialize_field("configuration", self.args)?;
         report.serialize_field("cpus", &self.cpus)?;
         report.serialize_field("load_average_before", &self.load_average_before)?;
         report.serialize_field("debug_build", &self.debug_build)?;
         report.serialize_field("ratios", &self.ratios())?;
         report.serialize_field("samples", &self.samples)?;
+        if !self.long_loads.is_empty() {
+            report.serialize_field("first_period_ratios", &self.first_periods().ratios())?;
+            report.serialize_field("long_loads", &self.long_loads)?;
+        }
         report.end()
     }
 }
@@ -139,7 +150,14 @@ impl<'a> Report<'a> {
             load_average_before: load.and_then(|text| text.split_whitespace().next()?.parse().ok()),
             debug_build: false,
             samples: Vec::new(),
+            long_loads: Vec::new(),
         }
+    }
+
+    /// A report whose samples are the first periods of the long loads.
+    fn first_periods(&self) -> Self {
+        let measured = |held: &Held| Measured { round: held.round, side: held.side, sample: held.first_period, rss_bytes: Vec::new() };
+        Self { samples: self.long_loads.iter().map(measured).collect(), long_loads: Vec::new(), ..*self }
     }
 
     /// The ratios at each concurrency. Only figures of the same round are divided, because other
@@ -179,8 +197,20 @@ impl<'a> Report<'a> {
         Spread::of(values).map_or(f64::NAN, |spread| spread.median)
     }
 
-    /// The result as a table for people.
+    /// The result as tables for people.
     pub(crate) fn table(&self) -> String {
+        let mut text: String = self.long_loads.iter().map(|held| held.table() + "\n").collect();
+        if !self.long_loads.is_empty() {
+            text += &format!("the first period\n{}\nthe second half\n", self.first_periods().ratio_table());
+        }
+        text += &self.ratio_table();
+        if self.debug_build {
+            text.push_str("\nremark: our programs were built without optimisation, the peer's were not: these ratios say nothing\n");
+        }
+        text
+    }
+
+    fn ratio_table(&self) -> String {
         let mut text = String::new();
         let spread = |Spread { median, min, max }: Spread| format!("{median:.2} [{min:.2}-{max:.2}]");
         let mut line = |cells: [String; 6]| {
@@ -202,9 +232,6 @@ impl<'a> Report<'a> {
                 spread(step_p50),
             ]);
         }
-        if self.debug_build {
-            text.push_str("\nremark: our programs were built without optimisation, the peer's were not: these ratios say nothing\n");
-        }
         text
     }
 }
@@ -214,11 +241,17 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::steady::tests::held;
 
     #[derive(Parser)]
     struct Cli {
         #[command(flatten)]
         args: Args,
+    }
+
+    fn args(more: &str) -> Result<Args, clap::Error> {
+        let line = format!("x --server s --server-version 1 --quorus-bench q --folder f --out o {more}");
+        Cli::try_parse_from(line.split_whitespace()).map(|cli| cli.args)
     }
 
     fn measured(round: u32, side: Side, seconds: f64, run_p50_ms: f64) -> Measured {
@@ -228,9 +261,8 @@ mod tests {
 
     #[test]
     fn ratios_are_taken_within_rounds_and_have_a_spread() {
-        let line = "x --server s --server-version 1 --quorus-bench q --folder f --out o";
-        let cli = Cli::parse_from(line.split(' '));
-        let mut report = Report::begin(&cli.args);
+        let args = args("").unwrap();
+        let mut report = Report::begin(&args);
         report.samples = vec![
             measured(1, Side::PeerCall, 8.0, 40.0),
             measured(1, Side::Quorus, 2.0, 10.0),
@@ -245,6 +277,34 @@ mod tests {
         let table = report.table();
         assert!(table.contains("calls of another service") && table.contains("3.00 [2.00-4.00]"), "{table}");
         assert_eq!(serde_json::to_value(&report).unwrap()["ratios"][0]["steps_per_second"]["median"], 3.0);
+    }
+
+    #[test]
+    fn the_short_comparison_has_nothing_of_the_long_load() {
+        let json = serde_json::to_value(Report::begin(&args("").unwrap())).unwrap();
+        let fields: Vec<_> = json.as_object().unwrap().keys().collect();
+        assert_eq!(fields, ["configuration", "cpus", "load_average_before", "debug_build", "ratios", "samples"]);
+        assert_eq!(json["configuration"]["concurrency"], serde_json::json!([1, 64, 256, 1_024]));
+        assert!(json["configuration"].get("long_load").is_none());
+        assert!(args("--payload 16").is_err() && args("--steady --periods 1").is_err());
+    }
+
+    #[test]
+    fn a_long_load_has_ratios_for_its_first_period_and_its_second_half() {
+        let args = args("--steady").unwrap();
+        let mut report = Report::begin(&args);
+        for (side, runs) in [(Side::Quorus, [400, 1, 200, 100]), (Side::PeerRun, [100, 1, 50, 50])] {
+            let held = held(side, &runs.map(|runs| (runs, 9))).unwrap();
+            report.samples.push(Measured { round: 1, side, sample: held.second_half, rss_bytes: Vec::new() });
+            report.long_loads.push(held);
+        }
+        let json = serde_json::to_value(&report).unwrap();
+        assert_eq!(json["configuration"]["concurrency"], serde_json::json!([256]));
+        assert_eq!(json["first_period_ratios"][0]["steps_per_second"]["median"], 4.0);
+        assert_eq!(json["ratios"][0]["steps_per_second"]["median"], 3.0);
+        let table = report.table();
+        let (first, second) = table.split_once("the second half\n").unwrap();
+        assert!(first.contains("400 / 100") && second.contains("150 / 50"), "{table}");
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! The service that the peer calls. It executes the requested number of steps one after another, in
-//! one of two ways.
+//! one of three ways.
 
 use std::net::SocketAddr;
 
 use restate_sdk::prelude::*;
+
+use crate::payload;
 
 struct Bench;
 
@@ -15,6 +17,17 @@ impl Bench {
     async fn run(&self, ctx: Context<'_>, steps: u32) -> Result<u32, HandlerError> {
         for _ in 0..steps {
             ctx.run(|| async { Ok(true) }).await?;
+        }
+        Ok(steps)
+    }
+
+    /// Like `run`, but each step receives the result of the step before, and returns a new value of
+    /// the same size.
+    #[handler(name = "relay")]
+    async fn relay(&self, ctx: Context<'_>, input: Json<(u32, String)>) -> Result<u32, HandlerError> {
+        let (steps, mut value) = input.into_inner();
+        for _ in 0..steps {
+            value = ctx.run(|| async move { Ok(payload::like(&value)) }).await?;
         }
         Ok(steps)
     }

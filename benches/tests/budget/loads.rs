@@ -1,10 +1,16 @@
 //! The loads whose costs are counted, and their sizes.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use quorus_proto::v1::{ApplyWorkflowRequest, RunStatus, Source, StartRunRequest, apply_workflow_request::Definition};
-use quorus_sdk::{Client, Options, Worker};
+use quorus_sdk::{Client, Options, Output, Worker};
 use quorus_sim::quiet::Site;
 
 use crate::counters::{Counts, Reader};
@@ -17,6 +23,9 @@ const CLIENTS: usize = 64;
 const RUNS_EACH: usize = 2;
 const ITEMS: usize = 1_000;
 const IDLE_SECONDS: usize = 10;
+/// The runs of `payload step`, and the size of the text that each of their steps gets from the step before.
+const RELAYS: usize = 4;
+const PAYLOAD_BYTES: usize = 16 << 10;
 /// A new cluster spreads its leaderships over its nodes within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 
@@ -35,7 +44,12 @@ pub(crate) async fn count_all(site: Site, reader: Reader) -> anyhow::Result<Vec<
     // Leases contain the name of the worker. A generated name would contain the process id, whose
     // length varies.
     let worker = Worker::builder(endpoints.iter().cloned()).name("worker").connector(connector.clone()).queue("budget").concurrency(4_096);
-    let worker = worker.register("nothing", |_| async { Ok(()) }).build()?;
+    let outputs = Arc::new(AtomicUsize::new(0));
+    let relay = move |_| {
+        let text = format!("{:0PAYLOAD_BYTES$}", outputs.fetch_add(1, Ordering::Relaxed));
+        async move { Ok(Output::from(serde_json::Value::String(text))) }
+    };
+    let worker = worker.register("nothing", |_| async { Ok(()) }).register("relay", relay).build()?;
     tokio::spawn(worker.run(std::future::pending()));
     let client = Arc::new(Client::new(Options { endpoints, connector: Some(connector), ..Options::default() })?);
     apply(&client).await?;
@@ -78,6 +92,16 @@ pub(crate) async fn count_all(site: Site, reader: Reader) -> anyhow::Result<Vec<
     let before = reader.read();
     run(&client, "fanout", "fanout".to_owned()).await?;
     counted("fanout item", before, ITEMS);
+
+    run(&client, "relay", "relay-warm-up".to_owned()).await?;
+    tokio::time::sleep(APPLIED_WITHIN).await;
+    let before = reader.read();
+    for number in 0..RELAYS {
+        run(&client, "relay", format!("relay-{number}")).await?;
+    }
+    // The followers' share counts, too.
+    tokio::time::sleep(APPLIED_WITHIN).await;
+    counted("payload step", before, RELAYS * STEPS);
     Ok(costs)
 }
 
@@ -85,12 +109,15 @@ pub(crate) async fn count_all(site: Site, reader: Reader) -> anyhow::Result<Vec<
 async fn apply(client: &Client) -> anyhow::Result<()> {
     let task = "task: {type: nothing, queue: budget}";
     let mut chain = format!("    - {{id: s0, {task}}}\n");
+    let relaying = "task: {type: relay, queue: budget}";
+    let mut relay = format!("    - {{id: s0, {relaying}}}\n");
     for step in 1..STEPS {
+        relay.push_str(&format!("    - {{id: s{step}, needs: [s{0}], with: '${{steps.s{0}.output}}', {relaying}}}\n", step - 1));
         chain.push_str(&format!("    - {{id: s{step}, needs: [s{}], {task}}}\n", step - 1));
     }
     let items = (0..ITEMS).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
     let fanout = format!("    - {{id: each, for_each: {{in: [{items}], max_parallel: 250, steps: [{{id: item, {task}}}]}}}}\n");
-    for (name, steps) in [("chain", chain), ("fanout", fanout)] {
+    for (name, steps) in [("chain", chain), ("fanout", fanout), ("relay", relay)] {
         let text = format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec:\n  steps:\n{steps}");
         let definition = Some(Definition::Source(Source { text, ..Source::default() }));
         client

@@ -87,7 +87,7 @@ fn budget(line: &str) -> Option<(String, f64)> {
 
 #[test]
 fn one_more_fsync_is_over_the_budget_of_every_load() {
-    const LOADS: [&str; 4] = ["idle second", "chain step", "crowd step", "fanout item"];
+    const LOADS: [&str; 5] = ["idle second", "chain step", "crowd step", "fanout item", "payload step"];
     let budgets = budgets();
     let judged = |more_fsyncs: f64| {
         let figure = |load, name| budgets[&format!("{load} {name}")] + if name == "fsyncs" { more_fsyncs } else { 0.0 };

@@ -25,9 +25,13 @@ pub struct Growth {
     /// Points of `shards`: shards of the cluster
     #[arg(long, value_delimiter = ',', value_name = "LIST", default_value = "1,4,16,64,128", value_parser = at_least_one)]
     pub shards: Vec<usize>,
-    /// Points of `payload`: bytes that each step hands to the next one, up to 1 MiB
+    /// Points of `payload`: random bytes that each step hands to the next one, up to 1 MiB
     #[arg(long, value_delimiter = ',', value_name = "LIST", default_value = "16,1024,16384,131072", value_parser = payload)]
     pub payload: Vec<usize>,
+    /// What kind of JSON value a payload is
+    #[arg(long, value_enum, default_value_t)]
+    #[serde(default)]
+    pub shape: Shape,
     /// Tasks of a measurement, about; each client does at least one run
     #[arg(long, default_value_t = 20_000, value_parser = at_least_one)]
     pub tasks: usize,
@@ -58,6 +62,17 @@ pub enum Curve {
     Payload,
 }
 
+/// The kind of JSON value that steps hand on.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Shape {
+    /// One text
+    #[default]
+    Text,
+    /// An object with a list of small objects
+    Object,
+}
+
 impl Growth {
     /// The curves to measure, in order. All of them if the command line names none.
     pub fn wanted(&self) -> &[Curve] {
@@ -69,6 +84,6 @@ fn steps(text: &str) -> Result<usize, String> {
     crate::within(text, 1, 10_000, "a run has 1 to 10000 of them")
 }
 
-fn payload(text: &str) -> Result<usize, String> {
+pub(crate) fn payload(text: &str) -> Result<usize, String> {
     crate::within(text, 2, 1 << 20, "expected 2 to 1048576 bytes")
 }

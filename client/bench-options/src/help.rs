@@ -86,6 +86,14 @@ Examples:
   quorus bench failover --cluster 3 --graceful --events 10 --clients 16 --rate 100
   quorus bench failover --cluster 3 --node 2 --steps 1 -o json";
 
+pub(crate) const STEADY: &str = "\
+Examples:
+  quorus bench steady --cluster 3 --plot steady.svg
+  quorus bench steady --cluster 3 --periods 30 --payload 16384 --shape object -o json
+
+It measures lone runs, then holds the load, and then starts runs at a third of the steady rate for one more period.
+The steady rate is that of the second half of the periods. Memory and disk are those of the node with the most.";
+
 pub(crate) const GROWTH: &str = "\
 Each point is the same load, sequential tasks, on a cluster of its own (--cluster, 3 nodes unless it says something else); only `parked` adds
 its runs to one cluster. A plot has steps a second, latency of a step, memory and CPU time of the nodes, with the least and the most of all rounds.

@@ -5,7 +5,7 @@
 //! this crate, and then starts `quorus-bench` with a [`Configuration`].
 //!
 //! - `work.rs` has the workloads and their options.
-//! - `growth.rs` has the options of `growth`, the workload with the most options.
+//! - `growth.rs` and `steady.rs` have the options of these two workloads, which have the most.
 //! - `help.rs` has texts of the help that belong to no single option.
 //!
 //! Invariant: every result contains its configuration, and a configuration that is read back equals
@@ -15,6 +15,7 @@
 
 mod growth;
 mod help;
+mod steady;
 mod work;
 
 use std::path::PathBuf;
@@ -22,8 +23,9 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 
-pub use growth::{Curve, Growth};
+pub use growth::{Curve, Growth, Shape};
 pub use help::{EXAMPLES, FIGURES};
+pub use steady::Steady;
 pub use work::{Chain, Failover, Fanout, Mixed, Pace, Start, Waiting, WaitsFor, Work};
 
 /// The name of the load program. `quorus bench` looks for it in the folder of `quorus`.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 
-use crate::{Growth, at_least_one, help, within};
+use crate::{Growth, Steady, at_least_one, help, within};
 
 /// The largest number of steps in a plan.
 const STEPS_MAX: usize = 10_000;
@@ -40,6 +40,9 @@ pub enum Work {
     /// Curves: what do more waiting runs, longer histories, larger plans, more shards or larger payloads cost a step?
     #[command(after_help = help::GROWTH)]
     Growth(Growth),
+    /// A long load with payloads, while the cluster removes as many runs as it starts
+    #[command(after_help = help::STEADY)]
+    Steady(Steady),
     /// Execute the tasks of load tools that run with --no-worker, until Ctrl-C
     #[command(after_help = help::WORKER)]
     Worker,
@@ -185,7 +188,7 @@ pub struct Failover {
     pub after: u64,
 }
 
-fn steps(text: &str) -> Result<usize, String> {
+pub(crate) fn steps(text: &str) -> Result<usize, String> {
     within(text, 1, STEPS_MAX, "a plan has 1 to 10000 steps")
 }
 
