@@ -124,7 +124,7 @@ async fn make_keys(credentials: &Credentials, story: &Story) -> anyhow::Result<(
     let list = |names: &[&str]| -> Vec<String> { names.iter().map(|name| (*name).to_owned()).collect() };
     let keys = [
         (&credentials.clients, "client", list(&["owner", "cluster-admin"]), Vec::new()),
-        (&credentials.workers, "worker", Vec::new(), list(&["default"])),
+        (&credentials.workers, "worker", Vec::new(), list(&["default", "late"])),
         (&credentials.retired, "retired", list(&["viewer"]), Vec::new()),
     ];
     let expires_at = Some(prost_types::Timestamp { seconds: (chance::WALL_AT_ZERO_S + KEYS_VALID_S).cast_signed(), nanos: 0 });

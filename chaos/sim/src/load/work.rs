@@ -38,7 +38,7 @@ const TRY_WITHIN: Duration = Duration::from_secs(4);
 const ASKS: u32 = 3;
 
 /// The workflows, as name and steps.
-const WORKFLOWS: [(&str, &str); 9] = [
+const WORKFLOWS: [(&str, &str); 10] = [
     (
         "chain",
         "
@@ -92,6 +92,11 @@ const WORKFLOWS: [(&str, &str); 9] = [
     - {id: check, task: {type: work}, with: {ms: \"${input.ms}\", refuses: true}, retry: {max_attempts: 1}, compensate: {task: {type: work}, with: {ms: 50}}}",
     ),
     (
+        "backlog",
+        "
+    - {id: waits, task: {type: work, queue: late}, with: {ms: 100}}",
+    ),
+    (
         "family",
         "
     - {id: child, workflow: {name: chain}, with: {ms: \"${input.ms}\", fails: 0}}
@@ -140,6 +145,7 @@ pub(crate) fn shapes() -> BTreeMap<String, Shape> {
         ("saga", saga, "RUN_STATUS_FAILED"),
         ("pause", pause, "RUN_STATUS_SUCCEEDED"),
         ("signalled", vec![step("go", "signal", &[]), step("then", "task", &["go"])], "RUN_STATUS_SUCCEEDED"),
+        ("backlog", vec![step("waits", "task", &[])], "RUN_STATUS_SUCCEEDED"),
         ("family", vec![step("child", "workflow", &[]), step("last", "task", &["child"])], "RUN_STATUS_SUCCEEDED"),
     ];
     let shape = |(name, steps, status): (&str, Vec<StepShape>, &str)| {
@@ -148,16 +154,25 @@ pub(crate) fn shapes() -> BTreeMap<String, Shape> {
     shapes.into_iter().map(shape).collect()
 }
 
-/// Runs a worker until its host dies. The tasks that it was executing are then lost.
+/// Runs the workers of a host until it dies. The tasks that they were executing are then lost.
+///
+/// The queue `late` gets its worker only when the load ends. So its tasks wait through all faults.
 pub(crate) async fn run_worker(number: u64, scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let name = scene::worker(number);
     story.note(format_args!("{name} starts"));
     admin::ready().await;
     let ledger_writer = site::ledger_writer(&name, &story);
-    let worker = tasks::register(site::worker(&scene, number, &name).concurrency(16), &ledger_writer)
-        .register("work", move |context: TaskContext| work(context, name.clone(), story.clone()))
-        .build()?;
-    worker.run(std::future::pending()).await?;
+    let builder = || {
+        let (name, story) = (name.clone(), story.clone());
+        tasks::register(site::worker(&scene, number, &name).concurrency(16), &ledger_writer)
+            .register("work", move |context: TaskContext| work(context, name.clone(), story.clone()))
+    };
+    let (worker, late_worker) = (builder().build()?, builder().queue("late").build()?);
+    let late = async {
+        tokio::time::sleep(scene.turmoil.saturating_sub(story::now())).await;
+        late_worker.run(std::future::pending()).await
+    };
+    futures::try_join!(worker.run(std::future::pending()), late)?;
     Ok(())
 }
 
