@@ -72,7 +72,7 @@ END
 case $verb in
 install)
     create blue "$1" 1
-    printf '%s\n' cocoa,12.00 coffee,19.99 tea,4.35 | kube exec --stdin deployment/catalog-blue -- sh -c 'cat >/data/rows.csv'
+    kube exec deployment/catalog-blue -- sh -c 'printf "%s\n" cocoa,12.00 coffee,19.99 tea,4.35 >/data/rows.csv'
     scale blue $pods
     route "app: catalog, set: blue"
     ;;

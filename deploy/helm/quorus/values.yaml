@@ -106,7 +106,7 @@ workerDefaults:
   affinity: {}
   priorityClassName: ""
 
-# Where workers keep the files that steps pass on.
+# Where workers keep the files that steps pass on. With the same URL in `nodes.settings.files`, the console offers downloads.
 files:
   # s3://BUCKET/PREFIX, or a folder that all workers have mounted.
   url: ""

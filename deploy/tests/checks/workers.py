@@ -148,7 +148,15 @@ class Engine:
         return self.names("--all")
 
     def volumes(self):
-        return run(self.program, "volume", "ls", "--quiet", "--filter=label=quorus/run").split()
+        def listed():
+            command = [self.program, "volume", "ls", "--quiet", "--filter=label=quorus/run"]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            # podman fails if a volume is deleted while it lists them.
+            return "no such volume" not in done.stderr and done
+
+        done = until("the volumes are listed", listed)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.split()
 
     def finish(self):
         (name,) = self.names()
