@@ -165,6 +165,11 @@ impl PlannedStep {
         if let PlannedKind::Group(group) = &self.kind { group.parameters.as_deref() } else { None }
     }
 
+    /// True for a step whose child run undoes its own work when the parent asks (`compensate_child`).
+    pub fn compensates_child(&self) -> bool {
+        matches!(&self.kind, PlannedKind::Workflow(child) if child.compensate_child)
+    }
+
     /// True for a group whose first successful step wins.
     pub fn is_race(&self) -> bool {
         matches!(&self.kind, PlannedKind::Group(group) if group.race)

@@ -35,7 +35,7 @@ impl<'p> Instance<'p> {
         let step = match (plan.planned(id), &undoes) {
             (Some(step), _) => step,
             // A child run undoes its own work, so the plan has no compensation step for it.
-            (None, Some(child)) => plan.planned(child).filter(|step| undoes_child(step))?,
+            (None, Some(child)) => plan.planned(child).filter(|step| step.compensates_child())?,
             (None, None) => return None,
         };
         if let Some((container, position)) = id.as_item() {
@@ -173,11 +173,6 @@ pub(crate) fn downstream<'p>(plan: &'p Plan, steps: impl IntoIterator<Item = &'p
         next.extend(dependents.filter(|dependent| found.insert(position(dependent))));
     }
     found
-}
-
-/// True for a step whose child run undoes its own work when the parent asks (`compensate_child`).
-fn undoes_child(step: &PlannedStep) -> bool {
-    matches!(&step.kind, PlannedKind::Workflow(child) if child.compensate_child)
 }
 
 fn below(within: Option<&StepId>, step: &PlannedStep) -> StepId {

@@ -270,6 +270,7 @@ impl ShardState {
             clock: self.context.clock.clone(),
             retention: self.context.retention.clone(),
             plans: self.context.plans.clone(),
+            messages: self.context.messages.clone(),
             looks: 0,
             unindexed_from: None,
             expired_from: ScanStart::new(),

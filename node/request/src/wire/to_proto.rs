@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use prost_types::Timestamp as WireTime;
 use quorus_engine::{
-    Compensation, Failure, Payload, Phase, Principal, RecordedRepair, RunHead, RunInfo, RunStatus, SignalKey, SignalState, SkipCause,
-    StepStatus, Timestamp,
+    Compensation, Failure, Parent, Payload, Phase, Principal, RecordedRepair, RunHead, RunInfo, RunStatus, SignalKey, SignalState,
+    SkipCause, StepId, StepStatus, Timestamp,
 };
 use quorus_proto::{log, peer, v1};
 
@@ -192,6 +192,16 @@ fn compensation(head: &RunHead) -> v1::CompensationState {
 /// Converts the principal and the reason of a decision.
 fn decision((who, reason): &(Principal, String)) -> v1::Decision {
     v1::Decision { principal: Some(principal(who)), reason: reason.clone(), ..v1::Decision::default() }
+}
+
+/// The request that asks a parent whether it needs its child run.
+pub fn question_to_parent(parent: &Parent) -> peer::LookAtRunRequest {
+    peer::LookAtRunRequest {
+        namespace: parent.namespace.clone(),
+        run_id: parent.run_id.clone(),
+        run_uid: parent.uid.to_bytes().to_vec().into(),
+        child_step: StepId::from(parent.step.as_str()).planned().to_owned(),
+    }
 }
 
 /// Converts the end of a child run, for the parent on another shard.

@@ -6,7 +6,8 @@
 
 use futures::FutureExt;
 use quorus_engine::{
-    Ancestry, Command, EventKind, Failure, Parent, Principal, Rejection, RootRun, RunInfo, RunStatus, RunUid, StepId, failure_type,
+    Ancestry, Command, EventKind, Failure, Parent, PlannedStep, Principal, Rejection, RootRun, RunHead, RunInfo, RunStatus, RunUid, StepId,
+    failure_type,
 };
 use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 use quorus_node_request::{
@@ -14,8 +15,12 @@ use quorus_node_request::{
     routing::RunKey,
     wire::{RequestContext, errors, from_proto, to_proto},
 };
-use quorus_node_state::{codec, formats::Format};
-use quorus_proto::{peer, v1};
+use quorus_node_state::{
+    codec,
+    formats::Format,
+    store::{ShardStore, digest},
+};
+use quorus_proto::{peer, peer::look_at_run_response::ChildNeed, v1};
 use quorus_raft::GroupId;
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
@@ -282,10 +287,27 @@ async fn look_here(context: &ServiceContext, led: LedShard, message: peer::LookA
     if !led.confirmed().await {
         return Err(errors::no_leader(led.shard));
     }
-    let head = context.store(led.shard).run_head(uid(&message.run_uid)?).map_err(|error| errors::internal(&error))?;
-    let Some(head) = head else { return Ok(peer::LookAtRunResponse::default()) };
-    let succeeded = (head.status == RunStatus::Succeeded).then(|| to_proto::child_end(&head));
-    Ok(peer::LookAtRunResponse { status: to_proto::run_status(head.status).into(), succeeded })
+    let (store, uid) = (context.store(led.shard), uid(&message.run_uid)?);
+    let Some(head) = store.run_head(uid).map_err(|error| errors::internal(&error))? else { return Ok(peer::LookAtRunResponse::default()) };
+    let child_need = child_need(context, &store, uid, &head, &message.child_step)?;
+    let succeeded = (head.status == RunStatus::Succeeded && message.child_step.is_empty()).then(|| to_proto::child_end(&head));
+    Ok(peer::LookAtRunResponse { status: to_proto::run_status(head.status).into(), succeeded, child_need })
+}
+
+/// Whether a run needs the child run that `step` has started.
+fn child_need(context: &ServiceContext, store: &ShardStore, uid: RunUid, head: &RunHead, step: &str) -> Result<Option<ChildNeed>, Status> {
+    if step.is_empty() || (head.status.is_final() && head.parent.is_none()) {
+        return Ok(None);
+    }
+    let Some(info) = store.run_info(uid).map_err(|error| errors::internal(&error))? else { return Ok(None) };
+    let plan = context.plans.get(store, digest(&info, head)).map_err(|error| errors::internal(&error))?;
+    if !plan.planned(&step.into()).is_some_and(PlannedStep::compensates_child) {
+        return Ok(None);
+    }
+    if !head.status.is_final() {
+        return Ok(Some(ChildNeed::MayCompensate(true)));
+    }
+    Ok(head.parent.as_ref().map(|parent| ChildNeed::AskParent(to_proto::question_to_parent(parent))))
 }
 
 /// Records the end of a run that redrove an item. If it succeeded, the item is no longer a dead

@@ -61,7 +61,7 @@ pub mod testing;
 pub use epoch::Epoch;
 pub use error::StoreError;
 pub use index::{
-    expiry::{Expired, ExpiryPage},
+    expiry::{Expired, ExpiryPage, RemovableRun},
     list::{LIST_SCANNED_MAX, ListMerge, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of},
     open::OpenStep,
     place::{PlaceEntry, RunPlace},

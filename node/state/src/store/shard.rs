@@ -19,8 +19,8 @@ use quorus_raft::{
 };
 
 use super::{
-    Coverage, Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovedRuns, Request, RunCount, RunCursor, RunPage,
-    RunPlace, RunSummary, StoreError, Timer, TimerEntry, Unindexed, definition, discarded, epoch, head, history, id,
+    Coverage, Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovableRun, RemovedRuns, Request, RunCount,
+    RunCursor, RunPage, RunPlace, RunSummary, StoreError, Timer, TimerEntry, Unindexed, definition, discarded, epoch, head, history, id,
     index::{expiry, list, listed, open, place, place::PlaceIndex, search, timer},
     info,
     key::Family,
@@ -183,11 +183,11 @@ impl ShardStore {
         Ok(first.filter(|place| place.uid == uid).and_then(|place| place.step))
     }
 
-    /// Returns those of the runs that exist and have nothing left to deliver, each with the sequence of its last event.
+    /// Returns those of the runs that exist and have nothing left to deliver.
     ///
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
-    pub fn without_deliveries(&self, mut uids: Vec<RunUid>) -> Result<Vec<(RunUid, u64)>, StoreError> {
+    pub fn without_deliveries(&self, mut uids: Vec<RunUid>) -> Result<Vec<RemovableRun>, StoreError> {
         uids.sort_unstable();
         let read = |family| super::neighbours::first_rows(self.disk(), self.group, family, &uids);
         // A delivery that is added after the head was read changes the sequence.
@@ -201,7 +201,7 @@ impl ShardStore {
             if let Some((head, _)) = row.map(crate::codec::decode_head).transpose()?
                 && (is_scanned || !self.owes(uid)?)
             {
-                runs.push((uid, head.seq));
+                runs.push(RemovableRun { uid, seq: head.seq, parent: head.parent });
             }
         }
         Ok(runs)

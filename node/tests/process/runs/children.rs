@@ -128,6 +128,43 @@ async fn children_undo_what_they_did_unless_the_cancel_of_their_parent_says_othe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_expired_child_stays_while_an_open_run_above_it_may_compensate_it() {
+    let cluster = Cluster::start_three_leaders().await;
+    let client = cluster.client();
+    let workflow = |name, spec: &str| format!("api_version: quorus/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n");
+    apply(&client, &workflow("leaf", "retention: 1s, steps: [{id: did, task: {type: work}, compensate: {task: {type: work}}}]")).await;
+    let middle = "retention: 1s, steps: [{id: leaf, workflow: {name: leaf, compensate_child: true}}]";
+    apply(&client, &workflow("middle", middle)).await;
+    let top = "steps: [{id: undone, workflow: {name: middle, compensate_child: true}}, {id: kept, needs: [undone], workflow: {name: middle}}, \
+               {id: waits, needs: [kept], wait: {for: 1h}}]";
+    let revision = apply(&client, &workflow("top", top)).await;
+    let record = Record::default();
+    let _worker = work(&cluster, "w", 4, &record, |_| async { Ok(Output::from(serde_json::Value::Null)) });
+    start(&client, "top", "top", revision).await;
+    eventually("both leaves have worked", || async { (record.attempts().len() == 2).then_some(()) }).await;
+    let [needed, unneeded] = [0, 1].map(|index| record.attempts()[index].run_id.clone());
+    let is_removed = async |run_id: &str| {
+        let answer = client.get_run(v1::GetRunRequest { run_id: run_id.into(), ..Default::default() }).await;
+        answer.err().filter(|error| error.reason() == "RUN_NOT_FOUND").map(drop)
+    };
+    eventually("the leaf that no run can compensate is removed", || is_removed(&unneeded)).await;
+    // The shard of the other leaf has looked at that leaf when a later run is gone from it.
+    let shard = get(&client, &needed).await.shard;
+    for run_id in (0..).map(|number| format!("later-{number}")) {
+        if start(&client, "leaf", &run_id, revision).await.shard == shard {
+            eventually("a later run is removed", || is_removed(&run_id)).await;
+            break;
+        }
+    }
+
+    client.cancel_run(v1::CancelRunRequest { run_id: "top".into(), ..Default::default() }).await.unwrap();
+    assert_eq!(end(&client, "top").await.status(), RunStatus::Cancelled);
+    let undone: Vec<_> = record.attempts().into_iter().filter(|attempt| attempt.step != "did").map(|attempt| attempt.run_id).collect();
+    assert_eq!(undone, std::slice::from_ref(&needed));
+    eventually("the compensated leaf is removed", || is_removed(&needed)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_child_that_can_not_be_started_fails_its_step_with_the_reason() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();

@@ -162,9 +162,7 @@ impl Step<'_> {
     }
 
     fn can_be_undone(self) -> bool {
-        let has_compensation = |step: &PlannedStep| {
-            step.compensation.is_some() || matches!(&step.kind, PlannedKind::Workflow(child) if child.compensate_child)
-        };
+        let has_compensation = |step: &PlannedStep| step.compensation.is_some() || step.compensates_child();
         if self.is_group() { has_compensation(self.planned) } else { self.holds(has_compensation) }
     }
 

@@ -176,7 +176,12 @@ impl DeliveryContext {
     }
 
     async fn look_at(&self, namespace: &str, run_id: &str, uid: RunUid) -> Result<peer::LookAtRunResponse, Status> {
-        let request = peer::LookAtRunRequest { namespace: namespace.to_owned(), run_id: run_id.to_owned(), run_uid: uid_bytes(uid) };
+        let request = peer::LookAtRunRequest {
+            namespace: namespace.to_owned(),
+            run_id: run_id.to_owned(),
+            run_uid: uid_bytes(uid),
+            child_step: String::new(),
+        };
         self.clients.messages.look_at_run(request).await
     }
 

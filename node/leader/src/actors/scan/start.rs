@@ -37,7 +37,7 @@ impl ScanStart {
         self.time
     }
 
-    /// Records that a scan has left no entry before `time`.
+    /// Records that a scan has left no entry before `time`, apart from those that can wait for a scan of the whole index.
     pub(in crate::actors) fn empty_before(&mut self, time: Timestamp) {
         self.time = Timestamp(time.0.saturating_sub(MARGIN_MS));
     }

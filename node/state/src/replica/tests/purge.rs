@@ -247,9 +247,10 @@ fn a_neighbour_stays_while_it_owes_something_or_a_trigger_follows_it() {
     owed.put(Table::State, place::key(GROUP, PlaceIndex::Owed, uid(9), Some(&"child".into())), Bytes::new());
     shard.disk.write(owed, Durability::Buffered).unwrap();
 
-    let free: Vec<_> = (1..=20).filter(|counter| ![5, 9].contains(counter)).map(|counter| (uid(counter), 2)).collect();
+    let removable = |counter| crate::store::RemovableRun { uid: uid(counter), seq: 2, parent: None };
+    let free: Vec<_> = (1..=20).filter(|counter| ![5, 9].contains(counter)).map(removable).collect();
     assert_eq!(shard.store.without_deliveries((1..=21).map(uid).collect()).unwrap(), free);
-    assert_eq!(shard.store.without_deliveries([9, 5, 1].map(uid).into()).unwrap(), [(uid(1), 2)], "too few for a scan");
+    assert_eq!(shard.store.without_deliveries([9, 5, 1].map(uid).into()).unwrap(), [removable(1)], "too few for a scan");
     let answers = (1..=20).map(|counter| if counter == 9 { BatchAnswer::StaleSequence } else { BatchAnswer::Applied }).collect();
     assert_eq!(shard.apply(&[entry(9, &log::Record { term: 1, purges, ..log::Record::default() })]), [RecordAnswer::Batches(answers)]);
 }

@@ -3,11 +3,18 @@
 //! The leader regularly looks for such runs in an index that is ordered by time. It exports the
 //! history of each run to a file, if an export folder is configured, and proposes a small record
 //! that removes the runs on every replica. A run stays if it has changed meanwhile, or if its
-//! outbox is not empty. A run also stays if its export fails, which a metric counts.
+//! outbox is not empty. A run also stays if its export fails, which a metric counts. A child run
+//! stays while it may be compensated, see [`children`].
 //!
 //! With each look, the leader also adds some runs to the search index, until that has all.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+mod children;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorus_engine::{Millis, RunUid};
@@ -15,13 +22,13 @@ use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_state::{
     formats::Format,
     replica::{BatchAnswer, RecordAnswer},
-    store::{Coverage, ShardStore, StoreError, Unindexed},
+    store::{Coverage, RemovableRun, ShardStore, StoreError, Unindexed},
 };
 use quorus_proto::log;
 use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::{PlanCache, dead_letter, export::Exporter, scan::ScanStart};
+use super::{PlanCache, RunMessages, dead_letter, export::Exporter, scan::ScanStart};
 use crate::mailboxes::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
@@ -125,6 +132,7 @@ pub(crate) struct PurgerState {
     pub clock: Arc<dyn Clock>,
     pub retention: Retention,
     pub plans: PlanCache,
+    pub messages: Arc<dyn RunMessages>,
     /// How many looks are left until the dead letters are counted again.
     pub looks: u64,
     /// Where the search for runs that the search index lacks goes on.
@@ -215,7 +223,7 @@ impl PurgerState {
     /// stay because their export failed.
     async fn purge(&mut self) -> Result<usize, RemoveError> {
         let (since, now) = (self.expired_from.next(), self.clock.now());
-        let (mut after, mut are_all_removed) = (None, true);
+        let mut after = None;
         // For each namespace, the runs that stay because of failed exports.
         let mut kept: BTreeMap<String, usize> = BTreeMap::new();
         let namespace_of = |uid| self.store.run_info(uid).map(|info| info.map(|info| info.namespace).unwrap_or_default());
@@ -223,7 +231,9 @@ impl PurgerState {
             let page = self.store.expired_runs(since..=now, self.retention.default, after.as_ref(), REMOVED_AT_ONCE)?;
             let mut purges = Vec::with_capacity(page.runs.len());
             // A run stays as long as it has something to deliver. So don't propose to remove it.
-            for (uid, seq) in self.store.without_deliveries(page.runs.iter().map(|run| run.uid).collect())? {
+            let runs = self.store.without_deliveries(page.runs.iter().map(|run| run.uid).collect())?;
+            let needed = if self.led.format() < Format::V4 { BTreeSet::new() } else { children::needed(&runs, &*self.messages).await };
+            for RemovableRun { uid, seq, .. } in runs.into_iter().filter(|run| !needed.contains(&run.uid)) {
                 if !kept.is_empty()
                     && let Some(count) = kept.get_mut(&namespace_of(uid)?).filter(|count| **count >= FAILURES_MAX)
                 {
@@ -239,10 +249,10 @@ impl PurgerState {
                     Err(error) => return Err(error),
                 }
             }
-            let answers = self.retention.remove(&self.led, purges).await?;
-            are_all_removed &= answers.iter().filter(|answer| **answer == BatchAnswer::Applied).count() == page.runs.len();
+            self.retention.remove(&self.led, purges).await?;
             let Some(last) = page.runs.into_iter().next_back().filter(|_| page.more) else {
-                if are_all_removed {
+                // Other runs may have to stay for months, so they are left to the rare scans of the whole index.
+                if kept.is_empty() {
                     self.expired_from.empty_before(now);
                 }
                 return Ok(kept.values().sum());
