@@ -2,7 +2,7 @@
 # Compiles the C++ code of RocksDB once for all checkouts, and prints the folder with librocksdb.a.
 #
 #   scripts/rocksdb.sh          optimised, for the profiles `dist`, `release` and `measure`
-#   scripts/rocksdb.sh debug    hardly optimised, which compiles in half the time
+#   scripts/rocksdb.sh debug    hardly optimised, which compiles in half the time; or the optimised one, if only that exists
 #
 # The build script of librocksdb-sys compiles 343 files one by one, and spends most of the time on
 # reading the same headers again. This script combines many files into one translation unit, which
@@ -13,13 +13,15 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 files_per_unit=43
-level=(-O2)
+optimised=-O2
+level=("$optimised")
 # With -Og, GCC refuses to inline what xxHash demands.
 if [[ ${1:-} == debug ]]; then level=(-Og -DXXH_NO_INLINE_HINTS=1); fi
 
 # RocksDB's defines for jemalloc are left out. Programs that link jemalloc use it for malloc anyway,
 # and nothing here needs its other functions.
-flags=(-std=c++20 "${level[@]}" -fPIC -ffunction-sections -fdata-sections -include cstdint -w
+standard=-std=c++20
+flags=(-fPIC -ffunction-sections -fdata-sections -include cstdint -w
     -DNDEBUG -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DLZ4=1 -DZSTD=1 -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX)
 case $(uname -s) in
 Linux) flags+=(-DOS_LINUX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT) ;;
@@ -37,12 +39,20 @@ esac
 
 version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p;}' Cargo.lock)
 compiler=${CXX:-c++}
-key=$({ "$compiler" --version; printf '%s\n' "$files_per_unit" "${flags[@]}"; } | cksum | cut -d ' ' -f 1)
-folder=${CARGO_TARGET_DIR:-$PWD/target}/rocksdb/$version-$key
-if [[ -f $folder/librocksdb.a ]]; then
-    echo "$folder"
-    exit 0
-fi
+folder_for() { # folder_for LEVEL...
+    local key
+    key=$({ "$compiler" --version; printf '%s\n' "$files_per_unit" "$standard" "$@" "${flags[@]}"; } | cksum | cut -d ' ' -f 1)
+    echo "${CARGO_TARGET_DIR:-$PWD/target}/rocksdb/$version-$key"
+}
+folder=$(folder_for "${level[@]}")
+# An existing debug library comes first, because cargo would build everything again for another one.
+for built in "$folder" "$(folder_for "$optimised")"; do
+    if [[ -f $built/librocksdb.a ]]; then
+        echo "$built"
+        exit 0
+    fi
+done
+flags+=("$standard" "${level[@]}")
 
 metadata=$(cargo metadata --locked --format-version 1 | tr ',' '\n')
 sources_of() { # sources_of CRATE: the folder of the version that Cargo.lock names
