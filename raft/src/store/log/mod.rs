@@ -8,6 +8,8 @@
 //! Invariant: entries are deleted on disk only if no crash can take the state back to before them. Purged
 //! entries that the durable state does not include yet stay on disk until a later purge.
 
+mod reading;
+
 use std::{
     io,
     ops::{Bound, ControlFlow, RangeBounds},
@@ -30,7 +32,7 @@ use super::{
 };
 use crate::{
     GroupId, Index, Options,
-    disk::{Batch, Disk, DiskError, Durability, Order, Table},
+    disk::{Batch, Disk, DiskError, Durability, Table},
     store::{
         applied::{stored_applied, unlogged_key},
         codec,
@@ -241,84 +243,6 @@ impl Shared {
             return Ok(id.index < first);
         }
         Ok(self.read(id.index, id.index + 1, usize::MAX)?.first().is_some_and(|entry| entry.log_id == id))
-    }
-
-    /// Reads the entries from `from` (included) to `to` (excluded). Stops early once they have more
-    /// than `bytes_max` bytes, but returns at least one entry if there is one.
-    fn read(&self, from: Index, to: Index, bytes_max: usize) -> Result<Vec<RaftEntry>, StoreError> {
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        let (from, to, cached_from) = {
-            let tail = self.tail.lock();
-            let (from, to) = (from.max(tail.first), to.min(tail.next));
-            if from >= tail.cached_from() {
-                tail.cached(from, to, bytes_max, &mut entries, &mut bytes);
-                return Ok(entries);
-            }
-            (from, to, tail.cached_from())
-        };
-        let mut next = self.read_disk(from, to.min(cached_from), bytes_max, &mut entries, &mut bytes)?;
-        if next == cached_from && next < to && bytes <= bytes_max {
-            let tail = self.tail.lock();
-            if tail.cached_from() <= next {
-                tail.cached(next, to, bytes_max, &mut entries, &mut bytes);
-            } else {
-                // The cache has dropped these entries in the meantime, so they are on disk.
-                drop(tail);
-                next = self.read_disk(next, to, bytes_max, &mut entries, &mut bytes)?;
-                let _end = next;
-            }
-        }
-        Ok(entries)
-    }
-
-    /// Reads entries from disk. Returns the index after the last one that was read.
-    fn read_disk(
-        &self,
-        from: Index,
-        to: Index,
-        bytes_max: usize,
-        into: &mut Vec<RaftEntry>,
-        bytes: &mut usize,
-    ) -> Result<Index, StoreError> {
-        let mut next = from;
-        let mut problem = None;
-        let (begin, end) = (keys::log(self.group, from), keys::log(self.group, to));
-        self.disk.scan(Table::Log, &begin, &end, Order::Forward, &mut |key, value| {
-            if *bytes > bytes_max {
-                return ControlFlow::Break(());
-            }
-            match read_entry(key, Bytes::copy_from_slice(value)) {
-                Ok(entry) if entry.log_id.index == next => {
-                    next += 1;
-                    *bytes += cost(&entry);
-                    into.push(entry);
-                    ControlFlow::Continue(())
-                }
-                Ok(entry) => {
-                    problem = Some(StoreError::Corrupt(format!("the log has a hole: entry {} follows {next}", entry.log_id.index)));
-                    ControlFlow::Break(())
-                }
-                Err(error) => {
-                    problem = Some(error);
-                    ControlFlow::Break(())
-                }
-            }
-        })?;
-        if problem.is_none() && next < to && *bytes <= bytes_max {
-            problem = Some(StoreError::Corrupt(format!("the log ends before entry {next}")));
-        }
-        match problem {
-            // If the entries were purged or truncated during the read, it is no error that they are
-            // missing.
-            Some(error) if !self.moved(from, to) => Err(error),
-            _ => Ok(next),
-        }
-    }
-
-    fn moved(&self, from: Index, to: Index) -> bool {
-        let tail = self.tail.lock();
-        from < tail.first || to > tail.next
     }
 
     /// The last entry that can be deleted on disk when the log is purged up to `purged`. Every crash that keeps a later
