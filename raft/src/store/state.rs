@@ -19,13 +19,13 @@
 //!
 //! Entries that are not needed at once are applied slightly later, see [`super::deferred`].
 
+mod pause;
 mod splitting;
 
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, atomic::Ordering},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -34,8 +34,9 @@ use openraft::{
     EntryPayload, OptionalSend,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
-use tokio::{task::yield_now, time::sleep};
+use tokio::task::yield_now;
 
+use self::pause::Pause;
 use super::{
     LogStore, StateShared, StoreError,
     deferred::{DeferralTimer, Deferred, TimerStarter},
@@ -82,8 +83,7 @@ pub(crate) struct StateStore {
     deferred: Deferred,
     /// `None` if nothing may be deferred.
     timer: Option<TimerStarter>,
-    /// How long the disk needs before the next batch, see [`crate::disk::Disk::pause_after`].
-    pause: Duration,
+    pause: Pause,
     /// True if an entry could not be applied. Then no later one may be applied either, until the group
     /// is opened again.
     failed: bool,
@@ -135,7 +135,7 @@ impl StateStore {
             unlogged_key,
             deferred,
             timer: None,
-            pause: Duration::ZERO,
+            pause: Pause::default(),
             failed: false,
         })
     }
@@ -164,10 +164,7 @@ impl StateStore {
     /// Applies consecutive entries, and sends the answers. Defers the entries if they are not needed at once.
     async fn apply_batch(&mut self, entries: &mut Vec<EntryResponder<Types>>) -> Result<(), StoreError> {
         let Some(last) = entries.last().map(|(entry, _)| entry.log_id) else { return Ok(()) };
-        let pause = std::mem::take(&mut self.pause);
-        if !pause.is_zero() {
-            sleep(pause).await;
-        }
+        self.pause.wait().await;
         // Other replicas may have committed these entries while this replica's writer has not
         // written them yet.
         self.log.written(last.index).await?;
@@ -267,7 +264,7 @@ impl StateStore {
         let bytes = batch.len_bytes();
         STATE_BYTES.increment(bytes as u64);
         shared.check(shared.disk.write(batch, durability).map_err(StoreError::from))?;
-        self.pause += shared.disk.pause_after(bytes);
+        self.pause.add(shared.disk.pause_after(bytes));
         machine.applied(last.index);
         shared.demand.nothing_deferred();
         drop(machine);
