@@ -11,7 +11,7 @@ use std::{
 };
 
 /// Writers of state wait only if more files than this are not merged.
-const FILES_FREE: u64 = 12;
+const FILES_FREE: u64 = 16;
 
 /// With a few more files than [`FILES_FREE`], each writer may write this many bytes in a second. Each further
 /// [`FILES_HALVING`] files halve this speed.
@@ -59,9 +59,9 @@ mod tests {
 
     #[test]
     fn writers_wait_longer_the_more_files_there_are() {
-        let pauses = [0, 12, 13, 16, 20, 28, 60, 1_000].map(|files| pause(files, 1 << 20).as_millis());
+        let pauses = [0, 16, 17, 20, 24, 32, 64, 1_000].map(|files| pause(files, 1 << 20).as_millis());
         assert_eq!(pauses, [0, 0, 15, 31, 62, 250, 1_000, 1_000]);
-        assert_eq!(pause(20, 1 << 10).as_micros(), 61, "who writes little waits little");
+        assert_eq!(pause(24, 1 << 10).as_micros(), 61, "who writes little waits little");
     }
 
     #[test]

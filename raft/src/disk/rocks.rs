@@ -22,6 +22,7 @@
 //! RocksDB refuses all writes as soon as it has tried to merge a damaged table file. [`repair`] removes such files
 //! when the database is opened again.
 
+mod deletion;
 mod holes;
 mod load;
 mod options;
@@ -68,7 +69,7 @@ const SYNCED_FILE: &str = "SYNCED";
 const REWRITE_LATER: [(&str, &str); 1] = [("bottommost_file_compaction_delay", "86400")];
 
 /// A full memtable counts as this many files for [`super::pace`].
-const MEMTABLE_FILES: u64 = 6;
+const MEMTABLE_FILES: u64 = 7;
 
 /// A disk in a RocksDB database.
 pub struct RocksDisk {

@@ -19,7 +19,7 @@ pub(super) const LOG_FILES_MERGED: i32 = 16;
 
 /// The same for the state. Each of its flushed files has rows of all shards, so a merge rewrites the whole next level, however few files
 /// it takes. With a larger number, writers would wait before a merge is due, see `crate::disk::pace`.
-const STATE_FILES_MERGED: i32 = 6;
+const STATE_FILES_MERGED: i32 = 10;
 
 /// The largest size of the level into which flushed files of the state are merged. A smaller state has only this one. With the
 /// default, 256 MiB, the merged files alone would fill the level, and would be merged again at once.
@@ -38,6 +38,10 @@ const MEMTABLES_MAX: i32 = 6;
 /// of these prefixes they have. So a scan of one run's rows reads only files that have some. Without this, it would read a
 /// block of each level even if the run has no such row, and a block can have a large value.
 pub(super) const STATE_PREFIX: usize = 21;
+
+/// A memtable of the state remembers the place of the last row for each shard and kind of row, which are the first five bytes of a key.
+/// The next row is nearly always close to it. The crate has no function for this option.
+const INSERT_HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.5";
 
 /// The size of the filter for the keys and prefixes in a memtable of the state, as a part of the memtable's size.
 const MEMTABLE_FILTER_PART: f64 = 0.02;
@@ -72,7 +76,7 @@ impl Default for RocksOptions {
         Self {
             block_cache_bytes: 64 << 20,
             log_buffer_bytes: 16 << 20,
-            state_buffer_bytes: 32 << 20,
+            state_buffer_bytes: 64 << 20,
             wal_bytes_max: 128 << 20,
             background_jobs: 2,
             copy_bytes_max: u64::MAX,
@@ -99,7 +103,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksd
     // Recovery ends at a file of the log whose predecessor has lost its end, see `super::holes`.
     // Flushes and merges wait for the disk after each MiB. Otherwise a sync of the log would wait behind a whole file.
     let mut database = Options::default().get_options_from_string("track_and_verify_wals=true;strict_bytes_per_sync=true")?;
-    database.set_env(&threads);
+    super::deletion::set_env_with_limit(&mut database, &threads);
     database.create_if_missing(true);
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     // This accepts a log that is longer than it was synced.
@@ -135,6 +139,7 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
             family.set_compression_type(DBCompressionType::None);
         }
         Table::State => {
+            family = family.get_options_from_string(INSERT_HINTS).expect("the linked RocksDB has this option");
             blocks.set_bloom_filter(10.0, false);
             // Otherwise the index and the filter of a file are one block each, of up to 1 MiB, and a long list could push
             // them out of the cache. Each file says how it is built, so programs without these settings can read it.

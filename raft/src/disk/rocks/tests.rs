@@ -39,9 +39,30 @@ fn copy(folder: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        fs::copy(&path, copy.path().join(path.file_name().unwrap())).unwrap();
+        // The database deletes its trash in the background.
+        let copied = fs::copy(&path, copy.path().join(path.file_name().unwrap()));
+        assert!(copied.is_ok() || is_trash(&path), "{copied:?}");
     }
     copy
+}
+
+fn is_trash(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "trash")
+}
+
+#[test]
+fn obsolete_files_are_deleted_in_the_background_even_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    put(&open(folder.path()).unwrap(), "key", Durability::Flushed);
+    assert!(fs::read_to_string(folder.path().join("LOG")).unwrap().contains("as trash"));
+    for name in ["000001.sst.trash", "000002.log.trash"] {
+        fs::write(folder.path().join(name), "left by the last process").unwrap();
+    }
+    let disk = open(folder.path()).unwrap();
+    while fs::read_dir(folder.path()).unwrap().any(|entry| is_trash(&entry.unwrap().path())) {
+        std::thread::yield_now();
+    }
+    assert!(disk.get(Table::Log, b"key").unwrap().is_some());
 }
 
 #[test]
