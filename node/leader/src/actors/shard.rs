@@ -271,7 +271,7 @@ impl ShardState {
             retention: self.context.retention.clone(),
             plans: self.context.plans.clone(),
             messages: self.context.messages.clone(),
-            looks: 0,
+            measure_in: Duration::ZERO,
             unindexed_from: None,
             expired_from: ScanStart::new(),
         };

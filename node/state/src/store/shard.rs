@@ -201,7 +201,7 @@ impl ShardStore {
             if let Some((head, _)) = row.map(crate::codec::decode_head).transpose()?
                 && (is_scanned || !self.owes(uid)?)
             {
-                runs.push(RemovableRun { uid, seq: head.seq, parent: head.parent });
+                runs.push(RemovableRun { uid, seq: head.seq, ended_at: head.ended_at, parent: head.parent });
             }
         }
         Ok(runs)

@@ -9,6 +9,7 @@
 //! With each look, the leader also adds some runs to the search index, until that has all.
 
 mod children;
+mod turns;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -133,8 +134,8 @@ pub(crate) struct PurgerState {
     pub retention: Retention,
     pub plans: PlanCache,
     pub messages: Arc<dyn RunMessages>,
-    /// How many looks are left until the dead letters are counted again.
-    pub looks: u64,
+    /// The time that is left until the dead letters are counted again.
+    pub measure_in: Duration,
     /// Where the search for runs that the search index lacks goes on.
     pub unindexed_from: Option<Bytes>,
     pub(super) expired_from: ScanStart,
@@ -165,29 +166,40 @@ impl Actor for Purger {
         state: &mut PurgerState,
     ) -> Result<(), ActorProcessingErr> {
         let look = LOOK * state.slowdown();
-        if state.looks == 0 {
+        if state.measure_in.is_zero() {
             let letters = dead_letter::measure(&state.store, &state.plans, state.clock.now())?;
-            let pause = MEASURED_EVERY.max(MEASURE_PAUSE * u32::try_from(letters).unwrap_or(u32::MAX));
-            state.looks = pause.as_secs().div_ceil(look.as_secs());
+            state.measure_in = MEASURED_EVERY.max(MEASURE_PAUSE * u32::try_from(letters).unwrap_or(u32::MAX));
         }
-        state.looks -= 1;
         match state.index().await {
             Err(RemoveError::Store(error)) => return Err(error.into()),
             Err(error) => tracing::debug!(shard = state.led.shard, %error, "runs could not be indexed; the next look tries again"),
             Ok(()) => {}
         }
         let again = match state.purge().await {
-            Ok(0) => look,
-            Ok(kept) => EXPORT_AGAIN.max(EXPORT_PAUSE * u32::try_from(kept).unwrap_or(u32::MAX)),
+            // Longer pauses would delay the search index.
+            Ok(Purged { kept: 0, may_gather: true }) if state.unindexed_from.is_none() => {
+                turns::pause(state.led.shard, state.clock.now(), look)
+            }
+            Ok(Purged { kept: 0, .. }) => look,
+            Ok(Purged { kept, .. }) => EXPORT_AGAIN.max(EXPORT_PAUSE * u32::try_from(kept).unwrap_or(u32::MAX)),
             Err(RemoveError::Store(error)) => return Err(error.into()),
             Err(error) => {
                 tracing::debug!(shard = state.led.shard, %error, "expired runs could not be removed; the next look tries again");
                 look
             }
         };
+        state.measure_in = state.measure_in.saturating_sub(again);
         myself.send_after(again, || LookForExpired);
         Ok(())
     }
+}
+
+/// The result of one look for expired runs.
+struct Purged {
+    /// How many runs stay because their export failed.
+    kept: usize,
+    /// True if there were runs to remove, and all of them could have waited, see [`turns`].
+    may_gather: bool,
 }
 
 impl PurgerState {
@@ -219,11 +231,10 @@ impl PurgerState {
         Ok(())
     }
 
-    /// Removes all runs whose retention time is over, in several records. Returns how many runs
-    /// stay because their export failed.
-    async fn purge(&mut self) -> Result<usize, RemoveError> {
+    /// Removes all runs whose retention time is over, in several records.
+    async fn purge(&mut self) -> Result<Purged, RemoveError> {
         let (since, now) = (self.expired_from.next(), self.clock.now());
-        let mut after = None;
+        let (mut after, mut latest_end) = (None, None);
         // For each namespace, the runs that stay because of failed exports.
         let mut kept: BTreeMap<String, usize> = BTreeMap::new();
         let namespace_of = |uid| self.store.run_info(uid).map(|info| info.map(|info| info.namespace).unwrap_or_default());
@@ -233,7 +244,8 @@ impl PurgerState {
             // A run stays as long as it has something to deliver. So don't propose to remove it.
             let runs = self.store.without_deliveries(page.runs.iter().map(|run| run.uid).collect())?;
             let needed = if self.led.format() < Format::V4 { BTreeSet::new() } else { children::needed(&runs, &*self.messages).await };
-            for RemovableRun { uid, seq, .. } in runs.into_iter().filter(|run| !needed.contains(&run.uid)) {
+            for RemovableRun { uid, seq, ended_at, .. } in runs.into_iter().filter(|run| !needed.contains(&run.uid)) {
+                latest_end = latest_end.max(ended_at);
                 if !kept.is_empty()
                     && let Some(count) = kept.get_mut(&namespace_of(uid)?).filter(|count| **count >= FAILURES_MAX)
                 {
@@ -255,7 +267,7 @@ impl PurgerState {
                 if kept.is_empty() {
                     self.expired_from.empty_before(now);
                 }
-                return Ok(kept.values().sum());
+                return Ok(Purged { kept: kept.values().sum(), may_gather: latest_end.is_some_and(|end| turns::could_wait(end, now)) });
             };
             // The next page begins after this run, so runs that could not be removed are not read
             // again.

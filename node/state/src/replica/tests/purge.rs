@@ -247,7 +247,7 @@ fn a_neighbour_stays_while_it_owes_something_or_a_trigger_follows_it() {
     owed.put(Table::State, place::key(GROUP, PlaceIndex::Owed, uid(9), Some(&"child".into())), Bytes::new());
     shard.disk.write(owed, Durability::Buffered).unwrap();
 
-    let removable = |counter| crate::store::RemovableRun { uid: uid(counter), seq: 2, parent: None };
+    let removable = |counter| crate::store::RemovableRun { uid: uid(counter), seq: 2, ended_at: Some(Timestamp(10)), parent: None };
     let free: Vec<_> = (1..=20).filter(|counter| ![5, 9].contains(counter)).map(removable).collect();
     assert_eq!(shard.store.without_deliveries((1..=21).map(uid).collect()).unwrap(), free);
     assert_eq!(shard.store.without_deliveries([9, 5, 1].map(uid).into()).unwrap(), [removable(1)], "too few for a scan");

@@ -40,6 +40,8 @@ pub struct RemovableRun {
     pub uid: RunUid,
     /// Sequence of its last event.
     pub seq: u64,
+    /// `None` if the run was reopened.
+    pub ended_at: Option<Timestamp>,
     /// The parent, if this is a child run.
     pub parent: Option<Parent>,
 }
