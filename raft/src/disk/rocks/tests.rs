@@ -51,10 +51,10 @@ fn is_trash(path: &Path) -> bool {
 }
 
 #[test]
-fn obsolete_files_are_deleted_in_the_background_even_after_a_restart() {
+fn deletions_have_a_limited_rate_and_go_on_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     put(&open(folder.path()).unwrap(), "key", Durability::Flushed);
-    assert!(fs::read_to_string(folder.path().join("LOG")).unwrap().contains("as trash"));
+    assert!(fs::read_to_string(folder.path().join("LOG")).unwrap().contains("sst_file_manager.rate_bytes_per_sec: 268435456"));
     for name in ["000001.sst.trash", "000002.log.trash"] {
         fs::write(folder.path().join(name), "left by the last process").unwrap();
     }

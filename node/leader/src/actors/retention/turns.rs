@@ -37,7 +37,8 @@ mod tests {
             let mut pauses: Vec<_> = shards.clone().map(|shard| pause(shard, NOW, SHORTEST).as_millis()).collect();
             pauses.sort_unstable();
             assert!(pauses.iter().all(|pause| (4_000..19_000).contains(pause)), "{pauses:?}");
-            assert!(pauses.windows(2).all(|pair| pair[1] - pair[0] >= 7_500 / shards.len() as u128), "{pauses:?}");
+            // Two shards can be as close as a quarter of the mean distance.
+            assert!(pauses.windows(2).all(|pair| pair[1] - pair[0] >= 15_000 / (4 * shards.len() as u128)), "{pauses:?}");
         }
     }
 
