@@ -33,6 +33,8 @@ impl Loader {
     pub(super) fn new(folder: &Path, mut options: Options) -> io::Result<Self> {
         // Zstd would take a third of the time that a file needs (measured). Later merges compress the rows more.
         options.set_bottommost_compression_type(DBCompressionType::Lz4);
+        // With the level that is meant for zstd, RocksDB would choose the slow variant of LZ4.
+        options.set_bottommost_compression_options(0, 0, 0, 0, false);
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {
