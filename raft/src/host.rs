@@ -14,14 +14,14 @@ use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    DiskDelay, Error, Fatal, Group, GroupId, Index, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, Taker,
+    DiskDelay, Error, Fatal, Group, GroupId, Index, KeptHistory, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, Taker,
     disk::{Batch, Disk, Durability, Table},
     group::{GroupInner, agreement, supervisor},
     leadership::relief::Takers,
     network::{Endpoint, Links, MESSAGE_BYTES_MAX, contact::Neighbours, pulse},
     shared::Shared,
     store::{
-        StateShared, keys, older,
+        StateShared, early_purge, keys, older,
         writer::{Alarm, Writer},
     },
     stored_shards,
@@ -82,6 +82,9 @@ impl Host {
         options.runtime.clone().unwrap_or_else(Handle::current).spawn(pulse::run(Arc::downgrade(&inner), options));
         tokio::spawn(observe(Arc::downgrade(&inner)));
         tokio::spawn(older::run(Arc::downgrade(&inner)));
+        if let Some(state_flushes) = inner.shared.disk().state_flushes() {
+            tokio::spawn(early_purge::run(Arc::downgrade(&inner), state_flushes));
+        }
         Ok(Self { inner })
     }
 
@@ -239,6 +242,12 @@ impl Host {
     /// not wait for the disk.
     pub fn judge_takers(&self, takers: impl Fn(GroupId, NodeId) -> Taker + Send + Sync + 'static) {
         self.inner.takers.get_or_init(|| Arc::new(takers));
+    }
+
+    /// As long as the result exists, the logs stay as long as [`Options`] allow, for callers of [`Group::history`]. Otherwise
+    /// an entry may be purged as soon as all replicas have it.
+    pub fn keep_history(&self) -> KeptHistory {
+        KeptHistory { _count: Arc::clone(&self.inner.shared.history_readers) }
     }
 
     /// Writes a batch without a sync, and does not wait for the disk. A failure is reported by [`Self::fatal`].

@@ -51,6 +51,9 @@ pub struct Options {
     /// The limit instead of `log_bytes_max` and `keep_logs`, as long as a replica still needs older
     /// entries: one that is in contact but lags, or one that receives a snapshot.
     pub needed_log_bytes_max: u64,
+    /// After a flush of the state, the entries that all replicas have are purged regardless of these limits, if they have at least
+    /// this many bytes. See [`crate::Host::keep_history`].
+    pub early_purge_bytes_min: u64,
     /// Maximum number of entries in one append.
     pub append_entries_max: u64,
     /// Approximate limit for the bytes of all entries in one append.
@@ -96,6 +99,7 @@ impl Default for Options {
             keep_logs: 20_000,
             log_bytes_max: 256 << 20,
             needed_log_bytes_max: 1 << 30,
+            early_purge_bytes_min: 1 << 20,
             append_entries_max: 4096,
             append_bytes_max: 1 << 20,
             log_cache_bytes: 512 << 10,

@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     /// Permits to receive a snapshot.
     pub(crate) receiving: Arc<Semaphore>,
     pub(crate) split_off: watch::Sender<SplitOff>,
+    /// Each [`crate::KeptHistory`] has a clone of it.
+    pub(crate) history_readers: Arc<()>,
     started: Instant,
     stop: CancellationToken,
 }
@@ -45,7 +47,12 @@ impl Shared {
         let receiving = Arc::new(Semaphore::new(options.snapshots_at_once));
         let (started, stop) = (Instant::now(), CancellationToken::new());
         let (options, raft_config, split_off) = (Arc::new(options), Arc::new(raft_config), watch::Sender::default());
-        Self { options, raft_config, disk, writer, links, sending, receiving, split_off, started, stop }
+        Self { options, raft_config, disk, writer, links, sending, receiving, split_off, history_readers: Arc::default(), started, stop }
+    }
+
+    /// True if entries are purged as soon as all replicas have them, see [`crate::store::early_purge`].
+    pub(crate) fn purges_early(&self) -> bool {
+        Arc::strong_count(&self.history_readers) == 1 && self.disk.state_flushes().is_some()
     }
 
     pub(crate) fn options(&self) -> &Arc<Options> {

@@ -146,7 +146,7 @@ impl Scene {
 
     /// True if the log is never truncated, so that no replica needs a snapshot.
     pub(super) fn has_whole_logs(&self) -> bool {
-        self.keep_logs >= KEEPS_ALL_LOGS
+        self.keep_logs >= KEEPS_ALL_LOGS && !self.features.has(Feature::EarlyPurges)
     }
 
     /// True if the plan has an overload.

@@ -37,7 +37,7 @@ use quorus_node_request::admission::Admission;
 use quorus_node_service::{Baselines, OpenRuns, ServiceContext};
 use quorus_node_state::{changes::Changes, formats::OwnSupport, store::StoreError, system::SystemPort};
 use quorus_node_workers::gateway::Gateway;
-use quorus_raft::{Host, Options};
+use quorus_raft::{Host, KeptHistory, Options};
 use quorus_secrets::Secrets;
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +59,8 @@ pub(super) struct Node {
     pub(super) space: DiskSpace,
     pub(super) times: Times,
     pub(super) traces: Traces,
+    /// A new leader finds in the log which traces it must send again.
+    _history: Option<KeptHistory>,
     pub(super) readiness: Readiness,
     /// The check that says what the start waits for.
     pub(super) ready: Check,
@@ -109,6 +111,7 @@ impl Node {
         let Opened { config, readiness, nodes, folder, .. } = opened;
         let (space, draining, needs_restart) = (platform.space, CancellationToken::new(), CancellationToken::new());
         let node = Self {
+            _history: config.otlp.as_ref().map(|_| context.host.keep_history()),
             config,
             context,
             member,

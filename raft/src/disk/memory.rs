@@ -16,6 +16,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::watch;
 
 use super::{Batch, Disk, DiskError, Durability, Op, Order, Table, View, Visit};
 
@@ -61,6 +62,8 @@ struct Inner {
     hanging: bool,
     /// How long the disk needs between two batches of state.
     pause: Duration,
+    /// `None` unless [`MemoryDisk::report_flushes`] was called.
+    flushed: Option<watch::Sender<()>>,
 }
 
 struct Written {
@@ -170,6 +173,11 @@ impl MemoryDisk {
     /// Lets everything that writes state wait for this time after each batch, as a real disk does if its merges lag.
     pub fn lag(&self, pause: Duration) {
         self.inner.lock().pause = pause;
+    }
+
+    /// Lets hosts that are made from now on see [`Disk::state_flushes`]. They purge their logs after every few records then.
+    pub fn report_flushes(&self) {
+        self.inner.lock().flushed.get_or_insert_default();
     }
 
     /// Lets all syncs wait until this is called with `false`. They block their thread, so this is not for simulations.
@@ -291,6 +299,7 @@ impl Disk for MemoryDisk {
         let written = inner.later.len();
         if durability == Durability::Flushed || (!is_logged && written >= FLUSHED_AFTER) {
             inner.settle(written);
+            inner.flushed.iter().for_each(|flushed| flushed.send_replace(()));
         } else if durability == Durability::Synced {
             inner.synced = written;
             let first_unlogged = inner.later.iter().position(|written| written.kind == Kind::Unlogged);
@@ -322,6 +331,10 @@ impl Disk for MemoryDisk {
 
     fn pause_after(&self, _bytes: usize) -> Duration {
         self.inner.lock().pause
+    }
+
+    fn state_flushes(&self) -> Option<watch::Receiver<()>> {
+        self.inner.lock().flushed.as_ref().map(watch::Sender::subscribe)
     }
 
     fn view(&self) -> Box<dyn View> {

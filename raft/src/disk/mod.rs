@@ -22,6 +22,7 @@ use std::{ops::ControlFlow, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::sync::watch;
 
 pub use batch::{Batch, Op};
 pub use folder::create_private_folder;
@@ -119,6 +120,20 @@ pub trait Disk: Send + Sync + 'static {
     /// merge its files in time. Votes and log entries never wait.
     fn pause_after(&self, _bytes: usize) -> Duration {
         Duration::ZERO
+    }
+
+    /// Changes soon after the disk has flushed [`Table::State`] by itself, if the writers of state call [`Disk::pause_after`]. `None`
+    /// if this disk gains nothing from [`Disk::flush_log`].
+    fn state_flushes(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
+
+    /// Flushes [`Table::Log`], and waits for that. Entries that were deleted before are not written. Other writes go on meanwhile.
+    ///
+    /// # Errors
+    /// See [`Disk::write`].
+    fn flush_log(&self) -> Result<(), DiskError> {
+        Ok(())
     }
 
     /// A number for the oldest read or unsynced write that is in progress. Each call has another number, so the disk hangs

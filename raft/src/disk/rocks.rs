@@ -23,6 +23,7 @@
 //! when the database is opened again.
 
 mod deletion;
+mod flushes;
 mod holes;
 mod load;
 mod options;
@@ -47,9 +48,11 @@ use rocksdb::{
     BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, Snapshot,
     WriteBatch, WriteOptions, properties,
 };
+use tokio::sync::watch;
 
 pub use self::options::RocksOptions;
 use self::{
+    flushes::StateFlushes,
     load::Loader,
     options::{LOG_FILES_MERGED, bounds, database_options, family_options},
     padding::Padding,
@@ -83,6 +86,7 @@ pub struct RocksDisk {
     padding: Padding,
     damaged: Vec<DamagedFile>,
     unmerged: Unmerged,
+    state_flushes: StateFlushes,
     loader: Loader,
     /// The last field, so that it is dropped after the database.
     _open: OpenDatabase,
@@ -179,6 +183,7 @@ impl RocksDisk {
             padding: Padding::new(path),
             damaged,
             unmerged: Unmerged::default(),
+            state_flushes: StateFlushes::default(),
             loader,
             _open: OpenDatabase::count(),
         })
@@ -294,8 +299,18 @@ impl Disk for RocksDisk {
     }
 
     fn pause_after(&self, bytes: usize) -> Duration {
+        self.state_flushes
+            .count(bytes, || self.db.property_int_value_cf(&self.family(Table::State).ok()?, properties::CUR_SIZE_ALL_MEM_TABLES).ok()?);
         // Nothing is merged while there are damaged files, so a pause would not help.
         if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.count_unmerged()) } else { Duration::ZERO }
+    }
+
+    fn state_flushes(&self) -> Option<watch::Receiver<()>> {
+        Some(self.state_flushes.subscribe())
+    }
+
+    fn flush_log(&self) -> Result<(), DiskError> {
+        self.db.flush_cf(&self.family(Table::Log)?).map_err(|error| self.write_failed("flush", &error))
     }
 
     fn oldest_call(&self) -> Option<u64> {

@@ -37,7 +37,7 @@ use crate::{
     host::HostInner,
     leadership::candidacy::Candidacy,
     shared::Shared,
-    store::{LogStore, StateShared},
+    store::{LogStore, StateShared, early_purge::ReplicatedBefore},
     types::{AppendRequest, Raft, Record, Types},
 };
 
@@ -328,6 +328,7 @@ pub(crate) struct GroupInner {
     awaited_commits: Arc<()>,
     /// The current candidacy of this replica.
     pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) replicated: Arc<ReplicatedBefore>,
     /// Index at which this replica differs from its leader, see [`agreement`].
     pub(crate) differs: AtomicU64,
     /// The log of the current Raft core.
@@ -355,6 +356,7 @@ impl GroupInner {
             leader_committed: AtomicU64::new(0),
             awaited_commits: Arc::default(),
             candidacy,
+            replicated: Arc::default(),
             differs: AtomicU64::new(differs),
             log: RwLock::new(None),
 

@@ -88,6 +88,7 @@ pub(crate) async fn start(group: &Arc<GroupInner>) -> Result<Raft, Error> {
         links: Arc::clone(host.links()),
         options: Arc::clone(host.options()),
         candidacy: Arc::clone(&group.candidacy),
+        replicated: Arc::clone(&group.replicated),
         sending: Arc::clone(&host.sending),
     };
     let built = Raft::build(replica, Arc::clone(host.raft_config()), clients, log.clone(), state).await;

@@ -24,7 +24,10 @@ use super::{
     convert,
     link::{Answer, CallError, Link, Target},
 };
-use crate::types::{AppendRequest, Types};
+use crate::{
+    store::early_purge::ReplicatedBefore,
+    types::{AppendRequest, Types},
+};
 
 /// Maximum number of unanswered appends to one replica of one group.
 const WINDOW_CALLS: usize = 64;
@@ -51,6 +54,7 @@ pub(super) struct AppendSession<S> {
     target: Target,
     session: u64,
     patience: Duration,
+    replicated: Arc<ReplicatedBefore>,
     answers_in: mpsc::UnboundedSender<Answer>,
     answers: mpsc::UnboundedReceiver<Answer>,
     unanswered: VecDeque<UnansweredAppend>,
@@ -72,7 +76,15 @@ struct UnansweredAppend {
 
 impl<S> AppendSession<S> {
     /// Every append must be answered within `patience`, or within [`SLOW_MAX`] if the node answers on the lane `control`.
-    pub(super) fn new(requests: S, link: Arc<Link>, control: Arc<Link>, target: Target, session: u64, patience: Duration) -> Self {
+    pub(super) fn new(
+        requests: S,
+        link: Arc<Link>,
+        control: Arc<Link>,
+        target: Target,
+        session: u64,
+        patience: Duration,
+        replicated: Arc<ReplicatedBefore>,
+    ) -> Self {
         let (answers_in, answers) = mpsc::unbounded_channel();
         Self {
             requests,
@@ -82,6 +94,7 @@ impl<S> AppendSession<S> {
             target,
             session,
             patience,
+            replicated,
             answers_in,
             answers,
             unanswered: VecDeque::new(),
@@ -115,7 +128,7 @@ impl<S> AppendSession<S> {
         // This request tells the follower at least as much as the one that is held back.
         self.held = None;
         self.told.sent(request);
-        let append = convert::append_to_proto(request, self.session);
+        let append = convert::append_to_proto(request, self.session, self.replicated.get());
         let bytes = append.entries.iter().map(bytes::Bytes::len).sum();
         let id = self.link.send_in_session(self.target, Call::Append(append), &self.answers_in);
         let sent = Instant::now();

@@ -25,7 +25,7 @@ use crate::{
     leadership::candidacy::Candidacy,
     network::peers::Lane,
     runtime,
-    store::SnapshotData,
+    store::{SnapshotData, early_purge::ReplicatedBefore},
     types::{AppendRequest, ReplicaLocation, Snapshot, Types, Vote},
 };
 
@@ -37,6 +37,7 @@ pub(crate) struct ClientFactory {
     pub(crate) options: Arc<Options>,
     /// The current candidacy of the replica on this node.
     pub(crate) candidacy: Arc<Candidacy>,
+    pub(crate) replicated: Arc<ReplicatedBefore>,
     /// Permits and pace for sending snapshots.
     pub(crate) sending: Arc<Sending>,
 }
@@ -96,7 +97,7 @@ impl Client {
     }
 
     async fn append(&self, request: &AppendRequest, option: &RPCOption) -> Result<AppendResult<Types>, RPCError<Types>> {
-        match self.call(Call::Append(convert::append_to_proto(request, 0)), option).await? {
+        match self.call(Call::Append(convert::append_to_proto(request, 0, 0)), option).await? {
             Reply::Appended(appended) => convert::appended_from_proto(&appended).ok_or_else(mismatched_answer),
             _ => Err(mismatched_answer()),
         }
@@ -133,7 +134,7 @@ impl RaftNetworkV2<Types> for Client {
                 // differ.
                 let session = runtime::random() | 1;
                 let (link, control) = (self.link(Lane::Append), self.link(Lane::Control));
-                Box::pin(AppendSession::new(requests, link, control, self.target, session, patience))
+                Box::pin(AppendSession::new(requests, link, control, self.target, session, patience, Arc::clone(&self.factory.replicated)))
             }
             Lane::Control | Lane::Snapshot | Lane::Requests => {
                 let client = &*self;

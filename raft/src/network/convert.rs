@@ -5,17 +5,19 @@ use openraft::raft::{AppendError, AppendResult, TransferLeaderRequest, VoteReque
 use quorus_proto::peer::{RaftAppend, RaftAppended, RaftAskVote, RaftMatched, RaftTransfer, RaftVoted, raft_appended::Result as Appended};
 
 use crate::{
+    Index,
     store::codec::{self, Malformed},
     types::{AppendRequest, LogId, Types},
 };
 
-pub(super) fn append_to_proto(request: &AppendRequest, session: u64) -> RaftAppend {
+pub(super) fn append_to_proto(request: &AppendRequest, session: u64, replicated_before: Index) -> RaftAppend {
     RaftAppend {
         vote: Some(codec::vote_to_proto(&request.vote)),
         previous: request.prev_log_id.as_ref().map(codec::log_id_to_proto),
         committed: request.leader_commit.as_ref().map(codec::log_id_to_proto),
         entries: request.entries.iter().map(codec::encode_entry).collect(),
         session,
+        replicated_before,
     }
 }
 

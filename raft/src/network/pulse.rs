@@ -62,6 +62,9 @@ fn beat(group: &GroupInner, options: &Options, led: &mut Led) {
         led.remove(&group.id());
         return;
     }
+    if group.host().purges_early() {
+        group.replicated.follow(&raft);
+    }
     let (term, acked) = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();

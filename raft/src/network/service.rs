@@ -186,6 +186,7 @@ impl AnsweringLane {
 
     fn append_in_session(&mut self, id: u64, group: &Arc<GroupInner>, append: RaftAppend) {
         let session = append.session;
+        group.replicated.raise(append.replicated_before);
         let request = match convert::append_from_proto(append) {
             Ok(request) => request,
             Err(error) => return refuse(&self.replies, id, &error.to_string()),

@@ -4,6 +4,7 @@
 pub(crate) mod applied;
 pub(crate) mod codec;
 mod deferred;
+pub(crate) mod early_purge;
 pub(crate) mod history;
 mod installation;
 pub(crate) mod keys;

@@ -186,7 +186,7 @@ async fn what_was_applied_can_be_read_until_it_is_purged() {
 }
 
 /// Length of all entries in the log of a node, in bytes.
-fn log_bytes(node: &Running) -> usize {
+pub fn log_bytes(node: &Running) -> usize {
     let mut bytes = 0;
     let (from, to) = (GROUP.to_be_bytes(), (GROUP + 1).to_be_bytes());
     node.disk

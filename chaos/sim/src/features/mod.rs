@@ -12,6 +12,7 @@
 //! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
+//! - `early-purges`, without a module: logs are purged after each flush of the state, as under a heavy load.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //!
 //! Invariant: a feature draws from streams of random numbers of its own, so a seed without it is not
@@ -62,11 +63,13 @@ pub(super) enum Feature {
     Triggers,
     /// Durable functions record steps and wait, while leaders and their worker die.
     Functions,
+    /// Entries that all replicas have are purged after each flush of the state.
+    EarlyPurges,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 10] = [
+const ALL: [(Feature, &str, u64, u64); 11] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -87,6 +90,8 @@ const ALL: [(Feature, &str, u64, u64); 10] = [
     (Feature::Triggers, "triggers", 23, 4),
     // Seeds 33, 62, 91 and so on.
     (Feature::Functions, "functions", 29, 4),
+    // Seeds 35, 66, 97 and so on.
+    (Feature::EarlyPurges, "early-purges", 31, 4),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

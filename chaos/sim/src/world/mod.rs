@@ -113,9 +113,12 @@ impl World {
             machines.insert(number, machine.clone());
             let (scene, stops, story) = (scene.clone(), stops.clone(), story.clone());
             simulation.host(net::host(number), move || {
+                if scene.features.has(Feature::EarlyPurges) {
+                    machine.disk().report_flushes();
+                }
                 let writer = WriterMode::Task { sync_max: scene.sync_max };
-                let replication =
-                    Options { snapshot_every: scene.snapshot_every, keep_logs: scene.keep_logs, writer, ..Options::default() };
+                let (snapshot_every, keep_logs) = (scene.snapshot_every, scene.keep_logs);
+                let replication = Options { snapshot_every, keep_logs, early_purge_bytes_min: 1, writer, ..Options::default() };
                 let config = if machine.joins() { scene.joining(number) } else { scene.config(number) };
                 let config = restore::configure(addresses::configure(&scene, number, config));
                 node::run(machine.clone(), config, replication, stops.clone(), story.clone())

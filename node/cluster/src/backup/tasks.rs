@@ -41,14 +41,22 @@ pub struct Parts {
 
 /// Backs the cluster up while its settings ask for that, until `stop` is cancelled.
 pub fn start(parts: Parts, stop: CancellationToken) {
-    let work = async move {
-        let mut backup = parts.system.watch_backup();
-        while backup.wait_for(Option::is_some).await.is_ok() {
-            let marks = marker::run(parts.host.clone(), parts.system.clone(), parts.port.clone(), parts.clock.clone(), &parts.clock_bound);
-            tokio::join!(marks, archive_groups(&parts));
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(work).await });
+    tokio::spawn(async move {
+        let mut history = None;
+        let work = async {
+            let mut backup = parts.system.watch_backup();
+            while backup.wait_for(Option::is_some).await.is_ok() {
+                // Archivers read the logs, also after an outage of the storage, and on a node that has just become a leader.
+                history = Some(parts.host.keep_history());
+                let Parts { host, system, port, clock, clock_bound, .. } = &parts;
+                tokio::join!(marker::run(host.clone(), system.clone(), port.clone(), clock.clone(), clock_bound), archive_groups(&parts));
+                history = None;
+            }
+        };
+        stop.run_until_cancelled(work).await;
+        // The groups still run while the node stops, and it may lead again after its next start.
+        std::mem::forget(history);
+    });
 }
 
 /// Archives the groups that this node leads, until the backup ends.

@@ -75,7 +75,7 @@ impl Default for RocksOptions {
     fn default() -> Self {
         Self {
             block_cache_bytes: 64 << 20,
-            log_buffer_bytes: 16 << 20,
+            log_buffer_bytes: 96 << 20,
             state_buffer_bytes: 64 << 20,
             wal_bytes_max: 128 << 20,
             background_jobs: 2,

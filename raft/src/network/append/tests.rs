@@ -143,7 +143,11 @@ fn session(awaits_commits: bool) -> (Session, mpsc::UnboundedSender<AppendReques
     let links = Links::new(1, "test".to_owned(), PATIENCE, Arc::new(Peers::new(Arc::new(InMemory { connections }))));
     let (appends, requests) = mpsc::unbounded_channel();
     let (requests, target) = (UnboundedReceiverStream::new(requests), Target { group: 1, replica: 2 });
-    (AppendSession::new(requests, links.get(2, Lane::Append), links.get(2, Lane::Control), target, 1, PATIENCE), appends, received)
+    (
+        AppendSession::new(requests, links.get(2, Lane::Append), links.get(2, Lane::Control), target, 1, PATIENCE, Arc::default()),
+        appends,
+        received,
+    )
 }
 
 /// Reads the answers. All of them must be good.
