@@ -6,12 +6,15 @@
 //! long before RocksDB would intervene. This also bounds how fast clients can write: they get their answers later.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
 /// Writers of state wait only if more files than this are not merged.
 const FILES_FREE: u64 = 16;
+
+/// A memtable that waits to be flushed counts as this many files, because few of them fit into memory.
+const MEMTABLE_FILES: u64 = 7;
 
 /// With a few more files than [`FILES_FREE`], each writer may write this many bytes in a second. Each further
 /// [`FILES_HALVING`] files halve this speed.
@@ -25,22 +28,48 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// database to count them.
 const COUNT_EVERY: u64 = 4 << 20;
 
-/// The number of files that are not merged, counted now and then.
+/// What waits to be flushed and merged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Backlog {
+    /// Files above the number that is usual for their table.
+    pub(super) files: u64,
+    pub(super) memtables: u64,
+}
+
+impl Backlog {
+    pub(super) fn as_files(self) -> u64 {
+        self.files + self.memtables * MEMTABLE_FILES
+    }
+}
+
+/// The backlog, counted now and then.
 #[derive(Default)]
 pub(super) struct Unmerged {
     files: AtomicU64,
+    is_urgent: AtomicBool,
     /// Number of bytes that were written.
     written: AtomicU64,
 }
 
 impl Unmerged {
     /// How long to wait after a batch of this length.
-    pub(super) fn pause_after(&self, bytes: usize, count: impl FnOnce() -> u64) -> Duration {
+    pub(super) fn pause_after(&self, bytes: usize, count: impl FnOnce() -> Backlog) -> Duration {
         let before = self.written.fetch_add(bytes as u64, Ordering::Relaxed);
         if before / COUNT_EVERY < (before + bytes as u64) / COUNT_EVERY {
-            self.files.store(count(), Ordering::Relaxed);
+            let backlog = count();
+            self.files.store(backlog.as_files(), Ordering::Relaxed);
+            self.is_urgent.store(backlog.files >= FILES_FREE, Ordering::Relaxed);
         }
         pause(self.files.load(Ordering::Relaxed), bytes)
+    }
+
+    pub(super) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// True if writers will soon have to wait for merges.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.is_urgent.load(Ordering::Relaxed)
     }
 }
 
@@ -70,11 +99,21 @@ mod tests {
         let mut pauses = (0..8).map(|_| {
             unmerged.pause_after(1 << 20, || {
                 counts += 1;
-                20
+                Backlog { files: 20, memtables: 0 }
             })
         });
         assert!(pauses.by_ref().take(3).all(|pause| pause.is_zero()));
         assert!(pauses.all(|pause| !pause.is_zero()));
         assert_eq!(counts, 2);
+    }
+
+    #[test]
+    fn merges_stop_resting_before_writers_wait_for_them() {
+        let judge = |(files, memtables)| {
+            let unmerged = Unmerged::default();
+            let waits = !unmerged.pause_after(4 << 20, || Backlog { files, memtables }).is_zero();
+            (unmerged.is_urgent(), waits)
+        };
+        assert_eq!([(8, 1), (16, 0), (17, 0), (0, 3)].map(judge), [(false, false), (true, false), (true, true), (false, true)]);
     }
 }

@@ -26,9 +26,11 @@ mod deletion;
 mod flushes;
 mod holes;
 mod load;
+mod merges;
 mod options;
 mod padding;
 mod repair;
+mod threads;
 
 use std::{
     fs::File,
@@ -59,7 +61,10 @@ use self::{
     repair::Families,
 };
 use super::calls::Calls;
-use super::{Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder, pace::Unmerged};
+use super::{
+    Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder,
+    pace::{Backlog, Unmerged},
+};
 
 /// Name of the file in the data folder that holds the number of the last synced write.
 const SYNCED_FILE: &str = "SYNCED";
@@ -70,9 +75,6 @@ const SYNCED_FILE: &str = "SYNCED";
 /// node's CPU (measured). After a day most of the files were merged anyway. The option can only be
 /// set on an open database.
 const REWRITE_LATER: [(&str, &str); 1] = [("bottommost_file_compaction_delay", "86400")];
-
-/// A full memtable counts as this many files for [`super::pace`].
-const MEMTABLE_FILES: u64 = 7;
 
 /// A disk in a RocksDB database.
 pub struct RocksDisk {
@@ -85,7 +87,7 @@ pub struct RocksDisk {
     synced_file: SyncedFile,
     padding: Padding,
     damaged: Vec<DamagedFile>,
-    unmerged: Unmerged,
+    unmerged: Arc<Unmerged>,
     state_flushes: StateFlushes,
     loader: Loader,
     /// The last field, so that it is dropped after the database.
@@ -147,10 +149,12 @@ impl RocksDisk {
         make_folder(path).map_err(|error| failed("make the data folder", &error))?;
         holes::mark(path).map_err(|error| failed("mark a hole in the write-ahead log", &error))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
+        let unmerged = Arc::default();
+        let options_of = |table| family_options(table, options, &cache, &unmerged);
         let noted = repair::noted(path).map_err(|error| failed("read the list of damaged files", &error))?;
         let families = Families::of(path);
         let descriptors = families.all().map(|(table, name)| {
-            let mut family = family_options(table, options, &cache);
+            let mut family = options_of(table);
             // Otherwise RocksDB would try at once to merge the damaged files again.
             family.set_disable_auto_compactions(!noted.is_empty());
             ColumnFamilyDescriptor::new(name, family)
@@ -167,12 +171,11 @@ impl RocksDisk {
         // RocksDB has flushed and synced everything that it recovered from its write-ahead log, so
         // all of it counts as synced.
         synced_file.last.store(found, Ordering::Relaxed);
-        let (names, damaged) = families.repair(&db, &noted, options.copy_bytes_max, |table| family_options(table, options, &cache))?;
+        let (names, damaged) = families.repair(&db, &noted, options.copy_bytes_max, options_of)?;
         for name in &names {
             db.set_options_cf(&family(&db, name)?, &REWRITE_LATER).map_err(|error| failed("set options", &error))?;
         }
-        let loader = Loader::new(path, family_options(Table::State, options, &cache))
-            .map_err(|error| failed("remove unfinished table files", &error))?;
+        let loader = Loader::new(path, options_of(Table::State)).map_err(|error| failed("remove unfinished table files", &error))?;
         let (db, names) = (Arc::new(db), Arc::new(names));
         Ok(Self {
             db,
@@ -182,7 +185,7 @@ impl RocksDisk {
             synced_file,
             padding: Padding::new(path),
             damaged,
-            unmerged: Unmerged::default(),
+            unmerged,
             state_flushes: StateFlushes::default(),
             loader,
             _open: OpenDatabase::count(),
@@ -193,16 +196,16 @@ impl RocksDisk {
         family(&self.db, &self.names[table as usize])
     }
 
-    /// Number of files that wait to be merged, in the table with most of them. A memtable that waits to be flushed counts
-    /// as several files, because few of them fit into memory.
-    fn count_unmerged(&self) -> u64 {
-        let waiting = |(table, free): (Table, i32)| {
+    /// What waits to be flushed and merged, in the table with most of it.
+    fn backlog(&self) -> Backlog {
+        let of_table = |(table, free): (Table, i32)| {
             let family = self.family(table).ok()?;
             let files = self.db.property_value_cf(&family, properties::num_files_at_level(0)).ok()??.parse::<u64>().ok()?;
             let memtables = self.db.property_int_value_cf(&family, properties::NUM_IMMUTABLE_MEM_TABLE).ok()??;
-            Some(files.saturating_sub(free.unsigned_abs().into()) + memtables * MEMTABLE_FILES)
+            Some(Backlog { files: files.saturating_sub(free.unsigned_abs().into()), memtables })
         };
-        [(Table::State, 0), (Table::Log, LOG_FILES_MERGED)].into_iter().filter_map(waiting).max().unwrap_or(0)
+        let tables = [(Table::State, 0), (Table::Log, LOG_FILES_MERGED)];
+        tables.into_iter().filter_map(of_table).max_by_key(|backlog| backlog.as_files()).unwrap_or_default()
     }
 
     /// Converts an error of a write or a flush. RocksDB reports damage that it found in the background to the next writes.
@@ -302,7 +305,7 @@ impl Disk for RocksDisk {
         self.state_flushes
             .count(bytes, || self.db.property_int_value_cf(&self.family(Table::State).ok()?, properties::CUR_SIZE_ALL_MEM_TABLES).ok()?);
         // Nothing is merged while there are damaged files, so a pause would not help.
-        if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.count_unmerged()) } else { Duration::ZERO }
+        if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.backlog()) } else { Duration::ZERO }
     }
 
     fn state_flushes(&self) -> Option<watch::Receiver<()>> {

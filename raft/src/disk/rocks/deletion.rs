@@ -2,13 +2,16 @@
 //!
 //! A merge makes many large files obsolete at once. A file system that discards freed blocks keeps the disk busy meanwhile, and each
 //! sync of the log waits. RocksDB renames such files to `*.trash`, and deletes those that are left when the database is opened again.
-//! While the trash is more than a quarter of the database, it deletes further files at once.
 
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, Env, Options};
 
 /// More than a busy node writes, so that the trash does not grow.
 const BYTES_PER_SECOND: i64 = 256 << 20;
+
+/// While the trash is more than this part of all files, further ones are deleted at once. One merge can make most of a small database
+/// obsolete.
+const TRASH_PART_MAX: f64 = 0.9;
 
 /// Gives a database these threads, and limits the rate of its deletions.
 #[expect(unsafe_code, reason = "the crate rocksdb has no file manager")]
@@ -19,6 +22,7 @@ pub(super) fn set_env_with_limit(database: &mut Options, env: &Env) {
     unsafe {
         let manager = ffi::rocksdb_sst_file_manager_create(env.as_raw_ptr());
         ffi::rocksdb_sst_file_manager_set_delete_rate_bytes_per_second(manager, BYTES_PER_SECOND);
+        ffi::rocksdb_sst_file_manager_set_max_trash_db_ratio(manager, TRASH_PART_MAX);
         ffi::rocksdb_options_set_sst_file_manager(database.as_raw_ptr(), manager);
         ffi::rocksdb_sst_file_manager_destroy(manager);
     }

@@ -1,24 +1,22 @@
 //! Settings of the RocksDB database, and of scans.
 
-use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Env, Options, ReadOptions, SliceTransform,
-};
+use std::sync::Arc;
 
-use crate::disk::{Order, Table};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions, SliceTransform};
+
+use crate::disk::{Order, Table, pace::Unmerged};
 
 /// Version of the format of table files. It is set explicitly because the default rises with the
 /// library. The previous release of Quorus could not read files in a newer format, so a downgrade
 /// would be impossible.
 const FILE_FORMAT: i32 = 7;
 
-/// Number of flushed files of the log that RocksDB merges at once, each as large as a memtable. A merge
-/// also rewrites entries that are not purged yet. So it pays to merge
-/// rarely. Meanwhile most entries in the files are purged, and the merge drops them. A larger number
-/// has no effect with the default sizes, because RocksDB merges 256 MiB in any case.
+/// Number of flushed files of the log that RocksDB merges at once, unless fewer have 256 MiB. A merge also rewrites entries that
+/// are not purged yet, so it pays to merge rarely.
 pub(super) const LOG_FILES_MERGED: i32 = 16;
 
 /// The same for the state. Each of its flushed files has rows of all shards, so a merge rewrites the whole next level, however few files
-/// it takes. With a larger number, writers would wait before a merge is due, see `crate::disk::pace`.
+/// it takes. But each read has to ask the files that are not merged: with 16, reads cost as much more as merges cost less (measured).
 const STATE_FILES_MERGED: i32 = 10;
 
 /// The largest size of the level into which flushed files of the state are merged. A smaller state has only this one. With the
@@ -55,7 +53,8 @@ const ZSTD_LEVEL: i32 = 1;
 pub struct RocksOptions {
     /// Cache for blocks of all tables, in bytes.
     pub block_cache_bytes: usize,
-    /// Least size of a memtable of the log, in bytes. Up to six exist at once.
+    /// Least size of a memtable of the log, in bytes. Up to six exist at once. It is seldom filled, because the log is flushed
+    /// after each flush of the state. It should hold the entries up to then, which are mostly purged and need not be written.
     pub log_buffer_bytes: usize,
     /// Least size of a memtable of the state, in bytes. Up to six exist at once. The rows of active runs are overwritten again
     /// and again. The larger the memtable, the fewer versions of them are written to files and merged. But after a crash,
@@ -96,14 +95,10 @@ impl RocksOptions {
 /// # Errors
 /// If the threads for merges can't be set up.
 pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksdb::Error> {
-    // Merges take the CPU time that is left over. With the usual priority, they take a third of a busy machine (measured),
-    // and heartbeats come late. If merges lag, writers of state wait, see `crate::disk::pace`.
-    let mut threads = Env::new()?;
-    threads.lower_thread_pool_cpu_priority();
     // Recovery ends at a file of the log whose predecessor has lost its end, see `super::holes`.
     // Flushes and merges wait for the disk after each MiB. Otherwise a sync of the log would wait behind a whole file.
     let mut database = Options::default().get_options_from_string("track_and_verify_wals=true;strict_bytes_per_sync=true")?;
-    super::deletion::set_env_with_limit(&mut database, &threads);
+    super::deletion::set_env_with_limit(&mut database, &super::threads::background()?);
     database.create_if_missing(true);
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     // This accepts a log that is longer than it was synced.
@@ -118,7 +113,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksd
     Ok(database)
 }
 
-pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache) -> Options {
+pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache, unmerged: &Arc<Unmerged>) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_format_version(FILE_FORMAT);
     blocks.set_block_cache(cache);
@@ -140,6 +135,7 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
         }
         Table::State => {
             family = family.get_options_from_string(INSERT_HINTS).expect("the linked RocksDB has this option");
+            super::merges::pace(&mut family, unmerged);
             blocks.set_bloom_filter(10.0, false);
             // Otherwise the index and the filter of a file are one block each, of up to 1 MiB, and a long list could push
             // them out of the cache. Each file says how it is built, so programs without these settings can read it.

@@ -73,7 +73,7 @@ fn files_that_wait_to_be_merged_are_counted() {
         let mut batch = Batch::new();
         batch.put(Table::State, "key", "value");
         disk.write(batch, Durability::Flushed).unwrap();
-        assert_eq!(disk.count_unmerged(), files);
+        assert_eq!(disk.backlog(), Backlog { files, memtables: 0 });
     }
     assert!(disk.pause_after(1 << 20).is_zero(), "a few files are no reason to wait");
 }
@@ -89,7 +89,7 @@ fn loaded_rows_survive_a_crash_that_loses_earlier_writes_and_need_no_merge() {
     };
     load(0);
     load(1000);
-    assert_eq!(disk.count_unmerged(), 0);
+    assert_eq!(disk.backlog(), Backlog::default());
     // The removal is still in memory, so the disk has to flush it first.
     let mut removal = Batch::new();
     removal.delete_range(Table::State, vec![0; 4], vec![1; 4]);
