@@ -122,6 +122,8 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
     let _guard = stop.clone().drop_guard();
     let Some((node, listener)) = Node::build(platform, opened, shutdown, stop).await? else { return Ok(()) };
 
+    // Groups may flush their state while they open, and a backup may still lack their records.
+    let history = node.context.host.keep_history();
     // The server comes first, so that this node can vote while it waits for a cluster.
     let mut server = node.start_server(listener, &http).await?;
     let shards = tokio::select! {
@@ -131,7 +133,7 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
         () = node.shutdown.cancelled() => return Ok(()),
     };
     let mut leaders = node.start_leaders(&shards).await?;
-    let described = node.start_tasks(&leaders);
+    let described = node.start_tasks(&leaders, history);
     let ready = async {
         node.until_reached().await;
         record::until_ready(node.config.node.id, &shards, &node.context.system, described, &node.shutdown).await;

@@ -11,7 +11,7 @@ use quorus_node_cluster::{backup, damaged_files::DamagedFiles, provided_keys::Pr
 use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
 use quorus_node_service::{ServiceContext, start_builtin_worker};
 use quorus_node_workers::gateway::follow_flow;
-use quorus_raft::Group;
+use quorus_raft::{Group, KeptHistory};
 use ractor::ActorRef;
 use tokio::{sync::watch, task::JoinHandle};
 
@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// Starts the tasks in the background. The result becomes true when group 0 has this node's address and labels.
-    pub(super) fn start_tasks(&self, leaders: &Leaders) -> watch::Receiver<bool> {
+    pub(super) fn start_tasks(&self, leaders: &Leaders, history: KeptHistory) -> watch::Receiver<bool> {
         let Self { config, context, readiness, draining, stop, .. } = self;
         let ServiceContext { host, system, port, clock, gateway, .. } = &**context;
         follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), stop);
@@ -79,6 +79,7 @@ impl Node {
                 storages,
                 progress,
             },
+            history,
             draining.clone(),
         );
         context.balancer().start(draining.clone());

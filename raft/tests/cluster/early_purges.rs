@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorus_raft::{
-    History, Index, NodeId, Options,
+    History, Index, NodeId, Options, Taker,
     disk::{RocksDisk, RocksOptions},
 };
 use tempfile::TempDir;
@@ -14,8 +14,8 @@ use crate::{
 };
 
 const RECORD_BYTES: usize = 256 << 10;
-/// This many records fill a memtable of the state at least twice.
-const TWO_FLUSHES: usize = 48;
+/// A memtable of the state is full after 20 records.
+const RECORDS_MAX: usize = 1_000;
 
 struct Cluster {
     folders: [TempDir; 3],
@@ -48,11 +48,15 @@ impl Cluster {
         // No election on a busy machine.
         let (election_min, election_max) = (Duration::from_secs(2), Duration::from_secs(3));
         let options = Options { election_min, election_max, ..Options::default() };
-        self.nodes.insert(node, Running::start_with(machine, node, 3, &self.addresses, disk, options).await);
+        let running = Running::start_with(machine, node, 3, &self.addresses, disk, options).await;
+        // And no handover on a slow disk.
+        running.host.judge_takers(|_, _| Taker::Never);
+        self.nodes.insert(node, running);
     }
 
     /// Commits a large record, and waits until all running nodes have applied it.
     async fn write(&mut self) -> Index {
+        assert!(self.records < RECORDS_MAX, "the state is not flushed, or the log is not purged");
         let index = propose(leader(self.nodes.values(), 0).await.0, &"x".repeat(RECORD_BYTES)).await;
         self.records += 1;
         for node in self.nodes.values() {
@@ -61,12 +65,21 @@ impl Cluster {
         index
     }
 
+    /// Writes until each running node has flushed its state twice.
+    async fn write_past_flushes(&mut self) {
+        for _ in 0..2 {
+            let flushes: Vec<_> = self.nodes.values().map(|node| node.disk.state_flushes().unwrap()).collect();
+            while !flushes.iter().all(|flushed| flushed.has_changed().unwrap()) {
+                self.write().await;
+            }
+        }
+    }
+
     /// Writes until no running node has the entry `index` any more, not even on disk.
     async fn write_until_purged(&mut self, index: Index) {
         let last = self.write().await;
-        let (records, mut since) = (self.records, usize::try_from(last - index).unwrap());
+        let mut since = usize::try_from(last - index).unwrap();
         while self.nodes.values().any(|node| has(node, index) || log_bytes(node) > since * RECORD_BYTES) {
-            assert!(self.records < records + 10 * TWO_FLUSHES, "the log is not purged");
             self.write().await;
             since += 1;
         }
@@ -86,9 +99,7 @@ async fn every_replica_keeps_what_one_lacks_and_purges_what_all_have() {
     let away = *cluster.nodes.iter().find(|(_, node)| !node.group.leadership().borrow().here).unwrap().0;
     cluster.nodes.remove(&away).unwrap().kill().await;
     let missed = cluster.write().await;
-    for _ in 0..TWO_FLUSHES {
-        cluster.write().await;
-    }
+    cluster.write_past_flushes().await;
     assert!(cluster.nodes.values().all(|node| has(node, missed)), "the follower may become the leader");
 
     cluster.start_node(away).await;
@@ -103,9 +114,7 @@ async fn logs_stay_long_as_long_as_their_history_is_kept() {
     let mut cluster = Cluster::start().await;
     let kept: Vec<_> = cluster.nodes.values().map(|node| node.host.keep_history()).collect();
     let first = cluster.write().await;
-    for _ in 0..TWO_FLUSHES {
-        cluster.write().await;
-    }
+    cluster.write_past_flushes().await;
     assert!(cluster.nodes.values().all(|node| has(node, first)));
 
     drop(kept);

@@ -11,7 +11,7 @@ use quorus_node_state::{
     archive::Storages,
     system::{Backup, SystemPort, SystemStore},
 };
-use quorus_raft::{GroupId, Host, Term};
+use quorus_raft::{GroupId, Host, KeptHistory, Term};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -39,15 +39,16 @@ pub struct Parts {
     pub progress: Progress,
 }
 
-/// Backs the cluster up while its settings ask for that, until `stop` is cancelled.
-pub fn start(parts: Parts, stop: CancellationToken) {
+/// Backs the cluster up while its settings ask for that, until `stop` is cancelled. `history` must be from before the groups were
+/// opened.
+pub fn start(parts: Parts, history: KeptHistory, stop: CancellationToken) {
     tokio::spawn(async move {
-        let mut history = None;
+        let mut history = parts.system.backup().map(|_| history);
         let work = async {
             let mut backup = parts.system.watch_backup();
             while backup.wait_for(Option::is_some).await.is_ok() {
                 // Archivers read the logs, also after an outage of the storage, and on a node that has just become a leader.
-                history = Some(parts.host.keep_history());
+                history.get_or_insert_with(|| parts.host.keep_history());
                 let Parts { host, system, port, clock, clock_bound, .. } = &parts;
                 tokio::join!(marker::run(host.clone(), system.clone(), port.clone(), clock.clone(), clock_bound), archive_groups(&parts));
                 history = None;
