@@ -16,12 +16,12 @@ use tokio_util::task::TaskTracker;
 use crate::{
     DiskDelay, Error, Fatal, Group, GroupId, Index, KeptHistory, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, Taker,
     disk::{Batch, Disk, Durability, Table},
-    group::{GroupInner, agreement, supervisor},
+    group::{GroupInner, agreement, early_purge, supervisor},
     leadership::relief::Takers,
     network::{Endpoint, Links, MESSAGE_BYTES_MAX, contact::Neighbours, pulse},
     shared::Shared,
     store::{
-        StateShared, early_purge, keys, older,
+        StateShared, keys, older,
         writer::{Alarm, Writer},
     },
     stored_shards,

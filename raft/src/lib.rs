@@ -45,6 +45,7 @@ mod threads;
 mod types;
 
 pub use error::{Error, Fatal, NoAddress, ProposeError, ReadError, TransferError};
+pub use group::early_purge::KeptHistory;
 pub use group::membership::MembershipError;
 pub use group::proposal::{Pending, Proposed};
 pub use group::split::{GroupShards, Origin};
@@ -63,7 +64,6 @@ pub use options::{Options, WriterMode};
 pub use runtime::seed_thread;
 pub use shared::SplitOff;
 pub use store::applied::{AppliedState, applied_state, log_holds_state};
-pub use store::early_purge::KeptHistory;
 pub use store::history::{History, StateCopy};
 pub use store::shards::{stored_group, stored_shards};
 pub use threads::LANE_HEADER_LIST_SIZE;

@@ -50,7 +50,7 @@ impl Shared {
         Self { options, raft_config, disk, writer, links, sending, receiving, split_off, history_readers: Arc::default(), started, stop }
     }
 
-    /// True if entries are purged as soon as all replicas have them, see [`crate::store::early_purge`].
+    /// True if entries are purged as soon as all replicas have them, see [`crate::group::early_purge`].
     pub(crate) fn purges_early(&self) -> bool {
         Arc::strong_count(&self.history_readers) == 1 && self.disk.state_flushes().is_some()
     }

@@ -1,6 +1,7 @@
 //! A replica of a group: proposals, reads, status, and the handle that the node uses.
 
 pub(crate) mod agreement;
+pub(crate) mod early_purge;
 pub(crate) mod freshness;
 pub(crate) mod membership;
 pub(crate) mod proposal;
@@ -31,13 +32,14 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::early_purge::ReplicatedBefore;
 use crate::{
     GroupConfig, GroupId, GroupStatus, Index, Leadership, NodeId, Pending, ProposeError, Proposed, ReadError, ReplicaId, ReplicaStatus,
     ShardId, Term,
     host::HostInner,
     leadership::candidacy::Candidacy,
     shared::Shared,
-    store::{LogStore, StateShared, early_purge::ReplicatedBefore},
+    store::{LogStore, StateShared},
     types::{AppendRequest, Raft, Record, Types},
 };
 

@@ -25,7 +25,7 @@ use super::{
     link::{Answer, CallError, Link, Target},
 };
 use crate::{
-    store::early_purge::ReplicatedBefore,
+    group::early_purge::ReplicatedBefore,
     types::{AppendRequest, Types},
 };
 

@@ -22,10 +22,11 @@ use super::{
 };
 use crate::{
     GroupId, NodeId, Options, ReplicaId,
+    group::early_purge::ReplicatedBefore,
     leadership::candidacy::Candidacy,
     network::peers::Lane,
     runtime,
-    store::{SnapshotData, early_purge::ReplicatedBefore},
+    store::SnapshotData,
     types::{AppendRequest, ReplicaLocation, Snapshot, Types, Vote},
 };
 

@@ -4,7 +4,6 @@
 pub(crate) mod applied;
 pub(crate) mod codec;
 mod deferred;
-pub(crate) mod early_purge;
 pub(crate) mod history;
 mod installation;
 pub(crate) mod keys;

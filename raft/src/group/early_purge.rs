@@ -3,7 +3,7 @@
 //! An entry is in the write-ahead log and in a memtable. It may be deleted once the state that follows from it is flushed. So after
 //! each flush of the state, this task purges the logs and then flushes their memtable, which drops the purged entries.
 //!
-//! Entries that a replica lacks are left to [`super::trim`]. The leader tells its followers which these are, so that the next leader
+//! Entries that a replica lacks are left to [`crate::store::trim`]. The leader tells its followers which these are, so that the next leader
 //! has them, too.
 
 use std::{
