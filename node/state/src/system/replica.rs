@@ -87,6 +87,7 @@ impl StateMachine for SystemReplica {
             overlay.put(revision::key(), revision::encode(pending.revision));
         }
         overlay.write(batch);
+        self.store.workflow_cache().before_change();
         self.pending = pending;
         Ok(answers)
     }
@@ -94,6 +95,7 @@ impl StateMachine for SystemReplica {
     fn applied(&mut self, _index: Index) {
         let Pending { cluster, revision, schedules, calendars, secrets, access, objectives, triggers, resources, backup, flow } =
             std::mem::take(&mut self.pending);
+        self.store.workflow_cache().after_change();
         self.store.publish_flow(flow);
         if backup {
             self.store.publish_backup();

@@ -47,6 +47,7 @@ pub struct SystemStore {
     resources: Arc<watch::Sender<Arc<ResourceBook>>>,
     triggers: Arc<watch::Sender<Arc<TriggerBook>>>,
     backup: Arc<watch::Sender<Option<Backup>>>,
+    workflows: Arc<workflow::WorkflowCache>,
     marks: Marks,
     flow: FlowFeed,
     /// The format of a record in the log that this program can't read. `None` if there is no such record.
@@ -92,6 +93,7 @@ impl SystemStore {
             resources,
             triggers,
             backup,
+            workflows: Arc::default(),
             marks,
             flow,
             newer_format: Arc::default(),
@@ -164,7 +166,7 @@ impl SystemStore {
     /// # Errors
     /// If the disk fails, or has data that this version can't read.
     pub fn workflow(&self, namespace: &str, name: &str, version: u64) -> Result<Option<WorkflowVersion>, StoreError> {
-        workflow::get(&*self.disk.view(), namespace, name, version)
+        self.workflows.get((namespace, name, version), || workflow::get(&*self.disk.view(), namespace, name, version))
     }
 
     /// True if a workflow has or had this version; 0 means any version.
@@ -549,6 +551,10 @@ impl SystemStore {
         &*self.disk
     }
 
+    pub(super) fn workflow_cache(&self) -> &workflow::WorkflowCache {
+        &self.workflows
+    }
+
     /// Publishes the cluster information, if it was changed, and the new revision.
     pub(super) fn publish(&self, cluster: Option<Arc<ClusterInfo>>, revision: Index) {
         let news = cluster.clone();
@@ -567,6 +573,7 @@ impl SystemStore {
 
     /// Reads everything again after a snapshot has replaced the stored state.
     pub(super) fn reload(&self) -> Result<(), StoreError> {
+        self.workflows.after_change();
         self.flow.replaced(FlowState::read(&*self.disk)?);
         self.secrets.send_replace(Arc::new(secret::read(&*self.disk)?));
         self.access.send_replace(Arc::new(access::read(&*self.disk)?));

@@ -4,6 +4,8 @@
 //! refer to the version of their workflow by its number, which must always mean the same
 //! definition.
 
+mod cache;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use quorus_engine::{Principal, Timestamp};
 use quorus_proto::log;
 use quorus_raft::Index;
 
+pub(super) use self::cache::WorkflowCache;
 use super::SYSTEM_GROUP;
 use crate::{
     codec::{self, CodecError},
