@@ -2,7 +2,10 @@
 //!
 //! Each one is new. Equal or regular values would be compressed, and would cost a node less than those of users.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    LazyLock,
+    atomic::{AtomicU64, Ordering},
+};
 
 use quorus_bench_options::Shape;
 use quorus_chaos_base::random::Rng;
@@ -18,7 +21,8 @@ const AFTER_ITEMS: &[u8] = br#"],"note":""#;
 pub(crate) fn random(shape: Shape, bytes: usize) -> Payload {
     static MADE: AtomicU64 = AtomicU64::new(0);
     // Clients and workers may be processes of their own.
-    let mut rng = Rng::for_purpose(u64::from(std::process::id()) << 40 | MADE.fetch_add(1, Ordering::Relaxed), "payload");
+    static PROCESS: LazyLock<u64> = LazyLock::new(|| std::process::id().into());
+    let mut rng = Rng::for_purpose(*PROCESS << 40 | MADE.fetch_add(1, Ordering::Relaxed), "payload");
     let mut data = Vec::with_capacity(bytes + 8);
     let room = bytes.checked_sub(BEFORE_ITEMS.len() + AFTER_ITEMS.len() + 2).filter(|_| shape == Shape::Object);
     if let Some(room) = room {
