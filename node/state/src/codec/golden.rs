@@ -469,7 +469,8 @@ fn state_keeps_its_bytes() {
     };
     check("state_head_v1", &encode_head(&head, notes));
     check("state_info_v1", &encode_info_without_input(&info()));
-    check("state_payload_v1", &encode_payload(&payload()));
+    check("state_payload_v1", &encode_payload(&payload(), 0));
+    check("state_payload_with_value_v5", &encode_payload(&payload(), 7));
 
     let step = StepState {
         status: StepStatus::Awaiting,

@@ -23,14 +23,16 @@ pub fn payload_from_proto(proto: log::Payload) -> Payload {
     Payload { data: proto.data, encoding: proto.encoding }
 }
 
-/// Encodes a payload that is stored under a key of its own.
-pub fn encode_payload(payload: &Payload) -> Bytes {
-    payload_to_proto(payload).encode_to_vec().into()
+/// Encodes the input or output of a run. `value` is the number of the run's value that has its data, or 0.
+pub fn encode_payload(payload: &Payload, value: u32) -> Bytes {
+    let data = if value == 0 { payload.data.clone() } else { Bytes::new() };
+    log::RunPayload { data, encoding: payload.encoding.clone(), value }.encode_to_vec().into()
 }
 
-/// Decodes a payload that is stored under a key of its own.
-pub fn decode_payload(bytes: Bytes) -> Result<Payload, CodecError> {
-    Ok(payload_from_proto(decode("payload", bytes)?))
+/// Decodes the input or output of a run, and the number of the value that has its data, or 0.
+pub fn decode_payload(bytes: Bytes) -> Result<(Payload, u32), CodecError> {
+    let log::RunPayload { data, encoding, value } = decode("payload", bytes)?;
+    Ok((Payload { data, encoding }, value))
 }
 
 /// Converts a failure to its protobuf message.

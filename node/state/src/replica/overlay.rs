@@ -202,7 +202,7 @@ impl<'a> Overlay<'a> {
         let key = id::key(self.store.group(), &info.namespace, &info.run_id);
         self.batch.put(Table::State, key.clone(), id::encode(uid));
         self.ids.insert(key, Some(uid));
-        write_info(self.store.group(), info, self.batch);
+        write_info(self.store.group(), info, &decision.values, self.batch);
         let RunInfo { namespace, run_id, request_id, .. } = info;
         self.requests.remember(self.store, &NewRequest { namespace, run_id, request_id, uid, time: events[0].time, digest: None })?;
         self.runs.insert(uid, Some(Box::new(CachedRun::new(info, counts_bytes))));

@@ -213,10 +213,7 @@ impl CachedRun {
 
     fn write_head(&mut self, store: &ShardStore, batch: &mut Batch) -> Result<(), StoreError> {
         let group = store.group();
-        if let Some(output) = self.head.output.take() {
-            batch.put(Table::State, payload::key(group, self.uid, PayloadKind::Output), codec::encode_payload(&output));
-            self.stored.notes.has_output = true;
-        }
+        self.write_output(group, 0, batch);
         batch.put(Table::State, head::key(group, self.uid), codec::encode_head(&self.head, self.stored.notes));
         let index = HeadIndex::of(&self.head);
         self.stored.index.write(index, self.stored.deletes, group, self.uid, batch);
@@ -229,6 +226,14 @@ impl CachedRun {
             self.stored.list = Some(list);
         }
         Ok(())
+    }
+
+    /// Moves the output, if there is one, from the head to its row. `value` is the number of the value with its data, or 0.
+    fn write_output(&mut self, group: GroupId, value: u32, batch: &mut Batch) {
+        if let Some(output) = self.head.output.take() {
+            batch.put(Table::State, payload::key(group, self.uid, PayloadKind::Output), codec::encode_payload(&output, value));
+            self.stored.notes.has_output = true;
+        }
     }
 
     /// Returns the part of the run's list entry that never changes.
@@ -293,11 +298,12 @@ impl StateMut for FoldTarget<'_> {
     }
 }
 
-/// Writes the info and the input of a run that is being started.
-pub(super) fn write_info(group: GroupId, run: &RunInfo, batch: &mut Batch) {
+/// Writes the info and the input of a run that is being started. `values` are those of its first decision.
+pub(super) fn write_info(group: GroupId, run: &RunInfo, values: &[Bytes], batch: &mut Batch) {
     batch.put(Table::State, info::key(group, run.uid), codec::encode_info_without_input(run));
     if run.input != Payload::default() {
-        batch.put(Table::State, payload::key(group, run.uid, PayloadKind::Input), codec::encode_payload(&run.input));
+        let value = values::number_among(values, &run.input).unwrap_or(0);
+        batch.put(Table::State, payload::key(group, run.uid, PayloadKind::Input), codec::encode_payload(&run.input, value));
     }
 }
 

@@ -1,11 +1,11 @@
 //! Inputs and outputs of runs. They have keys of their own, since they may be large and are seldom
 //! read.
 //!
-//! `[group]'P'[uid][0 input, 1 output]` -> `log.Payload`. Written once, lives as long as the run is
+//! `[group]'P'[uid][0 input, 1 output]` -> `log.RunPayload`. Written once, lives as long as the run is
 //! kept. An empty input has no key.
 //!
-//! `[group]'P'[uid][2][number u64]` -> the data of a value, since format 5. A value is a large input or output that events
-//! and steps refer to by its number, so that it is stored once. The values of a run are numbered from 1, without gaps.
+//! `[group]'P'[uid][2][number u64]` -> the data of a value, since format 5. A value is a large input or output that events,
+//! steps and the two rows above refer to by its number, so that it is stored once. The values of a run are numbered from 1, without gaps.
 
 use bytes::Bytes;
 use quorus_engine::{Payload, RunUid};
@@ -33,8 +33,13 @@ pub(crate) fn key(group: GroupId, uid: RunUid, kind: PayloadKind) -> Bytes {
     KeyWriter::new(group, Family::Payload, 17).uid(uid).byte(kind as u8).finish()
 }
 
+/// The reader must be a view, or the run could be removed meanwhile.
 pub(crate) fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, kind: PayloadKind) -> Result<Option<Payload>, StoreError> {
-    Ok(reader.read(&key(group, uid, kind))?.map(codec::decode_payload).transpose()?)
+    let Some((mut payload, number)) = reader.read(&key(group, uid, kind))?.map(codec::decode_payload).transpose()? else { return Ok(None) };
+    if number > 0 {
+        payload.data = value(reader, group, uid, number)?;
+    }
+    Ok(Some(payload))
 }
 
 pub(crate) fn value_key(group: GroupId, uid: RunUid, number: u32) -> Bytes {

@@ -107,7 +107,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn run_info(&self, uid: RunUid) -> Result<Option<RunInfo>, StoreError> {
-        read_info(self.disk(), self.group, uid)
+        read_info(&*self.view(), self.group, uid)
     }
 
     /// Returns the part of a run that decisions change, with its output.

@@ -1,4 +1,4 @@
-//! Stores the values of a decision, and lets steps refer to them.
+//! Stores the values of a decision, and lets steps and the run refer to them.
 //!
 //! Folding never reads the data of an input or output. So a step in the replica has a placeholder for data that is a value of
 //! the run. Such a step is small enough for the cache, and no value is read back.
@@ -46,8 +46,17 @@ impl CachedRun {
                 }
             }
         }
+        if let Some(number) = self.head.output.as_ref().and_then(|output| number_among(values, output)) {
+            self.write_output(group, before + number, batch);
+        }
         before
     }
+}
+
+/// The number, from 1, of the decision's value that is the data of a payload in one of its events.
+pub(super) fn number_among(values: &[Bytes], payload: &Payload) -> Option<u32> {
+    let is_data = |value: &Bytes| !value.is_empty() && value.as_ptr_range() == payload.data.as_ptr_range();
+    (1..).zip(values).find_map(|(number, value)| is_data(value).then_some(number))
 }
 
 /// Puts placeholders into a step that was read from its row.

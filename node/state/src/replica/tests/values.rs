@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorus_engine::{Event, EventKind, Outcome, Payload, RunUid, StepStatus, Timestamp};
+use quorus_engine::{Event, EventKind, Outcome, Payload, Phase, RunInfo, RunStatus, RunUid, StepStatus, Timestamp};
 use quorus_proto::log;
 
 use super::{
     fencing::{batch, start},
     requests::{apply, shard},
-    shard::GROUP,
+    shard::{GROUP, Shard},
 };
 use crate::{codec::encode_event_of, store::reader::Reader};
 
@@ -25,6 +25,57 @@ fn decision(expected_seq: u64, kinds: &[EventKind]) -> log::RunBatch {
     let mut values = Vec::new();
     let events = kinds.iter().map(|kind| encode_event_of(&Event { time: Timestamp(1), kind: kind.clone() }, &mut values)).collect();
     log::RunBatch { events, values, ..batch(1, expected_seq, &[]) }
+}
+
+fn stored_bytes(shard: &Shard) -> usize {
+    let mut stored = 0;
+    let all = (Bytes::copy_from_slice(&GROUP.to_be_bytes()), Bytes::copy_from_slice(&(GROUP + 1).to_be_bytes()));
+    let count = |_: &[u8], value: &[u8]| {
+        stored += value.len();
+        Ok(ControlFlow::Continue(()))
+    };
+    shard.disk.view().visit(&all, count).unwrap();
+    stored
+}
+
+fn started(input: Option<Payload>) -> EventKind {
+    let input = input.unwrap_or_default();
+    EventKind::RunStarted(Box::new(RunInfo { namespace: "ns".into(), run_id: "run".into(), uid: RunUid(1), input, ..RunInfo::default() }))
+}
+
+fn ended(output: Option<Payload>) -> EventKind {
+    EventKind::RunEnded { status: RunStatus::Succeeded, output, failure: None, principal: None, reason: String::new() }
+}
+
+#[test]
+fn the_input_and_the_output_of_a_run_are_stored_once() {
+    const BYTES: usize = 100_000;
+    let (mut shard, input, output) = (shard(), payload(1, BYTES), payload(2, BYTES));
+    let last = [queued("b", payload(3, 600)), ended(output.clone())];
+    apply(&mut shard, vec![decision(0, &[started(input.clone()), queued("a", input.clone())]), decision(2, &last)]);
+    let stored = stored_bytes(&shard);
+    assert!(stored < 2 * BYTES + BYTES / 10, "{stored} bytes");
+    assert_eq!(shard.store.run_info(RunUid(1)).unwrap().map(|info| info.input), input);
+    assert_eq!(shard.store.run_head(RunUid(1)).unwrap().unwrap().output, output);
+}
+
+#[test]
+fn a_reopened_run_has_the_output_of_its_last_end_however_its_records_are_grouped() {
+    let outputs = [None, payload(1, 3), payload(2, 600), payload(3, 700)];
+    for (first, last) in outputs.iter().flat_map(|first| outputs.iter().map(move |last| (first, last))) {
+        let reopened = EventKind::RunReopened { phase: Phase::default(), deadline: None, notify: None };
+        let kinds = [started(None), ended(first.clone()), reopened, ended(last.clone())];
+        let decisions: Vec<_> = (0..).zip(kinds).map(|(seq, kind)| decision(seq, &[kind])).collect();
+        let stored = [1, 2, 3, 4].map(|at_once| {
+            let mut shard = shard();
+            for decisions in decisions.chunks(at_once) {
+                apply(&mut shard, decisions.to_vec());
+            }
+            assert_eq!(&shard.store.run_head(RunUid(1)).unwrap().unwrap().output, last);
+            stored_bytes(&shard)
+        });
+        assert_eq!(stored, [stored[0]; 4]);
+    }
 }
 
 #[test]
@@ -51,13 +102,7 @@ fn an_output_that_many_steps_get_is_stored_once() {
     kinds.extend((0..20).map(|number| queued(&format!("in{number}"), output.clone())));
     apply(&mut shard, vec![first, decision(seq, &kinds)]);
 
-    let mut stored = 0;
-    let all = (Bytes::copy_from_slice(&GROUP.to_be_bytes()), Bytes::copy_from_slice(&(GROUP + 1).to_be_bytes()));
-    let count = |_: &[u8], value: &[u8]| {
-        stored += value.len();
-        Ok(ControlFlow::Continue(()))
-    };
-    shard.disk.view().visit(&all, count).unwrap();
+    let stored = stored_bytes(&shard);
     assert!(stored < BYTES + BYTES / 10, "{stored} bytes");
 
     let steps = shard.store.load_run(RunUid(1)).unwrap().unwrap().steps;
