@@ -22,6 +22,7 @@
 //! RocksDB refuses all writes as soon as it has tried to merge a damaged table file. [`repair`] removes such files
 //! when the database is opened again.
 
+mod compression;
 mod deletion;
 mod flushes;
 mod holes;
@@ -54,6 +55,7 @@ use tokio::sync::watch;
 
 pub use self::options::RocksOptions;
 use self::{
+    compression::Compression,
     flushes::StateFlushes,
     load::Loader,
     options::{LOG_FILES_MERGED, bounds, database_options, family_options},
@@ -89,6 +91,7 @@ pub struct RocksDisk {
     damaged: Vec<DamagedFile>,
     unmerged: Arc<Unmerged>,
     state_flushes: StateFlushes,
+    compression: Compression,
     loader: Loader,
     /// The last field, so that it is dropped after the database.
     _open: OpenDatabase,
@@ -175,6 +178,8 @@ impl RocksDisk {
         for name in &names {
             db.set_options_cf(&family(&db, name)?, &REWRITE_LATER).map_err(|error| failed("set options", &error))?;
         }
+        let compression = Compression::default();
+        compression.adapt(&db, &family(&db, &names[Table::State as usize])?).map_err(|error| failed("set options", &error))?;
         let loader = Loader::new(path, options_of(Table::State)).map_err(|error| failed("remove unfinished table files", &error))?;
         let (db, names) = (Arc::new(db), Arc::new(names));
         Ok(Self {
@@ -187,6 +192,7 @@ impl RocksDisk {
             damaged,
             unmerged,
             state_flushes: StateFlushes::default(),
+            compression,
             loader,
             _open: OpenDatabase::count(),
         })
@@ -302,8 +308,13 @@ impl Disk for RocksDisk {
     }
 
     fn pause_after(&self, bytes: usize) -> Duration {
-        self.state_flushes
-            .count(bytes, || self.db.property_int_value_cf(&self.family(Table::State).ok()?, properties::CUR_SIZE_ALL_MEM_TABLES).ok()?);
+        self.state_flushes.count(bytes, || {
+            let state = self.family(Table::State).ok()?;
+            if let Err(error) = self.compression.adapt(&self.db, &state) {
+                tracing::warn!(%error, "the state may need more disk until the next start, because its compression can't be changed");
+            }
+            self.db.property_int_value_cf(&state, properties::CUR_SIZE_ALL_MEM_TABLES).ok()?
+        });
         // Nothing is merged while there are damaged files, so a pause would not help.
         if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.backlog()) } else { Duration::ZERO }
     }

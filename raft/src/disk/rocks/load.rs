@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-use rocksdb::{BoundColumnFamily, DB, DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter};
+use rocksdb::{BoundColumnFamily, DB, IngestExternalFileOptions, Options, SstFileWriter};
 
 use crate::disk::{Batch, Op, Table};
 
@@ -30,11 +30,7 @@ pub(super) struct Loader {
 
 impl Loader {
     /// Removes what a process left behind that was killed while it wrote a file. `folder` is that of the database.
-    pub(super) fn new(folder: &Path, mut options: Options) -> io::Result<Self> {
-        // Zstd would take a third of the time that a file needs (measured). Later merges compress the rows more.
-        options.set_bottommost_compression_type(DBCompressionType::Lz4);
-        // With the level that is meant for zstd, RocksDB would choose the slow variant of LZ4.
-        options.set_bottommost_compression_options(0, 0, 0, 0, false);
+    pub(super) fn new(folder: &Path, options: Options) -> io::Result<Self> {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with(UNFINISHED) {

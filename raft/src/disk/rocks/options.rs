@@ -44,9 +44,9 @@ const INSERT_HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.F
 /// The size of the filter for the keys and prefixes in a memtable of the state, as a part of the memtable's size.
 const MEMTABLE_FILTER_PART: f64 = 0.02;
 
-/// The level of compression in the lowest files of the state. With the default, 3, compressing took a tenth of a busy machine
-/// (measured).
-const ZSTD_LEVEL: i32 = 1;
+/// The size of a block of the state. With the default, 4 KiB, merges take a sixth more CPU time (measured). A larger block would more
+/// often have rows of several shards, which its damage would then affect.
+const STATE_BLOCK_BYTES: usize = 8 << 10;
 
 /// Sizes of caches and buffers. The defaults suit a node with 1 GiB of memory or more.
 #[derive(Clone, Debug)]
@@ -136,6 +136,7 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
         Table::State => {
             family = family.get_options_from_string(INSERT_HINTS).expect("the linked RocksDB has this option");
             super::merges::pace(&mut family, unmerged);
+            blocks.set_block_size(STATE_BLOCK_BYTES);
             blocks.set_bloom_filter(10.0, false);
             // Otherwise the index and the filter of a file are one block each, of up to 1 MiB, and a long list could push
             // them out of the cache. Each file says how it is built, so programs without these settings can read it.
@@ -148,10 +149,8 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
             family.set_write_buffer_size(options.state_buffer_bytes);
             family.set_level_zero_file_num_compaction_trigger(STATE_FILES_MERGED);
             family.set_max_bytes_for_level_base(STATE_LEVEL_BYTES);
+            // See also `super::compression`.
             family.set_compression_type(DBCompressionType::Lz4);
-            family.set_bottommost_compression_type(DBCompressionType::Zstd);
-            // The other numbers are the defaults of RocksDB.
-            family.set_bottommost_compression_options(-14, ZSTD_LEVEL, 0, 0, true);
         }
     }
     family.set_block_based_table_factory(&blocks);
