@@ -86,6 +86,14 @@ pub trait Disk: Send + Sync + 'static {
     /// If the disk can't be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
 
+    /// Reads the values of several keys, in their order. This can be quicker than one by one.
+    ///
+    /// # Errors
+    /// If the disk can't be read.
+    fn get_many(&self, table: Table, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, DiskError> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
     /// Visits the keys from `from` (included) to `to` (excluded).
     ///
     /// # Errors

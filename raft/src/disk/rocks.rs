@@ -78,6 +78,9 @@ const SYNCED_FILE: &str = "SYNCED";
 /// set on an open database.
 const REWRITE_LATER: [(&str, &str); 1] = [("bottommost_file_compaction_delay", "86400")];
 
+/// RocksDB looks for this many keys in one pass over its files. A longer call would gain nothing, and could look like a disk that hangs.
+const KEYS_READ_AT_ONCE: usize = 32;
+
 /// A disk in a RocksDB database.
 pub struct RocksDisk {
     db: Arc<DB>,
@@ -267,6 +270,16 @@ impl Disk for RocksDisk {
         let family = self.family(table)?;
         let value = self.calls.during(|| self.db.get_cf(&family, key)).map_err(|error| read_failed(&self.db, "get", &error))?;
         Ok(value.map(Bytes::from))
+    }
+
+    fn get_many(&self, table: Table, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, DiskError> {
+        let (family, mut values) = (self.family(table)?, Vec::with_capacity(keys.len()));
+        for keys in keys.chunks(KEYS_READ_AT_ONCE) {
+            for value in self.calls.during(|| self.db.batched_multi_get_cf(&family, keys, false)) {
+                values.push(value.map_err(|error| read_failed(&self.db, "get", &error))?.as_deref().map(Bytes::copy_from_slice));
+            }
+        }
+        Ok(values)
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError> {

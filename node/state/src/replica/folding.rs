@@ -14,7 +14,7 @@ use quorus_raft::{
     stored_shards,
 };
 
-use super::{BatchAnswer, RecordAnswer, RunChange, cache::RunCache, overlay::Overlay, requests::Requests};
+use super::{BatchAnswer, RecordAnswer, RunChange, cache::RunCache, overlay::Overlay, requests::Requests, starts};
 use crate::{
     archive::Mark,
     store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark},
@@ -66,9 +66,13 @@ impl Part {
         if let Self::Purge { purge, .. } = self { RunUid::from_bytes(&purge.run_uid) } else { None }
     }
 
+    fn start(&self) -> Option<&log::RunBatch> {
+        if let Self::Decision { decision, .. } = self { Some(decision).filter(|decision| decision.expected_seq == 0) } else { None }
+    }
+
     /// True if its result depends on which runs the search index has.
     fn needs_coverage(&self) -> bool {
-        matches!(self, Self::Index(_)) || matches!(self, Self::Decision { decision, .. } if decision.expected_seq == 0)
+        matches!(self, Self::Index(_)) || self.start().is_some()
     }
 }
 
@@ -120,6 +124,7 @@ impl Folding {
     /// Folds the records that were added. Returns an answer for each, and the runs that have new events.
     pub(super) fn finish(&mut self, batch: &mut Batch) -> Result<(Vec<RecordAnswer>, Vec<RunChange>), ApplyError> {
         let (mut answers, mut changes) = (std::mem::take(&mut self.answers), Vec::new());
+        let mut are_new = self.are_starts_new()?.into_iter();
         for Shard { store, requests, parts, coverage, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
             if coverage.is_none() && parts.iter().any(|(_, part)| part.needs_coverage()) {
                 *coverage = Some(store.search_coverage()?);
@@ -130,7 +135,8 @@ impl Folding {
             for (place, part) in parts.drain(..) {
                 let failed =
                     |error| ApplyError::with_source(format!("shard {}: record {} can't be applied", store.group(), place.index), error);
-                if let Some(answer) = fold(&mut overlay, coverage, part).map_err(failed)?
+                let is_new = part.start().is_some() && are_new.next() == Some(true);
+                if let Some(answer) = fold(&mut overlay, coverage, part, is_new).map_err(failed)?
                     && let RecordAnswer::Batches(of_record) = &mut answers[place.record]
                 {
                     of_record[place.answer] = answer;
@@ -142,6 +148,13 @@ impl Folding {
             }
         }
         Ok((answers, changes))
+    }
+
+    /// See [`starts::are_new`]. The starts are in the order in which they are folded.
+    fn are_starts_new(&self) -> Result<Vec<bool>, StoreError> {
+        let Some(first) = self.shards.first() else { return Ok(Vec::new()) };
+        let parts = self.shards.iter().flat_map(|shard| shard.parts.iter().map(|(_, part)| (shard.store.group(), part)));
+        starts::are_new(first.store.disk(), parts.filter_map(|(shard, part)| Some((shard, part.start()?))))
     }
 }
 
@@ -165,12 +178,12 @@ impl Shard {
 }
 
 /// Folds a part of a record that has the term of the open epoch. Returns its answer, if it gets one.
-fn fold(overlay: &mut Overlay<'_>, coverage: &mut Option<Coverage>, part: Part) -> Result<Option<BatchAnswer>, StoreError> {
+fn fold(overlay: &mut Overlay<'_>, coverage: &mut Option<Coverage>, part: Part, is_new: bool) -> Result<Option<BatchAnswer>, StoreError> {
     match part {
         Part::Definition(definition) => overlay.define(definition).map(|()| None),
         Part::Decision { decision, counts_bytes } => {
             let new_run = (decision.expected_seq == 0 && *coverage > Some(Coverage::NoRuns)).then(|| decision.run_uid.clone());
-            let answer = overlay.fold(decision, counts_bytes)?;
+            let answer = overlay.fold(decision, counts_bytes, is_new)?;
             if let Some(uid) = new_run.filter(|_| answer == BatchAnswer::Applied) {
                 overlay.index(&uid)?;
             }

@@ -17,8 +17,8 @@
 //! - The history is stored in the encoding of the record. The state that is derived from it (head,
 //!   steps, indexes) is written in the same batch.
 //!
-//! Read in this order: [`ShardReplica`], `folding`, `overlay`, `run`, `index`; beside them `requests` and
-//! `cache`.
+//! Read in this order: [`ShardReplica`], `folding`, `overlay`, `run`, `index`; beside them `requests`,
+//! `starts` and `cache`.
 
 mod answer;
 mod cache;
@@ -30,6 +30,7 @@ mod requests;
 mod run;
 mod shard;
 mod sink;
+mod starts;
 
 #[cfg(test)]
 mod tests;

@@ -37,7 +37,7 @@ pub(super) struct Overlay<'a> {
     /// Keys of `runs` in the order in which they were added. Runs are written in this order, so
     /// that every replica writes the same batch.
     order: Vec<RunUid>,
-    /// Changed entries that map a run id to a uid, by their key; `None` if the entry is deleted.
+    /// Entries that map a run id to a uid and were changed or read ahead, by their key; `None` if there is no entry.
     ids: HashMap<Bytes, Option<RunUid>>,
     /// Digests of the workflow definitions that this call writes.
     definitions: HashSet<[u8; 32]>,
@@ -84,19 +84,27 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
-    /// Folds a decision, if the run still has the sequence that the decision was made on.
-    pub(super) fn fold(&mut self, decision: log::RunBatch, counts_bytes: bool) -> Result<BatchAnswer, StoreError> {
+    /// Folds a decision, if the run still has the sequence that the decision was made on. `is_new` is true for a start of
+    /// which the disk is known to have nothing, see [`super::starts`].
+    pub(super) fn fold(&mut self, decision: log::RunBatch, counts_bytes: bool, is_new: bool) -> Result<BatchAnswer, StoreError> {
         let Some(uid) = RunUid::from_bytes(&decision.run_uid) else { return Ok(BatchAnswer::Malformed) };
-        if decision.expected_seq == 0 { self.start(uid, decision, counts_bytes) } else { self.go_on(uid, decision) }
+        if decision.expected_seq == 0 { self.start(uid, decision, counts_bytes, is_new) } else { self.go_on(uid, decision) }
     }
 
     /// Reads runs that will be removed in this call, which is quicker than one by one. Must be called before anything is folded.
     pub(super) fn prepare_purges(&mut self, uids: Vec<RunUid>) -> Result<(), StoreError> {
-        for run in read_neighbours(self.store, uids)? {
+        let mut id_keys = Vec::new();
+        for mut run in read_neighbours(self.store, uids)? {
+            let listing = run.listing(self.store)?;
+            id_keys.push(id::key(self.store.group(), &listing.namespace, listing.run_id()));
             // The cache must not keep a state that this call changes.
             self.cache.take(self.store.group(), run.uid);
             self.order.push(run.uid);
             self.runs.insert(run.uid, Some(Box::new(run)));
+        }
+        if !id_keys.is_empty() {
+            let holders = id::get_many(self.store.disk(), &id_keys)?;
+            self.ids.extend(id_keys.into_iter().zip(holders));
         }
         Ok(())
     }
@@ -188,10 +196,19 @@ impl<'a> Overlay<'a> {
         Ok(BatchAnswer::Applied)
     }
 
-    fn start(&mut self, uid: RunUid, decision: log::RunBatch, counts_bytes: bool) -> Result<BatchAnswer, StoreError> {
+    fn start(&mut self, uid: RunUid, decision: log::RunBatch, counts_bytes: bool, is_new: bool) -> Result<BatchAnswer, StoreError> {
         let events = decode(&decision)?;
         let Some(info) = started(uid, &decision, &events) else { return Ok(BatchAnswer::Malformed) };
-        if !self.id_is_free(&decision)? {
+        let key = id::key(self.store.group(), &info.namespace, &info.run_id);
+        if is_new {
+            // What this call has changed so far stays.
+            self.ids.entry(key.clone()).or_default();
+            if let Entry::Vacant(entry) = self.runs.entry(uid) {
+                entry.insert(None);
+                self.order.push(uid);
+            }
+        }
+        if !self.id_is_free(&key, &decision)? {
             return Ok(BatchAnswer::IdTaken);
         }
         if self.run(uid)?.is_some() {
@@ -199,12 +216,12 @@ impl<'a> Overlay<'a> {
         }
         // A removed run may have had this uid.
         self.delete_purged()?;
-        let key = id::key(self.store.group(), &info.namespace, &info.run_id);
         self.batch.put(Table::State, key.clone(), id::encode(uid));
         self.ids.insert(key, Some(uid));
         write_info(self.store.group(), info, &decision.values, self.batch);
         let RunInfo { namespace, run_id, request_id, .. } = info;
-        self.requests.remember(self.store, &NewRequest { namespace, run_id, request_id, uid, time: events[0].time, digest: None })?;
+        let time = events[0].time;
+        self.requests.remember(self.store, &NewRequest { namespace, run_id, request_id, uid, time, digest: None, is_new })?;
         self.runs.insert(uid, Some(Box::new(CachedRun::new(info, counts_bytes))));
         self.fold_events(uid, decision, &events)?;
         Ok(BatchAnswer::Applied)
@@ -212,9 +229,8 @@ impl<'a> Overlay<'a> {
 
     /// Checks the run id of a start. It must belong to the ended run that the start replaces, or to
     /// no run if the start replaces none.
-    fn id_is_free(&mut self, decision: &log::RunBatch) -> Result<bool, StoreError> {
-        let key = id::key(self.store.group(), &decision.namespace, &decision.run_id);
-        match self.holder(&key, &decision.namespace, &decision.run_id)? {
+    fn id_is_free(&mut self, key: &Bytes, decision: &log::RunBatch) -> Result<bool, StoreError> {
+        match self.holder(key, &decision.namespace, &decision.run_id)? {
             None => Ok(decision.replaces_uid.is_empty()),
             Some(holder) if RunUid::from_bytes(&decision.replaces_uid) == Some(holder) => {
                 Ok(self.run(holder)?.is_none_or(|run| run.head.status.is_final()))
@@ -257,7 +273,7 @@ impl<'a> Overlay<'a> {
             }
             for request_id in request_ids {
                 let digest = request_digests.get(request_id).and_then(|digest| RequestDigest::try_from(&digest[..]).ok());
-                self.requests.remember(self.store, &NewRequest { namespace, run_id, request_id, uid, time, digest })?;
+                self.requests.remember(self.store, &NewRequest { namespace, run_id, request_id, uid, time, digest, is_new: false })?;
             }
         }
         if run.head.seq > decision.expected_seq {

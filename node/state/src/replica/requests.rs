@@ -27,6 +27,8 @@ pub(super) struct NewRequest<'a> {
     pub(super) time: Timestamp,
     /// Digest of a change's content; `None` if the record has none.
     pub(super) digest: Option<RequestDigest>,
+    /// True if the disk is known to have no entry of this request.
+    pub(super) is_new: bool,
 }
 
 /// Changes to the stored requests that are not on disk yet.
@@ -69,11 +71,12 @@ impl Requests {
     }
 
     fn insert(&mut self, store: &ShardStore, request: &NewRequest<'_>) -> Result<(), StoreError> {
-        let &NewRequest { namespace, run_id, request_id, uid, time, digest } = request;
+        let &NewRequest { namespace, run_id, request_id, uid, time, digest, is_new } = request;
         let group = store.group();
         let key = request::key(group, namespace, run_id, request_id);
         let before = match self.entries.get(&key) {
             Some(entry) => *entry,
+            None if is_new => None,
             None => request::get(store.disk(), group, namespace, run_id, request_id)?,
         };
         if let Some(before) = before {

@@ -5,7 +5,10 @@
 
 use bytes::Bytes;
 use quorus_engine::RunUid;
-use quorus_raft::GroupId;
+use quorus_raft::{
+    GroupId,
+    disk::{Disk, Table},
+};
 
 use super::{
     StoreError,
@@ -28,6 +31,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<RunUid, StoreError> {
 
 pub(crate) fn get(reader: &(impl Reader + ?Sized), group: GroupId, namespace: &str, run_id: &str) -> Result<Option<RunUid>, StoreError> {
     reader.read(&key(group, namespace, run_id))?.map(|bytes| decode(&bytes)).transpose()
+}
+
+/// Reads the entries with these keys at once.
+pub(crate) fn get_many(disk: &dyn Disk, keys: &[Bytes]) -> Result<Vec<Option<RunUid>>, StoreError> {
+    disk.get_many(Table::State, keys)?.iter().map(|row| row.as_deref().map(decode).transpose()).collect()
 }
 
 #[cfg(test)]

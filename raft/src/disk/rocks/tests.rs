@@ -164,7 +164,7 @@ fn one_in(times: u64) -> bool {
 
 /// Scans of one run's rows skip files without such rows. They must find the same as on another disk.
 #[test]
-fn every_scan_finds_what_was_written_and_not_deleted() {
+fn every_read_finds_what_was_written_and_not_deleted() {
     for seed in 0..12 {
         seed_thread(Some(seed));
         let (folder, memory) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
@@ -184,6 +184,12 @@ fn every_scan_finds_what_was_written_and_not_deleted() {
             if one_in(20) {
                 disk.db.compact_range_cf(&disk.family(Table::State).unwrap(), None::<&[u8]>, None::<&[u8]>);
             }
+            let keys: Vec<Bytes> = (0..random() % 80).map(|_| state_key(random()).into()).collect();
+            assert_eq!(
+                disk.get_many(Table::State, &keys).unwrap(),
+                memory.get_many(Table::State, &keys).unwrap(),
+                "seed {seed}, step {step}"
+            );
             let (key, mut to) = (state_key(random()), state_key(random()));
             if !one_in(4) {
                 // The end of the run's rows, as the state machine computes it.

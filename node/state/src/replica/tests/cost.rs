@@ -25,12 +25,19 @@ use crate::codec::encode_event;
 struct CountingDisk {
     disk: MemoryDisk,
     reads: AtomicUsize,
+    /// Calls that read several keys.
+    batches: AtomicUsize,
 }
 
 impl Disk for CountingDisk {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         Disk::get(&self.disk, table, key)
+    }
+
+    fn get_many(&self, table: Table, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, DiskError> {
+        self.batches.fetch_add(1, Ordering::Relaxed);
+        self.disk.get_many(table, keys)
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
@@ -175,6 +182,17 @@ fn a_run_that_several_records_of_a_call_change_is_written_once() {
     let one_by_one: Vec<_> = records().into_iter().map(|record| vec![record]).collect();
     assert_eq!(writes(&one_by_one), 5 * 3);
     assert_eq!(writes(&[records()]), 5 + 2);
+}
+
+#[test]
+fn the_starts_of_a_call_are_looked_up_together() {
+    let disk = Arc::new(CountingDisk::default());
+    let mut shard = Shard::on(disk.clone());
+    shard.apply(&[epoch(), record(vec![start(0, 1)])]);
+    let count = || [&disk.reads, &disk.batches].map(|counter| counter.swap(0, Ordering::Relaxed));
+    count();
+    shard.replica.apply(&[record((1..50).map(|uid| start(uid, 1)).collect())], &mut Batch::new()).unwrap();
+    assert_eq!(count(), [0, 1]);
 }
 
 #[test]
