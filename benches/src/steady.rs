@@ -244,7 +244,7 @@ fn plot(options: &Steady, periods: &[Period]) -> Plot {
     let Steady { concurrency, steps, payload, retention, .. } = options;
     Plot {
         title: "A steady load",
-        note: format!("{concurrency} clients, runs of {steps} steps with {payload} bytes each, removed after {retention} s"),
+        note: format!("clients: {concurrency}, steps of a run: {steps}, bytes of a step: {payload}, retention: {retention} s"),
         axis: "seconds",
         places: periods.iter().map(|period| period.seconds).collect(),
         panels,

@@ -13,7 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt as _, stream};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use quorus_proto::peer::{
     InstallSnapshotRequest, InstallSnapshotResponse, RaftSnapshotEnd, RaftSnapshotHeader, install_snapshot_request::Part,
@@ -85,7 +85,13 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
     let position = arrived.map_or(start, |arrived| transfer.resume(&arrived));
     let left_out = Some(position.seal()).filter(|seal| seal.chunks > 0);
     let skipped = left_out.as_ref().map_or(0, |seal| seal.bytes);
-    tracing::info!(group = target.group, replica = target.replica, node, meta = %snapshot.meta, skipped, "sending a snapshot");
+    // Only a connection takes parts. Tries that don't reach the node would fill the log while it is down.
+    let (group, replica, meta) = (target.group, target.replica, snapshot.meta);
+    let announce = move |request: &InstallSnapshotRequest| {
+        if matches!(request.part, Some(Part::Header(_))) {
+            tracing::info!(group, replica, node, %meta, skipped, "sending a snapshot");
+        }
+    };
 
     let (offered, accepted) = watch::channel(Some(Instant::now()));
     let next = Next::Header(Box::new(RaftSnapshotHeader { left_out, ..header }));
@@ -93,7 +99,7 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
     let mut counted = Counted { group: target.group, outcome: "broken" };
     let response = tokio::select! {
         biased;
-        response = client.install_snapshot(parts.into_stream()) => response,
+        response = client.install_snapshot(parts.into_stream().inspect(announce)) => response,
         () = nothing_accepted(accepted, patience) => return Err(CallError::TimedOut),
     };
     let response = match response {

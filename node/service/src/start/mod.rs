@@ -30,7 +30,7 @@ use quorus_node_state::store::LoadedRun;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, NodeId};
 use serde_json::Value;
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::{Code, Request, Response, Status, transport::Channel};
 
 pub use self::request::StartRun;
 use crate::{
@@ -131,7 +131,10 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     // A request that waits for a revision must not take a permit from those that change something.
     await_revision(context, start.min_revision).await?;
     let named = (start.namespace.as_str(), start.workflow.as_str());
-    let (version, plan, input) = version_taking(context, named, start.workflow_version, start.input.as_ref()).await?;
+    let (version, plan, input) = match version_taking(context, named, start.workflow_version, start.input.as_ref()).await {
+        Ok(found) => found,
+        Err(refusal) => return started_before(context, led, start, refusal).await,
+    };
     let allowed = crate::compare::allowed_duration(context, named, &plan).await;
     let permit = context
         .admission
@@ -182,24 +185,42 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
     let key = RunKey::new(&start.namespace, &start.run_id);
     let answer =
         ask_run(led, &key, None, ask, Some(permit)).await.map_err(|refusal| run_error(&start.namespace, &start.run_id, &refusal))?;
-    let run = if answer.existing {
-        let started = context.store(led.shard).run_info(answer.uid).map_err(|error| errors::internal(&error))?;
-        let started = started.ok_or_else(|| errors::run_purged(&start.run_id, answer.uid))?;
-        // The run has the defaults of its own version, which may no longer be the latest.
-        let plan = context.plans.get(&context.store(led.shard), &started.digest).map_err(|error| errors::internal(&error))?;
-        if !is_repeated(start, &started, |input| schemas::with_defaults(&plan, input)) {
-            return Err(errors::request_id_reused(&start.request_id, &start.run_id));
-        }
-        None
-    } else {
-        slot.lock().take()
-    };
-    let warnings = if answer.existing {
-        Vec::new()
-    } else {
-        [of_version, crate::system::policies::start_warnings(context, led.shard, answer.uid)].concat()
-    };
-    Ok(StartedRun { shard: led.shard, uid: answer.uid, existing: answer.existing, run, warnings })
+    if answer.existing {
+        return existing(context, led.shard, start, answer.uid);
+    }
+    let run = slot.lock().take();
+    let warnings = [of_version, crate::system::policies::start_warnings(context, led.shard, answer.uid)].concat();
+    Ok(StartedRun { shard: led.shard, uid: answer.uid, existing: false, run, warnings })
+}
+
+/// Answers a start whose workflow is missing or refuses the input. An earlier try may have started the run before the workflow
+/// changed, and a refusal would say that nothing was started.
+async fn started_before(context: &ServiceContext, led: &LedShard, start: &StartRun, refusal: Status) -> Result<StartedRun, Status> {
+    if !matches!(refusal.code(), Code::NotFound | Code::InvalidArgument) {
+        return Err(refusal);
+    }
+    if !led.confirmed().await {
+        return Err(errors::no_leader(led.shard));
+    }
+    existing(context, led.shard, start, earlier_try(context, led.shard, start)?.ok_or(refusal)?)
+}
+
+/// The run that a request with the same id has started, as far as this node knows.
+fn earlier_try(context: &ServiceContext, shard: GroupId, start: &StartRun) -> Result<Option<RunUid>, Status> {
+    let known = context.store(shard).request(&start.namespace, &start.run_id, &start.request_id);
+    Ok(known.map_err(|error| errors::internal(&error))?.map(|request| request.uid))
+}
+
+/// Answers a start with a run that was there before.
+fn existing(context: &ServiceContext, shard: GroupId, start: &StartRun, uid: RunUid) -> Result<StartedRun, Status> {
+    let store = context.store(shard);
+    let started = store.run_info(uid).map_err(|error| errors::internal(&error))?.ok_or_else(|| errors::run_purged(&start.run_id, uid))?;
+    // The run has the defaults of its own version, which may no longer be the latest.
+    let plan = context.plans.get(&store, &started.digest).map_err(|error| errors::internal(&error))?;
+    if !is_repeated(start, &started, |input| schemas::with_defaults(&plan, input)) {
+        return Err(errors::request_id_reused(&start.request_id, &start.run_id));
+    }
+    Ok(StartedRun { shard, uid, existing: true, run: None, warnings: Vec::new() })
 }
 
 /// False if the run was started by a request with the same id but other content. Only the workflow,

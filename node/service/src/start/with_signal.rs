@@ -126,6 +126,10 @@ async fn check_payload(context: &ServiceContext, shard: GroupId, request: &Signa
     if is_active {
         return schemas::check_signal_of_run(context, &store, (&start.namespace, &start.run_id), (name, payload.as_ref()));
     }
+    if super::earlier_try(context, shard, start)?.is_some() {
+        // The request starts no run, and its own run has ended.
+        return Ok(());
+    }
     await_revision(context, start.min_revision).await?;
     let version = version_of(context, &start.namespace, &start.workflow, start.workflow_version).await?;
     let plan = context.plans.compile(&version.digest, version.workflow).map_err(|error| errors::internal(&error))?;

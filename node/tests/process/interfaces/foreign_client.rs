@@ -10,7 +10,7 @@ use quorus_proto::{
     v1::{
         lifecycle_service_client::LifecycleServiceClient, run_service_client::RunServiceClient,
         schedule_service_client::ScheduleServiceClient, secret_service_client::SecretServiceClient,
-        trigger_service_client::TriggerServiceClient,
+        trigger_service_client::TriggerServiceClient, workflow_service_client::WorkflowServiceClient,
     },
 };
 use tonic::{Code, Request, Status, transport::Channel};
@@ -250,6 +250,28 @@ async fn a_request_id_that_belongs_to_another_request_is_refused() {
     let once = lifecycle.annotate_run(annotate("one")).await.unwrap().into_inner().run.unwrap().sequence;
     assert_eq!(reason(&lifecycle.annotate_run(annotate("two")).await.unwrap_err()), "REQUEST_ID_REUSED");
     assert_eq!(lifecycle.annotate_run(annotate("one")).await.unwrap().into_inner().run.unwrap().sequence, once);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_start_gets_its_run_after_the_workflow_was_changed_or_deleted() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    apply(&client, COPIES).await;
+    let mut runs = RunServiceClient::connect(cluster.endpoints()[0].clone()).await.unwrap();
+    let mut workflows = WorkflowServiceClient::connect(cluster.endpoints()[0].clone()).await.unwrap();
+    let first = runs.start_run(start_of("copies", "1")).await.unwrap().into_inner().run.unwrap();
+
+    apply(&client, &COPIES.replace("spec:\n", "spec:\n  input_schema: {type: string}\n")).await;
+    for refusal in [Code::InvalidArgument, Code::NotFound] {
+        let repeated = runs.start_run(start_of("copies", "1")).await.unwrap().into_inner();
+        assert!(repeated.existing && repeated.run.unwrap().run_uid == first.run_uid, "{refusal:?}");
+        assert_eq!(reason(&runs.start_run(start_of("copies", "2")).await.unwrap_err()), "REQUEST_ID_REUSED");
+        let new = v1::StartRunRequest { request_id: "new".into(), ..start_of("copies", "1") };
+        assert_eq!(runs.start_run(new).await.unwrap_err().code(), refusal);
+        if refusal == Code::InvalidArgument {
+            workflows.delete_workflow(v1::DeleteWorkflowRequest { name: "copies".into(), ..Default::default() }).await.unwrap();
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
