@@ -8,7 +8,10 @@ use std::{
 use bytes::Bytes;
 use quorus_raft::{Error, GroupConfig, Host, NodeId, Options, Peers};
 
-use crate::support::{Addresses, GROUP, Records, Running, open_disk};
+use crate::{
+    splits::until,
+    support::{Addresses, GROUP, Records, Running, open_disk},
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_follows_and_a_replica_keeps_its_identity() {
@@ -46,7 +49,8 @@ async fn a_learner_follows_and_a_replica_keeps_its_identity() {
     assert!(matches!(wrong, Err(Error::OtherReplica { wanted: 11, found: 10, .. })));
 
     leading.remove_learners(BTreeSet::from([20])).await.unwrap();
-    assert_eq!(leading.status().learners, []);
+    // The status follows a change a moment later.
+    until(|| leading.status().learners.is_empty()).await;
     nodes[1].host.destroy(GROUP + 1).await.unwrap();
     assert_eq!(nodes[1].host.stored_replica(GROUP + 1).unwrap(), None);
     assert!(crate::support::records(nodes[1].disk.as_ref(), GROUP + 1).is_empty());

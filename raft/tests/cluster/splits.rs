@@ -65,7 +65,7 @@ fn short_logs() -> Options {
     Options { snapshot_every: 5, keep_logs: 1, needed_log_bytes_max: 0, ..Options::default() }
 }
 
-async fn until(mut is_true: impl FnMut() -> bool) {
+pub(crate) async fn until(mut is_true: impl FnMut() -> bool) {
     while !is_true() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

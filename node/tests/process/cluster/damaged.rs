@@ -276,10 +276,10 @@ async fn a_damaged_file_is_removed_once_the_replicas_of_all_shards_in_the_damage
     let client = cluster.client();
     let revision = apply(&client, &chain("chain", 1)).await;
     // So few that many blocks have rows of two shards.
-    for run in 0..16 {
+    for run in 0..40 {
         start(&client, "chain", &format!("r{run}"), revision).await;
     }
-    assert_eq!(catch_up(&cluster, 1).await, 16);
+    assert_eq!(catch_up(&cluster, 1).await, 40);
     assert!(cluster.stop(1));
     let database = cluster.data(1).join("db");
     let damaged = flip_bit(&database, shards, 2, 64);
