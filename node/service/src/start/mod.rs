@@ -215,7 +215,7 @@ fn earlier_try(context: &ServiceContext, shard: GroupId, start: &StartRun) -> Re
 fn existing(context: &ServiceContext, shard: GroupId, start: &StartRun, uid: RunUid) -> Result<StartedRun, Status> {
     let store = context.store(shard);
     let started = store.run_info(uid).map_err(|error| errors::internal(&error))?.ok_or_else(|| errors::run_purged(&start.run_id, uid))?;
-    // The run has the defaults of its own version, which may no longer be the latest.
+    // The run's input was completed with the defaults of the run's version. A later version may have other defaults.
     let plan = context.plans.get(&store, &started.digest).map_err(|error| errors::internal(&error))?;
     if !is_repeated(start, &started, |input| schemas::with_defaults(&plan, input)) {
         return Err(errors::request_id_reused(&start.request_id, &start.run_id));

@@ -127,7 +127,7 @@ async fn check_payload(context: &ServiceContext, shard: GroupId, request: &Signa
         return schemas::check_signal_of_run(context, &store, (&start.namespace, &start.run_id), (name, payload.as_ref()));
     }
     if super::earlier_try(context, shard, start)?.is_some() {
-        // The request starts no run, and its own run has ended.
+        // This is a repetition, and its run has ended. No run is started, so the current workflow does not matter.
         return Ok(());
     }
     await_revision(context, start.min_revision).await?;

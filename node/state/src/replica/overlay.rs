@@ -201,7 +201,7 @@ impl<'a> Overlay<'a> {
         let Some(info) = started(uid, &decision, &events) else { return Ok(BatchAnswer::Malformed) };
         let key = id::key(self.store.group(), &info.namespace, &info.run_id);
         if is_new {
-            // What this call has changed so far stays.
+            // Earlier records of this call may have written these rows, so existing entries are kept.
             self.ids.entry(key.clone()).or_default();
             if let Entry::Vacant(entry) = self.runs.entry(uid) {
                 entry.insert(None);

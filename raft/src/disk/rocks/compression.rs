@@ -18,7 +18,7 @@ const LOWEST_LEVEL: u64 = 6;
 pub(super) struct Compression(AtomicBool);
 
 impl Compression {
-    /// Switches zstd on if flushed files are no longer merged into the lowest level.
+    /// Switches zstd on if the state has more than one level. The base level, into which flushed files are merged, then is a higher one.
     pub(super) fn adapt(&self, db: &DB, state: &impl AsColumnFamilyRef) -> Result<(), rocksdb::Error> {
         if !self.0.load(Ordering::Relaxed)
             && db.property_int_value_cf(state, properties::BASE_LEVEL)?.is_some_and(|level| level < LOWEST_LEVEL)
