@@ -17,6 +17,7 @@ mod memory;
 mod needed;
 mod pace;
 mod rocks;
+mod space;
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -29,6 +30,7 @@ pub use folder::create_private_folder;
 pub use memory::MemoryDisk;
 pub use needed::NeededRows;
 pub use rocks::{RocksDisk, RocksOptions};
+pub use space::{Space, space_of};
 
 /// A table of the disk. Keys are ordered by their bytes, and begin with the group id as 4
 /// big-endian bytes.

@@ -56,6 +56,7 @@ use tokio::sync::watch;
 pub use self::options::RocksOptions;
 use self::{
     compression::Compression,
+    deletion::Shortener,
     flushes::StateFlushes,
     load::Loader,
     options::{LOG_FILES_MERGED, bounds, database_options, family_options},
@@ -96,6 +97,7 @@ pub struct RocksDisk {
     state_flushes: StateFlushes,
     compression: Compression,
     loader: Loader,
+    _shortener: Shortener,
     /// The last field, so that it is dropped after the database.
     _open: OpenDatabase,
 }
@@ -154,6 +156,8 @@ impl RocksDisk {
         let (path, options) = (path.as_ref(), &options.staggered());
         make_folder(path).map_err(|error| failed("make the data folder", &error))?;
         holes::mark(path).map_err(|error| failed("mark a hole in the write-ahead log", &error))?;
+        // Opening may need the room of the trash that the last process has left.
+        let shortener = Shortener::start(path).map_err(|error| failed("set up threads", &error))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let unmerged = Arc::default();
         let options_of = |table| family_options(table, options, &cache, &unmerged);
@@ -197,6 +201,7 @@ impl RocksDisk {
             state_flushes: StateFlushes::default(),
             compression,
             loader,
+            _shortener: shortener,
             _open: OpenDatabase::count(),
         })
     }

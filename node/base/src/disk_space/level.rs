@@ -1,5 +1,7 @@
 //! Decides what a node still does with the room that its disk has left.
 
+use quorus_raft::disk::Space;
+
 /// A node that was started on a full disk stops if less than this is free, in bytes, because its next write could
 /// fail.
 const LAST_BYTES: u64 = 16 << 20;
@@ -11,25 +13,6 @@ const OPENS_WITH_BYTES: u64 = 32 << 20;
 /// free space is below both: below a share of the disk, in percent, and below a number of bytes.
 /// Without the second limit, a large disk would count as full while it has room for years.
 const LIMITS: [(Level, u64, u64); 3] = [(Level::Exhausted, 2, 1 << 30), (Level::VeryLow, 5, 5 << 30), (Level::Low, 10, 10 << 30)];
-
-/// The room of a file system, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
-    /// The free space, in bytes.
-    pub free: u64,
-    /// The size of the file system; 0 if it does not say.
-    pub total: u64,
-}
-
-impl std::fmt::Display for Space {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} of {} free", text(self.free), text(self.total))
-    }
-}
-
-fn text(bytes: u64) -> String {
-    if bytes < 1 << 30 { format!("{} MiB", bytes >> 20) } else { format!("{:.1} GiB", bytes as f64 / f64::from(1_u32 << 30)) }
-}
 
 /// How much room a disk has left, from the best level to the worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,10 +11,6 @@ mod level;
 mod reserve;
 
 use std::{
-    ffi::CString,
-    io,
-    mem::MaybeUninit,
-    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -23,8 +19,10 @@ use std::{
     time::Duration,
 };
 
-pub use level::{Level, Space};
+pub use level::Level;
 use parking_lot::Mutex;
+pub use quorus_raft::disk::Space;
+use quorus_raft::disk::space_of;
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -241,26 +239,6 @@ impl Inner {
             }
         }
     }
-}
-
-/// Asks the file system of a folder for its room.
-#[expect(unsafe_code, reason = "the standard library does not tell how much room a file system has")]
-fn space_of(folder: &Path) -> io::Result<Space> {
-    let path = CString::new(folder.as_os_str().as_bytes())?;
-    let mut answer = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends with a zero byte, and the answer is large enough; both live until the function returns.
-    if unsafe { libc::statvfs(path.as_ptr(), answer.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the function succeeded, so it has filled the answer.
-    let answer = unsafe { answer.assume_init() };
-    let bytes = |blocks: u64| blocks.saturating_mul(wide(answer.f_frsize));
-    Ok(Space { free: bytes(wide(answer.f_bavail)), total: bytes(wide(answer.f_blocks)) })
-}
-
-/// Converts the numbers of the system's library, whose types depend on the system.
-fn wide(number: impl Into<u64>) -> u64 {
-    number.into()
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksd
     // Recovery ends at a file of the log whose predecessor has lost its end, see `super::holes`.
     // Flushes and merges wait for the disk after each MiB. Otherwise a sync of the log would wait behind a whole file.
     let mut database = Options::default().get_options_from_string("track_and_verify_wals=true;strict_bytes_per_sync=true")?;
-    super::deletion::set_env_with_limit(&mut database, &super::threads::background()?);
+    super::deletion::set_env_with_trash(&mut database, &super::threads::background()?);
     database.create_if_missing(true);
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     // This accepts a log that is longer than it was synced.

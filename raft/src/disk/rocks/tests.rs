@@ -51,16 +51,17 @@ fn is_trash(path: &Path) -> bool {
 }
 
 #[test]
-fn deletions_have_a_limited_rate_and_go_on_after_a_restart() {
+fn the_trash_of_the_last_process_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     put(&open(folder.path()).unwrap(), "key", Durability::Flushed);
-    assert!(fs::read_to_string(folder.path().join("LOG")).unwrap().contains("sst_file_manager.rate_bytes_per_sec: 268435456"));
-    for name in ["000001.sst.trash", "000002.log.trash"] {
-        fs::write(folder.path().join(name), "left by the last process").unwrap();
+    // RocksDB alone would need weeks for them.
+    let trash = ["000001.sst.trash", "000002.log.trash", "000003.log.trash"].map(|name| folder.path().join(name));
+    for path in &trash {
+        File::create(path).unwrap().set_len(1 << 40).unwrap();
     }
     let disk = open(folder.path()).unwrap();
-    while fs::read_dir(folder.path()).unwrap().any(|entry| is_trash(&entry.unwrap().path())) {
-        std::thread::yield_now();
+    while trash.iter().any(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0)) {
+        std::thread::sleep(Duration::from_millis(5));
     }
     assert!(disk.get(Table::Log, b"key").unwrap().is_some());
 }
