@@ -46,11 +46,12 @@ use crate::{
 /// The longest time for which an entry is deferred.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The largest number of deferred entries.
-const ENTRIES_MAX: usize = 2048;
+/// The largest number of deferred entries. A busy run has a decision in every second or third one, whatever the load. More of them
+/// would save few writes, and would keep a core busy for long even at a moderate load.
+const ENTRIES_MAX: usize = 128;
 
 /// Approximate limit for the bytes of the deferred records.
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = 4 << 20;
 
 /// The deferred records, in the order of the log.
 #[derive(Default)]

@@ -137,13 +137,13 @@ async fn some_entries_are_applied_at_once_with_all_that_were_deferred() {
     apply(&mut state, vec![RaftEntry::new(log_id(2, 6), EntryPayload::Blank)]).await;
     assert_eq!(count(&disk), 5, "a new leader's first entry");
 
-    for index in 7..7 + 2048 {
+    for index in 7..7 + 128 {
         assert_eq!(count(&disk), 5);
         apply(&mut state, records(index..index + 1)).await;
     }
-    assert_eq!(count(&disk), 5 + 2048, "many entries");
-    apply(&mut state, vec![record(1, 7 + 2048, &"x".repeat(1 << 20))]).await;
-    assert_eq!(count(&disk), 5 + 2049, "many bytes");
+    assert_eq!(count(&disk), 5 + 128, "many entries");
+    apply(&mut state, vec![record(1, 7 + 128, &"x".repeat(4 << 20))]).await;
+    assert_eq!(count(&disk), 5 + 129, "many bytes");
 }
 
 #[tokio::test]
