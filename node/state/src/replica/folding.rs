@@ -17,7 +17,7 @@ use quorus_raft::{
 use super::{BatchAnswer, RecordAnswer, RunChange, cache::RunCache, overlay::Overlay, requests::Requests, starts};
 use crate::{
     archive::Mark,
-    store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark},
+    store::{Coverage, Epoch, ShardStore, StoreError, epoch, index::search, mark, stored_bytes::Sums},
 };
 
 /// Folds the records of a group. Between apply calls it only has caches, which equal the disk. It must be dropped after an
@@ -39,6 +39,7 @@ struct Shard {
     /// `None` if it was not read from disk yet.
     coverage: Option<Coverage>,
     requests: Requests,
+    stored_bytes: Sums,
     /// The parts that are not folded yet, in the order of the log.
     parts: Vec<(Place, Part)>,
 }
@@ -83,6 +84,7 @@ impl Folding {
             term: None,
             coverage: None,
             requests: Requests::default(),
+            stored_bytes: Sums::default(),
             parts: Vec::new(),
         };
         let shards: Vec<Shard> = stored_shards(&*disk.view(), group)?.map(shard).collect();
@@ -125,12 +127,12 @@ impl Folding {
     pub(super) fn finish(&mut self, batch: &mut Batch) -> Result<(Vec<RecordAnswer>, Vec<RunChange>), ApplyError> {
         let (mut answers, mut changes) = (std::mem::take(&mut self.answers), Vec::new());
         let mut are_new = self.are_starts_new()?.into_iter();
-        for Shard { store, requests, parts, coverage, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
+        for Shard { store, requests, stored_bytes, parts, coverage, .. } in self.shards.iter_mut().filter(|shard| !shard.parts.is_empty()) {
             if coverage.is_none() && parts.iter().any(|(_, part)| part.needs_coverage()) {
                 *coverage = Some(store.search_coverage()?);
             }
             let before = *coverage;
-            let mut overlay = Overlay::new(store, &mut self.runs, requests, batch, &mut changes);
+            let mut overlay = Overlay::new(store, &mut self.runs, requests, stored_bytes, batch, &mut changes);
             overlay.prepare_purges(parts.iter().filter_map(|(_, part)| part.purged_run()).collect())?;
             for (place, part) in parts.drain(..) {
                 let failed =

@@ -17,7 +17,7 @@ use super::{
     requests::{NewRequest, Requests},
     run::{CachedRun, FoldTarget, PurgedRun, delete_rows, read_neighbours, write_info},
 };
-use crate::store::stored_bytes;
+use crate::store::stored_bytes::Sums;
 use crate::{
     codec::decode_event_of,
     limits::Meter,
@@ -31,6 +31,7 @@ pub(super) struct Overlay<'a> {
     store: &'a ShardStore,
     cache: &'a mut RunCache,
     requests: &'a mut Requests,
+    stored_bytes: &'a mut Sums,
     batch: &'a mut Batch,
     /// Runs that were read or started in this call; `None` if there is no such run.
     runs: HashMap<RunUid, Option<Box<CachedRun>>>,
@@ -41,7 +42,7 @@ pub(super) struct Overlay<'a> {
     ids: HashMap<Bytes, Option<RunUid>>,
     /// Digests of the workflow definitions that this call writes.
     definitions: HashSet<[u8; 32]>,
-    /// Changed meters: usage of budgets that runs share, and the stored bytes of namespaces.
+    /// Changed meters: usage of budgets that runs share.
     meters: RowOverlay<'a>,
     /// Changed starts of removed runs.
     removed: RowOverlay<'a>,
@@ -56,6 +57,7 @@ impl<'a> Overlay<'a> {
         store: &'a ShardStore,
         cache: &'a mut RunCache,
         requests: &'a mut Requests,
+        stored_bytes: &'a mut Sums,
         batch: &'a mut Batch,
         changes: &'a mut Vec<RunChange>,
     ) -> Self {
@@ -63,6 +65,7 @@ impl<'a> Overlay<'a> {
             store,
             cache,
             requests,
+            stored_bytes,
             batch,
             runs: HashMap::new(),
             order: Vec::new(),
@@ -123,7 +126,7 @@ impl<'a> Overlay<'a> {
         let (started_at, bytes) = (run.head.started_at, run.counted_bytes());
         let listing = run.listing(self.store)?;
         if bytes > 0 {
-            stored_bytes::replace(&mut self.meters, self.store.group(), &listing.namespace, bytes, 0)?;
+            self.stored_bytes.replace(self.store, &listing.namespace, bytes, 0)?;
         }
         if remember {
             removed::add(&mut self.removed, self.store.group(), &listing.namespace, listing.workflow(), started_at)?;
@@ -174,6 +177,7 @@ impl<'a> Overlay<'a> {
             }
         }
         self.requests.write(self.batch);
+        self.stored_bytes.write(self.store.group(), self.batch);
         self.meters.write(self.batch);
         self.removed.write(self.batch);
         Ok(())
@@ -260,7 +264,7 @@ impl<'a> Overlay<'a> {
         run.count_bytes(&decision);
         let after = run.counted_bytes();
         if after != before {
-            stored_bytes::replace(&mut self.meters, self.store.group(), &run.listing(self.store)?.namespace, before, after)?;
+            self.stored_bytes.replace(self.store, &run.listing(self.store)?.namespace, before, after)?;
         }
         let log::RunBatch { namespace, run_id, request_ids, request_digests, usage, notices, .. } = &decision;
         for (number, notice) in (0..).zip(notices) {

@@ -5,18 +5,23 @@
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 use bytes::Bytes;
-use quorus_raft::GroupId;
+use quorus_raft::{
+    GroupId,
+    disk::{Batch, Table},
+};
 
 use super::{
-    StoreError,
+    ShardStore, StoreError,
     key::{Family, KeyReader, KeyWriter},
-    overlay::Overlay,
     reader::Reader,
 };
 use crate::codec::CodecError;
 
 /// An open run counts in multiples of this size, so that few decisions change the row.
 const GRAIN: u64 = 64 * 1024;
+
+/// The number of namespaces whose sums stay in memory, for each shard.
+const SUMS_KEPT_MAX: usize = 16;
 
 /// What a run with a history of this size counts for.
 pub(crate) fn counted(history_bytes: u64, has_ended: bool) -> u64 {
@@ -27,13 +32,39 @@ fn key(group: GroupId, namespace: &str) -> Bytes {
     KeyWriter::new(group, Family::StoredBytes, namespace.len()).last(namespace.as_bytes()).finish()
 }
 
-/// Replaces what one run counts for.
-pub(crate) fn replace(overlay: &mut Overlay<'_>, group: GroupId, namespace: &str, before: u64, after: u64) -> Result<(), StoreError> {
-    match (get(overlay, group, namespace)? + after).saturating_sub(before) {
-        0 => overlay.delete(key(group, namespace)),
-        sum => overlay.put(key(group, namespace), Bytes::copy_from_slice(&sum.to_be_bytes())),
+/// The sums of a shard that were used lately. Each run that ends changes one, so they are not read again.
+#[derive(Default)]
+pub(crate) struct Sums(BTreeMap<String, Sum>);
+
+struct Sum {
+    bytes: u64,
+    is_written: bool,
+}
+
+impl Sums {
+    /// Replaces what one run counts for.
+    pub(crate) fn replace(&mut self, store: &ShardStore, namespace: &str, before: u64, after: u64) -> Result<(), StoreError> {
+        let changed = |bytes: u64| Sum { bytes: (bytes + after).saturating_sub(before), is_written: false };
+        match self.0.get_mut(namespace) {
+            Some(sum) => *sum = changed(sum.bytes),
+            None => drop(self.0.insert(namespace.to_owned(), changed(get(store.disk(), store.group(), namespace)?))),
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Writes the changes to the batch.
+    pub(crate) fn write(&mut self, group: GroupId, batch: &mut Batch) {
+        for (namespace, sum) in self.0.iter_mut().filter(|(_, sum)| !sum.is_written) {
+            sum.is_written = true;
+            match sum.bytes {
+                0 => batch.delete(Table::State, key(group, namespace)),
+                bytes => batch.put(Table::State, key(group, namespace), Bytes::copy_from_slice(&bytes.to_be_bytes())),
+            }
+        }
+        if self.0.len() > SUMS_KEPT_MAX {
+            self.0.clear();
+        }
+    }
 }
 
 pub(crate) fn get(reader: &(impl Reader + ?Sized), group: GroupId, namespace: &str) -> Result<u64, StoreError> {

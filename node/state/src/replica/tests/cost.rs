@@ -210,3 +210,30 @@ fn runs_that_wait_take_no_memory_from_those_at_work() {
     shard.replica.apply(&[record(vec![lease(0, 3, 0)])], &mut Batch::new()).unwrap();
     assert_eq!(disk.reads.load(Ordering::Relaxed), before, "it is in memory");
 }
+
+#[test]
+fn the_bytes_of_a_namespace_are_read_once_and_stay_right_beside_many_others() {
+    let disk = Arc::new(CountingDisk::default());
+    let mut shard = Shard::on(disk.clone());
+    shard.apply(&[epoch()]);
+    let mut expected = std::collections::BTreeMap::<String, u64>::new();
+    let mut whole_run = |uid: u128, namespace: String| {
+        let info = RunInfo { namespace: namespace.clone(), run_id: format!("run-{uid}"), uid: RunUid(uid), ..RunInfo::default() };
+        let status = quorus_engine::RunStatus::Succeeded;
+        let ended = EventKind::RunEnded { status, output: None, failure: None, principal: None, reason: String::new() };
+        let run = log::RunBatch { namespace: namespace.clone(), ..batch(uid, 0, [EventKind::RunStarted(Box::new(info)), ended]) };
+        *expected.entry(namespace).or_default() += run.events.iter().map(|event| event.len() as u64).sum::<u64>();
+        entry(2, &log::Record { term: 1, counts_bytes: true, batches: vec![run], ..log::Record::default() })
+    };
+    shard.apply(&[whole_run(1, "team-0".into())]);
+    let before = disk.reads.load(Ordering::Relaxed);
+    let mut changes = Batch::new();
+    shard.replica.apply(&[whole_run(2, "team-0".into())], &mut changes).unwrap();
+    assert_eq!(disk.reads.load(Ordering::Relaxed), before);
+    disk.write(changes, Durability::Buffered).unwrap();
+
+    for uid in 3..100 {
+        shard.apply(&[whole_run(uid, format!("team-{}", uid % 20))]);
+    }
+    assert_eq!(crate::store::stored_bytes::all(shard.store.disk(), shard.store.group()).unwrap(), expected);
+}
