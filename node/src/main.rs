@@ -7,12 +7,13 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Options of the allocator: a background thread returns freed memory to the system after a second,
-/// so that the process shrinks again after a burst of work. `MALLOC_CONF` in the environment is
-/// read later, and wins.
+/// Options of the allocator: a background thread returns freed memory to the system within ten seconds,
+/// so that the process shrinks again after a burst of work. Until then, new memtables use the memory
+/// of flushed ones without page faults. With few arenas, they are more likely to find it.
+/// `MALLOC_CONF` in the environment is read later, and wins.
 #[unsafe(export_name = "malloc_conf")]
 #[expect(unsafe_code, reason = "jemalloc reads its options from the pointer of this name, if there is one")]
-pub static MALLOC_CONF: &[u8; 60] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
+pub static MALLOC_CONF: &[u8; 71] = b"background_thread:true,dirty_decay_ms:10000,muzzy_decay_ms:0,narenas:4\0";
 
 fn main() -> ExitCode {
     quorus_node::cli::run()
