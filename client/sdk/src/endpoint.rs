@@ -38,6 +38,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 /// node that hangs; a node that dies closes its connections at once. The sum of both times is far
 /// below a lease of 30 s, so that a worker reaches another node before its leases end.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The largest HTTP/2 frame that the client accepts, in bytes. Each frame costs the node a system call; the default is 16 KiB.
+const FRAME_BYTES_MAX: u32 = 128 * 1024;
 /// Time limit for a new connection. It usually takes microseconds on one machine, and 0.3 s around
 /// the world.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,6 +88,7 @@ impl Node {
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
+            .max_frame_size(FRAME_BYTES_MAX)
             .tcp_keepalive(Some(Duration::from_secs(10)))
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

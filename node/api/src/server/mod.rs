@@ -44,6 +44,9 @@ use crate::{
 /// not block the other streams.
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
+/// The largest HTTP/2 frame that a node accepts, in bytes. Each frame costs its sender a system call, and a busy leader's record has
+/// several times the default of 16 KiB.
+const FRAME_BYTES_MAX: u32 = 128 * 1024;
 /// The most metadata of a request, in bytes. A token that is somewhat too long fits, so that its refusal can name the cause.
 const METADATA_BYTES_MAX: u32 = 2 * TOKEN_BYTES_MAX as u32;
 /// How long open calls may take after the server was told to stop.
@@ -186,6 +189,7 @@ impl Server {
         let mut builder = transport::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(FRAME_BYTES_MAX)
             .http2_max_header_list_size(METADATA_BYTES_MAX)
             .http2_keepalive_interval(Some(Duration::from_secs(20)))
             .http2_keepalive_timeout(Some(Duration::from_secs(10)))
