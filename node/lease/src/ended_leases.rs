@@ -1,6 +1,8 @@
 //! Remembers leases that have ended, so that a late copy of their task is not executed again.
 
-use std::collections::{BTreeSet, VecDeque};
+#![expect(clippy::disallowed_types, reason = "the order of the set is never used, and a search in a tree of this size is slow")]
+
+use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -11,7 +13,7 @@ const MAX: usize = 16 * 1024;
 /// The last [`MAX`] leases that ended.
 #[derive(Debug, Default)]
 pub(crate) struct EndedLeases {
-    leases: BTreeSet<Bytes>,
+    leases: HashSet<Bytes>,
     order: VecDeque<Bytes>,
 }
 
@@ -20,7 +22,9 @@ impl EndedLeases {
         self.leases.contains(lease)
     }
 
-    pub(crate) fn remember(&mut self, lease: Bytes) {
+    pub(crate) fn remember(&mut self, lease: &[u8]) {
+        // The lease of a task is a part of its message, and would keep all of it in memory.
+        let lease = Bytes::copy_from_slice(lease);
         if self.leases.insert(lease.clone()) {
             self.order.push_back(lease);
         }
@@ -40,7 +44,7 @@ mod tests {
     fn memory_is_bounded_and_keeps_the_newest() {
         let lease = |number: usize| Bytes::from(number.to_string());
         let mut over = EndedLeases::default();
-        (0..MAX + 10).for_each(|number| over.remember(lease(number)));
+        (0..MAX + 10).for_each(|number| over.remember(&lease(number)));
         assert_eq!((over.leases.len(), over.order.len()), (MAX, MAX));
         assert!(!over.contains(&lease(9)) && over.contains(&lease(10)));
     }

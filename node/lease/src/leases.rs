@@ -369,7 +369,7 @@ impl Leases {
     fn forget(&mut self, lease: &Bytes) {
         self.held.remove(lease);
         self.urgent.remove(lease);
-        self.over.remember(lease.clone());
+        self.over.remember(lease);
         if self.held.is_empty() {
             self.beats.clear();
             (self.regular_at, self.soon_at, self.earliest_stop) = (None, None, Moment::MAX);
