@@ -7,8 +7,8 @@
 # The build script of librocksdb-sys compiles 343 files one by one, and spends most of the time on
 # reading the same headers again. This script combines many files into one translation unit, which
 # reads the headers once but needs up to 1.5 GB of memory for each processor. Sources and defines
-# are the same as in that build script, so a plain `cargo build`, which doesn't use this library,
-# gives the same database.
+# are those of that build script, so a plain `cargo build`, which doesn't use this library, gives
+# the same database. Only the counters for each thread are left out, which nothing reads.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -21,7 +21,8 @@ if [[ ${1:-} == debug ]]; then level=(-Og -DXXH_NO_INLINE_HINTS=1); fi
 # RocksDB's defines for jemalloc are left out. Programs that link jemalloc use it for malloc anyway,
 # and nothing here needs its other functions.
 standard=-std=c++20
-flags=(-fPIC -ffunction-sections -fdata-sections -include cstdint -w
+# The library is only linked into programs. With -fPIC, GCC would inline no function that a shared library could replace.
+flags=(-fPIE -ffunction-sections -fdata-sections -include cstdint -w -DNPERF_CONTEXT -DNIOSTATS_CONTEXT
     -DNDEBUG -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DLZ4=1 -DZSTD=1 -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX)
 case $(uname -s) in
 Linux) flags+=(-DOS_LINUX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT) ;;
