@@ -275,6 +275,26 @@ async fn a_repeated_start_gets_its_run_after_the_workflow_was_changed_or_deleted
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_signal_with_start_gets_its_ended_run_after_the_workflow_was_deleted() {
+    let cluster = Cluster::start(1).await;
+    let waits = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: waits}\nspec: {steps: [{id: go, signal: {name: go}}]}\n";
+    apply(&cluster.client(), waits).await;
+    let mut lifecycle = LifecycleServiceClient::connect(cluster.endpoints()[0].clone()).await.unwrap();
+    let mut workflows = WorkflowServiceClient::connect(cluster.endpoints()[0].clone()).await.unwrap();
+    let request = |request_id: &str| {
+        let start = Some(v1::StartRunRequest { request_id: request_id.into(), ..start_of("waits", "1") });
+        v1::SignalWithStartRunRequest { start, name: "go".into(), ..Default::default() }
+    };
+    let first = lifecycle.signal_with_start_run(request("q")).await.unwrap().into_inner().run.unwrap();
+    assert!(first.ended_at.is_some());
+
+    workflows.delete_workflow(v1::DeleteWorkflowRequest { name: "waits".into(), ..Default::default() }).await.unwrap();
+    let repeated = lifecycle.signal_with_start_run(request("q")).await.unwrap().into_inner().run.unwrap();
+    assert_eq!((repeated.run_uid, repeated.sequence), (first.run_uid, first.sequence));
+    assert_eq!(lifecycle.signal_with_start_run(request("new")).await.unwrap_err().code(), Code::NotFound);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_library_lists_every_mistake_of_a_definition() {
     let cluster = Cluster::start(1).await;
     let step = |number| format!("    - {{id: step{number}, needs: [a-step-with-a-rather-long-name-that-is-missing-{number}], set: 1}}\n");
