@@ -29,6 +29,9 @@ const READ_FOR_EACH: u64 = 8;
 /// A merge that got too little CPU time makes up for this many bytes at most. The load may have fallen meanwhile.
 const CREDIT_MAX: u64 = 16 << 20;
 
+/// Writers count as active for this many rests after a write. A follower writes its state only once a second.
+const RESTS_AFTER_WRITE: u32 = 200;
+
 /// The clock is read whenever this many bytes were merged.
 const LOOK_EVERY: u64 = 16 << 10;
 
@@ -45,8 +48,7 @@ impl CompactionFilterFactory for Merges {
     type Filter = Merge;
 
     fn create(&mut self, _: CompactionFilterContext) -> Merge {
-        let written = self.0.written();
-        let progress = Progress { written, written_at_rest: written, credit: 0 };
+        let progress = Progress { written: self.0.written(), ..Progress::default() };
         Merge { unmerged: Arc::clone(&self.0), progress, bytes: 0, rested: Instant::now() }
     }
 
@@ -84,19 +86,25 @@ impl CompactionFilter for Merge {
 /// Compares the progress of a merge with that of the writers.
 #[derive(Default)]
 struct Progress {
-    /// The bytes of state that were written up to the last look, and up to the beginning of the last rest.
+    /// The bytes of state that were written up to the last look.
     written: u64,
-    written_at_rest: u64,
+    /// The rests that may follow if nothing more is written.
+    rests_left: u32,
     /// The bytes that the merge may read without a rest.
     credit: u64,
 }
 
 impl Progress {
-    /// Counts the bytes that were read, and returns true if the merge rests now. Without writers it never does.
+    /// Counts the bytes that were read, and returns true if the merge rests now. Without writers it soon stops doing so.
     fn rests(&mut self, read: u64, written: u64, may_rest: bool) -> bool {
         let earned = (written - std::mem::replace(&mut self.written, written)).saturating_mul(READ_FOR_EACH);
         self.credit = self.credit.saturating_add(earned).min(CREDIT_MAX).saturating_sub(read);
-        may_rest && self.credit == 0 && std::mem::replace(&mut self.written_at_rest, written) < written
+        if earned > 0 {
+            self.rests_left = RESTS_AFTER_WRITE;
+        }
+        let rests = may_rest && self.credit == 0 && self.rests_left > 0;
+        self.rests_left -= u32::from(rests);
+        rests
     }
 }
 
@@ -112,6 +120,13 @@ mod tests {
     #[test]
     fn a_merge_rests_only_beside_writers_that_it_is_ahead_of() {
         assert_eq!([0, 100, 100 << 10, 200 << 10].map(|written| rests(&mut Progress::default(), written)), [0, 100, 100, 0]);
+    }
+
+    #[test]
+    fn a_merge_rests_between_the_rare_writes_of_a_follower() {
+        let mut progress = Progress::default();
+        assert!(progress.rests(1 << 20, 1, true));
+        assert_eq!([rests(&mut progress, 0), rests(&mut progress, 0), rests(&mut progress, 0)], [100, 99, 0]);
     }
 
     #[test]
