@@ -24,6 +24,7 @@
 
 mod compression;
 mod deletion;
+mod flush_pace;
 mod flushes;
 mod holes;
 mod load;
@@ -84,6 +85,8 @@ const KEYS_READ_AT_ONCE: usize = 32;
 
 /// A disk in a RocksDB database.
 pub struct RocksDisk {
+    /// The first field, so that it is dropped before the database.
+    _closing: flush_pace::Closing,
     db: Arc<DB>,
     names: Names,
     calls: Arc<Calls>,
@@ -95,6 +98,8 @@ pub struct RocksDisk {
     damaged: Vec<DamagedFile>,
     unmerged: Arc<Unmerged>,
     state_flushes: StateFlushes,
+    /// The size at which a memtable of the state is full.
+    state_buffer_bytes: u64,
     compression: Compression,
     loader: Loader,
     _shortener: Shortener,
@@ -190,6 +195,7 @@ impl RocksDisk {
         let loader = Loader::new(path, options_of(Table::State)).map_err(|error| failed("remove unfinished table files", &error))?;
         let (db, names) = (Arc::new(db), Arc::new(names));
         Ok(Self {
+            _closing: flush_pace::Closing,
             db,
             names,
             calls: Arc::default(),
@@ -199,6 +205,7 @@ impl RocksDisk {
             damaged,
             unmerged,
             state_flushes: StateFlushes::default(),
+            state_buffer_bytes: options.state_buffer_bytes as u64,
             compression,
             loader,
             _shortener: shortener,
@@ -305,6 +312,7 @@ impl Disk for RocksDisk {
             self.write_unsynced(&batch, durability != Durability::Unlogged)?;
         }
         if durability == Durability::Flushed {
+            let _waiting = flush_pace::waiting();
             for table in Table::ALL {
                 self.db.flush_cf(&self.family(table)?).map_err(|error| self.write_failed("flush", &error))?;
             }
@@ -322,6 +330,7 @@ impl Disk for RocksDisk {
     }
 
     fn load(&self, rows: Batch) -> Result<(), DiskError> {
+        let _waiting = flush_pace::waiting();
         self.loader.load(&self.db, &self.family(Table::State)?, &rows).map_err(|error| self.write_failed("load", &error))
     }
 
@@ -331,7 +340,9 @@ impl Disk for RocksDisk {
             if let Err(error) = self.compression.adapt(&self.db, &state) {
                 tracing::warn!(%error, "the state may need more disk until the next start, because its compression can't be changed");
             }
-            self.db.property_int_value_cf(&state, properties::CUR_SIZE_ALL_MEM_TABLES).ok()?
+            let memtables = self.db.property_int_value_cf(&state, properties::CUR_SIZE_ALL_MEM_TABLES).ok()??;
+            flush_pace::measured(memtables, self.state_buffer_bytes);
+            Some(memtables)
         });
         // Nothing is merged while there are damaged files, so a pause would not help.
         if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.backlog()) } else { Duration::ZERO }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions, SliceTransform};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions};
 
 use crate::disk::{Order, Table, pace::Unmerged};
 
@@ -142,7 +142,7 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
             // them out of the cache. Each file says how it is built, so programs without these settings can read it.
             blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             blocks.set_partition_filters(true);
-            family.set_prefix_extractor(SliceTransform::create_fixed_prefix(STATE_PREFIX));
+            family.set_prefix_extractor(super::flush_pace::prefix_extractor());
             // Most searches for the id of a new run, and most scans of a run that is purged, find nothing.
             family.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_PART);
             family.set_memtable_whole_key_filtering(true);

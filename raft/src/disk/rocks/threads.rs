@@ -29,3 +29,8 @@ fn start_flush_thread(mut threads: Env) {
     // Without it, RocksDB starts the thread with the usual priority.
     let _failed = creator.map(std::thread::JoinHandle::join);
 }
+
+/// True if the caller is RocksDB's thread for flushes. It has a name only on Linux.
+pub(super) fn is_for_flushes() -> bool {
+    std::fs::read("/proc/thread-self/comm").is_ok_and(|name| name.starts_with(b"rocksdb:high"))
+}
