@@ -337,7 +337,7 @@ impl World {
     }
 
     fn flush(&mut self) {
-        let record = log::Record { term: self.term, counts_bytes: true, ..std::mem::take(&mut self.pending) };
+        let record = log::Record { term: self.term, counts_bytes: self.format >= Format::V5, ..std::mem::take(&mut self.pending) };
         let answers = std::mem::take(&mut self.pending_answers);
         if !record.batches.is_empty() {
             self.push(&record, RecordAnswer::Batches(answers));
