@@ -46,8 +46,8 @@ use crate::{
 /// The longest time for which an entry is deferred.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The largest number of deferred entries. A busy run has a decision in every second or third one, whatever the load. More of them
-/// would save few writes, and would keep a core busy for long even at a moderate load.
+/// The largest number of deferred entries. A run with quick tasks has a decision every few entries, so these cover all of a short run.
+/// More would save few writes, and applying them would keep a core busy for long even at a moderate load.
 const ENTRIES_MAX: usize = 128;
 
 /// Approximate limit for the bytes of the deferred records.

@@ -1,7 +1,7 @@
 //! Spreads a flush of the state over the time that it has.
 //!
-//! At full speed, a flush takes most of a core for a third of a second, and the slowest runs take half as long again (measured). So
-//! it mostly rests, until the next memtable is partly full or something waits for it.
+//! At full speed, a flush takes most of a core for a third of a second, and the slowest runs take up to 1.5 times as long (measured).
+//! So it mostly rests, until the next memtable is partly full or something waits for it.
 //!
 //! The function that returns the prefix of a key is the only place where our code runs during a flush. It can have no state. So the
 //! state here belongs to the process, as the thread for flushes does.
@@ -21,10 +21,10 @@ use super::options::STATE_PREFIX;
 const WORK: Duration = Duration::from_millis(1);
 const REST: Duration = Duration::from_millis(3);
 
-/// Flushes have time for this long after the memtables were measured. So they don't rest on an idle node.
+/// Flushes may rest for this long after the memtables were measured. Only writers measure them, so flushes don't rest on an idle node.
 const MEASURED_FOR: Duration = Duration::from_secs(3);
 
-/// The clock is read for every so many keys.
+/// The number of keys between two readings of the clock.
 const LOOK_EVERY: u32 = 32;
 
 static PACE: Pace = Pace::new();

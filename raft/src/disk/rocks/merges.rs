@@ -29,7 +29,7 @@ const READ_FOR_EACH: u64 = 8;
 /// A merge that got too little CPU time makes up for this many bytes at most. The load may have fallen meanwhile.
 const CREDIT_MAX: u64 = 16 << 20;
 
-/// Writers count as active for this many rests after a write. A follower writes its state only once a second.
+/// Writers count as active for this many rests after a write. A follower may write its state only once a second.
 const RESTS_AFTER_WRITE: u32 = 200;
 
 /// The clock is read whenever this many bytes were merged.
