@@ -135,10 +135,19 @@ fn repeated(configuration: Configuration) -> anyhow::Result<Configuration> {
         let text = quorus_secrets::read_text(path)?;
         anyhow::Ok(serde_json::from_str::<Result>(&text)?.configuration)
     };
-    let earlier =
+    let mut earlier =
         read(result).with_context(|| format!("reading the configuration in {}, which is to be a result in JSON", result.display()))?;
     if matches!(earlier.options.work, Work::Repeat { .. }) {
         return Err(Misuse(format!("{} is no result", result.display())).into());
+    }
+    let existing = match &mut earlier.options.work {
+        Work::Steady(steady) => steady.plot.take_if(|path| path.exists()),
+        Work::Growth(growth) => growth.plots.take_if(|path| path.exists()),
+        _ => None,
+    };
+    if let Some(path) = existing {
+        writeln!(io::stderr(), "{} exists, so nothing is drawn; move it away to get new plots", path.display())
+            .context("showing a remark")?;
     }
     Ok(Configuration { output: configuration.output, quiet: configuration.quiet, ..earlier })
 }

@@ -177,6 +177,18 @@ fn a_steady_load_goes_on_until_runs_are_removed_as_fast_as_they_start() {
 }
 
 #[test]
+fn a_repeated_measurement_keeps_the_plot_of_the_first() {
+    let folder = tempfile::tempdir().unwrap();
+    let (plot, file) = (folder.path().join("plot.svg"), folder.path().join("result.json"));
+    let load = "--periods 2 --period 1 --retention 1 --concurrency 1 --steps 1";
+    std::fs::write(&file, result(&format!("steady {ONE} {load} --quiet --plot {}", plot.display())).to_string()).unwrap();
+    let first = std::fs::read(&plot).unwrap();
+    let (code, _, stderr) = run(&format!("repeat {} --quiet", file.display()));
+    assert!(code == 0 && stderr.contains("plot.svg exists, so nothing is drawn"), "{stderr}");
+    assert_eq!(std::fs::read(&plot).unwrap(), first);
+}
+
+#[test]
 fn a_failover_tells_the_gap_of_every_client_at_every_event() {
     let line = "failover --cluster 3 --node-flag=--shards=3 --events 2 --clients 4 --rate 20 --before 1 --after 3";
     let result = result(line);

@@ -113,7 +113,7 @@ Examples:
   quorus bench worker --cluster 3";
 
 pub(crate) const REPEAT: &str = "\
-Everything is as in the result, the output format too; only --quiet is taken from this command line.
+Everything is as in the result; only --output and --quiet are taken from this command line. Plots that exist are not drawn again.
 
 Example:
   quorus bench chain --cluster 3 -o json > result.json && quorus bench repeat result.json";
