@@ -6,7 +6,7 @@
 //! long before RocksDB would intervene. This also bounds how fast clients can write: they get their answers later.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -40,13 +40,17 @@ impl Backlog {
     pub(super) fn as_files(self) -> u64 {
         self.files + self.memtables * MEMTABLE_FILES
     }
+
+    /// True if writers will soon have to wait for merges.
+    pub(super) fn is_urgent(self) -> bool {
+        self.files >= FILES_FREE
+    }
 }
 
 /// The backlog, counted now and then.
 #[derive(Default)]
 pub(super) struct Unmerged {
     files: AtomicU64,
-    is_urgent: AtomicBool,
     /// Number of bytes that were written.
     written: AtomicU64,
 }
@@ -56,20 +60,9 @@ impl Unmerged {
     pub(super) fn pause_after(&self, bytes: usize, count: impl FnOnce() -> Backlog) -> Duration {
         let before = self.written.fetch_add(bytes as u64, Ordering::Relaxed);
         if before / COUNT_EVERY < (before + bytes as u64) / COUNT_EVERY {
-            let backlog = count();
-            self.files.store(backlog.as_files(), Ordering::Relaxed);
-            self.is_urgent.store(backlog.files >= FILES_FREE, Ordering::Relaxed);
+            self.files.store(count().as_files(), Ordering::Relaxed);
         }
         pause(self.files.load(Ordering::Relaxed), bytes)
-    }
-
-    pub(super) fn written(&self) -> u64 {
-        self.written.load(Ordering::Relaxed)
-    }
-
-    /// True if writers will soon have to wait for merges.
-    pub(super) fn is_urgent(&self) -> bool {
-        self.is_urgent.load(Ordering::Relaxed)
     }
 }
 
@@ -110,9 +103,8 @@ mod tests {
     #[test]
     fn merges_stop_resting_before_writers_wait_for_them() {
         let judge = |(files, memtables)| {
-            let unmerged = Unmerged::default();
-            let waits = !unmerged.pause_after(4 << 20, || Backlog { files, memtables }).is_zero();
-            (unmerged.is_urgent(), waits)
+            let backlog = Backlog { files, memtables };
+            (backlog.is_urgent(), !Unmerged::default().pause_after(4 << 20, || backlog).is_zero())
         };
         assert_eq!([(8, 1), (16, 0), (17, 0), (0, 3)].map(judge), [(false, false), (true, false), (true, true), (false, true)]);
     }

@@ -22,23 +22,26 @@
 //! RocksDB refuses all writes as soon as it has tried to merge a damaged table file. [`repair`] removes such files
 //! when the database is opened again.
 
+mod blobs;
 mod compression;
 mod deletion;
 mod flush_pace;
 mod flushes;
 mod holes;
 mod load;
-mod merges;
+mod merge_pace;
 mod options;
 mod padding;
+mod prefix;
 mod repair;
+mod synced_file;
 mod threads;
+mod upkeep;
+mod view;
 
 use std::{
     fs::File,
-    mem::ManuallyDrop,
     ops::ControlFlow,
-    os::unix::fs::FileExt,
     path::Path,
     sync::{
         Arc, Once,
@@ -49,29 +52,28 @@ use std::{
 
 use bytes::Bytes;
 use rocksdb::{
-    BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, Snapshot,
-    WriteBatch, WriteOptions, properties,
+    BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, WriteBatch,
+    WriteOptions, properties,
 };
 use tokio::sync::watch;
 
 pub use self::options::RocksOptions;
 use self::{
-    compression::Compression,
     deletion::Shortener,
     flushes::StateFlushes,
     load::Loader,
     options::{LOG_FILES_MERGED, bounds, database_options, family_options},
     padding::Padding,
     repair::Families,
+    synced_file::SyncedFile,
+    upkeep::Upkeep,
+    view::RocksView,
 };
 use super::calls::Calls;
 use super::{
     Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder,
     pace::{Backlog, Unmerged},
 };
-
-/// Name of the file in the data folder that holds the number of the last synced write.
-const SYNCED_FILE: &str = "SYNCED";
 
 /// Delay in seconds before RocksDB rewrites a flushed file only to drop its sequence numbers. It
 /// does so with each file in the lowest level that has data, as soon as no view needs these
@@ -87,6 +89,7 @@ const KEYS_READ_AT_ONCE: usize = 32;
 pub struct RocksDisk {
     /// The first field, so that it is dropped before the database.
     _closing: flush_pace::Closing,
+    _upkeep: Upkeep,
     db: Arc<DB>,
     names: Names,
     calls: Arc<Calls>,
@@ -96,11 +99,10 @@ pub struct RocksDisk {
     synced_file: SyncedFile,
     padding: Padding,
     damaged: Vec<DamagedFile>,
-    unmerged: Arc<Unmerged>,
+    unmerged: Unmerged,
     state_flushes: StateFlushes,
     /// The size at which a memtable of the state is full.
     state_buffer_bytes: u64,
-    compression: Compression,
     loader: Loader,
     _shortener: Shortener,
     /// The last field, so that it is dropped after the database.
@@ -161,11 +163,11 @@ impl RocksDisk {
         let (path, options) = (path.as_ref(), &options.staggered());
         make_folder(path).map_err(|error| failed("make the data folder", &error))?;
         holes::mark(path).map_err(|error| failed("mark a hole in the write-ahead log", &error))?;
+        blobs::allow_many_files();
         // Opening may need the room of the trash that the last process has left.
         let shortener = Shortener::start(path).map_err(|error| failed("set up threads", &error))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
-        let unmerged = Arc::default();
-        let options_of = |table| family_options(table, options, &cache, &unmerged);
+        let options_of = |table| family_options(table, options, &cache);
         let noted = repair::noted(path).map_err(|error| failed("read the list of damaged files", &error))?;
         let families = Families::of(path);
         let descriptors = families.all().map(|(table, name)| {
@@ -190,12 +192,12 @@ impl RocksDisk {
         for name in &names {
             db.set_options_cf(&family(&db, name)?, &REWRITE_LATER).map_err(|error| failed("set options", &error))?;
         }
-        let compression = Compression::default();
-        compression.adapt(&db, &family(&db, &names[Table::State as usize])?).map_err(|error| failed("set options", &error))?;
         let loader = Loader::new(path, options_of(Table::State)).map_err(|error| failed("remove unfinished table files", &error))?;
         let (db, names) = (Arc::new(db), Arc::new(names));
+        let upkeep = Upkeep::start(&db, &names[Table::State as usize], options).map_err(|error| failed("set up threads", &error))?;
         Ok(Self {
             _closing: flush_pace::Closing,
+            _upkeep: upkeep,
             db,
             names,
             calls: Arc::default(),
@@ -203,10 +205,9 @@ impl RocksDisk {
             synced_file,
             padding: Padding::new(path),
             damaged,
-            unmerged,
+            unmerged: Unmerged::default(),
             state_flushes: StateFlushes::default(),
             state_buffer_bytes: options.state_buffer_bytes as u64,
-            compression,
             loader,
             _shortener: shortener,
             _open: OpenDatabase::count(),
@@ -252,6 +253,7 @@ impl RocksDisk {
         let before = self.db.latest_sequence_number();
         let bytes = writes.size_in_bytes();
         self.calls.during(|| self.db.write_opt(writes, &options)).map_err(|error| self.write_failed("write", &error))?;
+        merge_pace::count_written(batch.ops().len());
         if is_logged {
             self.padding.count(bytes);
             self.logged.fetch_max(before + batch.ops().len() as u64, Ordering::AcqRel);
@@ -337,15 +339,19 @@ impl Disk for RocksDisk {
     fn pause_after(&self, bytes: usize) -> Duration {
         self.state_flushes.count(bytes, || {
             let state = self.family(Table::State).ok()?;
-            if let Err(error) = self.compression.adapt(&self.db, &state) {
-                tracing::warn!(%error, "the state may need more disk until the next start, because its compression can't be changed");
-            }
             let memtables = self.db.property_int_value_cf(&state, properties::CUR_SIZE_ALL_MEM_TABLES).ok()??;
             flush_pace::measured(memtables, self.state_buffer_bytes);
             Some(memtables)
         });
         // Nothing is merged while there are damaged files, so a pause would not help.
-        if self.damaged.is_empty() { self.unmerged.pause_after(bytes, || self.backlog()) } else { Duration::ZERO }
+        if !self.damaged.is_empty() {
+            return Duration::ZERO;
+        }
+        self.unmerged.pause_after(bytes, || {
+            let backlog = self.backlog();
+            merge_pace::set_urgent(backlog.is_urgent());
+            backlog
+        })
     }
 
     fn state_flushes(&self) -> Option<watch::Receiver<()>> {
@@ -431,102 +437,6 @@ fn walk(db: &DB, calls: &Calls, mut rows: DBRawIteratorWithThreadMode<'_, DB>, o
         });
     }
     rows.status().map_err(|error| read_failed(db, "scan", &error))
-}
-
-/// A RocksDB snapshot that keeps its database open.
-struct RocksView {
-    /// Borrows from `db`, so it must be dropped first. `drop` does that.
-    snapshot: ManuallyDrop<Snapshot<'static>>,
-    db: Arc<DB>,
-    names: Names,
-    calls: Arc<Calls>,
-}
-
-#[expect(unsafe_code, reason = "a snapshot that owns its database; the crate only offers one that borrows it")]
-impl RocksView {
-    fn new(db: &Arc<DB>, names: &Names, calls: &Arc<Calls>) -> Self {
-        let snapshot = db.snapshot();
-        // SAFETY: the snapshot refers to the DB inside the Arc, whose address is stable and which `db` keeps alive until after the snapshot is
-        // dropped in `drop`; the lifetime is not visible outside this type.
-        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        Self { snapshot: ManuallyDrop::new(snapshot), db: Arc::clone(db), names: Arc::clone(names), calls: Arc::clone(calls) }
-    }
-}
-
-impl RocksView {
-    fn family(&self, table: Table) -> Result<Arc<BoundColumnFamily<'_>>, DiskError> {
-        family(&self.db, &self.names[table as usize])
-    }
-}
-
-#[expect(unsafe_code, reason = "see `RocksView::new`")]
-impl Drop for RocksView {
-    fn drop(&mut self) {
-        // SAFETY: dropped once, here, while `db` is still alive.
-        unsafe { ManuallyDrop::drop(&mut self.snapshot) };
-    }
-}
-
-impl View for RocksView {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        let family = self.family(table)?;
-        let value = self.calls.during(|| self.snapshot.get_cf(&family, key)).map_err(|error| read_failed(&self.db, "get", &error))?;
-        Ok(value.map(Bytes::from))
-    }
-
-    fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
-        let rows = self.snapshot.raw_iterator_cf_opt(&self.family(table)?, bounds(from, to, order));
-        walk(&self.db, &self.calls, rows, order, visit)
-    }
-}
-
-/// The file `SYNCED`: the sequence number of the last synced write, followed by its complement as a
-/// check.
-struct SyncedFile {
-    file: File,
-    last: AtomicU64,
-}
-
-impl SyncedFile {
-    fn exists(folder: &Path) -> std::io::Result<bool> {
-        folder.join(SYNCED_FILE).try_exists()
-    }
-
-    /// Opens the file, or creates it durably. The database must be complete by then.
-    fn open(folder: &Path) -> Result<Self, DiskError> {
-        let is_new = !Self::exists(folder).map_err(|error| failed("look for the file SYNCED", &error))?;
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(folder.join(SYNCED_FILE))
-            .map_err(|error| failed("open the file SYNCED", &error))?;
-        let mut stored = [0; 16];
-        let last = match file.read_exact_at(&mut stored, 0) {
-            Ok(()) => {
-                let [value, check] = [0, 8].map(|at| u64::from_be_bytes(std::array::from_fn(|i| stored[at + i])));
-                // A loss of power can tear the two numbers apart. Then the value is unknown, and 0
-                // refuses nothing.
-                if value == !check { value } else { 0 }
-            }
-            Err(_) => 0,
-        };
-        if is_new {
-            file.sync_all().and_then(|()| File::open(folder)?.sync_all()).map_err(|error| failed("sync the file SYNCED", &error))?;
-        }
-        Ok(Self { file, last: AtomicU64::new(last) })
-    }
-
-    fn set(&self, sequence: u64) -> Result<(), DiskError> {
-        if self.last.fetch_max(sequence, Ordering::Relaxed) >= sequence {
-            return Ok(());
-        }
-        let mut stored = [0; 16];
-        stored[..8].copy_from_slice(&sequence.to_be_bytes());
-        stored[8..].copy_from_slice(&(!sequence).to_be_bytes());
-        self.file.write_all_at(&stored, 0).map_err(|error| failed("write the file SYNCED", &error))
-    }
 }
 
 #[cfg(test)]

@@ -1,30 +1,38 @@
-//! Compresses the lowest level of the state with zstd, as soon as the state has more than one level.
+//! Compresses the lowest level of the state and new blob files with zstd, as soon as the state is large.
 //!
-//! Until then, each merge writes the whole state again, and zstd would take a third of its time (measured). RocksDB can choose the
-//! compression by level. But it would apply the level of zstd to LZ4 too, and so choose its slow variant.
-
-use std::sync::atomic::{AtomicBool, Ordering};
+//! Until it has more than one level, each merge writes all table files again, and zstd would take a third of its time (measured).
+//! RocksDB can choose the compression by level. But it would apply the level of zstd to LZ4 too, and so choose its slow variant.
 
 use rocksdb::{AsColumnFamilyRef, DB, properties};
 
 /// With the default level of zstd, 3, compressing took a tenth of a busy machine (measured).
-const ZSTD: [(&str, &str); 2] = [("bottommost_compression", "kZSTD"), ("bottommost_compression_opts", "{enabled=true;level=1}")];
+const ZSTD: [(&str, &str); 4] = [
+    ("bottommost_compression", "kZSTD"),
+    ("bottommost_compression_opts", "{enabled=true;level=1}"),
+    ("blob_compression_type", "kZSTD"),
+    ("blob_compression_opts", "{level=1}"),
+];
 
 /// The lowest of RocksDB's seven levels.
 const LOWEST_LEVEL: u64 = 6;
 
-/// Whether zstd is on. It stays on until the database is closed, because it can make the state fit into one level again.
+/// A state with blob files of this size is large, even if its table files fit into one level.
+const BLOB_BYTES_LARGE: u64 = 16 << 30;
+
+/// Whether zstd is on. It stays on until the database is closed, because it can make the state small again.
 #[derive(Default)]
-pub(super) struct Compression(AtomicBool);
+pub(super) struct Compression(bool);
 
 impl Compression {
-    /// Switches zstd on if the state has more than one level. The base level, into which flushed files are merged, then is a higher one.
-    pub(super) fn adapt(&self, db: &DB, state: &impl AsColumnFamilyRef) -> Result<(), rocksdb::Error> {
-        if !self.0.load(Ordering::Relaxed)
-            && db.property_int_value_cf(state, properties::BASE_LEVEL)?.is_some_and(|level| level < LOWEST_LEVEL)
-            && !self.0.swap(true, Ordering::Relaxed)
-        {
+    /// Switches zstd on if the state is large. With more than one level, flushed files are not merged into the lowest one.
+    pub(super) fn adapt(&mut self, db: &DB, state: &impl AsColumnFamilyRef) -> Result<(), rocksdb::Error> {
+        if self.0 {
+            return Ok(());
+        }
+        let has_levels = db.property_int_value_cf(state, properties::BASE_LEVEL)?.is_some_and(|level| level < LOWEST_LEVEL);
+        if has_levels || super::blobs::bytes(db, state)? >= BLOB_BYTES_LARGE {
             db.set_options_cf(state, &ZSTD)?;
+            self.0 = true;
         }
         Ok(())
     }
@@ -32,35 +40,34 @@ impl Compression {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
-
+    use super::{super::blobs, *};
     use crate::{
         disk::{Batch, Disk as _, Durability, RocksDisk, RocksOptions, Table},
         runtime::random,
     };
 
-    /// Writes 2 MiB of random digits, which only zstd can compress well, and merges all files. Returns the size of the state.
-    fn size_after_merge(disk: &RocksDisk, folder: &Path) -> u64 {
-        let mut batch = Batch::new();
-        for row in 0..2048_u32 {
-            batch.put(Table::State, row.to_be_bytes().to_vec(), (0..64).map(|_| format!("{:016x}", random())).collect::<String>());
+    /// Writes small and large rows of random digits, which only zstd can compress well, and merges all files. Returns the size of the
+    /// table files and of the blob files.
+    fn sizes_after_merge(disk: &RocksDisk) -> [u64; 2] {
+        let (state, mut batch) = (disk.family(Table::State).unwrap(), Batch::new());
+        for row in 0..4096_u32 {
+            let numbers = 32 << (row % 2);
+            batch.put(Table::State, row.to_be_bytes().to_vec(), (0..numbers).map(|_| format!("{:016x}", random())).collect::<String>());
         }
-        let bytes = batch.len_bytes();
+        Compression::default().adapt(&disk.db, &state).unwrap();
         disk.write(batch, Durability::Flushed).unwrap();
-        disk.pause_after(bytes);
-        disk.db.compact_range_cf(&disk.family(Table::State).unwrap(), None::<&[u8]>, None::<&[u8]>);
-        let files = disk.db.live_files().unwrap();
-        files.iter().map(|file| fs::metadata(folder.join(file.name.trim_start_matches('/'))).unwrap().len()).sum()
+        disk.db.compact_range_cf(&state, None::<&[u8]>, None::<&[u8]>);
+        [disk.db.live_files().unwrap().iter().map(|file| file.size as u64).sum(), blobs::bytes(&disk.db, &state).unwrap()]
     }
 
     #[test]
     fn a_state_that_outgrows_one_level_is_compressed_more() {
         let folder = tempfile::tempdir().unwrap();
         let disk = RocksDisk::open(folder.path(), &RocksOptions::default()).unwrap();
-        size_after_merge(&disk, folder.path());
-        let small = size_after_merge(&disk, folder.path());
-        disk.db.set_options_cf(&disk.family(Table::State).unwrap(), &[("max_bytes_for_level_base", "1000000")]).unwrap();
-        let large = size_after_merge(&disk, folder.path());
-        assert!(large < small / 3 * 2, "{small} and {large} bytes");
+        sizes_after_merge(&disk);
+        let small = sizes_after_merge(&disk);
+        disk.db.set_options_cf(&disk.family(Table::State).unwrap(), &[("max_bytes_for_level_base", "500000")]).unwrap();
+        let large = sizes_after_merge(&disk);
+        assert!(large.iter().zip(small).all(|(large, small)| *large < small / 3 * 2), "{small:?} and {large:?} bytes");
     }
 }

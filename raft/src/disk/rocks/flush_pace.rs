@@ -2,20 +2,13 @@
 //!
 //! At full speed, a flush takes most of a core for a third of a second, and the slowest runs take up to 1.5 times as long (measured).
 //! So it mostly rests, until the next memtable is partly full or something waits for it.
-//!
-//! The function that returns the prefix of a key is the only place where our code runs during a flush. It can have no state. So the
-//! state here belongs to the process, as the thread for flushes does.
 
 use std::{
-    cell::Cell,
     sync::atomic::{AtomicUsize, Ordering},
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
-use rocksdb::SliceTransform;
-
-use super::options::STATE_PREFIX;
 
 /// A flush that has time works and rests for these times in turn.
 const WORK: Duration = Duration::from_millis(1);
@@ -24,31 +17,15 @@ const REST: Duration = Duration::from_millis(3);
 /// Flushes may rest for this long after the memtables were measured. Only writers measure them, so flushes don't rest on an idle node.
 const MEASURED_FOR: Duration = Duration::from_secs(3);
 
-/// The number of keys between two readings of the clock.
-const LOOK_EVERY: u32 = 32;
-
 static PACE: Pace = Pace::new();
 
-thread_local! {
-    /// The keys since the last look, and the end of the last rest. `None` on other threads than that for flushes.
-    static FLUSH: Cell<Option<(u32, Instant)>> = Cell::new(super::threads::is_for_flushes().then(|| (0, Instant::now())));
-}
-
-/// RocksDB's own extractor of a fixed prefix, but with rests. It has the same name, because each file names the extractor of its
-/// filter, and a filter with an unknown name would not be used.
-pub(super) fn prefix_extractor() -> SliceTransform {
-    SliceTransform::create(format!("rocksdb.FixedPrefix.{STATE_PREFIX}").as_str(), prefix, Some(|key| key.len() >= STATE_PREFIX))
-}
-
-fn prefix(key: &[u8]) -> &[u8] {
-    if let Some((keys, mut rested)) = FLUSH.get() {
-        if keys == 0 && rested.elapsed() >= WORK && PACE.has_time(Instant::now()) {
-            std::thread::sleep(REST);
-            rested = Instant::now();
-        }
-        FLUSH.set(Some(((keys + 1) % LOOK_EVERY, rested)));
+/// Called by a flush that has worked for this time. Returns true if it has rested.
+pub(super) fn rest(worked: Duration) -> bool {
+    let rests = worked >= WORK && PACE.has_time(Instant::now());
+    if rests {
+        std::thread::sleep(REST);
     }
-    key.get(..STATE_PREFIX).unwrap_or(key)
+    rests
 }
 
 /// Takes the size of all memtables of a state, and the size at which one is full.
@@ -106,8 +83,6 @@ impl Drop for Waiting<'_> {
 
 #[cfg(test)]
 mod tests {
-    use rocksdb::{BlockBasedOptions, DB, Options, ReadOptions};
-
     use super::*;
 
     #[test]
@@ -122,39 +97,5 @@ mod tests {
         assert!(pace.has_time(now));
         pace.measured(80, 60, now);
         assert!(!pace.has_time(now));
-    }
-
-    /// Earlier versions have RocksDB's own extractor.
-    #[test]
-    fn both_extractors_write_the_same_filters() {
-        let keys = ["short".to_owned(), "a".repeat(STATE_PREFIX), "b".repeat(STATE_PREFIX + 5)];
-        let own = || SliceTransform::create_fixed_prefix(STATE_PREFIX);
-        for (writer, reader) in [(own(), prefix_extractor()), (prefix_extractor(), own())] {
-            let folder = tempfile::tempdir().unwrap();
-            let open = |extractor| {
-                let (mut options, mut blocks) = (Options::default(), BlockBasedOptions::default());
-                blocks.set_bloom_filter(10.0, false);
-                options.set_block_based_table_factory(&blocks);
-                options.create_if_missing(true);
-                options.set_prefix_extractor(extractor);
-                DB::open(&options, folder.path()).unwrap()
-            };
-            let db = open(writer);
-            keys.iter().for_each(|key| db.put(key, "").unwrap());
-            db.flush().unwrap();
-            let properties = db.property_value("rocksdb.aggregated-table-properties").unwrap().unwrap();
-            assert!(properties.contains("# entries for filter=4;"), "three keys, and one prefix that is no key: {properties}");
-            drop(db);
-            assert!(std::fs::read_to_string(folder.path().join("LOG")).unwrap().contains(r#"_extractor_name": "rocksdb.FixedPrefix.21""#));
-
-            let db = open(reader);
-            for key in &keys[1..] {
-                let mut options = ReadOptions::default();
-                options.set_prefix_same_as_start(true);
-                let mut rows = db.raw_iterator_opt(options);
-                rows.seek(&key[..STATE_PREFIX]);
-                assert_eq!(rows.key(), Some(key.as_bytes()));
-            }
-        }
     }
 }

@@ -1,10 +1,8 @@
 //! Settings of the RocksDB database, and of scans.
 
-use std::sync::Arc;
-
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions};
 
-use crate::disk::{Order, Table, pace::Unmerged};
+use crate::disk::{Order, Table};
 
 /// Version of the format of table files. It is set explicitly because the default rises with the
 /// library. The previous release of Quorus could not read files in a newer format, so a downgrade
@@ -68,6 +66,8 @@ pub struct RocksOptions {
     pub background_jobs: i32,
     /// To remove a damaged file, the disk copies its table. A table with more bytes than this is not copied.
     pub copy_bytes_max: u64,
+    /// Blob files may always have this many bytes of deleted values. Above it, they may have a third.
+    pub blob_garbage_bytes: u64,
 }
 
 impl Default for RocksOptions {
@@ -79,6 +79,7 @@ impl Default for RocksOptions {
             wal_bytes_max: 128 << 20,
             background_jobs: 2,
             copy_bytes_max: u64::MAX,
+            blob_garbage_bytes: 512 << 20,
         }
     }
 }
@@ -108,12 +109,14 @@ pub(super) fn database_options(options: &RocksOptions) -> Result<Options, rocksd
     database.set_bytes_per_sync(1 << 20);
     database.set_max_background_jobs(options.background_jobs);
     database.set_max_open_files(-1);
+    // A scan reads blob files value by value, so the system has to read ahead.
+    database.set_advise_random_on_open(false);
     database.set_keep_log_file_num(4);
     database.set_max_log_file_size(8 << 20);
     Ok(database)
 }
 
-pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache, unmerged: &Arc<Unmerged>) -> Options {
+pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_format_version(FILE_FORMAT);
     blocks.set_block_cache(cache);
@@ -135,14 +138,14 @@ pub(super) fn family_options(table: Table, options: &RocksOptions, cache: &Cache
         }
         Table::State => {
             family = family.get_options_from_string(INSERT_HINTS).expect("the linked RocksDB has this option");
-            super::merges::pace(&mut family, unmerged);
+            super::blobs::keep_apart(&mut family, cache);
             blocks.set_block_size(STATE_BLOCK_BYTES);
             blocks.set_bloom_filter(10.0, false);
             // Otherwise the index and the filter of a file are one block each, of up to 1 MiB, and a long list could push
             // them out of the cache. Each file says how it is built, so programs without these settings can read it.
             blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
             blocks.set_partition_filters(true);
-            family.set_prefix_extractor(super::flush_pace::prefix_extractor());
+            family.set_prefix_extractor(super::prefix::extractor());
             // Most searches for the id of a new run, and most scans of a run that is purged, find nothing.
             family.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_PART);
             family.set_memtable_whole_key_filtering(true);

@@ -9,6 +9,8 @@
 //! part of the file any more. Until then the file stays, and the files of its column family are not merged, so that the
 //! database accepts writes.
 //!
+//! RocksDB does not say which blob file is damaged. So all of them are noted, as `*.blob`. Only the state has such files.
+//!
 //! The column families of a table are named `state`, `state.1`, `state.2` and so on. If there are two, a copy was
 //! interrupted, and the one with the lower number is complete.
 //!
@@ -25,11 +27,14 @@ use std::{
 use bytes::Bytes;
 use rocksdb::{BoundColumnFamily, DB, ErrorKind, IteratorMode, Options, WriteBatch, WriteOptions};
 
-use super::{failed, family, name, options::bounds};
+use super::{blobs, failed, family, name, options::bounds};
 use crate::disk::{DamagedFile, DiskError, NeededRows, Obstacle, Order, Table};
 
 /// Name of the file in the data folder that lists the damaged table files, one in each line.
 const DAMAGED_FILE: &str = "DAMAGED";
+
+/// Stands for a damaged blob file in that list.
+const ANY_BLOB_FILE: &str = "*.blob";
 
 /// Approximate size of the batches in which rows are copied.
 const BATCH_BYTES: usize = 1 << 20;
@@ -63,11 +68,14 @@ pub(super) fn note(folder: &Path, error: &rocksdb::Error) {
     }
 }
 
-/// The name of the table file in an error about damaged data.
+/// The name of the file that an error about damaged data concerns.
 fn file_in(error: &rocksdb::Error) -> Option<&str> {
     let message: &str = error.as_ref();
     let is_table = |part: &&str| part.strip_suffix(".sst").is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()));
-    message.split([' ', '/']).find(is_table).filter(|_| error.kind() == ErrorKind::Corruption)
+    // The second text is the only one about a blob file that lacks the word.
+    let is_of_blob = || message.to_lowercase().contains("blob") || message.contains("Column family ID mismatch");
+    let file = message.split([' ', '/']).find(is_table).or_else(|| is_of_blob().then_some(ANY_BLOB_FILE));
+    file.filter(|_| error.kind() == ErrorKind::Corruption)
 }
 
 /// The column families of a database.
@@ -120,10 +128,11 @@ impl Families {
             let meta = names[Table::Meta as usize].clone();
             let name = &mut names[table as usize];
             let of_table: Vec<_> = files.iter().filter(|file| file.column_family_name == *name).collect();
-            let damaged: Vec<&str> =
-                of_table.iter().map(|file| file.name.trim_start_matches('/')).filter(|file| noted.contains(*file)).collect();
+            let blob_bytes = blobs::bytes(db, &family(db, name)?).map_err(|error| failed("list the files", &error))?;
+            let all = of_table.iter().map(|file| file.name.trim_start_matches('/')).chain((blob_bytes > 0).then_some(ANY_BLOB_FILE));
+            let damaged: Vec<&str> = all.filter(|file| noted.contains(*file)).collect();
             if !damaged.is_empty() {
-                let bytes: u64 = of_table.iter().map(|file| file.size as u64).sum();
+                let bytes = blob_bytes + of_table.iter().map(|file| file.size as u64).sum::<u64>();
                 let obstacle = if bytes > copy_bytes_max {
                     Some(Obstacle::NoRoom { bytes })
                 } else {

@@ -520,7 +520,7 @@ fn files_have_the_layout_that_the_release_before_reads() {
     }
 }
 
-/// The previous release of Quorus has other settings for indexes and filters.
+/// The previous release of Quorus has other settings for indexes and filters, and writes no blob files.
 #[test]
 fn files_can_be_read_with_other_settings_than_they_were_written_with() {
     let folder = tempfile::tempdir().unwrap();
@@ -530,6 +530,7 @@ fn files_can_be_read_with_other_settings_than_they_were_written_with() {
     for run in 0..20_000 {
         batch.put(Table::State, format!("run {run:05}"), vec![1; 200]);
     }
+    batch.put(Table::State, "value", vec![2; 5000]);
     disk.write(batch, Durability::Flushed).unwrap();
     drop(disk);
     let (mut blocks, mut settings) = (BlockBasedOptions::default(), Options::default());
@@ -538,6 +539,7 @@ fn files_can_be_read_with_other_settings_than_they_were_written_with() {
     let families = ["default", "log", "meta", "state"].map(|name| ColumnFamilyDescriptor::new(name, settings.clone()));
     let db = DB::open_cf_descriptors(&Options::default(), folder.path(), families).unwrap();
     let state = family(&db, "state").unwrap();
+    assert_eq!(db.get_cf(&state, "value").unwrap().unwrap(), [2; 5000], "it is in a blob file");
     for (run, exists) in [("run 00000", true), ("run 12345", true), ("run 19999", true), ("run 20000", false)] {
         assert_eq!(db.get_cf(&state, run).unwrap().is_some(), exists, "{run}");
     }

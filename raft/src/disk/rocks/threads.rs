@@ -30,7 +30,20 @@ fn start_flush_thread(mut threads: Env) {
     let _failed = creator.map(std::thread::JoinHandle::join);
 }
 
-/// True if the caller is RocksDB's thread for flushes. It has a name only on Linux.
-pub(super) fn is_for_flushes() -> bool {
-    std::fs::read("/proc/thread-self/comm").is_ok_and(|name| name.starts_with(b"rocksdb:high"))
+/// What a thread of RocksDB does.
+#[derive(Clone, Copy)]
+pub(super) enum Job {
+    Flush,
+    Merge,
+}
+
+impl Job {
+    /// `None` for other threads. Only on Linux do those of RocksDB have names.
+    pub(super) fn of_this_thread() -> Option<Self> {
+        match std::fs::read("/proc/thread-self/comm").ok()?.trim_ascii_end() {
+            b"rocksdb:high" => Some(Self::Flush),
+            b"rocksdb:low" => Some(Self::Merge),
+            _ => None,
+        }
+    }
 }

@@ -148,6 +148,52 @@ fn damage_that_a_read_has_found_is_repaired_before_the_database_merges_the_file(
     assert!(!file.exists());
 }
 
+/// Makes a database in which two groups have two large values each, and changes their blob file.
+fn damaged_blobs(damage: impl FnOnce(&Path)) -> TempDir {
+    let ((folder, _), mut batch) = (database(&[1, 1]), Batch::new());
+    for (group, row) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        batch.put(Table::State, key(group, row), value(group, row).repeat(20));
+    }
+    open(&folder).write(batch, Durability::Flushed).unwrap();
+    let mut files = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+    damage(&files.find(|path| path.extension().is_some_and(|extension| extension == "blob")).unwrap());
+    folder
+}
+
+#[test]
+fn a_damaged_blob_file_stays_while_its_values_are_needed_and_is_removed_afterwards() {
+    let folder = damaged_blobs(|file| flip_bit(file, |content| content.len() * 3 / 4));
+    let disk = open(&folder);
+    // Only a merge that collects garbage reads values.
+    let collect = [("enable_blob_garbage_collection", "true"), ("blob_garbage_collection_age_cutoff", "1")];
+    disk.db.set_options_cf(&disk.family(Table::State).unwrap(), &collect).unwrap();
+    failed_merge(&disk);
+    drop(disk);
+
+    let disk = open(&folder);
+    let path = folder.path().join("*.blob").display().to_string();
+    assert_eq!(disk.damaged(), [DamagedFile { path, table: Table::State, obstacle: Obstacle::Needed }]);
+    assert!(matches!(count(&disk, 2), Err(DiskError::Damaged { .. })));
+    destroy(&disk, 2);
+    drop(disk);
+
+    let disk = open(&folder);
+    assert!(disk.damaged().is_empty() && noted(folder.path()).unwrap().is_empty());
+    assert_eq!(disk.get(Table::State, &key(1, 2)).unwrap().unwrap(), value(1, 2).repeat(20));
+}
+
+#[test]
+fn no_damaged_part_of_a_blob_file_gives_a_wrong_value_or_goes_unnoted() {
+    // The fields of the file's header, of the first record's header, its key, and its value.
+    for at in [0, 4, 8, 12, 13, 30, 38, 46, 54, 58, 62, 90] {
+        let folder = damaged_blobs(|file| flip_bit(file, |_| at));
+        match open(&folder).get(Table::State, &key(1, 1)) {
+            Ok(read) => assert_eq!(read.unwrap(), value(1, 1).repeat(20), "byte {at}"),
+            Err(error) => assert!(noted(folder.path()).unwrap().contains(ANY_BLOB_FILE), "byte {at}: {error}"),
+        }
+    }
+}
+
 #[test]
 fn a_copy_that_was_interrupted_is_dropped() {
     let (folder, _) = damaged();
