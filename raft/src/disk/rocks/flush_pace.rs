@@ -1,7 +1,8 @@
 //! Spreads a flush of the state over the time that it has.
 //!
 //! At full speed, a flush takes most of a core for a third of a second, and the slowest runs take up to 1.5 times as long (measured).
-//! So it mostly rests, until the next memtable is partly full or something waits for it.
+//! So it mostly rests, until something waits for it or the next memtable is a sixth full. The entries of the log that arrive during a
+//! flush can't be purged in time, so they are written to a file.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -58,7 +59,7 @@ impl Pace {
     }
 
     fn measured(&self, bytes: u64, full: u64, now: Instant) {
-        *self.rests_until.lock() = (bytes < full + full / 3).then_some(now + MEASURED_FOR);
+        *self.rests_until.lock() = (bytes < full + full / 6).then_some(now + MEASURED_FOR);
     }
 
     fn waiting(&self) -> Waiting<'_> {
@@ -89,13 +90,13 @@ mod tests {
     fn a_flush_rests_only_beside_writers_while_nothing_waits_and_the_next_memtable_has_room() {
         let (pace, now) = (Pace::new(), Instant::now());
         assert!(!pace.has_time(now));
-        pace.measured(70, 60, now);
+        pace.measured(69, 60, now);
         assert!(pace.has_time(now) && !pace.has_time(now + MEASURED_FOR));
         let waiting = pace.waiting();
         assert!(!pace.has_time(now));
         drop(waiting);
         assert!(pace.has_time(now));
-        pace.measured(80, 60, now);
+        pace.measured(70, 60, now);
         assert!(!pace.has_time(now));
     }
 }
