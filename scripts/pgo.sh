@@ -5,6 +5,7 @@
 #
 # It builds a node that counts which of its branches are taken, runs workloads on three such nodes, and builds
 # again with the counts. QUORUS_PROGRAMS may name a folder with `quorus-bench`; otherwise a debug build makes the load.
+# If the C++ compiler is GCC, RocksDB is optimised in the same way, unless ROCKSDB_LIB_DIR names a library.
 # With PGO=last, it uses the counts of the last call if there are any.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -33,6 +34,14 @@ build() {
     scripts/cargo build --workspace --locked "${@/#/--bin=}" --profile dist --target "$host" --config "target.$host.rustflags=[$flags]" >&2
 }
 
+optimises_rocksdb=
+if [[ -z ${ROCKSDB_LIB_DIR:-} && $("${CXX:-c++}" --version) == *'Free Software Foundation'* ]]; then optimises_rocksdb=yes; fi
+
+with_rocksdb() { # with_rocksdb MODE: the following builds link the library of `scripts/rocksdb.sh MODE`
+    ROCKSDB_LIB_DIR=$(scripts/rocksdb.sh "$1" "$counts/rocksdb")
+    export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
+}
+
 train() {
     echo "pgo: training with $*" >&2
     LLVM_PROFILE_FILE=$counts/raw/%p.profraw "$bench" "$@" --cluster 3 --quorusd "$built/quorusd" --quiet >/dev/null
@@ -41,7 +50,12 @@ train() {
 if [[ ${PGO:-} != last || ! -f $counts/node.profdata ]]; then
     if [[ -z ${QUORUS_PROGRAMS:-} ]]; then scripts/cargo build --workspace --locked --bin quorus-bench >&2; fi
     bench=${QUORUS_PROGRAMS:-$CARGO_TARGET_DIR/debug}/quorus-bench
-    build '"-Cprofile-generate","--cfg","pgo_training"' quorusd
+    flags='"-Cprofile-generate","--cfg","pgo_training"'
+    if [[ -n $optimises_rocksdb ]]; then
+        with_rocksdb count
+        flags+=',"--cfg","pgo_training_rocksdb"'
+    fi
+    build "$flags" quorusd
 
     rm -rf "$counts"
     # Code that no workload executes is optimised for its size. So the workloads differ, and have both small and full records.
@@ -50,9 +64,12 @@ if [[ ${PGO:-} != last || ! -f $counts/node.profdata ]]; then
     train fanout --runs 4 --items 2000
     train waiting --parked 10000 --parking 128 --runs 1000 --concurrency 16
     train steady --periods 2 --period 10 --retention 5
+    # This one writes enough for merges.
+    train steady --periods 2 --period 25 --retention 10 --payload 4096
     "$tools/llvm-profdata" merge --output "$counts/node.profdata" "$counts/raw"
     rm -r "$counts/raw"
 fi
 
+if [[ -n $optimises_rocksdb && -d $counts/rocksdb ]]; then with_rocksdb use; fi
 build "\"-Cprofile-use=$counts/node.profdata\"" "$@"
 echo "$built"

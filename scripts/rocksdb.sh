@@ -3,6 +3,8 @@
 #
 #   scripts/rocksdb.sh          optimised, for the profiles `dist`, `release` and `measure`
 #   scripts/rocksdb.sh debug    hardly optimised, which compiles in half the time; or the optimised one, if only that exists
+#   scripts/rocksdb.sh count FOLDER   with GCC: a program with this library adds its counts of branches to the folder when it exits
+#   scripts/rocksdb.sh use FOLDER     with GCC: optimised with these counts
 #
 # The build script of librocksdb-sys compiles 343 files one by one, and spends most of the time on
 # reading the same headers again. This script combines many files into one translation unit, which
@@ -15,8 +17,14 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 files_per_unit=43
 optimised=-O2
 level=("$optimised")
+counts=
+case ${1:-} in
 # With -Og, GCC refuses to inline what xxHash demands.
-if [[ ${1:-} == debug ]]; then level=(-Og -DXXH_NO_INLINE_HINTS=1); fi
+debug) level=(-Og -DXXH_NO_INLINE_HINTS=1) ;;
+count) counts=$2 level+=(-fprofile-generate -dumpdir "$2/") ;;
+# Threads lose some counts of each other. Code without counts is optimised as usual. Other counts give another folder.
+use) counts=$2 level+=(-fprofile-use -fprofile-correction -fprofile-partial-training -dumpdir "$2/" "-DCOUNTS=$(cat "$2"/*.gcda | cksum | cut -d ' ' -f 1)") ;;
+esac
 
 # RocksDB's defines for jemalloc are left out. Programs that link jemalloc use it for malloc anyway,
 # and nothing here needs its other functions.
@@ -47,7 +55,9 @@ folder_for() { # folder_for LEVEL...
 }
 folder=$(folder_for "${level[@]}")
 # An existing debug library comes first, because cargo would build everything again for another one.
-for built in "$folder" "$(folder_for "$optimised")"; do
+fitting=("$folder")
+if [[ -z $counts ]]; then fitting+=("$(folder_for "$optimised")"); fi
+for built in "${fitting[@]}"; do
     if [[ -f $built/librocksdb.a ]]; then
         echo "$built"
         exit 0
@@ -87,7 +97,8 @@ jobs=$(getconf _NPROCESSORS_ONLN)
 echo "rocksdb: compiling the database once, $units units with $jobs processors" >&2
 started=$SECONDS
 compile() { # compile SOURCE: one unit, then how far all of them are
-    "$compiler" "${flags[@]}" -c "$1" -o "$1.part"
+    # Counts only fit a source with the same path, so it is relative.
+    (cd "$work" && "$compiler" "${flags[@]}" -c "${1##*/}" -o "${1##*/}.part")
     mv "$1.part" "${1%.cc}.o"
     local finished=("$work"/*.o)
     echo "rocksdb: ${#finished[@]} of $units after $((SECONDS - started)) s" >&2
@@ -104,6 +115,8 @@ if [[ -n $failed ]]; then
     echo "rocksdb: the compiler failed; its message is above" >&2
     exit 1
 fi
+# Cargo links only this library, so it includes the code that writes the counts.
+if [[ ${1:-} == count ]]; then (cd "$work" && ar x "$("$compiler" -print-file-name=libgcov.a)"); fi
 ar crs "$work/librocksdb.a" "$work"/*.o
 mv "$work/librocksdb.a" "$folder/librocksdb.a"
 rm -rf "$work"

@@ -82,7 +82,7 @@ fn live(config: Config) -> anyhow::Result<()> {
 /// RocksDB may still use what these destroy, so that an orderly stop could end in an abort. Nothing
 /// is lost: the log is synced before anything is acknowledged, and standard error is not buffered.
 #[expect(unsafe_code, reason = "the standard library can only exit with those destructors")]
-#[expect(unexpected_cfgs, reason = "only scripts/pgo.sh sets `pgo_training`")]
+#[expect(unexpected_cfgs, reason = "only scripts/pgo.sh sets these")]
 fn leave(code: i32) -> ! {
     // In the training build of `scripts/pgo.sh`, one of those destructors would have written the counters.
     #[cfg(pgo_training)]
@@ -91,6 +91,13 @@ fn leave(code: i32) -> ! {
             safe fn __llvm_profile_write_file() -> i32;
         }
         __llvm_profile_write_file();
+    }
+    #[cfg(pgo_training_rocksdb)]
+    {
+        unsafe extern "C" {
+            safe fn __gcov_exit();
+        }
+        __gcov_exit();
     }
     // SAFETY: _exit ends the process; no Rust code runs after it.
     unsafe { libc::_exit(code) }
