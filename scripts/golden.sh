@@ -227,7 +227,7 @@ if ((format >= 5)); then
     quietly apply -f since-5.yaml --set five --prune --yes
     quietly cluster set rules strict --reason "several teams"
     start elder elder
-    start large large --input "{\"text\": \"$(printf %0600d 0)\"}"
+    start large large --input "{\"text\": \"$(printf %02000d 0)\"}"
     quietly policies override no-undoing --run elder --for 7d --reason "of this run alone"
     quietly cluster set rules lenient --reason "the limits name no namespaces"
     until_true "the child of run elder has started" has_event elder child_started
