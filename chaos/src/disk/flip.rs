@@ -34,6 +34,8 @@ const BLOCK: u64 = 512;
 pub enum FileKind {
     /// Tables with data that was flushed from memory
     Sst,
+    /// Values of 1 KiB or more that were flushed from memory
+    Blob,
     /// Write-ahead logs
     Wal,
     /// The list of tables and write-ahead logs
@@ -45,12 +47,13 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// All kinds.
-    pub const ALL: [Self; 5] = [Self::Sst, Self::Wal, Self::Manifest, Self::Current, Self::Mark];
+    /// The kinds that a database has with any load.
+    pub const ALWAYS: [Self; 5] = [Self::Sst, Self::Wal, Self::Manifest, Self::Current, Self::Mark];
 
     fn has(self, name: &str) -> bool {
         match self {
             Self::Sst => name.ends_with(".sst"),
+            Self::Blob => name.ends_with(".blob"),
             Self::Wal => name.ends_with(".log"),
             Self::Manifest => name.starts_with("MANIFEST-"),
             Self::Current => name == "CURRENT",

@@ -332,7 +332,7 @@ impl Trial<'_> {
         if let Some(hurt) = self.hurt {
             return Ok(self.bury().await.unwrap_or_else(|| format!("skipped: node {hurt} is damaged, and two would be a majority")));
         }
-        let (mut kinds, mut damages) = (FileKind::ALL.iter().cycle(), [Damage::Bit, Damage::Zero, Damage::Cut].iter().cycle());
+        let (mut kinds, mut damages) = (FileKind::ALWAYS.iter().cycle(), [Damage::Bit, Damage::Zero, Damage::Cut].iter().cycle());
         let place = usize::try_from(round - 1)?;
         let kind = *kinds.nth(place).context("kinds never end")?;
         let damage = *damages.nth(place).context("damages never end")?;

@@ -336,9 +336,9 @@ pub const KINDS: &[Kind] = &[
         parameters: &[
             Parameter {
                 name: "file",
-                about: "Kind of file: table, write-ahead log, list of tables, name of that list, synced position of the log",
+                about: "Kind of file: table, large values, write-ahead log, list of tables, name of that list, synced position of the log",
                 default: "wal",
-                bounds: Bounds::Word(&["sst", "wal", "manifest", "current", "mark"]),
+                bounds: Bounds::Word(&["sst", "blob", "wal", "manifest", "current", "mark"]),
             },
             Parameter {
                 name: "damage",
