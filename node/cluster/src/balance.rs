@@ -1,5 +1,5 @@
 //! Moves leaderships: back to the preferred node of each shard, and away from
-//! a node that is about to stop, has little room, or has broken links. [`quorus_raft`] does that for a slow disk.
+//! a node that is about to stop, has little room, has broken links, or can't read its replica. [`quorus_raft`] does that for a slow disk.
 
 mod preferred;
 
@@ -59,11 +59,19 @@ impl Balancer {
             stop.run_until_cancelled(async {
                 loop {
                     sleep(LOOK_EVERY).await;
+                    self.leave_unreadable().await;
                     self.look().await;
                 }
             })
             .await
         });
+    }
+
+    /// Transfers the leaderships of groups that this node can't read, if other nodes can.
+    async fn leave_unreadable(&self) {
+        let unreadable = self.led().into_iter().filter(|group| self.fitness.is_unreadable(group.id()));
+        let moves = unreadable.filter_map(|group| takers(self.me, &group, &self.liveness, None).first().map(|node| (group, *node)));
+        self.hand_over(moves.collect(), "the replica can't be read").await;
     }
 
     /// Transfers the leaderships that this node has to their preferred nodes, if these are ready.

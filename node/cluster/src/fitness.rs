@@ -1,7 +1,7 @@
 //! Tracks the groups that this node can't lead although it has a replica.
 //!
 //! A leader that can't read its replica reports it here, and gives its leadership away
-//! (`supervisor`). The other nodes learn of this from the answers to their probes. They
+//! (`supervisor`). If any other read meets damaged data, all replicas are read to find those that have it. The other nodes learn of this from the answers to their probes. They
 //! don't give the leadership back ([`crate::balance`]) until this node has read all of the replica
 //! again. The same applies to a replica whose group stops again and again, until it has run for a
 //! while without stopping. A replica that stays in this state is damaged, and is replaced
@@ -23,14 +23,17 @@ use std::{
 use parking_lot::Mutex;
 use quorus_node_base::observe::Check;
 use quorus_node_request::routing::RunKey;
-use quorus_node_state::store::{ShardStore, StoreError};
+use quorus_node_state::{
+    store::{ShardStore, StoreError},
+    system::SYSTEM_GROUP,
+};
 use quorus_raft::{
     Group, GroupId, ShardId,
     disk::{Disk, DiskError, Order, Table},
     stored_shards,
 };
 use quorus_spec::text::shard_names;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two checks for changes.
@@ -171,7 +174,26 @@ impl Fitness {
     /// Reports changes, and reads unreadable replicas again, until `stop` is cancelled.
     pub fn start(&self, disk: Arc<dyn Disk>, check: Check, stop: CancellationToken) {
         let fitness = self.clone();
-        tokio::spawn(async move { stop.run_until_cancelled(async { tokio::join!(fitness.tell(&check), fitness.prove(&disk)) }).await });
+        let found = disk.damage_found();
+        let tasks = async move { tokio::join!(fitness.tell(&check), fitness.prove(&disk), fitness.find_damage(&*disk, found)) };
+        tokio::spawn(async move { stop.run_until_cancelled(tasks).await });
+    }
+
+    /// Finds the replicas with the damage that a read has met. Requests and backups would otherwise fail again and again, because
+    /// only actors report what they can't read.
+    async fn find_damage(&self, disk: &dyn Disk, found: Option<watch::Receiver<()>>) {
+        let Some(mut found) = found else { return };
+        while found.changed().await.is_ok() {
+            let groups: Vec<GroupId> = self.inner.lock().groups.keys().copied().filter(|group| *group != SYSTEM_GROUP).collect();
+            for group in groups {
+                if !self.is_unreadable(group)
+                    && let Err(error) = read_state(disk, group).await
+                {
+                    self.lost(group, error.to_string(), None);
+                }
+            }
+            tokio::time::sleep(PROOF_AFTER_MAX).await;
+        }
     }
 
     async fn tell(&self, check: &Check) {

@@ -23,6 +23,7 @@ pub enum Op {
 pub struct Batch {
     ops: Vec<Op>,
     bytes: usize,
+    freed: u64,
 }
 
 impl Batch {
@@ -62,9 +63,20 @@ impl Batch {
         self.ops.push(Op::DeleteRange(table, from, to));
     }
 
+    /// Tells the disk that the deletions remove about this many bytes of the state. It uses that to decide when to free their room.
+    pub fn frees(&mut self, bytes: u64) {
+        self.freed += bytes;
+    }
+
+    /// The sum of the calls of [`Self::frees`].
+    pub fn freed_bytes(&self) -> u64 {
+        self.freed
+    }
+
     /// Adds the changes of another batch after those of this one.
     pub fn extend(&mut self, other: Batch) {
         self.bytes += other.bytes;
+        self.freed += other.freed;
         if self.ops.is_empty() {
             self.ops = other.ops;
         } else {

@@ -96,6 +96,14 @@ pub trait Disk: Send + Sync + 'static {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
+    /// Has the same result as [`Self::get_many`]. It can be quicker for keys that are not there, and slower for the others.
+    ///
+    /// # Errors
+    /// If the disk can't be read.
+    fn get_unlikely(&self, table: Table, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, DiskError> {
+        self.get_many(table, keys)
+    }
+
     /// Visits the keys from `from` (included) to `to` (excluded).
     ///
     /// # Errors
@@ -168,6 +176,11 @@ pub trait Disk: Send + Sync + 'static {
     /// write, because it does not merge the files of these tables.
     fn damaged(&self) -> &[DamagedFile] {
         &[]
+    }
+
+    /// Changes whenever a read meets damaged data, whoever has asked for it. `None` if the disk does not tell.
+    fn damage_found(&self) -> Option<watch::Receiver<()>> {
+        None
     }
 
     /// A number that differs between a disk and its copies. For RocksDB it is the time at which the

@@ -33,6 +33,8 @@ mod merge_pace;
 mod options;
 mod padding;
 mod prefix;
+mod quiet_merge;
+mod reads;
 mod repair;
 mod synced_file;
 mod threads;
@@ -41,7 +43,6 @@ mod view;
 
 use std::{
     fs::File,
-    ops::ControlFlow,
     path::Path,
     sync::{
         Arc, Once,
@@ -52,8 +53,7 @@ use std::{
 
 use bytes::Bytes;
 use rocksdb::{
-    BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, WriteBatch,
-    WriteOptions, properties,
+    BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions, properties,
 };
 use tokio::sync::watch;
 
@@ -64,12 +64,12 @@ use self::{
     load::Loader,
     options::{LOG_FILES_MERGED, bounds, database_options, family_options},
     padding::Padding,
+    reads::Reads,
     repair::Families,
     synced_file::SyncedFile,
     upkeep::Upkeep,
     view::RocksView,
 };
-use super::calls::Calls;
 use super::{
     Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder,
     pace::{Backlog, Unmerged},
@@ -89,10 +89,10 @@ const KEYS_READ_AT_ONCE: usize = 32;
 pub struct RocksDisk {
     /// The first field, so that it is dropped before the database.
     _closing: flush_pace::Closing,
-    _upkeep: Upkeep,
+    upkeep: Upkeep,
     db: Arc<DB>,
     names: Names,
-    calls: Arc<Calls>,
+    reads: Arc<Reads>,
     /// The last logged write has this sequence number, or a higher one if other writes happened at the
     /// same time.
     logged: AtomicU64,
@@ -194,13 +194,15 @@ impl RocksDisk {
         }
         let loader = Loader::new(path, options_of(Table::State)).map_err(|error| failed("remove unfinished table files", &error))?;
         let (db, names) = (Arc::new(db), Arc::new(names));
-        let upkeep = Upkeep::start(&db, &names[Table::State as usize], options).map_err(|error| failed("set up threads", &error))?;
+        let may_merge = damaged.iter().all(|file| file.table != Table::State);
+        let upkeep =
+            Upkeep::start(&db, &names[Table::State as usize], options, may_merge).map_err(|error| failed("set up threads", &error))?;
         Ok(Self {
             _closing: flush_pace::Closing,
-            _upkeep: upkeep,
+            upkeep,
             db,
             names,
-            calls: Arc::default(),
+            reads: Arc::default(),
             logged: AtomicU64::new(found),
             synced_file,
             padding: Padding::new(path),
@@ -252,8 +254,9 @@ impl RocksDisk {
         // Each change of the batch gets a sequence number above this one.
         let before = self.db.latest_sequence_number();
         let bytes = writes.size_in_bytes();
-        self.calls.during(|| self.db.write_opt(writes, &options)).map_err(|error| self.write_failed("write", &error))?;
+        self.reads.calls.during(|| self.db.write_opt(writes, &options)).map_err(|error| self.write_failed("write", &error))?;
         merge_pace::count_written(batch.ops().len());
+        self.upkeep.count_freed(batch.freed_bytes());
         if is_logged {
             self.padding.count(bytes);
             self.logged.fetch_max(before + batch.ops().len() as u64, Ordering::AcqRel);
@@ -282,15 +285,35 @@ fn make_folder(path: &Path) -> std::io::Result<()> {
 impl Disk for RocksDisk {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         let family = self.family(table)?;
-        let value = self.calls.during(|| self.db.get_cf(&family, key)).map_err(|error| read_failed(&self.db, "get", &error))?;
+        let value = self.reads.calls.during(|| self.db.get_cf(&family, key)).map_err(|error| self.reads.failed(&self.db, "get", &error))?;
         Ok(value.map(Bytes::from))
     }
 
     fn get_many(&self, table: Table, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, DiskError> {
         let (family, mut values) = (self.family(table)?, Vec::with_capacity(keys.len()));
         for keys in keys.chunks(KEYS_READ_AT_ONCE) {
-            for value in self.calls.during(|| self.db.batched_multi_get_cf(&family, keys, false)) {
-                values.push(value.map_err(|error| read_failed(&self.db, "get", &error))?.as_deref().map(Bytes::copy_from_slice));
+            for value in self.reads.calls.during(|| self.db.batched_multi_get_cf(&family, keys, false)) {
+                values.push(value.map_err(|error| self.reads.failed(&self.db, "get", &error))?.as_deref().map(Bytes::copy_from_slice));
+            }
+        }
+        Ok(values)
+    }
+
+    fn get_unlikely(&self, table: Table, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, DiskError> {
+        // RocksDB searches the deleted ranges of each file for each key, and uses no filter of a memtable that has such ranges. But a
+        // key that is absent without them is also absent with them. An error may concern deleted rows, so the second read decides.
+        let (family, mut options, mut values) = (self.family(table)?, ReadOptions::default(), Vec::with_capacity(keys.len()));
+        #[expect(deprecated, reason = "the option has no successor")]
+        options.set_ignore_range_deletions(true);
+        let checked = |key, is_absent| if is_absent { Ok(None) } else { self.get(table, key) };
+        if let [key] = keys {
+            let found = self.reads.calls.during(|| self.db.get_pinned_cf_opt(&family, key, &options));
+            return Ok(vec![checked(key, matches!(found, Ok(None)))?]);
+        }
+        for keys in keys.chunks(KEYS_READ_AT_ONCE) {
+            let found = self.reads.calls.during(|| self.db.batched_multi_get_cf_opt(&family, keys, false, &options));
+            for (key, found) in keys.iter().zip(found) {
+                values.push(checked(key, matches!(found, Ok(None)))?);
             }
         }
         Ok(values)
@@ -298,14 +321,14 @@ impl Disk for RocksDisk {
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
         let rows = self.db.raw_iterator_cf_opt(&self.family(table)?, bounds(from, to, order));
-        walk(&self.db, &self.calls, rows, order, visit)
+        self.reads.walk(&self.db, rows, order, visit)
     }
 
     fn get_durable(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         // This skips the memtables as soon as one unlogged write has happened.
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
-        let value = self.db.get_cf_opt(&self.family(table)?, key, &options).map_err(|error| read_failed(&self.db, "get", &error))?;
+        let value = self.db.get_cf_opt(&self.family(table)?, key, &options).map_err(|error| self.reads.failed(&self.db, "get", &error))?;
         Ok(value.map(Bytes::from))
     }
 
@@ -363,15 +386,19 @@ impl Disk for RocksDisk {
     }
 
     fn oldest_call(&self) -> Option<u64> {
-        self.calls.oldest()
+        self.reads.calls.oldest()
     }
 
     fn view(&self) -> Box<dyn View> {
-        Box::new(RocksView::new(&self.db, &self.names, &self.calls))
+        Box::new(RocksView::new(&self.db, &self.names, &self.reads))
     }
 
     fn damaged(&self) -> &[DamagedFile] {
         &self.damaged
+    }
+
+    fn damage_found(&self) -> Option<watch::Receiver<()>> {
+        Some(self.reads.damage_found())
     }
 
     fn synced(&self) -> u64 {
@@ -411,32 +438,6 @@ fn open_failed(error: &rocksdb::Error) -> DiskError {
 
 fn failed(operation: &'static str, error: &dyn std::error::Error) -> DiskError {
     DiskError::Failed { operation, reason: error.to_string() }
-}
-
-fn read_failed(db: &DB, operation: &'static str, error: &rocksdb::Error) -> DiskError {
-    repair::note(db.path(), error);
-    match error.kind() {
-        ErrorKind::Corruption => DiskError::Damaged { operation, reason: error.to_string() },
-        _ => failed(operation, error),
-    }
-}
-
-fn walk(db: &DB, calls: &Calls, mut rows: DBRawIteratorWithThreadMode<'_, DB>, order: Order, visit: Visit<'_>) -> Result<(), DiskError> {
-    // Each move is a call of its own: a long scan or a slow visitor is no fault of the disk.
-    calls.during(|| match order {
-        Order::Forward => rows.seek_to_first(),
-        Order::Reverse => rows.seek_to_last(),
-    });
-    while let Some((key, value)) = rows.item() {
-        if visit(key, value) == ControlFlow::Break(()) {
-            return Ok(());
-        }
-        calls.during(|| match order {
-            Order::Forward => rows.next(),
-            Order::Reverse => rows.prev(),
-        });
-    }
-    rows.status().map_err(|error| read_failed(db, "scan", &error))
 }
 
 #[cfg(test)]

@@ -440,7 +440,7 @@ impl RunState {
 
     fn load(&mut self) -> Result<(), LoadError> {
         self.run = None;
-        if let Some(uid) = self.with.store.current_uid(&self.with.key.namespace, &self.with.key.run_id)? {
+        if let Some(uid) = self.with.store.unlikely_uid(&self.with.key.namespace, &self.with.key.run_id)? {
             self.run = self.read(uid)?;
         }
         self.loaded = true;

@@ -5,7 +5,7 @@
 //! changed: add a new field or a new kind instead. To add the bytes of new values, run the tests
 //! once with `QUORUS_GOLDEN=write`, and review the files like code.
 
-use super::StepValues;
+use super::{StepValues, ValueAt};
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use bytes::Bytes;
@@ -469,8 +469,9 @@ fn state_keeps_its_bytes() {
     };
     check("state_head_v1", &encode_head(&head, notes));
     check("state_info_v1", &encode_info_without_input(&info()));
-    check("state_payload_v1", &encode_payload(&payload(), 0));
-    check("state_payload_with_value_v5", &encode_payload(&payload(), 7));
+    check("state_payload_v1", &encode_payload(&payload(), None));
+    check("state_payload_with_value_v5", &encode_payload(&payload(), Some(ValueAt::Row(7))));
+    check("state_payload_with_chunk_v5", &encode_payload(&payload(), Some(ValueAt::Chunk(7))));
 
     let step = StepState {
         status: StepStatus::Awaiting,
@@ -495,7 +496,9 @@ fn state_keeps_its_bytes() {
         pool_preemptions: 3,
         ..step
     };
-    check("state_step_with_values_v5", &encode_step(StepState::default(), StepValues { input: 3, output: 4 }));
+    let with = |input, output| encode_step(StepState::default(), StepValues { input: Some(input), output: Some(output) });
+    check("state_step_with_values_v5", &with(ValueAt::Row(3), ValueAt::Row(4)));
+    check("state_step_with_chunks_v5", &with(ValueAt::Chunk(3), ValueAt::Chunk(4)));
     check("state_step_v2", &encode_step(step.clone(), StepValues::default()));
     let (published, wait) = ([("status".to_owned(), 7)].into(), Some(suspension()));
     let journal = quorus_engine::JournalState { length: 2, bytes: 300, waits: 1, last: 9, attempt: 1, published, wait };

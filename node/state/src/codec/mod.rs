@@ -53,6 +53,6 @@ pub use status::{
 pub(crate) use step::encode_kept_step;
 pub use step::{StepValues, decode_step, encode_step};
 pub use value::{
-    decode_payload, digest_from_proto, encode_payload, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto,
+    ValueAt, decode_payload, digest_from_proto, encode_payload, failure_from_proto, failure_to_proto, payload_from_proto, payload_to_proto,
     principal_from_proto, principal_to_proto, worker_from_proto, worker_to_proto,
 };

@@ -11,17 +11,17 @@ use super::{
     outcome_kind_from_proto, outcome_kind_to_proto, payload_from_proto, skip_cause_from_proto, skip_cause_to_proto, step_status_from_proto,
     step_status_to_proto,
     usage::{step_usage_from_proto, step_usage_to_proto},
-    value::{failure_into_proto, payload_into_proto, worker_into_proto},
+    value::{ValueAt, failure_into_proto, payload_into_proto, worker_into_proto},
     worker_from_proto,
 };
 
-/// The numbers of the run's values that are the data of a step's input and output. 0 means that the step has the data itself.
+/// The run's values that are the data of a step's input and output. `None` means that the step has the data itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StepValues {
-    /// The number for the input.
-    pub input: u32,
-    /// The number for the output.
-    pub output: u32,
+    /// The value for the input.
+    pub input: Option<ValueAt>,
+    /// The value for the output.
+    pub output: Option<ValueAt>,
 }
 
 /// Encodes the state of a step. Takes the state by value, so that the texts of a step that is not needed any more are
@@ -44,6 +44,7 @@ pub(crate) fn encode_kept_step(step: &mut StepState, values: StepValues) -> Byte
 }
 
 fn to_proto(step: StepState, values: StepValues) -> log::StepState {
+    let ((input_value, input_chunk), (output_value, output_chunk)) = (ValueAt::to_fields(values.input), ValueAt::to_fields(values.output));
     log::StepState {
         status: step_status_to_proto(step.status).into(),
         generation: step.generation,
@@ -80,8 +81,10 @@ fn to_proto(step: StepState, values: StepValues) -> log::StepState {
         pool_preemptions: step.pool_preemptions,
         usage: step.usage.as_deref().map(step_usage_to_proto),
         journal: step.journal.map(|journal| Box::new(super::journal::state_to_proto(*journal))),
-        input_value: values.input,
-        output_value: values.output,
+        input_value,
+        output_value,
+        input_chunk,
+        output_chunk,
     }
 }
 
@@ -125,7 +128,8 @@ pub fn decode_step(bytes: Bytes) -> Result<(StepState, StepValues), CodecError> 
         usage: proto.usage.map(step_usage_from_proto).map(Box::new),
         journal: proto.journal.map(|journal| super::journal::state_from_proto(*journal)).transpose()?.map(Box::new),
     };
-    Ok((state, StepValues { input: proto.input_value, output: proto.output_value }))
+    let input = ValueAt::of_fields(proto.input_value, proto.input_chunk);
+    Ok((state, StepValues { input, output: ValueAt::of_fields(proto.output_value, proto.output_chunk) }))
 }
 
 /// Converts a priority. Every version writes priorities that fit into a byte, so a larger number is
@@ -167,9 +171,13 @@ mod tests {
     use super::*;
     use crate::codec::arbitrary;
 
+    fn value() -> impl Strategy<Value = Option<ValueAt>> {
+        proptest::option::of(prop_oneof![(1_u32..).prop_map(ValueAt::Row), (1_u64..).prop_map(ValueAt::Chunk)])
+    }
+
     proptest! {
         #[test]
-        fn step_survives_the_state(step in arbitrary::step_state(), input: u32, output: u32) {
+        fn step_survives_the_state(step in arbitrary::step_state(), input in value(), output in value()) {
             let values = StepValues { input, output };
             prop_assert_eq!(decode_step(encode_step(step.clone(), values)).unwrap(), (step, values));
         }
@@ -177,7 +185,7 @@ mod tests {
         #[test]
         fn a_step_that_is_still_needed_has_the_same_encoding_and_does_not_change(step in arbitrary::step_state()) {
             let mut kept = step.clone();
-            let values = StepValues { input: 1, output: 2 };
+            let values = StepValues { input: Some(ValueAt::Row(1)), output: Some(ValueAt::Chunk(2)) };
             prop_assert_eq!(encode_kept_step(&mut kept, values), encode_step(step.clone(), values));
             prop_assert_eq!(kept, step);
         }

@@ -23,16 +23,41 @@ pub fn payload_from_proto(proto: log::Payload) -> Payload {
     Payload { data: proto.data, encoding: proto.encoding }
 }
 
-/// Encodes the input or output of a run. `value` is the number of the run's value that has its data, or 0.
-pub fn encode_payload(payload: &Payload, value: u32) -> Bytes {
-    let data = if value == 0 { payload.data.clone() } else { Bytes::new() };
-    log::RunPayload { data, encoding: payload.encoding.clone(), value }.encode_to_vec().into()
+/// Where a value of a run is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValueAt {
+    /// In a row of its own, which has this number.
+    Row(u32),
+    /// In the chunk of the history that ends with this sequence.
+    Chunk(u64),
 }
 
-/// Decodes the input or output of a run, and the number of the value that has its data, or 0.
-pub fn decode_payload(bytes: Bytes) -> Result<(Payload, u32), CodecError> {
-    let log::RunPayload { data, encoding, value } = decode("payload", bytes)?;
-    Ok((Payload { data, encoding }, value))
+impl ValueAt {
+    /// The stored fields for the row and for the chunk. 0 means none.
+    pub(super) fn to_fields(value: Option<Self>) -> (u32, u64) {
+        match value {
+            None => (0, 0),
+            Some(Self::Row(number)) => (number, 0),
+            Some(Self::Chunk(sequence)) => (0, sequence),
+        }
+    }
+
+    pub(super) fn of_fields(row: u32, chunk: u64) -> Option<Self> {
+        (row > 0).then_some(Self::Row(row)).or((chunk > 0).then_some(Self::Chunk(chunk)))
+    }
+}
+
+/// Encodes the input or output of a run. With `value`, its data is left out.
+pub fn encode_payload(payload: &Payload, value: Option<ValueAt>) -> Bytes {
+    let data = if value.is_none() { payload.data.clone() } else { Bytes::new() };
+    let (value, chunk) = ValueAt::to_fields(value);
+    log::RunPayload { data, encoding: payload.encoding.clone(), value, chunk }.encode_to_vec().into()
+}
+
+/// Decodes the input or output of a run, and the place of its data if that is left out.
+pub fn decode_payload(bytes: Bytes) -> Result<(Payload, Option<ValueAt>), CodecError> {
+    let log::RunPayload { data, encoding, value, chunk } = decode("payload", bytes)?;
+    Ok((Payload { data, encoding }, ValueAt::of_fields(value, chunk)))
 }
 
 /// Converts a failure to its protobuf message.

@@ -127,6 +127,7 @@ impl<'a> Overlay<'a> {
         let listing = run.listing(self.store)?;
         if bytes > 0 {
             self.stored_bytes.replace(self.store, &listing.namespace, bytes, 0)?;
+            self.batch.frees(bytes);
         }
         if remember {
             removed::add(&mut self.removed, self.store.group(), &listing.namespace, listing.workflow(), started_at)?;
@@ -222,7 +223,7 @@ impl<'a> Overlay<'a> {
         self.delete_purged()?;
         self.batch.put(Table::State, key.clone(), id::encode(uid));
         self.ids.insert(key, Some(uid));
-        write_info(self.store.group(), info, &decision.values, self.batch);
+        write_info(self.store.group(), info, &decision, self.batch);
         let RunInfo { namespace, run_id, request_id, .. } = info;
         let time = events[0].time;
         self.requests.remember(self.store, &NewRequest { namespace, run_id, request_id, uid, time, digest: None, is_new })?;
@@ -260,7 +261,7 @@ impl<'a> Overlay<'a> {
             }
             fold(&mut FoldTarget { store: self.store, run }, event)?;
         }
-        let values_before = run.add_values(self.store.group(), &decision.values, events, self.batch);
+        let values_before = run.add_values(self.store.group(), &decision, events, self.batch);
         run.count_bytes(&decision);
         let after = run.counted_bytes();
         if after != before {
@@ -282,13 +283,13 @@ impl<'a> Overlay<'a> {
         }
         if run.head.seq > decision.expected_seq {
             let key = history::key(self.store.group(), uid, run.head.seq);
-            self.batch.put(Table::State, key, history::encode(decision.events, values_before));
             self.changes.push(RunChange {
                 uid,
                 first_seq: decision.expected_seq + 1,
                 last_seq: run.head.seq,
                 final_status: Some(run.head.status).filter(|status| status.is_final()),
             });
+            self.batch.put(Table::State, key, history::encode(decision, values_before));
         }
         Ok(())
     }

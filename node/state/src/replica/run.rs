@@ -21,7 +21,7 @@ pub(super) use self::purge::{PurgedRun, delete_rows, read_neighbours};
 use super::index::{ChangingListFields, Deletes, FixedListFields, HeadIndex, StepIndex, update_key};
 use crate::{
     codec,
-    codec::{HeadNotes, StepValues},
+    codec::{HeadNotes, StepValues, ValueAt},
     store::{ShardStore, StoreError, head, index::open, info, payload, payload::PayloadKind, signal, step},
 };
 
@@ -213,7 +213,7 @@ impl CachedRun {
 
     fn write_head(&mut self, store: &ShardStore, batch: &mut Batch) -> Result<(), StoreError> {
         let group = store.group();
-        self.write_output(group, 0, batch);
+        self.write_output(group, None, batch);
         batch.put(Table::State, head::key(group, self.uid), codec::encode_head(&self.head, self.stored.notes));
         let index = HeadIndex::of(&self.head);
         self.stored.index.write(index, self.stored.deletes, group, self.uid, batch);
@@ -228,8 +228,8 @@ impl CachedRun {
         Ok(())
     }
 
-    /// Moves the output, if there is one, from the head to its row. `value` is the number of the value with its data, or 0.
-    fn write_output(&mut self, group: GroupId, value: u32, batch: &mut Batch) {
+    /// Moves the output, if there is one, from the head to its row. `value` has its data, unless the row gets that.
+    fn write_output(&mut self, group: GroupId, value: Option<ValueAt>, batch: &mut Batch) {
         if let Some(output) = self.head.output.take() {
             batch.put(Table::State, payload::key(group, self.uid, PayloadKind::Output), codec::encode_payload(&output, value));
             self.stored.notes.has_output = true;
@@ -298,11 +298,11 @@ impl StateMut for FoldTarget<'_> {
     }
 }
 
-/// Writes the info and the input of a run that is being started. `values` are those of its first decision.
-pub(super) fn write_info(group: GroupId, run: &RunInfo, values: &[Bytes], batch: &mut Batch) {
+/// Writes the info and the input of a run that is being started. `decision` is its first one.
+pub(super) fn write_info(group: GroupId, run: &RunInfo, decision: &log::RunBatch, batch: &mut Batch) {
     batch.put(Table::State, info::key(group, run.uid), codec::encode_info_without_input(run));
     if run.input != Payload::default() {
-        let value = values::number_among(values, &run.input).unwrap_or(0);
+        let value = values::Values::of(decision, 0).find(&run.input);
         batch.put(Table::State, payload::key(group, run.uid, PayloadKind::Input), codec::encode_payload(&run.input, value));
     }
 }

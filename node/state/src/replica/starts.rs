@@ -23,7 +23,7 @@ pub(super) fn are_new<'a>(disk: &dyn Disk, starts: impl Iterator<Item = (ShardId
     if all.is_empty() {
         return Ok(vec![false; keys.len()]);
     }
-    let rows = disk.get_many(Table::State, &all)?;
+    let rows = disk.get_unlikely(Table::State, &all)?;
     let mut are_absent = rows.chunks(3).map(|rows| rows.iter().all(Option::is_none));
     Ok(keys.iter().map(|keys| keys.is_some() && are_absent.next() == Some(true)).collect())
 }

@@ -22,14 +22,33 @@ use super::{
     payload,
     reader::Reader,
 };
-use crate::codec;
+use crate::codec::{self, ValueAt};
+
+/// The limit for the events and the value of a chunk that has a value. Each read of the value reads all of them. And for a larger
+/// value, a row of its own costs less than one more copy. This is part of the format, because all replicas must store the same.
+const WITH_VALUE_BYTES_MAX: usize = 8 << 10;
 
 pub fn key(group: GroupId, uid: RunUid, last_sequence: u64) -> Bytes {
     KeyWriter::new(group, Family::History, 24).uid(uid).number(last_sequence).finish()
 }
 
-pub(crate) fn encode(events: Vec<Bytes>, values_before: u32) -> Bytes {
-    log::HistoryChunk { events, values_before }.encode_to_vec().into()
+/// Returns the place of a decision's value if it is stored in the decision's chunk, which saves a row.
+pub(crate) fn value_at(decision: &log::RunBatch) -> Option<ValueAt> {
+    let [value] = &decision.values[..] else { return None };
+    let bytes = value.len() + decision.events.iter().map(Bytes::len).sum::<usize>();
+    let last_sequence = decision.expected_seq + decision.events.len() as u64;
+    (!value.is_empty() && bytes <= WITH_VALUE_BYTES_MAX).then_some(ValueAt::Chunk(last_sequence))
+}
+
+pub(crate) fn encode(mut decision: log::RunBatch, values_before: u32) -> Bytes {
+    let value = value_at(&decision).and_then(|_| decision.values.pop()).unwrap_or_default();
+    log::HistoryChunk { events: decision.events, values_before, value }.encode_to_vec().into()
+}
+
+/// Returns the value in the chunk that ends with this sequence.
+pub(super) fn value(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, sequence: u64) -> Result<Option<Bytes>, StoreError> {
+    let Some(row) = reader.read(&key(group, uid, sequence))? else { return Ok(None) };
+    Ok(Some(codec::decode::<log::HistoryChunk>("history", row)?.value).filter(|value| !value.is_empty()))
 }
 
 /// Returns the range of all keys of a run's history.
@@ -75,11 +94,12 @@ pub fn page_within(
             let mut size = bytes.len();
             let event = codec::decode_event_with(bytes, |number| {
                 let number = chunk.values_before.saturating_add(number);
-                if last_value.0 != number {
-                    last_value = (number, payload::value(reader, group, uid, number)?);
+                if chunk.value.is_empty() && last_value.0 != number {
+                    last_value = (number, payload::value(reader, group, uid, ValueAt::Row(number))?);
                 }
-                size += last_value.1.len();
-                Ok::<_, StoreError>(last_value.1.clone())
+                let data = if chunk.value.is_empty() { &last_value.1 } else { &chunk.value };
+                size += data.len();
+                Ok::<_, StoreError>(data.clone())
             })?;
             if size > room && !events.is_empty() {
                 return Ok(ControlFlow::Break(()));
@@ -143,6 +163,10 @@ mod tests {
     use super::*;
     use crate::store::testing::disk_with;
 
+    fn encode(events: Vec<Bytes>, values_before: u32) -> Bytes {
+        super::encode(log::RunBatch { events, ..Default::default() }, values_before)
+    }
+
     fn event(sequence: u64) -> Event {
         let kind = EventKind::StepCheckpointed { step: "a".into(), attempt: 1, checkpoint: Default::default() };
         Event { time: Timestamp(sequence as i64), kind }
@@ -182,6 +206,8 @@ mod tests {
     fn a_chunk_keeps_its_bytes() {
         let events = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
         codec::golden::check("history_chunk_v1", &encode(events.clone(), 0));
-        codec::golden::check("history_chunk_v5", &encode(events, 3));
+        codec::golden::check("history_chunk_v5", &encode(events.clone(), 3));
+        let decision = log::RunBatch { events, values: vec![Bytes::from_static(b"value")], ..Default::default() };
+        codec::golden::check("history_chunk_with_value_v5", &super::encode(decision, 0));
     }
 }

@@ -5,18 +5,19 @@
 //! kept. An empty input has no key.
 //!
 //! `[group]'P'[uid][2][number u64]` -> the data of a value, since format 5. A value is a large input or output that events,
-//! steps and the two rows above refer to by its number, so that it is stored once. The values of a run are numbered from 1, without gaps.
+//! steps and the two rows above refer to, so that it is stored once. These rows are numbered from 1, without gaps. The only value of a
+//! small decision has no such row: it is in the decision's chunk of the history.
 
 use bytes::Bytes;
 use quorus_engine::{Payload, RunUid};
 use quorus_raft::GroupId;
 
 use super::{
-    StoreError,
+    StoreError, history,
     key::{Family, KeyWriter},
     reader::Reader,
 };
-use crate::codec;
+use crate::codec::{self, ValueAt};
 
 /// Follows the uid in the key of a value. The number is on disk.
 const VALUE: u8 = 2;
@@ -35,9 +36,9 @@ pub(crate) fn key(group: GroupId, uid: RunUid, kind: PayloadKind) -> Bytes {
 
 /// The reader must be a view, or the run could be removed meanwhile.
 pub(crate) fn get(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, kind: PayloadKind) -> Result<Option<Payload>, StoreError> {
-    let Some((mut payload, number)) = reader.read(&key(group, uid, kind))?.map(codec::decode_payload).transpose()? else { return Ok(None) };
-    if number > 0 {
-        payload.data = value(reader, group, uid, number)?;
+    let Some((mut payload, at)) = reader.read(&key(group, uid, kind))?.map(codec::decode_payload).transpose()? else { return Ok(None) };
+    if let Some(at) = at {
+        payload.data = value(reader, group, uid, at)?;
     }
     Ok(Some(payload))
 }
@@ -47,6 +48,10 @@ pub(crate) fn value_key(group: GroupId, uid: RunUid, number: u32) -> Bytes {
 }
 
 /// Returns the data of a value. The reader must be a view, or the run could be removed meanwhile.
-pub(crate) fn value(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, number: u32) -> Result<Bytes, StoreError> {
-    reader.read(&value_key(group, uid, number))?.ok_or(StoreError::Missing { what: "value", uid })
+pub(crate) fn value(reader: &(impl Reader + ?Sized), group: GroupId, uid: RunUid, at: ValueAt) -> Result<Bytes, StoreError> {
+    let data = match at {
+        ValueAt::Row(number) => reader.read(&value_key(group, uid, number))?,
+        ValueAt::Chunk(sequence) => history::value(reader, group, uid, sequence)?,
+    };
+    data.ok_or(StoreError::Missing { what: "value", uid })
 }

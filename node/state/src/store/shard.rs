@@ -15,7 +15,7 @@ use quorus_engine::{Event, Millis, RunHead, RunInfo, RunUid, SignalKey, SignalSt
 use quorus_proto::log;
 use quorus_raft::{
     GroupId,
-    disk::{Disk, View},
+    disk::{Disk, Table, View},
 };
 
 use super::{
@@ -100,6 +100,18 @@ impl ShardStore {
     /// If the disk fails, or holds data that this version can't read.
     pub fn current_uid(&self, namespace: &str, run_id: &str) -> Result<Option<RunUid>, StoreError> {
         id::get(self.disk(), self.group, namespace, run_id)
+    }
+
+    /// Like [`Self::current_uid`], but quicker if the id is free, and slower otherwise.
+    ///
+    /// # Errors
+    /// If the disk fails, or holds data that this version can't read.
+    pub fn unlikely_uid(&self, namespace: &str, run_id: &str) -> Result<Option<RunUid>, StoreError> {
+        self.unlikely_row(id::key(self.group, namespace, run_id))?.as_deref().map(id::decode).transpose()
+    }
+
+    fn unlikely_row(&self, key: Bytes) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.disk().get_unlikely(Table::State, &[key])?.pop().flatten())
     }
 
     /// Returns the part of a run that never changes, with its input.
@@ -263,7 +275,7 @@ impl ShardStore {
     /// # Errors
     /// If the disk fails, or holds data that this version can't read.
     pub fn request(&self, namespace: &str, run_id: &str, request_id: &str) -> Result<Option<Request>, StoreError> {
-        request::get(self.disk(), self.group, namespace, run_id, request_id)
+        self.unlikely_row(request::key(self.group, namespace, run_id, request_id))?.map(request::decode).transpose()
     }
 
     /// Returns the total of a meter: what the attempts of this shard have used of a budget that

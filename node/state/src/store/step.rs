@@ -44,9 +44,9 @@ pub(crate) fn with_values(
     uid: RunUid,
     (mut state, values): (StepState, StepValues),
 ) -> Result<StepState, StoreError> {
-    for (payload, number) in [(&mut state.input, values.input), (&mut state.output, values.output)] {
-        if let Some(payload) = payload.as_mut().filter(|_| number > 0) {
-            payload.data = payload::value(reader, group, uid, number)?;
+    for (payload, at) in [(&mut state.input, values.input), (&mut state.output, values.output)] {
+        if let Some((payload, at)) = payload.as_mut().zip(at) {
+            payload.data = payload::value(reader, group, uid, at)?;
         }
     }
     Ok(state)

@@ -241,14 +241,14 @@ async fn a_damaged_file_is_removed_once_the_cluster_has_replaced_the_replica_tha
     start(&client, "chain", "r", revision).await;
     let once = "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: once}\nspec: {steps: [{id: done, set: 1}]}\n";
     apply(&client, once).await;
-    for run in 0..20_u8 {
-        // Each input fills most of a block, also if it is compressed. So most blocks have only rows of shard 1.
-        let text: String = (0..50_u8).map(|part| format!("{:x}", Sha256::digest([run, part]))).collect();
+    for run in 0..48_u8 {
+        // The inputs can't be compressed, and are too small for blob files. So most blocks have only rows of shard 1.
+        let text: String = (0..7_u8).map(|part| format!("{:x}", Sha256::digest([run, part]))).collect();
         let input = Some(v1::Payload { data: format!("\"{text}\"").into(), encoding: String::new() });
         let request = v1::StartRunRequest { workflow: "once".into(), run_id: format!("once-{run}"), input, ..Default::default() };
         client.start_run(request).await.unwrap();
     }
-    assert_eq!(catch_up(&cluster, 1).await, 21);
+    assert_eq!(catch_up(&cluster, 1).await, 49);
     assert!(cluster.stop(1));
     let database = cluster.data(1).join("db");
     let damaged = flip_bit(&database, 1, 1, 8);
@@ -267,6 +267,46 @@ async fn a_damaged_file_is_removed_once_the_cluster_has_replaced_the_replica_tha
     cluster.ready().await;
     assert!(!damaged.exists());
     is_rebuilt(&mut cluster, [2, 3, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_damaged_value_only_a_client_reads_hands_the_shard_over_and_gets_a_new_replica() {
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_SHARDS", "1")]).await;
+    let client = cluster.client_of(2);
+    apply(&client, &chain("chain", 3)).await;
+    apply(&client, "api_version: quorus/v1\nkind: Workflow\nmetadata: {name: once}\nspec: {steps: [{id: done, set: 1}]}\n").await;
+    let text: String = (0..100_u8).map(|part| format!("{:x}", Sha256::digest([part]))).collect();
+    let input = Some(v1::Payload { data: format!("\"{text}\"").into(), encoding: String::new() });
+    let request = v1::StartRunRequest { workflow: "once".into(), run_id: "r".into(), input: input.clone(), ..Default::default() };
+    client.start_run(request).await.unwrap();
+    assert_eq!(catch_up(&cluster, 1).await, 1);
+    stop_with_indexed_runs(&mut cluster, 1, 1).await;
+    let files = fs::read_dir(cluster.data(1).join("db")).unwrap().map(|entry| entry.unwrap().path());
+    let damaged: Vec<_> = files.filter(|file| file.extension().is_some_and(|end| end == "blob") && flip_in(file, &text[..8])).collect();
+    assert!(!damaged.is_empty());
+
+    cluster.restart(1);
+    cluster.ready().await;
+    eventually("node 1 leads again", || async { (cluster.leader_of(1).await == 1).then_some(()) }).await;
+    let get = v1::GetRunRequest { run_id: "r".into(), ..Default::default() };
+    cluster.client_of(1).get_run(get.clone()).await.unwrap_err();
+    eventually("another node leads", || async {
+        client.cluster_status().await.ok().filter(|status| status.shards[1].unfit_nodes == [1] && status.shards[1].leader_node > 1)
+    })
+    .await;
+    is_rebuilt(&mut cluster, [2, 3, 1]).await;
+    assert_eq!(cluster.client_of(1).get_run(get).await.unwrap().input.map(|input| input.data), input.map(|input| input.data));
+}
+
+/// Flips a bit wherever a file has this text. Returns whether it has.
+fn flip_in(file: &Path, text: &str) -> bool {
+    let mut content = fs::read(file).unwrap();
+    let places: Vec<usize> = (0..content.len()).filter(|at| content[*at..].starts_with(text.as_bytes())).collect();
+    for at in &places {
+        content[*at] ^= 1;
+    }
+    fs::write(file, content).unwrap();
+    !places.is_empty()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -144,6 +144,20 @@ mod tests {
     }
 
     #[test]
+    fn removed_values_leave_the_disk_without_further_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = RocksOptions { blob_garbage_bytes: 100_000, quiet_after: Duration::ZERO, ..RocksOptions::default() };
+        let disk = RocksDisk::open(folder.path(), &options).unwrap();
+        let values = [0, 100, 200].map(|first| flush_values(&disk, first));
+        let mut batch = Batch::new();
+        batch.delete_range(Table::State, key(100), key(300));
+        batch.frees(200 * 2048);
+        disk.write(batch, Durability::Unlogged).unwrap();
+        wait_until(|| blob_files(&disk).len() == 1);
+        assert_eq!(disk.get(Table::State, &key(0)).unwrap().unwrap(), values[0]);
+    }
+
+    #[test]
     fn a_few_values_that_stay_do_not_keep_the_room_of_the_others_even_without_writes() {
         let folder = tempfile::tempdir().unwrap();
         let disk = RocksDisk::open(folder.path(), &RocksOptions { blob_garbage_bytes: 0, ..RocksOptions::default() }).unwrap();

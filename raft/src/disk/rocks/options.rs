@@ -1,5 +1,7 @@
 //! Settings of the RocksDB database, and of scans.
 
+use std::time::Duration;
+
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions};
 
 use crate::disk::{Order, Table};
@@ -68,6 +70,8 @@ pub struct RocksOptions {
     pub copy_bytes_max: u64,
     /// Blob files may always have this many bytes of deleted values. Above it, they may have a third.
     pub blob_garbage_bytes: u64,
+    /// If more than that was removed, the state is merged once it has had no flush for this long.
+    pub quiet_after: Duration,
 }
 
 impl Default for RocksOptions {
@@ -80,6 +84,7 @@ impl Default for RocksOptions {
             background_jobs: 2,
             copy_bytes_max: u64::MAX,
             blob_garbage_bytes: 512 << 20,
+            quiet_after: Duration::from_secs(30),
         }
     }
 }

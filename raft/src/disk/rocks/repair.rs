@@ -75,7 +75,12 @@ fn file_in(error: &rocksdb::Error) -> Option<&str> {
     // The second text is the only one about a blob file that lacks the word.
     let is_of_blob = || message.to_lowercase().contains("blob") || message.contains("Column family ID mismatch");
     let file = message.split([' ', '/']).find(is_table).or_else(|| is_of_blob().then_some(ANY_BLOB_FILE));
-    file.filter(|_| error.kind() == ErrorKind::Corruption)
+    file.filter(|_| is_damage(error))
+}
+
+/// True if stored data are wrong or missing. RocksDB checks at its start that the table files exist, but not the blob files.
+pub(super) fn is_damage(error: &rocksdb::Error) -> bool {
+    error.kind() == ErrorKind::Corruption || error.as_ref().contains(".blob: No such file or directory")
 }
 
 /// The column families of a database.
@@ -163,7 +168,7 @@ fn replace(db: &DB, table: Table, name: &mut String, copy: String, meta: &str) -
     let copied = copy_rows(db, table, &family(db, meta)?, &family(db, name)?, &family(db, &copy)?);
     let (dropped, obstacle) = match copied {
         Ok(()) => (std::mem::replace(name, copy), None),
-        Err(error) if error.kind() == ErrorKind::Corruption => {
+        Err(error) if is_damage(&error) => {
             tracing::warn!(%error, "a damaged file has rows that are still needed, so it stays");
             (copy, Some(Obstacle::Needed))
         }

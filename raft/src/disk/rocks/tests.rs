@@ -1,4 +1,4 @@
-use std::{fs, path::PathBuf};
+use std::{fs, ops::ControlFlow, path::PathBuf};
 
 use rocksdb::{BlockBasedOptions, Options};
 
@@ -186,11 +186,12 @@ fn every_read_finds_what_was_written_and_not_deleted() {
                 disk.db.compact_range_cf(&disk.family(Table::State).unwrap(), None::<&[u8]>, None::<&[u8]>);
             }
             let keys: Vec<Bytes> = (0..random() % 80).map(|_| state_key(random()).into()).collect();
-            assert_eq!(
-                disk.get_many(Table::State, &keys).unwrap(),
-                memory.get_many(Table::State, &keys).unwrap(),
-                "seed {seed}, step {step}"
-            );
+            let expected = memory.get_many(Table::State, &keys).unwrap();
+            assert_eq!(disk.get_many(Table::State, &keys).unwrap(), expected, "seed {seed}, step {step}");
+            for at_once in [1, 80] {
+                let found: Vec<_> = keys.chunks(at_once).flat_map(|keys| disk.get_unlikely(Table::State, keys).unwrap()).collect();
+                assert_eq!(found, expected, "seed {seed}, step {step}");
+            }
             let (key, mut to) = (state_key(random()), state_key(random()));
             if !one_in(4) {
                 // The end of the run's rows, as the state machine computes it.

@@ -113,6 +113,26 @@ fn an_output_that_many_steps_get_is_stored_once() {
 }
 
 #[test]
+fn the_only_value_of_a_small_decision_needs_no_row() {
+    let inputs = [vec![600], vec![700, 800], vec![900], vec![9_000], vec![8_000], vec![3]];
+    let (mut shard, first) = (shard(), start(1));
+    let (from, mut all) = (first.events.len() as u64, Vec::new());
+    apply(&mut shard, vec![first]);
+    for sizes in &inputs {
+        let kinds: Vec<_> = sizes.iter().map(|size| queued(&format!("s{size}"), payload((size / 100) as u8, *size))).collect();
+        apply(&mut shard, vec![decision(from + all.len() as u64, &kinds)]);
+        all.extend(kinds);
+    }
+    let has_row = |number| shard.disk.view().read(&crate::store::payload::value_key(GROUP, RunUid(1), number)).unwrap().is_some();
+    assert_eq!([1, 2, 3, 4].map(has_row), [true, true, true, false]);
+    assert_eq!(shard.store.history(RunUid(1), from + 1, 100).unwrap().into_iter().map(|(_, event)| event.kind).collect::<Vec<_>>(), all);
+    for size in inputs.concat() {
+        let step = shard.store.step(RunUid(1), &format!("s{size}").as_str().into()).unwrap().unwrap();
+        assert_eq!(step.input, payload((size / 100) as u8, size));
+    }
+}
+
+#[test]
 fn an_input_that_replaces_a_value_is_read_back_whatever_its_size() {
     let inputs = [payload(1, 600), payload(2, 0), payload(3, 5_000), payload(4, 700), payload(5, 3), payload(6, 600), payload(7, 0)];
     let mut shard = shard();

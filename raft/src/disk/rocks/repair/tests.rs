@@ -121,6 +121,11 @@ fn a_damaged_file_stays_while_its_rows_are_needed_and_is_removed_afterwards() {
     let small = RocksOptions { copy_bytes_max: 1, ..RocksOptions::default() };
     let disk = RocksDisk::open(folder.path(), &small).unwrap();
     assert!(matches!(disk.damaged(), [DamagedFile { obstacle: Obstacle::NoRoom { bytes: 1000.. }, .. }]), "{:?}", disk.damaged());
+    // The damaged rows are deleted, so they fail no read.
+    for row in 0..500 {
+        let found = disk.get_unlikely(Table::State, &[key(2, row).into()]).unwrap();
+        assert_eq!(found, [(row == 250).then(|| Bytes::from("new"))]);
+    }
     drop(disk);
 
     for _ in 0..2 {
@@ -180,6 +185,23 @@ fn a_damaged_blob_file_stays_while_its_values_are_needed_and_is_removed_afterwar
     let disk = open(&folder);
     assert!(disk.damaged().is_empty() && noted(folder.path()).unwrap().is_empty());
     assert_eq!(disk.get(Table::State, &key(1, 2)).unwrap().unwrap(), value(1, 2).repeat(20));
+}
+
+#[test]
+fn a_missing_blob_file_is_damage_that_any_read_reports() {
+    let folder = damaged_blobs(|file| fs::remove_file(file).unwrap());
+    let disk = open(&folder);
+    let found = disk.damage_found().unwrap();
+    assert!(disk.get(Table::State, &key(1, 0)).is_ok() && !found.has_changed().unwrap());
+    assert!(matches!(disk.view().get(Table::State, &key(1, 1)), Err(DiskError::Damaged { .. })));
+    assert!(found.has_changed().unwrap());
+    drop(disk);
+
+    let disk = open(&folder);
+    assert!(matches!(disk.damaged(), [DamagedFile { obstacle: Obstacle::Needed, .. }]), "{:?}", disk.damaged());
+    [1, 2].into_iter().for_each(|group| destroy(&disk, group));
+    drop(disk);
+    assert!(open(&folder).damaged().is_empty());
 }
 
 #[test]
