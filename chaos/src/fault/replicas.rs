@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::bail;
 use quorus_chaos_base::view::View;
-use quorus_proto::v1::{ReplicaHead, export_replica_response::Part};
+use quorus_proto::v1::{ListRunsRequest, ReplicaHead, export_replica_response::Part, run_service_client::RunServiceClient};
 use quorus_sdk::export_replica;
 use serde_json::json;
 use tokio::{
@@ -64,7 +64,11 @@ pub(super) async fn same_state(nodes: &[(u64, String)], within: Duration) -> any
         for shard in digests.left(&replicas) {
             let mut asked = JoinSet::new();
             for (_, address) in nodes.iter().filter(|(node, _)| replicas[&shard].contains(node)) {
-                asked.spawn(head(address.clone(), shard));
+                let address = address.clone();
+                asked.spawn(async move {
+                    let _silent = timeout(PATIENCE, catch_up(&address)).await;
+                    head(address, shard).await
+                });
             }
             asked.join_all().await.into_iter().flatten().for_each(|head| digests.note(head));
         }
@@ -95,6 +99,13 @@ pub(super) async fn are_repaired(nodes: &[NodeCard]) -> anyhow::Result<Answer> {
     }
     let yes = unreadable.is_empty() && !replaced.is_empty();
     Ok(Answer { yes, value: json!({ "replaced": replaced, "unreadable": unreadable }) })
+}
+
+/// Lets a node apply what is committed. Under a load, followers defer that, and then hardly ever have the index of another replica.
+async fn catch_up(address: &str) -> anyhow::Result<()> {
+    let fresh = ListRunsRequest { max_staleness: Some(Duration::ZERO.try_into()?), page_size: 1, ..Default::default() };
+    RunServiceClient::connect(format!("http://{address}")).await?.list_runs(fresh).await?;
+    Ok(())
 }
 
 /// The first message of an export. None if the node has no replica of the shard that it can read.
