@@ -178,7 +178,7 @@ pub trait Disk: Send + Sync + 'static {
         &[]
     }
 
-    /// Changes whenever a read meets damaged data, whoever has asked for it. `None` if the disk does not tell.
+    /// Notifies the receiver whenever a read of this disk or of a view fails with damaged data. `None` if the disk can't report that.
     fn damage_found(&self) -> Option<watch::Receiver<()>> {
         None
     }
