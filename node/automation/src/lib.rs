@@ -4,11 +4,13 @@
 //! - [`triggers`]: runs and signals for events.
 //! - [`notifiers`]: messages to people when something needs them.
 //! - [`audit_hashes`]: records the hashes of the audit logs in group 0.
+//! - [`audit_files`]: compresses the older files of the audit log.
 
 // The futures of requests are nested deeper than the compiler's default limit.
 #![recursion_limit = "256"]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod audit_files;
 mod audit_hashes;
 pub mod notifiers;
 pub mod schedules;
@@ -21,7 +23,7 @@ use quorus_node_service::ServiceContext;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Starts schedules, triggers, notifiers and the recording of audit hashes. They run until `stop` is cancelled.
+/// Starts schedules, triggers, notifiers and the upkeep of the audit log. They run until `stop` is cancelled.
 pub fn start(
     context: &Arc<ServiceContext>,
     config: &Config,
@@ -33,5 +35,6 @@ pub fn start(
     }
     triggers::start(context, stop);
     audit_hashes::start(context.clone(), stop.clone());
+    audit_files::start(context.clone(), config.audit_uncompressed_mib << 20, stop.clone());
     notifiers::start(context.clone(), config.attention_url.clone(), stop.clone());
 }

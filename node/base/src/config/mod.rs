@@ -99,6 +99,8 @@ pub struct Config {
     pub retention: Duration,
     /// How long the files of the audit log are kept.
     pub audit_retention: Duration,
+    /// How many MiB of the newest files of the audit log are not compressed.
+    pub audit_uncompressed_mib: u64,
     /// How long every node must have been able to read a new format of stored data before the
     /// format is activated automatically.
     pub finalize_after: Duration,
@@ -316,6 +318,7 @@ impl Config {
             cancel_grace: Duration::from_secs(10),
             retention: Duration::from_secs(30 * 24 * 3600),
             audit_retention: Duration::from_secs(90 * 24 * 3600),
+            audit_uncompressed_mib: 128,
             finalize_after: Duration::from_secs(24 * 3600),
             repair_after: Duration::from_secs(600),
             export_dir: None,

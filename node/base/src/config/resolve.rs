@@ -173,6 +173,7 @@ impl Reader {
             cancel_grace: self.value("cancel_grace", |text| duration("cancel_grace", text)),
             retention: self.value("retention", |text| duration("retention", text)),
             audit_retention: self.value("audit_retention", |text| duration("audit_retention", text)),
+            audit_uncompressed_mib: self.integer("audit_uncompressed_mib"),
             finalize_after: self.value("finalize_after", |text| duration("finalize_after", text)),
             repair_after: self.value("repair_after", |text| duration("repair_after", text)),
             export_dir: self.folder("export_dir"),

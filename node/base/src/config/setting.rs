@@ -285,6 +285,13 @@ pub static SETTINGS: &[Setting] = &[
         "How long this node keeps its audit log: who asked for what",
     ),
     setting(
+        "audit_uncompressed_mib",
+        "audit-uncompressed-mib",
+        Kind::Integer(1, 1 << 30),
+        Some("128"),
+        "MiB of the newest files of the audit log that stay plain text; older files are compressed with gzip",
+    ),
+    setting(
         "finalize_after",
         "finalize-after",
         Kind::Duration(0, 100 * 365 * DAY),

@@ -1,14 +1,15 @@
 //! The files of the audit log: `NUMBER-DAY.jsonl`, with the number of their first line, and the day of
-//! all their lines in UTC.
+//! all their lines in UTC. A compressed file has `.gz` after this name.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Read, Write},
+    io::{self, BufRead, BufReader, Read, Write},
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use flate2::read::MultiGzDecoder;
 use quorus_engine::Timestamp;
 
 use super::line::{Line, hash};
@@ -16,6 +17,9 @@ use crate::wire::to_proto;
 
 /// Once a file has this many bytes, a new one is begun.
 const FILE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// How many bytes are read from a file at a time.
+const READ_BYTES: usize = 64 * 1024;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -26,7 +30,45 @@ pub(super) struct LogFile {
     pub(super) first: u64,
     /// The day of all audit log lines in the file, such as `2026-12-23`.
     pub(super) day: String,
+    /// True if only the compressed file existed when the folder was listed.
+    pub(super) is_compressed: bool,
+    /// The path without `.gz`.
     pub(super) path: PathBuf,
+}
+
+impl LogFile {
+    pub(super) fn compressed_path(&self) -> PathBuf {
+        self.path.with_added_extension("gz")
+    }
+
+    /// The complete lines, without their line ends. An incomplete last line is still being written, and is left out.
+    pub(super) fn texts(&self) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>> + use<>> {
+        // The file may have been compressed since it was listed.
+        let (file, path): (Box<dyn Read>, _) = match File::open(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                (Box::new(MultiGzDecoder::new(File::open(self.compressed_path())?)), self.compressed_path())
+            }
+            plain => (Box::new(plain?), self.path.clone()),
+        };
+        let mut reader = BufReader::with_capacity(READ_BYTES, file);
+        let mut next = move || -> io::Result<Option<Vec<u8>>> {
+            let mut text = Vec::new();
+            reader.read_until(b'\n', &mut text).map_err(|error| unreadable(&path, &error))?;
+            Ok((text.pop() == Some(b'\n')).then_some(text))
+        };
+        Ok(std::iter::from_fn(move || next().transpose()))
+    }
+
+    /// The last line that can be read.
+    fn end(&self) -> io::Result<End> {
+        let last = (self.first..).zip(self.texts()?.map_while(Result::ok)).last();
+        Ok(last.map_or_else(|| End { number: self.first, ..End::default() }, |(number, text)| End::of(number, &text)))
+    }
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> io::Error {
+    let text = format!("{} can't be read ({error}); replace it by a copy, or move it out of its folder", path.display());
+    io::Error::new(error.kind(), text)
 }
 
 /// The last line of the audit log.
@@ -38,6 +80,12 @@ pub(crate) struct End {
     pub(crate) hash: String,
     /// The time at which the audit log line was written.
     pub(crate) time: Timestamp,
+}
+
+impl End {
+    fn of(number: u64, text: &[u8]) -> Self {
+        Self { number, hash: hash(text), time: serde_json::from_slice::<Line>(text).map(|line| line.time).unwrap_or_default() }
+    }
 }
 
 /// Appends lines to the files of the audit log.
@@ -67,6 +115,11 @@ impl Files {
         let mut files = Self { folder: folder.to_owned(), keep, file_bytes: FILE_BYTES, end: End::default(), current: None };
         let mut all = list(folder)?;
         while let Some(last) = all.pop() {
+            // Somebody has deleted the newer files.
+            if last.is_compressed {
+                files.end = last.end()?;
+                break;
+            }
             let mut text = Vec::new();
             let mut file = OpenOptions::new().read(true).append(true).open(&last.path)?;
             file.read_to_end(&mut text)?;
@@ -77,8 +130,7 @@ impl Files {
             let whole = &text[..line_end];
             let line = whole.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
             let lines_before = whole.iter().filter(|byte| **byte == b'\n').count() as u64;
-            let time = serde_json::from_slice::<Line>(line).map(|line| line.time).unwrap_or_default();
-            files.end = End { number: last.first + lines_before, hash: hash(line), time };
+            files.end = End::of(last.first + lines_before, line);
             let size = line_end as u64 + 1;
             files.current = Some(Current { file, day: last.day, size, torn: size < text.len() as u64 });
             break;
@@ -159,7 +211,8 @@ impl Files {
         let keep = i64::try_from(self.keep.as_millis()).unwrap_or(i64::MAX);
         let oldest = day(Timestamp(now.0.saturating_sub(keep).max(0)));
         for file in list(&self.folder)?.into_iter().filter(|file| file.day < oldest) {
-            fs::remove_file(file.path)?;
+            remove(&file.path)?;
+            remove(&file.compressed_path())?;
         }
         Ok(())
     }
@@ -172,6 +225,11 @@ impl Current {
     }
 }
 
+/// Removes a file if it exists.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
 /// Creates the folder of the audit log, unless it exists.
 fn create_folder(folder: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)
@@ -182,7 +240,7 @@ pub(super) fn day(time: Timestamp) -> String {
     to_proto::time(time).to_string().chars().take(10).collect()
 }
 
-/// The files of the audit log, the oldest first. None if there is no folder.
+/// The files of the audit log, the oldest first. None if there is no folder. A file that exists in both forms counts as plain.
 pub(super) fn list(folder: &Path) -> io::Result<Vec<LogFile>> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -191,14 +249,19 @@ pub(super) fn list(folder: &Path) -> io::Result<Vec<LogFile>> {
     };
     let mut files = Vec::new();
     for entry in entries {
-        let path = entry?.path();
+        let mut path = entry?.path();
+        let is_compressed = path.extension().is_some_and(|extension| extension == "gz");
+        if is_compressed {
+            path.set_extension("");
+        }
         let name = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(".jsonl"));
         let parts = name.and_then(|name| name.split_once('-')).and_then(|(first, day)| Some((first.parse().ok()?, day.to_owned())));
         if let Some((first, day)) = parts {
-            files.push(LogFile { first, day, path });
+            files.push(LogFile { first, day, is_compressed, path });
         }
     }
     files.sort();
+    files.dedup_by(|one, other| one.path == other.path);
     Ok(files)
 }
 

@@ -18,6 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
 use quorus_node_base::{
     clock::Clock,
     observe::{Check, names},
@@ -25,7 +26,8 @@ use quorus_node_base::{
 use tokio::sync::{oneshot, watch};
 
 use super::{
-    files::{End, Files},
+    compress,
+    files::{self, End, Files, LogFile},
     line::{Line, Verdict},
 };
 
@@ -54,6 +56,8 @@ pub struct AuditLog {
 
 struct Inner {
     folder: PathBuf,
+    /// Held to list the files, and to remove one that was compressed. Otherwise a list could miss it under both names.
+    names: Mutex<()>,
     clock: Arc<dyn Clock>,
     node: Arc<AtomicU64>,
     entries: SyncSender<Entry>,
@@ -118,7 +122,7 @@ impl AuditLog {
             refusals: Refusals::default(),
         };
         let writer = WriterThread(thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&waiting))?);
-        Ok(Self { inner: Some(Arc::new(Inner { folder, clock, node, entries, writer, dropped, state })) })
+        Ok(Self { inner: Some(Arc::new(Inner { folder, names: Mutex::default(), clock, node, entries, writer, dropped, state })) })
     }
 
     /// Writes nothing. For a node without a data folder.
@@ -131,9 +135,24 @@ impl AuditLog {
         self.inner.is_some()
     }
 
-    /// The folder of the audit log; `None` if there is none.
-    pub(super) fn folder(&self) -> Option<&Path> {
-        self.inner.as_ref().map(|inner| inner.folder.as_path())
+    /// The files of the audit log, the oldest first.
+    pub(super) fn files(&self) -> io::Result<Vec<LogFile>> {
+        let Some(inner) = &self.inner else { return Ok(Vec::new()) };
+        let _names = inner.names.lock();
+        files::list(&inner.folder)
+    }
+
+    /// Compresses one file that is followed by at least `plain_bytes` of plain files. Returns false if there is none. This blocks on the
+    /// disk, and only one call may run at a time.
+    ///
+    /// # Errors
+    /// If the file can't be read, or its copy can't be written. Then it stays as it is.
+    pub fn compress_one(&self, plain_bytes: u64) -> io::Result<bool> {
+        let Some(inner) = &self.inner else { return Ok(false) };
+        let Some(file) = compress::next(self.files()?, plain_bytes)? else { return Ok(false) };
+        compress::copy(&file, &inner.folder).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", file.path.display())))?;
+        let _names = inner.names.lock();
+        files::remove(&file.path).map(|()| true)
     }
 
     /// Why the audit log can't be written; `None` if it can.

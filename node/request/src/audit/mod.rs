@@ -6,12 +6,14 @@
 //! - [`line`](mod@line): a line of the log, which contains the hash of the line before.
 //! - [`log`]: the log of this node; one thread writes it.
 //! - [`files`]: the files of the log.
+//! - [`compress`]: compresses the older ones.
 //! - [`read`]: reads them.
 //!
 //! Invariants: no payload, credential or secret is written. Each line has the hash of the one before, so a changed,
 //! added or missing line is found. A change of the cluster, of access or of secrets is answered only after its line is
 //! on the disk. Runs and workers continue even if the log can't be written.
 
+mod compress;
 mod files;
 mod layer;
 mod line;

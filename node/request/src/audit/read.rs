@@ -1,18 +1,13 @@
 //! Reads the audit log while it is written. All functions here block on the disk.
 
-use std::{
-    cmp::Ordering,
-    fs::File,
-    io::{self, BufRead, BufReader},
-    ops::ControlFlow,
-};
+use std::{cmp::Ordering, io, ops::ControlFlow};
 
 use bytes::Bytes;
 use quorus_engine::Timestamp;
 
 use super::{
     AuditLog, Line, Verdict,
-    files::{LogFile, day, list},
+    files::{LogFile, day},
     methods::only_reads,
 };
 
@@ -142,14 +137,13 @@ impl Page<'_> {
 impl AuditLog {
     /// Returns at most `limit` audit log lines that match a query, and where the next page begins if there may be more.
     pub fn read(&self, query: &Query, limit: usize) -> io::Result<(Vec<Line>, Option<Position>)> {
-        let Some(folder) = self.folder() else { return Ok((Vec::new(), None)) };
-        let (files, mut page) = (list(folder)?, Page { query, limit, found: Vec::new(), scanned: 0 });
+        let (files, mut page) = (self.files()?, Page { query, limit, found: Vec::new(), scanned: 0 });
         let passed = query.after.map(|after| Timestamp(after.0));
         if query.newest_first {
             let end = query.until.into_iter().chain(passed.map(|time| Timestamp(time.0.saturating_add(1)))).min();
             let last = end.map_or(Ok(files.len()), |end| last_with(&files, end))?;
             for file in files[..last].iter().rev() {
-                let texts = texts(file)?.collect::<io::Result<Vec<_>>>()?;
+                let texts = file.texts()?.collect::<io::Result<Vec<_>>>()?;
                 // A damaged line counts as old, so that no line is passed over.
                 let is_old = |text: &Vec<u8>| end.zip(parse(text)).is_none_or(|(end, line)| line.time < end);
                 for text in texts[..texts.partition_point(is_old)].iter().rev() {
@@ -160,7 +154,7 @@ impl AuditLog {
             }
         } else {
             for file in &files[first_with(&files, query.since.max(passed.unwrap_or_default()))?..] {
-                for text in texts(file)? {
+                for text in file.texts()? {
                     if let ControlFlow::Break(next) = page.add(&text?) {
                         return Ok((page.found, next));
                     }
@@ -173,12 +167,11 @@ impl AuditLog {
     /// Returns audit log lines with numbers above `after`, from files with lines of the day of `since` or later. They
     /// have at most `bytes_max` together, unless the first one is longer.
     pub fn raw_lines(&self, after: u64, since: Timestamp, bytes_max: usize) -> io::Result<RawLines> {
-        let Some(folder) = self.folder() else { return Ok(RawLines::default()) };
-        let (files, since) = (list(folder)?, day(since));
+        let (files, since) = (self.files()?, day(since));
         let begin = files.partition_point(|file| file.first <= after.saturating_add(1)).saturating_sub(1);
         for (index, file) in files.iter().enumerate().skip(begin).filter(|(_, file)| file.day >= since) {
             let (mut found, mut bytes) = (RawLines::default(), 0);
-            for (number, text) in (file.first..).zip(texts(file)?) {
+            for (number, text) in (file.first..).zip(file.texts()?) {
                 let text = text?;
                 if number <= after {
                     continue;
@@ -228,23 +221,11 @@ fn last_with(files: &[LogFile], time: Timestamp) -> io::Result<usize> {
 
 /// `None` if the file is empty, or if its first line is damaged.
 fn first_time(file: &LogFile) -> io::Result<Option<Timestamp>> {
-    Ok(texts(file)?.next().transpose()?.and_then(|text| parse(&text)).map(|line| line.time))
+    Ok(file.texts()?.next().transpose()?.and_then(|text| parse(&text)).map(|line| line.time))
 }
 
 fn parse(text: &[u8]) -> Option<Line> {
     serde_json::from_slice(text).ok()
-}
-
-/// The complete lines of a file, without their line ends. An incomplete last line is still being written, and
-/// is left out.
-fn texts(file: &LogFile) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>> + use<>> {
-    let mut reader = BufReader::new(File::open(&file.path)?);
-    let mut next = move || -> io::Result<Option<Vec<u8>>> {
-        let mut text = Vec::new();
-        reader.read_until(b'\n', &mut text)?;
-        Ok((text.pop() == Some(b'\n')).then_some(text))
-    };
-    Ok(std::iter::from_fn(move || next().transpose()))
 }
 
 #[cfg(test)]
@@ -295,7 +276,7 @@ mod tests {
         for _ in 0..40 {
             assert!(log.append_synced(Line { reason: "x".repeat(1 << 20), ..Line::default() }).await);
         }
-        assert!(list(log.folder().unwrap()).unwrap().len() > 2);
+        assert!(log.files().unwrap().len() > 2);
         let (mut query, mut numbers) = (Query { newest_first: true, ..Query::default() }, Vec::new());
         loop {
             let (lines, next) = log.read(&query, 15).unwrap();

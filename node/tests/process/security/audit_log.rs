@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use quorus_proto::v1;
+use sha2::{Digest as _, Sha256};
 
 use crate::harness::*;
 
@@ -82,4 +83,40 @@ async fn a_changed_and_a_cut_log_are_found() {
     // The node's own log is whole.
     let done = quorus(&cluster).args(["audit", "verify"]).stderr(Stdio::piped()).output().unwrap();
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_files_are_compressed_and_the_commands_read_them() {
+    let mut cluster = Cluster::start_with(1, &[("QUORUS_AUDIT_UNCOMPRESSED_MIB", "1")]).await;
+    apply(&cluster.client(), &chain("order", 1)).await;
+    assert!(cluster.stop(1));
+
+    // A second file goes on with the chain, and has more than 1 MiB.
+    let folder = cluster.data(1).join("audit");
+    let old = std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()).max().unwrap();
+    let text = std::fs::read_to_string(&old).unwrap();
+    let last = text.lines().last().unwrap();
+    let mut line: serde_json::Value = serde_json::from_str(last).unwrap();
+    let number = line["number"].as_u64().unwrap() + 1;
+    line["number"] = number.into();
+    line["before"] = format!("{:x}", Sha256::digest(last)).into();
+    line["object"] = serde_json::json!({"name": "x".repeat(1 << 20)});
+    let name = format!("{number:012}-{}.jsonl", &line["time"].as_str().unwrap()[..10]);
+    std::fs::write(folder.join(name), format!("{line}\n")).unwrap();
+    cluster.restart(1);
+    eventually("the first file is compressed", || async { (!old.exists()).then_some(()) }).await;
+
+    let run = |arguments: &[&str]| {
+        let done = quorus(&cluster).args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8(done.stdout).unwrap()
+    };
+    assert!(run(&["audit", "export", "--to", "-"]).contains(&text));
+    assert!(run(&["audit", "list", "--object", "order"]).contains("ApplyWorkflow"));
+    let lines = |files: &[&str]| {
+        let said = run(&[&["audit", "verify", "-o", "json"], files].concat());
+        serde_json::from_str::<serde_json::Value>(&said).unwrap()["lines"].as_u64().unwrap()
+    };
+    assert!(lines(&[]) >= number && lines(&[folder.to_str().unwrap(), "--chain-only"]) >= number);
+    assert_eq!(lines(&[&format!("{}.gz", old.display()), "--chain-only"]), text.lines().count() as u64);
 }

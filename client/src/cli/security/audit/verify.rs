@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io::{BufRead, BufReader},
+    io::{self, BufRead, BufReader},
     path::{Path, PathBuf},
     rc::Rc,
 };
 
+use flate2::bufread::MultiGzDecoder;
 use quorus_client::exit_code;
 use serde_json::json;
 
@@ -22,7 +23,7 @@ use crate::cli::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Files or folders of audit logs [default: those of all nodes]
+    /// Files or folders of audit logs, plain or gzip [default: those of all nodes]
     #[arg(value_name = "FILES")]
     files: Vec<PathBuf>,
     /// Don't compare with what the cluster has noted: for old or single files
@@ -61,26 +62,40 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     complete(&silent)
 }
 
-/// The files in the order of their names. Of a folder, those of audit logs.
+/// The files in the order of their names. Of a folder, those of audit logs. If a file exists in both forms, only the plain one.
 fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     let mut files = Vec::new();
     for path in paths {
         if path.is_dir() {
             for entry in std::fs::read_dir(path)? {
-                files.extend(Some(entry?.path()).filter(|path| path.extension().is_some_and(|end| end == "jsonl")));
+                files.extend(Some(entry?.path()).filter(|path| plain_name(path).extension().is_some_and(|end| end == "jsonl")));
             }
         } else {
             files.push(path.clone());
         }
     }
     files.sort();
-    files.dedup();
+    files.dedup_by_key(|path| plain_name(path));
     Ok(files)
+}
+
+/// The path without `.gz`.
+fn plain_name(path: &Path) -> PathBuf {
+    if path.extension().is_some_and(|end| end == "gz") { path.with_extension("") } else { path.to_owned() }
+}
+
+/// Opens a file, and unpacks it if it begins as gzip does.
+fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    // A node may have compressed the file since it was listed.
+    let file = File::open(path).or_else(|error| File::open(path.with_added_extension("gz")).map_err(|_| error))?;
+    let mut reader = BufReader::new(file);
+    let is_gzip = reader.fill_buf()?.starts_with(&[0x1f, 0x8b]);
+    Ok(if is_gzip { Box::new(BufReader::new(MultiGzDecoder::new(reader))) } else { Box::new(reader) })
 }
 
 /// Checks the lines of a file until one is wrong.
 fn check_file(path: &Path, chains: &mut Chains) -> Result<Option<Wrong>, Failure> {
-    let mut reader = BufReader::new(File::open(path)?);
+    let mut reader = open(path)?;
     let source: Rc<str> = path.display().to_string().into();
     for line in 1.. {
         let mut text = Vec::new();

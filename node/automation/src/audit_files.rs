@@ -1,0 +1,40 @@
+//! Compresses the older files of this node's audit log. This waits for format 5, because earlier programs would not find them.
+
+use std::{io, sync::Arc, time::Duration};
+
+use quorus_node_service::ServiceContext;
+use quorus_node_state::formats::Format;
+use tokio_util::sync::CancellationToken;
+
+/// Pause between two searches for files to compress.
+const EVERY: Duration = Duration::from_secs(10);
+/// Pause after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// Compresses files until `stop` is cancelled. The newest files stay plain until they have `plain_bytes`.
+pub(crate) fn start(context: Arc<ServiceContext>, plain_bytes: u64, stop: CancellationToken) {
+    if !context.audit.is_kept() {
+        return;
+    }
+    let compress = async move {
+        loop {
+            tokio::time::sleep(EVERY).await;
+            if context.system.cluster().is_some_and(|cluster| cluster.format >= Format::V5)
+                && let Err(error) = compress_all(&context, plain_bytes).await
+            {
+                tracing::warn!(%error, "a file of the audit log can't be compressed; it stays as it is");
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }
+    };
+    tokio::spawn(async move { stop.run_until_cancelled(compress).await });
+}
+
+async fn compress_all(context: &ServiceContext, plain_bytes: u64) -> io::Result<()> {
+    loop {
+        let log = context.audit.clone();
+        if !tokio::task::spawn_blocking(move || log.compress_one(plain_bytes)).await?? {
+            return Ok(());
+        }
+    }
+}
