@@ -78,9 +78,9 @@ impl Default for RocksOptions {
     fn default() -> Self {
         Self {
             block_cache_bytes: 64 << 20,
-            log_buffer_bytes: 96 << 20,
-            state_buffer_bytes: 64 << 20,
-            wal_bytes_max: 128 << 20,
+            log_buffer_bytes: 144 << 20,
+            state_buffer_bytes: 96 << 20,
+            wal_bytes_max: 192 << 20,
             background_jobs: 2,
             copy_bytes_max: u64::MAX,
             blob_garbage_bytes: 512 << 20,
