@@ -308,6 +308,9 @@ kill "$worker"
 sleep 0.2
 kill "$worker" 2>/dev/null || true
 
+# A node would compress its audit log only after many MiB.
+if ((format >= 5)); then gzip --no-name "$work"/data/node-*/audit/*.jsonl; fi
+
 # The archive leaves out the space that nodes keep in reserve, and what the database writes for people, because that contains paths
 # of this machine.
 mv "$work/said" "$work/data/said"

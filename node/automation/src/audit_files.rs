@@ -8,8 +8,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Pause between two searches for files to compress.
 const EVERY: Duration = Duration::from_secs(10);
-/// Pause after a failure.
-const RETRY_AFTER: Duration = Duration::from_secs(300);
 
 /// Compresses files until `stop` is cancelled. The newest files stay plain until they have `plain_bytes`.
 pub(crate) fn start(context: Arc<ServiceContext>, plain_bytes: u64, stop: CancellationToken) {
@@ -23,7 +21,6 @@ pub(crate) fn start(context: Arc<ServiceContext>, plain_bytes: u64, stop: Cancel
                 && let Err(error) = compress_all(&context, plain_bytes).await
             {
                 tracing::warn!(%error, "a file of the audit log can't be compressed; it stays as it is");
-                tokio::time::sleep(RETRY_AFTER).await;
             }
         }
     };

@@ -1,13 +1,12 @@
 //! `quorus audit`: shows who did what, checks the audit logs of the nodes, and writes them into a file.
 
 mod chain;
+mod destination;
 mod verify;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    fs::OpenOptions,
-    io::Write,
-    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
     time::{Duration, SystemTime},
 };
 
@@ -18,7 +17,7 @@ use quorus_client::{
     v1::{AuditEntry, ListAuditEntriesRequest, ListAuditEntriesResponse, ReadAuditLinesRequest},
 };
 
-use self::chain::Chains;
+use self::{chain::Chains, destination::Destination};
 use crate::cli::{
     base::{
         Failure, Format, Globals,
@@ -122,7 +121,8 @@ async fn list(args: List, globals: &Globals) -> Result<(), Failure> {
     missing.sort_unstable();
     missing.dedup();
     if !missing.is_empty() {
-        term::remark(globals, &unanswered("entries", &missing));
+        let hint = "if a node is running, its own log says why";
+        term::remark(globals, &format!("{}; {hint}", unanswered("entries", &missing)));
     }
     if globals.shape == Shape::Jsonl {
         return Ok(());
@@ -154,21 +154,19 @@ async fn export(args: &Export, globals: &Globals) -> Result<(), Failure> {
     let client = client::connect(globals)?;
     let members: Vec<u64> = client.cluster_status().await?.nodes.into_iter().map(|node| node.node_id).collect();
     let gone = Chains::new(client.audit_hashes().await?).gone(&members);
-    let mut file = match args.to.as_str() {
-        "-" => None,
-        path => Some(OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(path)?),
-    };
+    let mut file = (args.to != "-").then(|| Destination::open(Path::new(&args.to))).transpose()?;
     let mut written = 0;
     let mut write = |lines: &[u8]| match &mut file {
-        Some(file) => file.write_all(lines).map_err(Failure::from),
+        Some(file) => file.write(lines).map_err(Failure::from),
         None => term::print_bytes(lines),
     };
     let silent = each_line(&client, ago(args.since), |_, _, line| {
         written += 1;
         write(&[line, b"\n"].concat())
     });
-    let silent = silent.await?;
-    if args.to != "-" {
+    let silent = silent.await.map_err(|failure| failure.within("the export is not complete"))?;
+    if let Some(file) = file {
+        file.finish()?;
         term::remark(globals, &format!("wrote {} to {}", plural(written, "line"), args.to));
     }
     term::note(&missing_logs(&gone));

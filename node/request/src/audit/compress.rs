@@ -1,18 +1,19 @@
 //! Compresses the older files of the audit log with gzip. The newest ones stay plain, because log collectors follow them.
 //!
-//! The compressed copy is synced under its final name before the plain file is removed. After a crash, both may exist. Then the plain file
-//! counts, and is compressed again.
+//! The compressed copy is synced under its final name before the plain file is removed. After a crash, both may exist. People may also unpack
+//! a file in the folder. So a compressed file is never replaced, and the plain one is removed only if both have the same lines.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, Read as _},
     os::unix::fs::OpenOptionsExt as _,
     path::Path,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use flate2::{Compression, write::GzEncoder};
+use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 
 use super::files::{LogFile, remove};
 
@@ -21,21 +22,35 @@ const INCOMPLETE: &str = ".compressing";
 /// The thread rests after each piece, so that it does not delay runs.
 const PIECE_BYTES: u64 = 128 * 1024;
 const REST: Duration = Duration::from_millis(3);
+/// How long a file is left out after its compression has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// When the compression of files has failed, by the numbers of their first lines.
+pub(super) type Failures = BTreeMap<u64, Instant>;
 
 /// The newest plain file that is followed by at least `plain_bytes` of plain files. It is never the file that is being written.
-pub(super) fn next(files: Vec<LogFile>, plain_bytes: u64) -> io::Result<Option<LogFile>> {
+pub(super) fn next(files: Vec<LogFile>, plain_bytes: u64, failures: &mut Failures) -> io::Result<Option<LogFile>> {
+    failures.retain(|_, failed| failed.elapsed() < RETRY_AFTER);
     let mut newer = 0;
     for file in files.into_iter().rev().filter(|file| !file.is_compressed) {
-        if newer >= plain_bytes.max(1) {
+        if newer < plain_bytes.max(1) {
+            newer += fs::metadata(&file.path)?.len();
+        } else if !failures.contains_key(&file.first) {
             return Ok(Some(file));
         }
-        newer += fs::metadata(&file.path)?.len();
     }
     Ok(None)
 }
 
-/// Writes the compressed copy of a file, so that it survives a loss of power.
+/// Makes sure that a file has a compressed copy that survives a loss of power.
 pub(super) fn copy(file: &LogFile, folder: &Path) -> io::Result<()> {
+    if file.compressed_path().try_exists()? {
+        if !is_copied(file)? {
+            return Err(io::Error::other("the file with .gz has other lines, or is damaged; remove the wrong one of the two"));
+        }
+        File::open(file.compressed_path())?.sync_all()?;
+        return File::open(folder)?.sync_all();
+    }
     let incomplete = folder.join(INCOMPLETE);
     if let Err(error) = write(&file.path, &incomplete) {
         // The disk may be full.
@@ -44,6 +59,12 @@ pub(super) fn copy(file: &LogFile, folder: &Path) -> io::Result<()> {
     }
     fs::rename(incomplete, file.compressed_path())?;
     File::open(folder)?.sync_all()
+}
+
+fn is_copied(file: &LogFile) -> io::Result<bool> {
+    let (plain, mut unpacked) = (fs::read(&file.path)?, Vec::new());
+    let read = MultiGzDecoder::new(File::open(file.compressed_path())?).take(plain.len() as u64 + 1).read_to_end(&mut unpacked);
+    Ok(read.is_ok() && unpacked == plain)
 }
 
 fn write(from: &Path, to: &Path) -> io::Result<()> {
@@ -134,6 +155,20 @@ mod tests {
         assert_eq!(export(&log).unwrap(), before);
         assert_eq!(compress(&log, 1), [true, true, true, true, false]);
         assert_eq!((export(&log).unwrap(), fs::read_dir(folder).unwrap().count()), (before, 5));
+    }
+
+    #[test]
+    fn a_file_that_differs_from_its_compressed_copy_stays_and_stops_no_other() {
+        let data = tempfile::tempdir().unwrap();
+        let (log, folder) = (log(data.path()), data.path().join("audit"));
+        let (before, file) = (export(&log).unwrap(), log.files().unwrap().remove(3));
+        copy(&file, &folder).unwrap();
+        File::options().write(true).open(&file.path).unwrap().set_len(500).unwrap();
+        let error = log.compress_one(1).unwrap_err().to_string();
+        assert!(error.contains("000000000301-1970-01-04.jsonl: the file with .gz has other lines"), "{error}");
+        assert_eq!(compress(&log, 1), [true, true, true, false, false]);
+        fs::remove_file(&file.path).unwrap();
+        assert_eq!(export(&log).unwrap(), before);
     }
 
     #[test]

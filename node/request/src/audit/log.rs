@@ -58,6 +58,8 @@ struct Inner {
     folder: PathBuf,
     /// Held to list the files, and to remove one that was compressed. Otherwise a list could miss it under both names.
     names: Mutex<()>,
+    /// Held while a file is compressed.
+    failures: Mutex<compress::Failures>,
     clock: Arc<dyn Clock>,
     node: Arc<AtomicU64>,
     entries: SyncSender<Entry>,
@@ -122,7 +124,19 @@ impl AuditLog {
             refusals: Refusals::default(),
         };
         let writer = WriterThread(thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&waiting))?);
-        Ok(Self { inner: Some(Arc::new(Inner { folder, names: Mutex::default(), clock, node, entries, writer, dropped, state })) })
+        Ok(Self {
+            inner: Some(Arc::new(Inner {
+                folder,
+                names: Mutex::default(),
+                failures: Mutex::default(),
+                clock,
+                node,
+                entries,
+                writer,
+                dropped,
+                state,
+            })),
+        })
     }
 
     /// Writes nothing. For a node without a data folder.
@@ -143,16 +157,22 @@ impl AuditLog {
     }
 
     /// Compresses one file that is followed by at least `plain_bytes` of plain files. Returns false if there is none. This blocks on the
-    /// disk, and only one call may run at a time.
+    /// disk.
     ///
     /// # Errors
-    /// If the file can't be read, or its copy can't be written. Then it stays as it is.
+    /// If the file can't be read, or its copy can't be written. Then it stays as it is, and is left out for five minutes.
     pub fn compress_one(&self, plain_bytes: u64) -> io::Result<bool> {
         let Some(inner) = &self.inner else { return Ok(false) };
-        let Some(file) = compress::next(self.files()?, plain_bytes)? else { return Ok(false) };
-        compress::copy(&file, &inner.folder).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", file.path.display())))?;
-        let _names = inner.names.lock();
-        files::remove(&file.path).map(|()| true)
+        let mut failures = inner.failures.lock();
+        let Some(file) = compress::next(self.files()?, plain_bytes, &mut failures)? else { return Ok(false) };
+        let compressed = compress::copy(&file, &inner.folder).and_then(|()| {
+            let _names = inner.names.lock();
+            files::remove(&file.path)
+        });
+        compressed.map(|()| true).map_err(|error| {
+            failures.insert(file.first, Instant::now());
+            io::Error::new(error.kind(), format!("{}: {error}", file.path.display()))
+        })
     }
 
     /// Why the audit log can't be written; `None` if it can.

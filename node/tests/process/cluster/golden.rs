@@ -105,6 +105,11 @@ async fn data_of_format_5_is_read_as_it_was_written_and_its_runs_go_on_to_their_
     let plan =
         cluster.client().plan_definitions(v1::PlanDefinitionsRequest { commit, principal: None, deletions_only: true }).await.unwrap();
     assert!(plan.changes.iter().any(|change| change.namespace == "other" && change.name == "member"), "{plan:?}");
+
+    // The first lines of the audit logs are in compressed files.
+    let listed = ask(&cluster, "audit list --since 36500d --object timer").unwrap();
+    assert!(listed.to_string().contains("AnnotateRun"), "{listed}");
+    assert_eq!(ask(&cluster, "audit verify").unwrap()["valid"], true);
 }
 
 /// Opens an archive, compares all answers with the recorded ones, and executes the runs.
