@@ -65,6 +65,9 @@ fn needs(parent: &Run, child: &Run) -> Option<String> {
             };
             Some(format!("its parent {id} does not go on by itself: {retry} lets it continue with the result of this run{unless}"))
         }
+        // The run has ended since its repair, and the parent has taken the result.
+        StepStatus::Succeeded if step.child.as_ref().is_some_and(|known| known.status() == RunStatus::Succeeded) => None,
+        _ if step.compensation() == CompensationState::Completed => None,
         _ => Some(unused()),
     }
 }
@@ -87,5 +90,17 @@ mod tests {
         assert!(told(RunStatus::NeedsAttention, StepStatus::Failed, "1").contains("`quorus runs retry p -n shop`"));
         assert!(told(RunStatus::Succeeded, StepStatus::Failed, "1").contains("has gone on without it"));
         assert!(told(RunStatus::Failed, StepStatus::Failed, "2").contains("has gone on without it"), "it has started another child");
+    }
+
+    #[test]
+    fn nothing_is_said_if_the_parent_has_taken_the_result_already() {
+        let told = |of_child: RunStatus, compensation: CompensationState| {
+            let child = Some(ChildState { status: of_child.into(), ..ChildState::default() });
+            let step = StepState { status: StepStatus::Succeeded.into(), compensation: compensation.into(), child, ..StepState::default() };
+            needs(&Run { steps: vec![step], ..Run::default() }, &Run::default())
+        };
+        assert_eq!(told(RunStatus::Succeeded, CompensationState::default()), None);
+        assert_eq!(told(RunStatus::Running, CompensationState::Completed), None);
+        assert!(told(RunStatus::Running, CompensationState::default()).is_some(), "the parent has not waited for it");
     }
 }
