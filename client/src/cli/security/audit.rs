@@ -121,7 +121,7 @@ async fn list(args: List, globals: &Globals) -> Result<(), Failure> {
     missing.sort_unstable();
     missing.dedup();
     if !missing.is_empty() {
-        let hint = "if a node is running, its own log says why";
+        let hint = "if such a node is running, look for errors in its log";
         term::remark(globals, &format!("{}; {hint}", unanswered("entries", &missing)));
     }
     if globals.shape == Shape::Jsonl {

@@ -115,7 +115,7 @@ impl Files {
         let mut files = Self { folder: folder.to_owned(), keep, file_bytes: FILE_BYTES, end: End::default(), current: None };
         let mut all = list(folder)?;
         while let Some(last) = all.pop() {
-            // Somebody has deleted the newer files.
+            // The last file is compressed only if the plain ones were deleted. The chain goes on in a new file.
             if last.is_compressed {
                 files.end = last.end()?;
                 break;
