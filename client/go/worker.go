@@ -26,7 +26,7 @@ type WorkerConfig struct {
 	// Config says how to reach the cluster. Its Namespace and Timeout are only for clients.
 	Config
 	// Name is for people. Keep it when you restart the worker: then other workers get the tasks of the old process
-	// at once. Default: QUORUS_WORKER_NAME, else a name that the key allows.
+	// sooner. Default: QUORUS_WORKER_NAME, else a name that the key allows.
 	Name string
 	// Queues to take tasks from. Default: those that the tasks name with [OnQueue], and "default" for the others.
 	Queues []string

@@ -212,7 +212,7 @@ func (x *WorkRequestBatch) GetRequests() []*WorkRequest {
 type RegisterWorker struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A name for people. Several processes may have the same one, and each keeps its own tasks. If no other process of the name has a stream when a new one comes,
-	// what those before it executed is given to others at once, and not only when their leases are over.
+	// what those before it executed is given to others after a quarter of a lease, unless they come back by then.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Random, made once per process, and told to nobody but nodes: who knows it can take the worker's tasks.
 	Incarnation string `protobuf:"bytes,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`

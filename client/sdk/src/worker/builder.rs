@@ -129,7 +129,7 @@ impl WorkerBuilder {
     }
 
     /// Sets the worker's name. If a worker is started again under its old name, the tasks of its
-    /// last process are released at once instead of when their leases end. Several processes may
+    /// last process are released before their leases end. Several processes may
     /// run under one name at the same time; each keeps its own tasks. Default: the process id and a
     /// random part.
     pub fn name(mut self, name: impl Into<String>) -> Self {

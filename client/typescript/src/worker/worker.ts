@@ -23,7 +23,7 @@ export interface WorkerOptions extends ConnectionOptions {
   /** Its slots: how many attempts run at a time, unless their steps take several slots. Default: 1. */
   concurrency?: number;
   /**
-   * If a worker starts again under its old name, the tasks of the old process are released at once.
+   * If a worker starts again under its old name, the tasks of the old process are released sooner.
    * Default: `QUORUS_WORKER_NAME`, else host, process id and a random part, after the prefix that the key demands.
    */
   name?: string;

@@ -34,6 +34,9 @@ use super::{
 };
 use crate::mailboxes::{Ask, Credit, CreditOwner, LedShard, LedShards, Reply, Request, SessionKey};
 
+/// Why an attempt is given up if a new process has replaced its worker.
+pub(super) const STARTED_ANEW: &str = "a new process has replaced the worker";
+
 /// Durations of leases, heartbeats and elections.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
@@ -56,6 +59,12 @@ impl Times {
     /// the outage. After the outage, workers have another sixth to find the new leader.
     pub fn new(outage: Duration, election_max: Duration, clock_offset_max: Duration) -> Self {
         Self { lease: outage + outage / 3, heartbeat: outage / 6, election_max, clock_offset_max }
+    }
+
+    /// How long a live worker may need to reach the leader through another node. It notices a silent
+    /// node half an interval after its next heartbeat.
+    pub fn reconnect(&self) -> Duration {
+        2 * self.heartbeat
     }
 }
 
@@ -344,6 +353,7 @@ impl Dispatcher {
                 let attempt = name.attempt.clone();
                 let command = match why {
                     Overdue::Lease => abandon(&name, "the worker did not renew the lease in time"),
+                    Overdue::Replaced => abandon(&name, STARTED_ANEW),
                     Overdue::Attempt => Command::AttemptTimeout { attempt },
                     Overdue::Heartbeat => Command::HeartbeatTimeout { attempt },
                 };
@@ -391,6 +401,6 @@ impl Dispatcher {
     }
 }
 
-pub(super) fn abandon(name: &LeaseName, reason: &str) -> Command {
+fn abandon(name: &LeaseName, reason: &str) -> Command {
     Command::Abandon { attempt: name.attempt.clone(), reason: reason.to_owned() }
 }

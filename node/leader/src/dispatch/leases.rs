@@ -43,6 +43,8 @@ pub struct LeaseEntry {
     pub last_lines: Option<Payload>,
     /// See [`crate::mailboxes::Credit::share`].
     pub share: Option<std::sync::Arc<()>>,
+    /// Set if a new process seems to have replaced the worker. The lease ends then, unless it is renewed.
+    replaced_at: Option<Instant>,
     check_at: Instant,
 }
 
@@ -51,6 +53,8 @@ pub struct LeaseEntry {
 pub enum Overdue {
     /// The worker did not renew the lease in time.
     Lease,
+    /// A new process has the worker's name, and the worker has not come back.
+    Replaced,
     /// The attempt has run longer than its timeout allows.
     Attempt,
     /// The user's code showed no progress for longer than the step allows.
@@ -91,6 +95,7 @@ impl LeaseEntry {
             progress_at: now,
             last_lines: None,
             share: None,
+            replaced_at: None,
             check_at: expires_at,
         }
     }
@@ -100,10 +105,11 @@ impl LeaseEntry {
     }
 
     fn next_check(&self, now: Instant, wall: Timestamp) -> Instant {
-        if let Some(until) = self.inherited_until {
-            return until;
+        let end = self.inherited_until.unwrap_or(self.expires_at);
+        let mut next = self.replaced_at.map_or(end, |replaced_at| replaced_at.min(end));
+        if self.inherited_until.is_some() {
+            return next;
         }
-        let mut next = self.expires_at;
         if let Some(deadline) = self.attempt_deadline {
             let left = u64::try_from(deadline.0.saturating_sub(wall.0)).unwrap_or(0);
             next = next.min(now + Duration::from_millis(left));
@@ -115,6 +121,9 @@ impl LeaseEntry {
     }
 
     fn overdue(&self, now: Instant, wall: Timestamp) -> Option<Overdue> {
+        if self.replaced_at.is_some_and(|replaced_at| now >= replaced_at) {
+            return Some(Overdue::Replaced);
+        }
         if let Some(until) = self.inherited_until {
             return (now >= until).then_some(Overdue::Lease);
         }
@@ -182,10 +191,16 @@ impl Leases {
         self.change(uid, attempt, wall, |entry, now| {
             entry.expires_at = now + lease;
             entry.session = Some(session);
+            entry.replaced_at = None;
             if entry.inherited_until.take().is_some() {
                 entry.progress_at = now;
             }
         })
+    }
+
+    /// Ends a lease after `patience`, unless it is renewed before. A second call does not delay that.
+    pub fn replace(&mut self, uid: RunUid, attempt: &AttemptRef, patience: Duration, wall: Timestamp) {
+        self.change(uid, attempt, wall, |entry, now| entry.replaced_at = entry.replaced_at.or(Some(now + patience)));
     }
 
     /// Records that the user's code made progress. Returns false if the lease is unknown.
@@ -315,6 +330,18 @@ mod tests {
         }
         tokio::time::advance(LEASE).await;
         assert_eq!(steps(leases.overdue(Timestamp(0))), [(Overdue::Lease, "a".to_owned())]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_inherited_lease_of_a_replaced_worker_ends_early_too() {
+        let mut leases = Leases::default();
+        leases.insert(LeaseEntry { inherited_until: Some(Instant::now() + 2 * LEASE), ..entry("a") }, Timestamp(0));
+        for _ in 0..2 {
+            assert!(leases.overdue(Timestamp(0)).is_empty());
+            leases.replace(RunUid(1), &entry("a").name.attempt, LEASE / 5, Timestamp(0));
+            tokio::time::advance(LEASE / 10).await;
+        }
+        assert_eq!(steps(leases.overdue(Timestamp(0))), [(Overdue::Replaced, "a".to_owned())]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -199,6 +199,10 @@ fn complete(dispatcher: &Dispatcher, key: SessionKey, report: peer::ReportOutcom
     tracing::trace!(run = %name.key, step = %name.attempt.step, attempt = name.attempt.attempt, failed = failed_with_output, "outcome");
     let command = match dispatcher.outcome_action(key, &name, outcome) {
         OutcomeAction::Decide(command) => command,
+        OutcomeAction::Acknowledge => {
+            link.send(outcome_ack(session, lease, Ok(()))).ok();
+            return;
+        }
         OutcomeAction::NoAnswer => return,
         OutcomeAction::Refuse => {
             let message = "the attempt belongs to another worker process, which continues it".to_owned();

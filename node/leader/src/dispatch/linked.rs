@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Dispatcher, LeaseName, LinkSender, NAMESPACES, Session, bound,
-    dispatcher::abandon,
+    dispatcher::STARTED_ANEW,
     may_serve,
     tables::{Link, demand, send},
 };
@@ -21,15 +21,14 @@ use crate::mailboxes::SessionKey;
 pub enum OutcomeAction {
     /// Send this command to the actor of the attempt's run.
     Decide(Command),
+    /// Acknowledge the outcome, although it does not end the attempt.
+    Acknowledge,
     /// Don't answer: the worker's stream has ended, and the worker repeats the outcome on its next
     /// one.
     NoAnswer,
     /// Refuse the outcome: another worker process executes the attempt.
     Refuse,
 }
-
-/// Why an attempt is given up if a new process has replaced its worker.
-const STARTED_ANEW: &str = "a new process has replaced the worker";
 
 impl Dispatcher {
     /// Registers a link, and informs its gateway of the shards that this node leads and the number of waiting tasks.
@@ -89,7 +88,7 @@ impl Dispatcher {
     /// Leases of another process with the same worker name are not given up yet. The session does not prove that the
     /// other process has ended: a gateway may still report the stream of a process that died, after its successor has
     /// started. So the session's worker is told to stop these attempts. If it answers that it does not have them, it
-    /// is alive and the process that held them has ended. See [`Dispatcher::outcome_action`] and
+    /// is alive, and the process that held them may have ended. See [`Dispatcher::outcome_action`] and
     /// [`super::Sessions::replaces`].
     pub(super) fn session_opened(&self, key: SessionKey, session: Session, held: &[LeaseName], only_shard: u32) {
         let wall = self.inner.clock.now();
@@ -129,18 +128,19 @@ impl Dispatcher {
     /// attempt.
     ///
     /// A worker that was told to stop an attempt, and does not have it, gives the attempt back
-    /// (`Outcome::Released`). If the attempt belongs to a process that this worker has replaced,
-    /// the attempt is abandoned, because what that process did is in doubt. If that process has a
-    /// session again, it keeps the attempt.
+    /// (`Outcome::Released`). If the attempt belongs to a process that this worker seems to have replaced,
+    /// that process may only be on its way to another node. It keeps the attempt if it is back in time. Otherwise the
+    /// attempt is abandoned.
     ///
     /// Under access rules, the incarnation of a worker names its identity. So no worker ends or replaces what one of
     /// another identity executes.
     pub(super) fn outcome_action(&self, key: SessionKey, name: &LeaseName, outcome: Outcome) -> OutcomeAction {
-        let tables = self.inner.tables.lock();
+        let mut tables = self.inner.tables.lock();
         if let Some(lease) = tables.leases.get(name.uid, &name.attempt) {
             let Some(reporter) = tables.sessions.worker(key) else { return OutcomeAction::NoAnswer };
             if matches!(outcome, Outcome::Released(_)) && tables.sessions.replaces(key, &lease.worker) {
-                return OutcomeAction::Decide(abandon(name, STARTED_ANEW));
+                tables.leases.replace(name.uid, &name.attempt, self.inner.times.reconnect(), self.inner.clock.now());
+                return OutcomeAction::Acknowledge;
             }
             if !bound::is_holder(&lease.worker, reporter) {
                 return OutcomeAction::Refuse;
@@ -223,7 +223,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        dispatch::{LeaseEntry, SubQueue, Times, serve_link},
+        dispatch::{LeaseEntry, SubQueue, Times, leases::Overdue, serve_link},
         mailboxes::{Ask, LedShards},
     };
 
@@ -395,8 +395,33 @@ mod tests {
         assert_eq!(dispatcher.outcome_action(here, &name("s"), outcome), OutcomeAction::Decide(complete));
     }
 
+    /// A second process starts while the first one is on its way to another node.
+    #[tokio::test(start_paused = true)]
+    async fn a_process_that_is_back_in_time_keeps_what_a_new_one_with_its_name_gave_back() {
+        let dispatcher = dispatcher();
+        lease(&dispatcher, "of-live", "live");
+        lease(&dispatcher, "of-dead", "dead");
+        let _new = link(&dispatcher, 2);
+        links(&dispatcher).await;
+        for step in ["of-live", "of-dead"] {
+            let action = dispatcher.outcome_action(SessionKey { link: 0, session: 1 }, &name(step), Outcome::Released(None));
+            assert_eq!(action, OutcomeAction::Acknowledge);
+        }
+        let overdue = || -> Vec<_> {
+            let overdue = dispatcher.inner.tables.lock().leases.overdue(Timestamp(0));
+            overdue.into_iter().map(|(why, lease)| (why, lease.name)).collect()
+        };
+        tokio::time::advance(Duration::from_secs(9)).await;
+        assert_eq!(overdue(), []);
+        let _live = link_with(&dispatcher, 3, "live");
+        links(&dispatcher).await;
+        dispatcher.renew(SessionKey { link: 1, session: 1 }, &[name("of-live")]);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(overdue(), [(Overdue::Replaced, name("of-dead"))]);
+    }
+
     #[tokio::test]
-    async fn what_another_incarnation_gives_back_is_given_up_and_what_its_own_does_is_released() {
+    async fn what_a_worker_gives_back_of_its_own_is_released() {
         let dispatcher = dispatcher();
         lease(&dispatcher, "of-another", "another");
         lease(&dispatcher, "own", "i");
@@ -404,10 +429,6 @@ mod tests {
         links(&dispatcher).await;
         let here = SessionKey { link: 0, session: 1 };
         let released = || Outcome::Released(None);
-        assert_eq!(
-            dispatcher.outcome_action(here, &name("of-another"), released()),
-            OutcomeAction::Decide(abandon(&name("of-another"), STARTED_ANEW))
-        );
         let complete = |step, outcome| OutcomeAction::Decide(Command::Complete { attempt: name(step).attempt, outcome });
         assert_eq!(dispatcher.outcome_action(here, &name("own"), released()), complete("own", released()));
         let gone = SessionKey { link: 0, session: 9 };

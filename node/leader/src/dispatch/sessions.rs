@@ -169,10 +169,10 @@ impl Sessions {
             .map(|(key, session)| (*key, session))
     }
 
-    /// True if the session belongs to a new process that has replaced the process `before`, which had the same worker
-    /// name and has ended.
+    /// True if the session belongs to a new process that seems to have replaced the process `before`, which has the same
+    /// worker name and no session.
     ///
-    /// Only the first session of a process can prove this. A process with later sessions may have
+    /// Only the first session of a process suggests this. A process with later sessions may have
     /// run beside the other one before this node was started. If in doubt, the answer is false, and
     /// the leases of both processes live as long as they are renewed. A process of another identity
     /// replaces none.

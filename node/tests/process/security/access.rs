@@ -253,7 +253,7 @@ async fn a_revoked_key_ends_its_streams() {
     })
     .await;
 
-    // A worker of the same name, with a new key of its owner, gets the step at once.
+    // A worker of the same name, with a new key of its owner, gets the step.
     let secret = key(&admin, "00000000000000b3", |key| key.queues = vec!["build".into()]).await;
     let next = Worker::builder(cluster.secure_endpoints())
         .connector(cluster.tls().connector().unwrap())

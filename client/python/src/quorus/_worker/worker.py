@@ -54,7 +54,7 @@ class Worker:
             when the worker starts.
         queues: The queues whose tasks it takes.
         concurrency: How many attempts it executes at a time, unless their steps take several slots.
-        name: If a worker starts again under its name, the tasks of its last process are given to others at once.
+        name: If a worker starts again under its name, the tasks of its last process are given to others sooner.
             Default: the beginning that its key demands, the host and the process id.
         labels: Labels that people see, and that the ``selectors`` of steps match.
         secrets: Where the values of secrets are. Default: in the environment, and in Vault.
