@@ -10,6 +10,9 @@ use crate::{
     types::{AppendRequest, LogId, Types},
 };
 
+/// Received entries below this size are copied.
+const COPIED_BYTES: usize = 16 << 10;
+
 pub(super) fn append_to_proto(request: &AppendRequest, session: u64, replicated_before: Index) -> RaftAppend {
     RaftAppend {
         vote: Some(codec::vote_to_proto(&request.vote)),
@@ -24,13 +27,19 @@ pub(super) fn append_to_proto(request: &AppendRequest, session: u64, replicated_
 pub(super) fn append_from_proto(append: RaftAppend) -> Result<AppendRequest, Malformed> {
     let previous = append.previous.as_ref().map(codec::log_id_from_proto);
     let first = previous.map_or(0, |previous| previous.index + 1);
-    let decode = |(encoded, index): (Bytes, u64)| codec::decode_entry(index, encoded);
+    let decode = |(encoded, index): (Bytes, u64)| codec::decode_entry(index, detach(encoded));
     Ok(AppendRequest {
         vote: codec::vote_from_proto(append.vote.as_ref())?,
         prev_log_id: previous,
         entries: append.entries.into_iter().zip(first..).map(decode).collect::<Result<_, _>>()?,
         leader_commit: append.committed.as_ref().map(codec::log_id_from_proto),
     })
+}
+
+/// A received entry is a slice of the lane's buffer, which also has the entries of other groups. The log of a quiet group caches
+/// thousands of small entries for hours, and each would keep such a buffer in memory.
+fn detach(entry: Bytes) -> Bytes {
+    if entry.len() < COPIED_BYTES { Bytes::copy_from_slice(&entry) } else { entry }
 }
 
 /// `awaits_commits` is [`crate::group::GroupInner::awaits_commits`].
@@ -92,4 +101,24 @@ pub(super) fn transfer_from_proto(transfer: &RaftTransfer) -> Result<TransferLea
 
 fn last(id: Option<&quorus_proto::peer::RaftLogId>) -> Option<LogId> {
     id.map(codec::log_id_from_proto)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::types::Vote;
+
+    #[test]
+    fn a_small_entry_does_not_keep_the_buffer_in_which_it_arrived() {
+        let entry = codec::encode_record(1, b"record");
+        let vote = Some(codec::vote_to_proto(&Vote::new_committed(1, 1)));
+        let buffer = Bytes::from(RaftAppend { vote, entries: vec![entry.clone()], ..RaftAppend::default() }.encode_to_vec());
+        let append = RaftAppend::decode(buffer.clone()).unwrap();
+        assert!(!buffer.is_unique());
+        let request = append_from_proto(append).unwrap();
+        assert!(buffer.is_unique());
+        assert_eq!(codec::encode_entry(&request.entries[0]), entry);
+    }
 }
