@@ -447,7 +447,7 @@ fn why_active(status: RunStatus) -> String {
 }
 
 /// The newest format of stored data, for a [`Context`] without a cluster.
-pub const FORMAT_NEWEST: u32 = 5;
+pub const FORMAT_NEWEST: u32 = 6;
 
 /// Everything that a decision reads besides the state and the command. Time and randomness are
 /// inputs, so that a decision is deterministic.

@@ -20,6 +20,8 @@ impl Format {
     pub const V4: Self = Self(4);
     /// Since this format, definitions can be applied in commits, and teams can be kept apart by strict rules and quotas.
     pub const V5: Self = Self(5);
+    /// Since this format, each kind of step can be executed at most once.
+    pub const V6: Self = Self(6);
     /// The newest format that this program can read. It can read all older ones, too.
     pub const NEWEST: Self = Self(quorus_engine::FORMAT_NEWEST);
 
@@ -70,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_new_cluster_begins_with_what_all_founders_read() {
-        assert_eq!(common([&[1, 2, 3, 4, 5][..]]), Format::NEWEST);
+        assert_eq!(common([&[1, 2, 3, 4, 5, 6][..]]), Format::NEWEST);
         assert_eq!(common([&[1, 2][..], &[1, 2, 3]]), Format::V2);
         assert_eq!(common([&[1, 2][..], &[]]), Format::V1, "a founder that says nothing reads the first one");
     }
