@@ -123,7 +123,7 @@ fn peer_of<T>(request: &Request<T>) -> ConnectedPeer {
     request.extensions().get().cloned().unwrap_or_default()
 }
 
-#[tonic::async_trait]
+#[quorus_node_macros::service]
 impl NodeService for Prober {
     async fn probe(&self, request: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
         if self.draining.load(Ordering::Acquire) {

@@ -41,7 +41,7 @@ impl Kind for v1::Notifier {
     }
 }
 
-#[tonic::async_trait]
+#[quorus_node_macros::service]
 impl NotifierService for Api {
     async fn apply_notifier(&self, request: Request<v1::ApplyNotifierRequest>) -> Result<Response<v1::ApplyNotifierResponse>, Status> {
         let (changed, revision) = kind::apply(&self.context, request, |request| (request.notifier, request.principal)).await?;

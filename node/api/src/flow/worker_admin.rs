@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::queue_service::switched;
 use crate::{Api, fan_out};
 
-#[tonic::async_trait]
+#[quorus_node_macros::service]
 impl WorkerAdminService for Api {
     async fn list_workers(&self, request: Request<v1::ListWorkersRequest>) -> Result<Response<v1::ListWorkersResponse>, Status> {
         let request_context = RequestContext::of(&request);
