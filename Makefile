@@ -54,6 +54,10 @@ chaos: setup ## Two short game days with real processes: kill -9 of a leader and
 gameday: setup ## All game days, long: every shipped experiment; SEEDS="1 2 3", PROFILE=measure
 	@scripts/gameday.sh long $(SEEDS)
 
+.PHONY: test-upgrades
+test-upgrades: setup ## Of these, only the rolling upgrades and the old clients (FROM=COMMIT for one release)
+	@scripts/gameday.sh upgrades $(FROM)
+
 .PHONY: fuzz
 fuzz: setup ## Fuzz each parser for a minute (SECONDS_EACH=300, ONLY=cron, JOBS=4; INPUT=FILE repeats a finding)
 	@scripts/fuzz.sh
@@ -83,6 +87,10 @@ test-deploy: setup ## Packages, chart, containers and pods on real systemd, Dock
 check: setup ## Before each commit: format, house rules, lints, and the tests without clusters
 	@scripts/verify.sh --quick
 	@scripts/test.sh --quick
+
+.PHONY: check-release
+check-release: setup ## Before a release: all checks that are too long for CI; takes hours, needs root (CHECKS="mutants sim")
+	@scripts/check-release.sh $(CHECKS)
 
 .PHONY: verify
 verify: setup ## Read-only gates: format, lints, docs, licences, API lint, house rules

@@ -4,6 +4,7 @@
 #
 #   scripts/gameday.sh short                 two experiments with real processes, for CI
 #   scripts/gameday.sh long [SEED...]        all shipped experiments, once for each seed
+#   scripts/gameday.sh upgrades [COMMIT...]  only the upgrades and the old clients of `long`
 #   scripts/gameday.sh libraries [NAME...]   three experiments with the workers of each library
 #
 # Without root, `long` leaves out the experiments that need it. It upgrades clusters from each of the
@@ -18,9 +19,11 @@ set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 2
 
 profile=${PROFILE:-dev}
-# Commits of which the newest format of stored data is 1, 2 and 3.
-releases=(5439346 d0f3bbda d8c687a2)
-if [[ ${1:-} == long ]]; then
+export PROFILE=$profile
+# Commits of which the newest format of stored data is 1 to 5.
+releases=(5439346 d0f3bbda d8c687a2 42f0e566 ff1999f4)
+if [[ ${1:-} == upgrades && $# -gt 1 ]]; then releases=("${@:2}"); fi
+if [[ ${1:-} == long || ${1:-} == upgrades ]]; then
     # Built first: cargo compiles the workspace again after the build of another checkout.
     for release in "${releases[@]}"; do scripts/released.sh "$release" >/dev/null || exit 2; done
 fi
@@ -85,6 +88,10 @@ long)
     old_clients
     for name in $left_out; do lines+=("$(printf '%-28s %s' "$name" "left out: it needs root")"); done
     ;;
+upgrades)
+    upgrades --seed 1
+    old_clients
+    ;;
 libraries)
     shift
     libraries=("$@")
@@ -102,7 +109,7 @@ libraries)
     done
     ;;
 *)
-    echo "usage: scripts/gameday.sh short | long [SEED...] | libraries [NAME...]" >&2
+    echo "usage: scripts/gameday.sh short | long [SEED...] | upgrades [COMMIT...] | libraries [NAME...]" >&2
     exit 2
     ;;
 esac

@@ -7,18 +7,20 @@
 #                                             node/tests/golden/format-FORMAT.tar.gz
 #
 # COMMIT is the first release by default. The programs are built once and stay in the target folder,
-# where each commit has a folder of its own.
+# where each commit has a folder of its own. They are optimised, unless PROFILE is `dev`.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 first_release=5439346
 target=${CARGO_TARGET_DIR:-$PWD/target}
 programs=(quorusd quorus quorus-chaos)
+profile=release suffix=
+if [[ ${PROFILE:-} == dev ]]; then profile=dev suffix=-debug; fi
 
 build() { # build COMMIT: prints the folder
     local commit folder source
     commit=$(git rev-parse --verify --short=12 "$1^{commit}")
-    folder=$target/released/$commit
+    folder=$target/released/$commit$suffix
     source=$folder/source
     if [[ ! -x $folder/${programs[-1]} ]]; then
         local begin=$SECONDS
@@ -33,9 +35,9 @@ build() { # build COMMIT: prints the folder
         (
             export CARGO_TARGET_DIR=$target
             cd "$source"
-            scripts/cargo build --release --workspace --locked --bins >&2
+            scripts/cargo build --profile "$profile" --workspace --locked --bins >&2
             # The next build replaces the programs in the target folder.
-            cp "${programs[@]/#/$target/release/}" "$folder/"
+            cp "${programs[@]/#/$target/${profile/#dev/debug}/}" "$folder/"
         )
         echo "released: built the programs of $commit in $((SECONDS - begin)) s" >&2
     fi
