@@ -31,6 +31,9 @@ pub(crate) struct Args {
     /// Name of the set that these definitions form; also shows what `apply --prune` would delete
     #[arg(long, value_name = "NAME")]
     set: Option<String>,
+    /// Also show deletions in this namespace, or `*` for all
+    #[arg(long, requires = "set", value_name = "NAME")]
+    prune_namespace: Vec<String>,
 }
 
 /// Shows the differences. Exit codes: 0 if there are none, 1 if there are some, 2 if the files have
@@ -50,7 +53,7 @@ pub(crate) async fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     let mut stale = Vec::new();
     if let Some(name) = &args.set {
         set::join(&mut resources, name, globals);
-        stale = set::stale(&client, &resources, name, globals).await.map_err(failed)?;
+        stale = set::stale(&client, &resources, name, &args.prune_namespace, globals).await.map_err(failed)?;
     }
     let named: Vec<Name> = resources.iter().map(|resource| resource.name().in_namespace(globals)).collect();
     for resource in &mut resources {

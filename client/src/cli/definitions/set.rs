@@ -5,12 +5,13 @@ use std::collections::{BTreeSet, HashSet};
 
 use quorus_client::Client;
 use quorus_client::v1;
+use quorus_spec::applying::pruning;
 
 use super::apply::commit;
 use super::definition::{Name, Resource};
 use crate::cli::{
     base::{Failure, Globals},
-    output::text::plural,
+    output::{term, text::plural},
 };
 
 /// Makes the definitions members of a set.
@@ -31,26 +32,49 @@ fn shared_set(globals: &Globals, set: &str) -> String {
     format!("{}/{set}", default_namespace(globals))
 }
 
-/// Finds definitions that the cluster has in the set, but that the files do not have.
-pub(crate) async fn stale(client: &Client, resources: &[Resource], set: &str, globals: &Globals) -> Result<Vec<Name>, Failure> {
-    let commit = v1::Commit { prune: true, ..commit::of(resources, Some(set), globals) };
+/// Finds definitions that the cluster has in the set, but that the files do not have. `further` is `--prune-namespace`.
+pub(crate) async fn stale(
+    client: &Client,
+    resources: &[Resource],
+    set: &str,
+    further: &[String],
+    globals: &Globals,
+) -> Result<Vec<Name>, Failure> {
+    let commit = v1::Commit { prune: true, prune_namespaces: further.to_vec(), ..commit::of(resources, Some(set), globals) };
     match commit::plan(client, &commit, true).await? {
-        Some(plan) => plan.changes.iter().map(commit::name).collect(),
-        None => stale_in_lists(client, resources, set, globals).await,
+        Some(plan) => {
+            commit::warn_of_set(globals, &plan.warnings);
+            plan.changes.iter().map(commit::name).collect()
+        }
+        None => stale_in_lists(client, resources, set, further, globals).await,
     }
 }
 
-/// Like [`stale`], for clusters before format 5. Only searches the namespaces that the files or `-n` name.
-pub(super) async fn stale_in_lists(client: &Client, resources: &[Resource], set: &str, globals: &Globals) -> Result<Vec<Name>, Failure> {
+/// Like [`stale`], for clusters before format 5. Only searches the namespaces that the files or the options name.
+pub(super) async fn stale_in_lists(
+    client: &Client,
+    resources: &[Resource],
+    set: &str,
+    further: &[String],
+    globals: &Globals,
+) -> Result<Vec<Name>, Failure> {
     let default = default_namespace(globals);
     let kept: HashSet<Name> = resources.iter().map(|resource| resource.name().in_namespace(globals)).collect();
-    let named = kept.iter().filter(|name| !name.kind.is_shared).map(|name| name.namespace.clone());
-    let namespaces: BTreeSet<String> = named.chain([default.clone()]).collect();
+    let named: BTreeSet<&str> = kept.iter().filter(|name| !name.kind.is_shared).map(|name| name.namespace.as_str()).collect();
+    let mut namespaces: BTreeSet<&str> = further.iter().chain([&default]).map(String::as_str).chain(named.iter().copied()).collect();
+    if namespaces.remove(pruning::ALL_NAMESPACES) {
+        term::remark(globals, "warning: until the cluster has format 5, `*` finds no further namespaces; name each of them");
+    }
     let mut stale = Vec::new();
     for namespace in namespaces {
-        let found = Name::of_set(client, Some(&namespace), set).await?;
-        let found = found.into_iter().map(|name| Name { namespace: namespace.clone(), ..name });
-        stale.extend(found.filter(|name| !kept.contains(name)));
+        let found = Name::of_set(client, Some(namespace), set).await?;
+        if pruning::is_asked(namespace, &default, &named, further) {
+            let found = found.into_iter().map(|name| Name { namespace: namespace.to_owned(), ..name });
+            stale.extend(found.filter(|name| !kept.contains(name)));
+        } else if !found.is_empty() {
+            let warning = pruning::other_namespace(namespace, found.len());
+            term::warn(globals, &[format!("{}; {}", warning.message, warning.hint.as_deref().unwrap_or_default())]);
+        }
     }
     // Shared definitions come last, because other definitions may use them.
     let shared = Name::of_set(client, None, &shared_set(globals, set)).await?;

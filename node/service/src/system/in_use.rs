@@ -183,7 +183,8 @@ fn listed(used: &DefinitionKey, users: &[&DefinitionKey]) -> String {
     names.join(", ")
 }
 
-async fn check_runs(context: &ServiceContext, request_context: &RequestContext, namespace: &str, workflow: &str) -> Result<(), Status> {
+/// Fails with WORKFLOW_IN_USE if a workflow has runs that have not ended.
+pub async fn check_runs(context: &ServiceContext, request_context: &RequestContext, namespace: &str, workflow: &str) -> Result<(), Status> {
     let runs = open_runs(context, request_context, namespace, workflow).await?;
     if runs.is_empty() {
         return Ok(());

@@ -6,6 +6,7 @@
 mod call;
 mod definition;
 mod kind;
+pub mod pruning;
 
 use std::collections::BTreeMap;
 

@@ -101,10 +101,15 @@ async fn data_of_format_5_is_read_as_it_was_written_and_its_runs_go_on_to_their_
     let cluster = goes_on("format-5.tar.gz", &[ENDS, ENDS_SINCE_4, ENDS_SINCE_5]).await;
     let other = quorus_spec::load(&chain("other", 1), "other.yaml").unwrap().workflow;
     let definitions = vec![quorus_spec::applying::Definition::of(&other).any()];
-    let commit = Some(v1::Commit { definitions, set: "five".into(), prune: true, ..Default::default() });
-    let plan =
-        cluster.client().plan_definitions(v1::PlanDefinitionsRequest { commit, principal: None, deletions_only: true }).await.unwrap();
-    assert!(plan.changes.iter().any(|change| change.namespace == "other" && change.name == "member"), "{plan:?}");
+    let commit = v1::Commit { definitions, set: "five".into(), prune: true, ..Default::default() };
+    // Format 5 has not recorded which namespaces were applied together.
+    for (prune_namespaces, is_pruned) in [(Vec::new(), false), (vec!["*".to_owned()], true)] {
+        let commit = Some(v1::Commit { prune_namespaces, ..commit.clone() });
+        let plan =
+            cluster.client().plan_definitions(v1::PlanDefinitionsRequest { commit, principal: None, deletions_only: true }).await.unwrap();
+        assert_eq!(plan.changes.iter().any(|change| change.namespace == "other" && change.name == "member"), is_pruned, "{plan:?}");
+        assert_eq!(plan.warnings.iter().any(|warning| warning.hint.contains("--prune-namespace other")), !is_pruned, "{plan:?}");
+    }
 
     // The first lines of the audit logs are in compressed files.
     let listed = ask(&cluster, "audit list --since 36500d --object timer").unwrap();

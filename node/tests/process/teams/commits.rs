@@ -44,13 +44,13 @@ async fn a_commit_is_judged_by_its_result_and_its_dry_run_ends_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_set_owns_its_definitions_and_is_pruned_in_all_its_namespaces() {
+async fn a_set_owns_its_definitions_and_is_pruned_in_namespaces_that_were_applied_together() {
     let cluster = Cluster::start(1).await;
     let user = User::admin(&cluster);
     let of = |namespace: &str| {
         [plain(&format!("report, namespace: {namespace}")), schedule(&format!("nightly, namespace: {namespace}"), "report")].concat()
     };
-    user.ends(true, SYNC, &of("old"));
+    user.ends(true, SYNC, &[of("old"), of("new")].concat());
     has(&user.ends(false, "diff -f - --set git", &of("new")), &["-  namespace: old"]);
     has(&user.ends(true, SYNC, &of("new")), &["schedule nightly deleted (namespace old)"]);
     user.within("old").fails("schedules describe nightly");
@@ -127,4 +127,49 @@ async fn a_policy_is_confirmed_through_every_node_and_open_parents_of_a_pruned_w
         assert!(!said.contains("not confirmed"), "{said}");
     }
     has(&user.ends(true, SYNC, &plain("parent")), &["open runs of workflow `parent` may still start workflow `child`"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelines_with_one_set_do_not_prune_each_other() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let of = |namespace: &str| plain(&format!("billing, namespace: {namespace}"));
+    for namespace in ["default", "prod", "staging"].repeat(2) {
+        let said = user.ends(true, SYNC, &of(namespace));
+        assert!(!said.contains("deleted"), "{said}");
+    }
+    for line in [SYNC, &format!("{SYNC} --dry-run"), "diff -f - --set git"] {
+        has(&user.ends(true, line, &of("staging")), &["namespace `prod` keeps 1 definition", "--prune-namespace default"]);
+    }
+    has(&user.ends(false, "diff -f - --set git --prune-namespace prod", &of("staging")), &["-  namespace: prod"]);
+    has(&user.ends(false, &format!("{SYNC} --prune-namespace a/b"), &of("staging")), &["prune_namespaces[0]"]);
+    has(&user.ends(true, &format!("{SYNC} --prune-namespace prod"), &of("staging")), &["workflow billing deleted (namespace prod)"]);
+    user.ok("workflows get billing");
+    user.ends(true, &format!("{SYNC} --prune-namespace *"), &of("staging"));
+    user.fails("workflows get billing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_run_delays_only_the_pruning_of_what_it_needs() {
+    let cluster = Cluster::start(1).await;
+    let user = User::admin(&cluster);
+    let old = user.within("old");
+    let first = [
+        workflow("parent, namespace: old", "{id: go, signal: {name: go}}, {id: a, needs: [go], workflow: {name: child}}"),
+        workflow("child, namespace: old", "{id: a, workflow: {name: leaf}}"),
+        plain("leaf, namespace: old"),
+        schedule("nightly, namespace: old", "parent"),
+        plain("unused"),
+    ];
+    user.ends(true, SYNC, &first.concat());
+    old.ok("start parent --id open");
+    has(&user.ends(false, SYNC, &plain("new")), &["`open`", "--keep-in-use"]);
+    user.fails("workflows get new");
+
+    let sync = format!("{SYNC} --keep-in-use");
+    let said = user.ends(true, &sync, &plain("new"));
+    has(&said, &["workflow new applied", "workflow unused deleted", "schedule nightly deleted", "`open`", "workflow `leaf` is named by"]);
+    old.ok("runs signal open go");
+    old.until_run("open", "succeeded").await;
+    has(&user.ends(true, &sync, &plain("new")), &["workflow parent deleted", "workflow child deleted", "workflow leaf deleted"]);
 }

@@ -4,7 +4,7 @@ use quorus_client::{
     ApiError, Client, Error,
     v1::{self, DefinitionEffect as Effect},
 };
-use quorus_spec::applying::{Applied, Kind};
+use quorus_spec::applying::{Applied, Kind, pruning::OTHER_NAMESPACE};
 use tonic::Code;
 
 use super::{
@@ -66,7 +66,9 @@ pub(super) async fn run(
     }
     let mut deleted: Vec<Name> = planned.into_iter().skip(resources.len()).map(|(name, ..)| name).collect();
     // The set may have got further members since the plan. Only `--yes` agrees to their deletion.
-    let most = if args.yes { args.max_deletions } else { Some(deleted.len()) };
+    // During an upgrade, the leader may also be a node of 0.4.0, which would prune the namespaces that the plan leaves alone.
+    let spares_namespaces = plan.warnings.iter().any(|warning| warning.code == OTHER_NAMESPACE);
+    let most = if args.yes && !spares_namespaces { args.max_deletions } else { Some(deleted.len()) };
     commit.max_deletions = most.map(|most| u32::try_from(most).unwrap_or(u32::MAX));
     let done = client.apply_definitions(v1::ApplyDefinitionsRequest { commit: Some(commit), principal: None }).await?;
 
@@ -109,11 +111,13 @@ fn planned(change: &v1::DefinitionChange) -> Result<(Name, Change, u64), Failure
 /// Why the cluster refuses a change. A deletion has no `resource`.
 fn refusal(change: &v1::DefinitionChange, resource: Option<&Resource>) -> Option<Failure> {
     let v1::DefinitionRefusal { code, reason, message } = change.refusal.clone()?;
+    let has_open_runs = reason == "WORKFLOW_IN_USE" && message.contains("by runs");
     let error = ApiError { reason, ..tonic::Status::new(code.into(), message).into() };
     let what = format!("{} {}", change.kind.to_lowercase(), change.name);
     let failure = Failure::from(Error::Api(error.into()));
     Some(match resource {
         Some(resource) => failure.within(&format!("{}: {what}", resource.source())),
+        None if has_open_runs => failure.hint("wait for the runs or cancel them, or apply the other changes now with --keep-in-use"),
         None if failure.text().contains("can't be deleted") => failure,
         None => failure.within(&format!("{what} can't be deleted")),
     })
@@ -123,6 +127,6 @@ fn warnings(name: &Name, change: &v1::DefinitionChange) -> Vec<String> {
     change.warnings.iter().filter_map(|warning| name.kind.warning(warning)).collect()
 }
 
-fn warn_of_set(globals: &Globals, warnings: &[v1::Problem]) {
+pub(crate) fn warn_of_set(globals: &Globals, warnings: &[v1::Problem]) {
     term::warn(globals, &warnings.iter().map(|warning| format!("{}; {}", warning.message, warning.hint)).collect::<Vec<_>>());
 }

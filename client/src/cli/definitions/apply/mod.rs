@@ -48,6 +48,13 @@ pub(crate) struct Args {
     /// Delete the members of the set that are not in the files
     #[arg(long, requires = "set")]
     prune: bool,
+    /// Also prune this namespace, or `*` for all; may be repeated. By default, one that the files don't name is pruned only if it was
+    /// last applied together with one that they name
+    #[arg(long, requires = "prune", value_name = "NAME")]
+    prune_namespace: Vec<String>,
+    /// Keep removed workflows that have open runs, and apply the rest
+    #[arg(long, requires = "prune")]
+    keep_in_use: bool,
     /// Change nothing if more definitions than this would be deleted
     #[arg(long, requires = "prune", value_name = "NUMBER")]
     max_deletions: Option<usize>,
@@ -87,7 +94,13 @@ pub(crate) async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
     }
     let client = if resources.len() > QUICK_DEFINITIONS_MAX { client::connect_for_long_calls(globals)? } else { client::connect(globals)? };
     let client = args.reason.iter().fold(client, |client, reason| client.with_reason(reason));
-    let commit = v1::Commit { prune: args.prune, take_over: args.take_over, ..commit::of(&resources, args.set.as_deref(), globals) };
+    let commit = v1::Commit {
+        prune: args.prune,
+        prune_namespaces: args.prune_namespace.clone(),
+        keep_in_use: args.keep_in_use,
+        take_over: args.take_over,
+        ..commit::of(&resources, args.set.as_deref(), globals)
+    };
     match commit::plan(&client, &commit, false).await? {
         Some(plan) => commit::run(&client, (commit, plan), &resources, &args, globals).await,
         None => singly::run(&client, resources, &args, globals).await,

@@ -18,6 +18,9 @@ use crate::cli::{
 };
 
 pub(super) async fn run(client: &Client, mut resources: Vec<Resource>, args: &Args, globals: &Globals) -> Result<(), Failure> {
+    if args.keep_in_use {
+        term::remark(globals, "warning: --keep-in-use has no effect until the cluster has format 5");
+    }
     let mut changes = Vec::new();
     let mut failures = Vec::new();
     for resource in &mut resources {
@@ -37,7 +40,7 @@ pub(super) async fn run(client: &Client, mut resources: Vec<Resource>, args: &Ar
     let (denials, failures): (Vec<_>, Vec<_>) = failures.into_iter().partition(Failure::is_policy_denial);
     report_all(failures)?;
     let stale = if args.prune {
-        set::stale_in_lists(client, &resources, args.set.as_deref().unwrap_or_default(), globals).await?
+        set::stale_in_lists(client, &resources, args.set.as_deref().unwrap_or_default(), &args.prune_namespace, globals).await?
     } else {
         Vec::new()
     };

@@ -15,6 +15,7 @@ use quorus_node_service::{
     system::{in_use, policies},
 };
 use quorus_node_state::{
+    formats::Format,
     store::StoreError,
     system::{Commit, DefinitionKey, Draft, StoredDefinition, SystemAnswer, SystemCommand},
 };
@@ -22,19 +23,22 @@ use quorus_proto::v1::{self, DefinitionEffect as Effect, any_definition::Definit
 use quorus_spec::Library;
 use quorus_spec::{
     DEFAULT_NAMESPACE, Problem,
-    applying::{Definition, SET_LABEL},
+    applying::{Definition, SET_LABEL, pruning::ALL_NAMESPACES},
     text::plural,
 };
 use tonic::{Code, Status};
 
 use super::{
     part::{self, Checked},
+    pruning::Pruning,
     set::Set,
 };
 use crate::definitions::template_service;
 
 /// Maximum number of definitions in a commit.
 const DEFINITIONS_MAX: usize = 2_000;
+/// Maximum number of further namespaces that a commit prunes.
+const PRUNED_NAMESPACES_MAX: usize = 100;
 
 /// Why a commit is judged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,8 +110,10 @@ impl Judgement {
         let (judged_at, before) = (context.system.revision(), context.draft(&[])?);
         let set = if commit.set.is_empty() { None } else { Some(Set::new(&home, &commit.set, before.sets().map_err(broken)?)) };
         let named: BTreeSet<DefinitionKey> = definitions.iter().map(|(key, _)| key.clone()).collect();
-        let of_definitions = named.iter().filter(|key| !key.kind.is_shared).map(|key| key.namespace.as_str());
-        let namespaces: BTreeSet<&str> = of_definitions.chain(set.iter().flat_map(Set::namespaces)).collect();
+        let of_definitions: BTreeSet<&str> = named.iter().filter(|key| !key.kind.is_shared).map(|key| key.namespace.as_str()).collect();
+        let mut namespaces = of_definitions.clone();
+        namespaces.extend(set.iter().flat_map(Set::namespaces));
+        namespaces.extend(commit.prune_namespaces.iter().map(String::as_str).filter(|namespace| *namespace != ALL_NAMESPACES));
         let known = known(&before, &namespaces).map_err(broken)?;
         let namespaces = namespaces.into_iter().map(str::to_owned).collect();
         let mut judged = Self { commit: Commit { judged_at, namespaces, ..Commit::default() }, warnings: Vec::new(), entries: Vec::new() };
@@ -148,16 +154,15 @@ impl Judgement {
             let is_member = |(key, label): &(&DefinitionKey, &Option<String>)| {
                 label.as_ref().is_some_and(|label| set.other_owner(key, label).is_none())
             };
-            let others = known.iter().filter(is_member).map(|(key, _)| key).filter(|key| !named.contains(*key));
-            let (deleted, stay): (Vec<_>, Vec<_>) = others.partition(|key| commit.prune && part::permitted(key, "List").is_ok());
-            if commit.prune && !stay.is_empty() {
-                let message = format!("the set has {} that the commit lacks, and that you may not see", plural(stay.len(), "definition"));
-                judged
-                    .warnings
-                    .push(resource::wire(Problem::error("set", "not-pruned", message).with_hint("they are not deleted").as_warning()));
+            let lacking = known.iter().filter(is_member).map(|(key, _)| key).filter(|key| !named.contains(*key)).collect();
+            let mut pruning = Pruning::of(commit, set, &of_definitions, lacking);
+            if commit.keep_in_use {
+                pruning.keep_in_use(context, request_context, &before).await?;
             }
-            judged.commit.sets = set.changed(named.iter().chain(stay));
-            for key in deleted {
+            let recorded = (context.system.format() >= Format::V6).then_some(&of_definitions);
+            judged.commit.sets = set.changed(named.iter().chain(pruning.kept), recorded);
+            judged.warnings.extend(pruning.warnings);
+            for key in pruning.deleted {
                 let mut entry = Entry::new(key.clone(), Effect::Deleted);
                 let command = part::permitted(key, "Delete").and_then(|()| part::deletion(key, part::principal(key, claimed)));
                 pending.extend(entry.note(command)?.map(|command| (judged.entries.len(), command, None)));
@@ -294,6 +299,15 @@ fn definitions(commit: &v1::Commit, home: &str) -> Result<Vec<(DefinitionKey, De
     }
     if commit.set.len() > limits::NAME_CHARS_MAX || (commit.prune && commit.set.is_empty()) {
         return Err(invalid("set", format!("must have at most {} characters, and is required to prune", limits::NAME_CHARS_MAX)));
+    }
+    if !commit.prune && (commit.keep_in_use || !commit.prune_namespaces.is_empty()) {
+        return Err(invalid("prune", "is required for `prune_namespaces` and `keep_in_use`".to_owned()));
+    }
+    if commit.prune_namespaces.len() > PRUNED_NAMESPACES_MAX {
+        return Err(invalid("prune_namespaces", format!("must have at most {PRUNED_NAMESPACES_MAX} names; `{ALL_NAMESPACES}` means all")));
+    }
+    if let Some(position) = commit.prune_namespaces.iter().position(|name| name != ALL_NAMESPACES && !limits::is_name(name)) {
+        return Err(invalid(&format!("prune_namespaces[{position}]"), limits::NAME_RULE.to_owned()));
     }
     let (mut found, mut keys) = (Vec::new(), BTreeSet::new());
     for (position, any) in commit.definitions.iter().enumerate() {

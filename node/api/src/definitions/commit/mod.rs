@@ -1,7 +1,7 @@
 //! The service for commits: definitions of any kinds that are applied and deleted together, or not at all (ADR 0113).
 //!
 //! - `part` checks one definition as the service of its kind does, and makes its command.
-//! - `set` decides which set owns a definition, and what is pruned.
+//! - `set` decides which set owns a definition, and `pruning` what is deleted.
 //! - `judgement` applies the commands to a draft of group 0, and judges each definition in the result.
 //!
 //! Invariant: a plan and the real commit have the same judgement. Group 0 takes the commit only if the judged state is still
@@ -9,6 +9,7 @@
 
 mod judgement;
 mod part;
+mod pruning;
 mod set;
 
 use std::sync::Arc;
