@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorus_node_cluster::balance::Balancer;
-use quorus_node_workers::gateway::Gateway;
+use quorus_node_workers::gateway::{Gateway, Obstacle};
 use tokio_util::sync::CancellationToken;
 
 /// An election may make this node a leader again, and a worker may not have left. So both are asked to go
@@ -16,6 +16,7 @@ pub(crate) fn start(balancer: Balancer, boot_id: u128, gateway: Gateway, stop: C
     let follow = async move {
         loop {
             let drained = record.borrow_and_update().as_ref().is_some_and(|cluster| cluster.is_drained(balancer.me, boot_id));
+            gateway.set_obstacle(Obstacle::Drained, drained);
             if !drained {
                 if record.changed().await.is_err() {
                     break;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorus_node_api::{add_last_mark, server::Running};
 use quorus_node_cluster::balance::Balancer;
 use quorus_node_leader::{dispatch::Dispatcher, supervisor::NodeMessage};
-use quorus_node_workers::gateway::Gateway;
+use quorus_node_workers::gateway::{Gateway, Obstacle};
 use ractor::ActorRef;
 
 use super::{Error, error::newer_format, parts::Node, record, tasks::Leaders};
@@ -69,6 +69,7 @@ impl Node {
 async fn hand_over(balancer: &Balancer, dispatcher: &Dispatcher, gateway: &Gateway, root: ActorRef<NodeMessage>) {
     dispatcher.drain();
     balancer.give_all_away().await;
+    gateway.set_obstacle(Obstacle::Stopping, true);
     gateway.drain();
     let left = async {
         while !gateway.view().is_empty() {

@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use quorus_node_base::observe::{Check, names};
 use quorus_node_service::ServiceContext;
 use quorus_node_state::system::SYSTEM_GROUP;
+use quorus_node_workers::gateway::Obstacle;
 use quorus_raft::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -39,6 +40,7 @@ pub async fn follow(context: Arc<ServiceContext>, leaders: Check, network: Check
         if has_leader(&context) {
             led = Instant::now();
         }
+        context.gateway.set_obstacle(Obstacle::DiskHangs, disk_hangs(&context));
         let worse_off = worse_off(&context, &missed);
         let now = Instant::now();
         let is_due = |(first, last): (Instant, Instant)| now - first < SENT_AWAY_FOR || now - last >= SENT_AWAY_EVERY;
@@ -87,8 +89,12 @@ fn worse_off(context: &ServiceContext, missed: &BTreeSet<NodeId>) -> Option<Stri
         return (!groups.iter().any(|group| group.id() != SYSTEM_GROUP && group.status().voters.len() == 1))
             .then(|| NO_MAJORITY.to_owned());
     }
+    disk_hangs(context).then(|| "the disk of this node hangs, and that of another node does not".to_owned())
+}
+
+fn disk_hangs(context: &ServiceContext) -> bool {
     let disk = context.fitness.disk();
-    (disk.hangs && disk.is_unfit).then(|| "the disk of this node hangs, and that of another node does not".to_owned())
+    disk.hangs && disk.is_unfit
 }
 
 /// Acts on links that are broken.

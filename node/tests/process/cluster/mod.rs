@@ -3,6 +3,7 @@
 mod addresses;
 mod audit;
 mod basics;
+mod builtin_worker;
 mod confirmed;
 mod crashes;
 mod damaged;

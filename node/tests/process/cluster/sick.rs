@@ -6,7 +6,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 
 use crate::harness::*;
 
-async fn until_led_by_another(client: &Client, node: u64) -> v1::GetClusterStatusResponse {
+pub(super) async fn until_led_by_another(client: &Client, node: u64) -> v1::GetClusterStatusResponse {
     eventually("another node leads all shards", || async {
         let status = client.cluster_status().await.ok()?;
         status.shards[1..].iter().all(|shard| shard.healthy && shard.leader_node != node).then_some(status)
@@ -14,7 +14,7 @@ async fn until_led_by_another(client: &Client, node: u64) -> v1::GetClusterStatu
     .await
 }
 
-async fn until_problem(client: &Client, node: u64, words: &str) {
+pub(super) async fn until_problem(client: &Client, node: u64, words: &str) {
     eventually(words, || async {
         let nodes = client.cluster_status().await.ok()?.nodes;
         nodes.iter().find(|known| known.node_id == node)?.problems.iter().any(|problem| problem.contains(words)).then_some(())

@@ -1,10 +1,16 @@
 //! The built-in worker's session at its own node's gateway. It starts, stops and reports attempts
 //! as [`Leases`] decides, which has the rules for all workers.
 //!
-//! The session is in the node's own process, so it never breaks: there is one for the life of the
-//! process. If no leader answers, there is no other node to go to, and the worker asks again here.
+//! The session is in the node's own process, so it never breaks. If no leader answers, there is no other node to go to,
+//! and the worker asks again here. The worker has no session while its node is drained.
+//!
+//! Invariant: the worker takes tasks whenever its node has no [`Obstacle`].
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorus_lease::{Action, Leases, Moment, StopReason};
@@ -19,9 +25,9 @@ use super::{
     QUEUE, Services,
     attempt::{self, Attempt, AttemptHandle, Report, Stop},
 };
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, Obstacle};
 
-/// How long attempts may continue when the node is about to stop. After that, they are given back.
+/// How long attempts may continue when the node is drained or about to stop. After that, they are given back.
 const DRAIN_GRACE: Duration = Duration::from_secs(2);
 /// Number of heartbeats during one lease. Enough that a few may stay without an answer, for example
 /// while the leader has no quorum.
@@ -45,45 +51,58 @@ pub struct Arguments {
     pub stop: CancellationToken,
 }
 
-/// Starts the built-in worker. When the gateway drains its workers, it ends after all attempts are
-/// given back. With `stop` it ends at once.
+/// Starts the built-in worker. Only `stop` ends it.
 pub fn start(arguments: Arguments) {
-    tokio::spawn(run(arguments));
+    tokio::spawn(async move { arguments.stop.run_until_cancelled(run(&arguments)).await });
 }
 
-async fn run(arguments: Arguments) {
-    let Arguments { gateway, services, node_id, incarnation, concurrency, lease, stop } = arguments;
-    let register = v1::RegisterWorker {
+/// Dropping the future stops the attempts, because their handles are dropped with it.
+async fn run(arguments: &Arguments) {
+    let Arguments { gateway, services, node_id, incarnation, concurrency, lease, .. } = arguments;
+    let mut register = v1::RegisterWorker {
         name: format!("node-{node_id}/builtin"),
-        incarnation,
-        session: 1,
+        incarnation: incarnation.clone(),
         queues: vec![QUEUE.to_owned()],
-        capacity: concurrency,
+        capacity: *concurrency,
         ..Default::default()
     };
-    let (sender, mut responses) = unbounded_channel();
-    let session = gateway.open(register, sender);
-    let (mut worker, mut reports) = BuiltinWorker::new(services, lease);
-    while !worker.is_done() {
-        let tick = worker.next_tick();
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => break,
-            () = tokio::time::sleep_until(tick.unwrap_or_else(Instant::now)), if tick.is_some() => worker.tick(),
-            Some(report) = reports.recv() => worker.report(report),
-            response = responses.recv() => match response {
-                Some(Ok(v1::WorkResponse { message: Some(message) })) => worker.receive(message),
-                Some(_) => {}
-                None => break,
-            },
-        }
-        for message in worker.take_outbox() {
-            gateway.received(session, message);
+    let (mut worker, mut reports) = BuiltinWorker::new(services.clone(), *lease, *concurrency);
+    let mut obstacles = gateway.obstacles();
+    while obstacles.wait_for(BTreeSet::is_empty).await.is_ok() {
+        worker.follow(&BTreeSet::new());
+        register.session += 1;
+        let (sender, mut responses) = unbounded_channel();
+        let session = OpenSession { gateway, number: gateway.open(register.clone(), sender) };
+        while !worker.is_done() {
+            let tick = worker.next_tick();
+            tokio::select! {
+                biased;
+                Ok(()) = obstacles.changed() => worker.follow(&obstacles.borrow_and_update()),
+                () = tokio::time::sleep_until(tick.unwrap_or_else(Instant::now)), if tick.is_some() => worker.tick(),
+                Some(report) = reports.recv() => worker.report(report),
+                response = responses.recv() => match response {
+                    Some(Ok(v1::WorkResponse { message: Some(message) })) => worker.receive(message),
+                    Some(_) => {}
+                    None => return,
+                },
+            }
+            for message in worker.take_outbox() {
+                gateway.received(session.number, message);
+            }
         }
     }
-    // Dropping this stops the remaining attempts, because their handles are dropped with it.
-    drop(worker);
-    gateway.close(session);
+}
+
+/// Closes a session when it is dropped.
+struct OpenSession<'a> {
+    gateway: &'a Gateway,
+    number: u64,
+}
+
+impl Drop for OpenSession<'_> {
+    fn drop(&mut self) {
+        self.gateway.close(self.number);
+    }
 }
 
 /// The leases and attempts of the built-in worker. Collects the messages to the gateway.
@@ -95,18 +114,31 @@ struct BuiltinWorker {
     running: BTreeMap<Bytes, AttemptHandle>,
     reports: UnboundedSender<Report>,
     outbox: Vec<Message>,
+    concurrency: u32,
+    /// The slots that the worker offers now.
+    capacity: u32,
     draining: bool,
 }
 
 impl BuiltinWorker {
-    fn new(services: Arc<Services>, lease: Duration) -> (Self, UnboundedReceiver<Report>) {
+    fn new(services: Arc<Services>, lease: Duration, concurrency: u32) -> (Self, UnboundedReceiver<Report>) {
         // The channel needs no bound: an attempt sends one report at a time.
         let (reports, receiver) = unbounded_channel();
         let mut leases = Leases::default();
         // Ignore the returned actions: there are none, because the worker holds no lease yet.
         leases.registered(Moment::ZERO, lease, lease / BEATS_PER_LEASE);
         let running = BTreeMap::new();
-        let worker = Self { services, began: Instant::now(), leases, running, reports, outbox: Vec::new(), draining: false };
+        let worker = Self {
+            services,
+            began: Instant::now(),
+            leases,
+            running,
+            reports,
+            outbox: Vec::new(),
+            concurrency,
+            capacity: concurrency,
+            draining: false,
+        };
         (worker, receiver)
     }
 
@@ -150,11 +182,9 @@ impl BuiltinWorker {
                 Vec::new()
             }
             Message::Cancel(cancel) => self.leases.cancel(now, cancel),
-            Message::Drain(_) => {
-                self.drain();
-                Vec::new()
-            }
-            // The built-in worker registers once, at its start, and keeps within the size limits by
+            // This worker can't go to another node. It follows the obstacles instead.
+            Message::Drain(_) => Vec::new(),
+            // The built-in worker needs no answer to its registration, and keeps within the size limits by
             // itself. So these messages need no action.
             Message::Registered(_)
             | Message::Alive(_)
@@ -225,13 +255,17 @@ impl BuiltinWorker {
         }
     }
 
-    /// The node is about to stop: attempts may end by themselves until the grace period is over,
-    /// and are then given back.
-    fn drain(&mut self) {
-        if std::mem::replace(&mut self.draining, true) {
+    /// Offers slots only while there is no obstacle. If the worker has to leave, attempts may end by themselves until the
+    /// grace period is over, and are then given back.
+    fn follow(&mut self, obstacles: &BTreeSet<Obstacle>) {
+        let capacity = if obstacles.is_empty() { self.concurrency } else { 0 };
+        if std::mem::replace(&mut self.capacity, capacity) != capacity {
+            self.outbox.push(Message::Capacity(v1::SetCapacity { capacity }));
+        }
+        self.draining = obstacles.iter().any(|obstacle| *obstacle != Obstacle::DiskHangs);
+        if !self.draining {
             return;
         }
-        self.outbox.push(Message::Capacity(v1::SetCapacity { capacity: 0 }));
         let until = Instant::now() + DRAIN_GRACE;
         for handle in self.running.values() {
             handle.stop.send_if_modified(|stop| {

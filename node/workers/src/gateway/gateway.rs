@@ -18,7 +18,7 @@ use quorus_proto::{
 };
 use quorus_raft::Peers;
 use quorus_rules::Backoff;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -35,6 +35,17 @@ const RETURNS_WITHIN: Duration = Duration::from_millis(200);
 /// Pause between two signs of life to a worker that has asked for them.
 pub const ALIVE_EVERY: Duration = Duration::from_millis(400);
 
+/// Why the built-in worker of a node takes no tasks. Broken links are no reason: a leader that can't reach it sends it none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// The disk hangs, and that of another node does not. Attempts that have begun go on.
+    DiskHangs,
+    /// An operator has drained the node. Attempts are given back.
+    Drained,
+    /// The node is about to stop. Attempts are given back.
+    Stopping,
+}
+
 /// The gateway. Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway {
@@ -45,6 +56,7 @@ pub struct Gateway {
     system: SystemStore,
     /// Each token ends the open link to a node.
     links: Arc<Mutex<BTreeMap<u64, CancellationToken>>>,
+    obstacles: watch::Sender<BTreeSet<Obstacle>>,
 }
 
 impl Gateway {
@@ -59,8 +71,15 @@ impl Gateway {
         logs: StepLogs,
         stop: &CancellationToken,
     ) -> Self {
-        let gateway =
-            Self { node_id, registry: Arc::default(), logs, marks: system.marks().clone(), system: system.clone(), links: Arc::default() };
+        let gateway = Self {
+            node_id,
+            registry: Arc::default(),
+            logs,
+            marks: system.marks().clone(),
+            system: system.clone(),
+            links: Arc::default(),
+            obstacles: watch::Sender::default(),
+        };
         let (own, ended) = (gateway.clone(), stop.clone());
         tokio::spawn(async move { ended.run_until_cancelled(own.link_to_self(dispatcher)).await });
         let (linking, peers) = (gateway.clone(), peers.clone());
@@ -139,7 +158,16 @@ impl Gateway {
         }
     }
 
-    /// Asks every worker to connect to another node, because this one is about to stop, or can't serve them.
+    /// Says whether an obstacle for the built-in worker exists now.
+    pub fn set_obstacle(&self, obstacle: Obstacle, exists: bool) {
+        self.obstacles.send_if_modified(|all| if exists { all.insert(obstacle) } else { all.remove(&obstacle) });
+    }
+
+    pub(crate) fn obstacles(&self) -> watch::Receiver<BTreeSet<Obstacle>> {
+        self.obstacles.subscribe()
+    }
+
+    /// Asks every external worker to connect to another node, because this one is about to stop, or can't serve them.
     pub fn drain(&self) {
         self.registry.lock().drain();
     }

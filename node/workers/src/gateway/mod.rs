@@ -29,7 +29,7 @@ mod step_printer;
 mod validation;
 
 pub use flow::follow_flow;
-pub use gateway::{ALIVE_EVERY, Gateway};
+pub use gateway::{ALIVE_EVERY, Gateway, Obstacle};
 pub use oversized::ShortenOutcomes;
 pub use registry::{LeaderSender, SessionView, WorkerRegistry, WorkerSender};
 pub use session::WorkerSession;

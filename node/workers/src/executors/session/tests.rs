@@ -21,7 +21,7 @@ struct World {
 impl World {
     fn new(task_type: &str, request: &serde_json::Value) -> Self {
         let bench = Bench::new(task_type, request);
-        let (worker, reports) = BuiltinWorker::new(bench.services, LEASE);
+        let (worker, reports) = BuiltinWorker::new(bench.services, LEASE, 8);
         Self { worker, reports, task: bench.task }
     }
 
@@ -143,7 +143,7 @@ async fn a_call_waits_until_its_checkpoint_is_stored() {
 async fn a_drained_worker_gives_back_what_it_holds_and_takes_nothing() {
     let mut world = endless();
     world.start();
-    world.worker.receive(work_response::Message::Drain(v1::Drain {}));
+    world.worker.follow(&[Obstacle::Drained].into());
     let said = world.worker.take_outbox();
     assert_eq!(said, [Message::Capacity(v1::SetCapacity { capacity: 0 })]);
     let said = world.says().await;
@@ -152,6 +152,17 @@ async fn a_drained_worker_gives_back_what_it_holds_and_takes_nothing() {
     assert!(!world.worker.is_done());
     world.acknowledge_outcome();
     assert!(world.worker.is_done());
+}
+
+#[tokio::test]
+async fn while_the_disk_hangs_attempts_go_on_and_afterwards_new_ones_are_taken() {
+    let mut world = endless();
+    world.start();
+    world.worker.receive(work_response::Message::Drain(v1::Drain {}));
+    world.worker.follow(&[Obstacle::DiskHangs].into());
+    assert_eq!(*world.worker.running[&world.task.lease].stop.borrow(), None);
+    world.worker.follow(&BTreeSet::new());
+    assert_eq!(world.worker.take_outbox(), [0, 8].map(|capacity| Message::Capacity(v1::SetCapacity { capacity })));
 }
 
 #[tokio::test]
