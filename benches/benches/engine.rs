@@ -54,6 +54,7 @@ fn next(run: &Run, command: &Command) -> Option<Decision> {
         used_by_all: 0.0,
         behind: &ApprovalsBehind::new(),
         era: 0,
+        restores: 0,
         format: quorus_engine::FORMAT_NEWEST,
         last_lines: &|_, _| None,
         is_cost: &|_| false,

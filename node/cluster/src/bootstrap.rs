@@ -174,6 +174,7 @@ pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u
         nodes_awaited: 0,
         leader_regions: Vec::new(),
         era: 0,
+        restores: 0,
         held: None,
         timer_shifts: TimerShifts::default(),
         trust: TrustInfo::default(),

@@ -475,6 +475,8 @@ pub struct Context<'a> {
     pub behind: &'a ApprovalsBehind,
     /// The era of the cluster, which is a part of each [`crate::Token`].
     pub era: u32,
+    /// How often the cluster was restored or recovered, see [`RunInfo::restores`]. 0 before format 6.
+    pub restores: u32,
     /// The active format of stored data. A decision has nothing that a later format brought.
     pub format: u32,
     /// What the command of this attempt of a step wrote last. If the attempt times out, that becomes the details of its failure.

@@ -225,6 +225,8 @@ pub enum EventKind {
         step: StepId,
         /// When the step times out.
         step_deadline: Option<Timestamp>,
+        /// If not 0, a task is withheld until a person decides, and this is the [`crate::Context::restores`]. Since format 6.
+        restores: u32,
     },
     /// A signal arrived. Its key is its name with the sequence number of this event.
     SignalReceived {

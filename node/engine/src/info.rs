@@ -49,6 +49,9 @@ pub struct RunInfo {
     pub expected_by: Option<Timestamp>,
     /// True for a dry run, which executes only steps that change nothing. Since format 4.
     pub dry_run: bool,
+    /// How often the cluster had been restored or recovered when the run, or its first ancestor, was started. If that has happened
+    /// again since, steps may have been executed without a record. Since format 6.
+    pub restores: u32,
 }
 
 impl RunInfo {

@@ -106,6 +106,10 @@ pub mod failure_type {
     pub const RUN_TIMEOUT: &str = "QuorusRunTimeout";
     /// The worker of the attempt was lost.
     pub const ABANDONED: &str = "QuorusAbandoned";
+    /// The worker of a task with `on_crash: fail` was lost, or gave the task back.
+    pub const INTERRUPTED: &str = "QuorusInterrupted";
+    /// The node that executed an `http` step with `on_crash: fail` was lost.
+    pub const HTTP_INTERRUPTED: &str = "QuorusHttpInterrupted";
     /// Workers were lost or gave the task back too often.
     pub const PREEMPTION_LIMIT: &str = "QuorusPreemptionLimit";
     /// A dry run needs a value that only a real run has. It does not fail because of that.

@@ -108,7 +108,7 @@ pub enum StepStatus {
     Cancelled,
     /// The steps, the items or the child run of the step are executed.
     Running,
-    /// The step waits for a signal or an approval.
+    /// The step waits for a signal or an approval, or its task is withheld after a restore.
     Awaiting,
 }
 
@@ -370,6 +370,8 @@ pub struct StepState {
     pub pool: u32,
     /// Preemptions that happened in earlier pools. They don't count against the current pool.
     pub pool_preemptions: u32,
+    /// The [`crate::Context::restores`] when the task was last withheld; 0 if it never was. Since format 6.
+    pub restores: u32,
     /// Usage of the step's attempts. Boxed because most steps report none.
     pub usage: Option<Box<StepUsage>>,
     /// Set once a durable function has recorded a call or was suspended. Kept after the end of the step. Since format 5.

@@ -193,6 +193,7 @@ impl<'t> World<'t> {
             used_by_all,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            restores: 0,
             format: quorus_engine::FORMAT_NEWEST,
             last_lines: &|_, _| None,
             is_cost: &|_| false,

@@ -75,7 +75,7 @@ impl<'d> Decider<'_, 'd, '_> {
                 self.skip_in_dry_run(instance, Some(json!({"kind": "approval", "with": with})));
             }
             PlannedKind::Signal(signal) => self.await_signal(instance, signal, step_deadline),
-            PlannedKind::Approval(_) => self.push(EventKind::StepAwaiting { step: instance.id.clone(), step_deadline }),
+            PlannedKind::Approval(_) => self.push(EventKind::StepAwaiting { step: instance.id.clone(), step_deadline, restores: 0 }),
             PlannedKind::Group(_) | PlannedKind::ForEach(_) | PlannedKind::Repeat(_) => self.start_scope(instance),
             PlannedKind::Workflow(child) => self.request_child(instance, child),
             PlannedKind::Fail(fail) => {

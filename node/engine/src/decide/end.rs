@@ -22,6 +22,8 @@ impl End {
 
 impl<'d> Decider<'_, 'd, '_> {
     pub(super) fn end(&mut self, instance: &Instance<'d>, end: End) {
+        // A task that may have run ends in doubt.
+        self.withholds(instance);
         let undo = self.may_need_undoing(instance, end.status);
         let keeps_items = instance.has_items() && self.draft.current(instance).is_some_and(|state| state.input.is_some());
         let End { status, output, failure, skip, handled } = end;

@@ -117,6 +117,12 @@ impl<'d> Decider<'_, 'd, '_> {
     /// Ends a step that exceeded its timeout, without a retry. An executing attempt loses its
     /// lease.
     fn time_out(&mut self, instance: &Instance<'d>, state: &StepState) {
+        if state.status == StepStatus::Leased && self.may_have_run(instance) {
+            return self.end_attempt(instance, Outcome::Abandoned("the cluster was restored or recovered".to_owned()));
+        }
+        if self.withholds(instance) {
+            return;
+        }
         let failure = reserved(failure_type::STEP_TIMEOUT, self.took_too_long("step", self.step_timeout(instance)));
         let failure = Failure { non_retryable: true, ..failure };
         match state.status {

@@ -12,6 +12,9 @@ pub(super) fn limit_exceeded(decider: &mut Decider<'_, '_, '_>, step: &StepId, l
         return Err(Rejection::NotQueued(step.clone()));
     }
     decider.not_paused()?;
+    if decider.withholds(&instance) {
+        return Ok(());
+    }
     let failure = reserved(failure_type::LIMIT_EXCEEDED, format!("the limit `{limit}` has no room"));
     decider.fail_step(&instance, Failure { non_retryable: true, nothing_done: true, ..failure });
     decider.settle();

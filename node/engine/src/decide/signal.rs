@@ -60,7 +60,7 @@ impl<'d> Decider<'_, 'd, '_> {
 
     /// Lets a step take the first stored signal that matches, or wait for the next one.
     pub(super) fn await_signal(&mut self, instance: &Instance<'d>, signal: &PlannedSignal, step_deadline: Option<Timestamp>) {
-        self.push(EventKind::StepAwaiting { step: instance.id.clone(), step_deadline });
+        self.push(EventKind::StepAwaiting { step: instance.id.clone(), step_deadline, restores: 0 });
         if !signal.buffered {
             return;
         }

@@ -55,6 +55,8 @@ pub struct TaskDefinition {
     pub slots: Option<u32>,
     /// The workflows that a durable function may start as child runs.
     pub children: Vec<String>,
+    /// True for `on_crash: fail`.
+    pub fail_on_crash: bool,
 }
 
 /// A worker pool: one of the queues in which a task is tried.

@@ -118,11 +118,15 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             let head = state.head()?;
             head.steps_ended = head.steps_ended.saturating_sub(u32::from(was_final && step.is_plain()));
         }
-        EventKind::StepAwaiting { step, step_deadline } => {
+        EventKind::StepAwaiting { step, step_deadline, restores } => {
             let state = state.step(step)?;
             step::ready(state, event.time, &None, *step_deadline);
             state.status = StepStatus::Awaiting;
             state.due = None;
+            if *restores > 0 {
+                (state.restores, state.in_doubt) = (*restores, true);
+                (state.step_deadline, state.schedule_deadline) = (None, None);
+            }
         }
         EventKind::SignalReceived { name, id, payload, principal } => {
             head.signals_unread += 1;

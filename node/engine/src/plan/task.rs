@@ -40,6 +40,8 @@ pub struct PlannedTask {
     pub slots: u32,
     /// The workflows that a durable function may start as child runs.
     pub children: Vec<String>,
+    /// True for `on_crash: fail`.
+    pub fail_on_crash: bool,
     /// Set if nodes execute the task themselves.
     pub builtin: Option<BuiltIn>,
     /// True for gates, and for requests such as GET. They leave nothing that could be undone.

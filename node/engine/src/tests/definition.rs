@@ -57,7 +57,11 @@ fn step(args: &Args) -> StepDefinition {
             Box::new(CompensationDefinition {
                 with: args.get("undo_with").map(json),
                 condition: args.get("undo_if").map(plain),
-                kind: Some(Kind::Task(TaskDefinition { task_type: task_type.to_owned(), ..TaskDefinition::default() })),
+                kind: Some(Kind::Task(TaskDefinition {
+                    task_type: task_type.to_owned(),
+                    fail_on_crash: args.flag("undo_once"),
+                    ..TaskDefinition::default()
+                })),
                 retry: retry(args, "undo_"),
                 ..CompensationDefinition::default()
             })
@@ -101,6 +105,7 @@ fn kind(word: &str, args: &Args) -> Kind {
         "task" => Kind::Task(TaskDefinition {
             task_type: args.get("type").unwrap_or("work").to_owned(),
             queue: text("queue"),
+            fail_on_crash: args.flag("once"),
             priority: args.get("priority").map_or(0, |text| text.parse().unwrap()),
             slots: args.get("slots").map(|text| text.parse().unwrap()),
             children: args.get("children").map(str::to_owned).into_iter().collect(),
@@ -124,7 +129,7 @@ fn kind(word: &str, args: &Args) -> Kind {
             required: number("required"),
             exclude_starter: args.flag("exclude_starter"),
         }),
-        "http" => Kind::Http(HttpDefinition { url: text("url"), ..HttpDefinition::default() }),
+        "http" => Kind::Http(HttpDefinition { url: text("url"), fail_on_crash: args.flag("once"), ..HttpDefinition::default() }),
         "gate" => Kind::Gate(gate(args.get("condition").unwrap_or("value < 1"))),
         "group" => Kind::Group(GroupDefinition {
             steps: Vec::new(),

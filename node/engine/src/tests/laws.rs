@@ -80,7 +80,12 @@ fn wakers(run: &Run) {
             StepStatus::Waiting | StepStatus::BackingOff => assert!(state.due.is_some(), "{id}"),
             StepStatus::Awaiting => {
                 let receives = state.suspension().is_some_and(|wait| !wait.signals.is_empty());
-                assert!(receives || matches!(run.planned(id).unwrap().kind, PlannedKind::Signal(_) | PlannedKind::Approval(_)), "{id}");
+                assert!(
+                    receives
+                        || state.restores > 0
+                        || matches!(run.planned(id).unwrap().kind, PlannedKind::Signal(_) | PlannedKind::Approval(_)),
+                    "{id}"
+                );
             }
             StepStatus::Running if state.child.is_some() => {
                 let child = state.child.as_ref().unwrap();

@@ -73,7 +73,8 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
             format!("{step} begins anew as generation {generation} of {epoch}{doubt}{}", if *keeps_child { ", with its child" } else { "" })
         }
         EventKind::ScopeReopened { step, step_deadline } => format!("{step} goes on{}", at("ended by", *step_deadline)),
-        EventKind::StepAwaiting { step, step_deadline } => format!("{step} awaiting{}", at("ended by", *step_deadline)),
+        EventKind::StepAwaiting { step, restores: 1.., .. } => format!("{step} withheld"),
+        EventKind::StepAwaiting { step, step_deadline, .. } => format!("{step} awaiting{}", at("ended by", *step_deadline)),
         EventKind::SignalReceived { name, id, payload, principal } => {
             format!("signal {name} {id} from {}{}", principal.subject, value("with", payload.as_ref()))
         }

@@ -92,10 +92,17 @@ impl Effects<'_> {
                         None => {}
                     }
                 }
+                EventKind::StepAwaiting { step, restores: 1.., .. } => {
+                    self.dispatcher.dequeued(uid, step);
+                    self.dispatcher.attempt_ended(uid, step, PermitEnd::Unused);
+                    if self.run.step_status(step) == StepStatus::Awaiting {
+                        tracing::warn!(run = %self.key, %step, "a step waits for a person: it may have been executed before the restore or recovery");
+                    }
+                }
                 EventKind::ScopeRetried { step, retry_at, .. } => self.arm(uid, Some(step), TimerKind::Due, Some(*retry_at)),
                 EventKind::ScopeStarted { step, step_deadline, .. }
                 | EventKind::ScopeReopened { step, step_deadline }
-                | EventKind::StepAwaiting { step, step_deadline }
+                | EventKind::StepAwaiting { step, step_deadline, .. }
                 | EventKind::ChildRequested { step, step_deadline, .. } => {
                     self.arm(uid, Some(step), TimerKind::StepTimeout, *step_deadline)
                 }

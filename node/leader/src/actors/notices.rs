@@ -259,7 +259,7 @@ mod tests {
     }
 
     fn asks() -> EventKind {
-        EventKind::StepAwaiting { step: "ask".into(), step_deadline: None }
+        EventKind::StepAwaiting { step: "ask".into(), step_deadline: None, restores: 0 }
     }
 
     fn ended(status: RunStatus) -> EventKind {

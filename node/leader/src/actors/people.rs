@@ -49,6 +49,7 @@ pub(super) fn check_distinct(
             used_by_all: 0.0,
             behind,
             era: 0,
+            restores: 0,
             format: system.format().number(),
             last_lines: &|_, _| None,
             is_cost: &|_| false,

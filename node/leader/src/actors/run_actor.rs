@@ -256,7 +256,13 @@ impl RunState {
             }
             Ask::Redeliver { step, token, session } => {
                 let Some(uid) = current else { return Ok(Err(Rejection::UnknownRun.into())) };
-                turn.redeliveries.push((step.clone(), *token, *session));
+                // After a recovery, the worker may have ended this attempt long ago, and have forgotten its lease.
+                let restores = self.with.context.system.restores();
+                let may_have_run =
+                    |run: &Run| run.planned(step).is_some_and(|planned| planned.may_have_run(run.info(), run.step(step), restores));
+                if !self.run.as_ref().is_some_and(may_have_run) {
+                    turn.redeliveries.push((step.clone(), *token, *session));
+                }
                 Ok(Ok(Answer { uid, existing: false }))
             }
         }
@@ -297,6 +303,7 @@ impl RunState {
             used_by_all,
             behind: &behind,
             era: context.system.era(),
+            restores: context.system.restores(),
             format: context.system.format().number(),
             last_lines: &|step, attempt| context.dispatcher.last_lines(run.info().uid, step, attempt),
             is_cost: &|unit| context.dispatcher.is_cost(unit),

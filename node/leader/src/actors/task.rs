@@ -56,6 +56,7 @@ pub(crate) fn task(
         // A restarted step may still be in doubt because of its earlier generation. Its idempotency key is new, so
         // the worker is only warned if an earlier attempt had this key.
         in_doubt: state.in_doubt && state.failures + state.preemptions > 0,
+        fails_on_crash: task.fail_on_crash,
         has_compensation: planned.compensation.is_some(),
         // The caller adds what comes from the history.
         ..v1::Task::default()

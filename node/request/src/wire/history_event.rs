@@ -125,7 +125,10 @@ fn step_event_into(wire: &mut v1::HistoryEvent, kind: &EventKind) {
             of_step(wire, EventType::ScopeReopened, step);
             wire.step_status = v1::StepStatus::Running.into();
         }
-        EventKind::StepAwaiting { step, step_deadline } => {
+        EventKind::StepAwaiting { step, step_deadline, restores } => {
+            if *restores > 0 {
+                wire.reason = "it may have been executed before the restore or recovery".to_owned();
+            }
             of_step(wire, EventType::StepAwaiting, step);
             wire.due_at = step_deadline.map(time);
             wire.step_status = v1::StepStatus::Awaiting.into();

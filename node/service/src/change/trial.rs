@@ -40,6 +40,7 @@ impl<'c> Trial<'c> {
             used_by_all: 0.0,
             behind: &self.behind,
             era: 0,
+            restores: system.restores(),
             format: system.format().number(),
             last_lines: &|_, _| None,
             is_cost: &|_| false,

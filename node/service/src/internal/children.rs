@@ -401,6 +401,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         root_principal: child.root_principal.clone().map(|root| principal(context, Some(root))),
         ancestry,
         dry_run: child.dry_run,
+        restores: child.restores,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, None, allowed),
     };

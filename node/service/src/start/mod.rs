@@ -174,6 +174,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         root_principal: None,
         ancestry: None,
         dry_run: start.dry_run,
+        restores: context.system.restores(),
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, start.expected_by, allowed),
     };

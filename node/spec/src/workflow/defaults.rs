@@ -98,6 +98,11 @@ impl Copier<'_> {
             Some(step::Kind::Repeat(repeat)) => return self.steps(&format!("{path}.repeat.steps"), &mut repeat.steps),
             _ => return,
         }
+        match &mut step.kind {
+            Some(step::Kind::Task(task)) if !step.read_only => self.on_crash(path, "task.on_crash", &mut task.on_crash),
+            Some(step::Kind::Http(http)) if !step.read_only => self.on_crash(path, "http.on_crash", &mut http.on_crash),
+            _ => {}
+        }
         inherit!(self, path, step: retry, attempt_timeout, schedule_timeout);
         if step.timeout_expression.is_empty() {
             inherit!(self, path, step: timeout);
@@ -111,14 +116,25 @@ impl Copier<'_> {
         match &mut undo.kind {
             Some(compensation::Kind::Task(task)) => {
                 self.task(path, task, &mut undo.with);
+                self.on_crash(path, "task.on_crash", &mut task.on_crash);
                 inherit!(self, path, undo: heartbeat_timeout);
             }
-            Some(compensation::Kind::Http(http)) => self.http(path, http),
+            Some(compensation::Kind::Http(http)) => {
+                self.http(path, http);
+                self.on_crash(path, "http.on_crash", &mut http.on_crash);
+            }
             Some(compensation::Kind::Emit(emit)) => self.emit(path, emit),
             Some(compensation::Kind::Gate(gate)) => return self.gate(&format!("{path}.gate"), gate),
             None => return,
         }
         inherit!(self, path, undo: retry, timeout, attempt_timeout, schedule_timeout);
+    }
+
+    fn on_crash(&mut self, path: &str, field: &str, own: &mut i32) {
+        if *own == 0 && self.defaults.on_crash != 0 {
+            *own = self.defaults.on_crash;
+            self.note(path, field, "on_crash");
+        }
     }
 
     fn has_room(&mut self) -> bool {
@@ -148,6 +164,10 @@ impl Copier<'_> {
             if task.children.is_empty() && !default.children.is_empty() {
                 task.children.clone_from(&default.children);
                 fields.push("task.children".to_owned());
+            }
+            if task.on_crash == 0 && default.on_crash != 0 {
+                task.on_crash = default.on_crash;
+                fields.push("task.on_crash".to_owned());
             }
             for (name, value) in &default.selectors {
                 if !task.selectors.contains_key(name) {

@@ -215,6 +215,7 @@ pub(crate) fn run_info() -> impl Strategy<Value = RunInfo> {
                 version,
                 digest,
                 dry_run: uid.is_multiple_of(2),
+                restores: steps_total / 2,
                 input,
                 labels,
                 principal,
@@ -366,6 +367,7 @@ pub(crate) fn step_state() -> impl Strategy<Value = StepState> {
                 no_return,
                 pool,
                 pool_preemptions,
+                restores: pool / 2,
                 usage: usage.map(Box::new),
                 journal: journal.map(Box::new),
             },
@@ -399,7 +401,9 @@ fn scope_events() -> Vec<BoxedStrategy<EventKind>> {
             })
             .boxed(),
         (step_id(), deadline()).prop_map(|(step, step_deadline)| EventKind::ScopeReopened { step, step_deadline }).boxed(),
-        (step_id(), deadline()).prop_map(|(step, step_deadline)| EventKind::StepAwaiting { step, step_deadline }).boxed(),
+        (step_id(), deadline(), any::<u32>())
+            .prop_map(|(step, step_deadline, restores)| EventKind::StepAwaiting { step, step_deadline, restores })
+            .boxed(),
         (text(), text(), option::of(payload()), principal())
             .prop_map(|(name, id, payload, principal)| EventKind::SignalReceived { name, id, payload, principal })
             .boxed(),

@@ -261,7 +261,8 @@ fn later_events() -> Vec<(&'static str, EventKind)> {
         ("step_reopened_v2", EventKind::StepReopened { step: step(), generation: 2, epoch: 1, in_doubt: true, keeps_child: false }),
         ("scope_reopened_v1", EventKind::ScopeReopened { step: "canary".into(), step_deadline: None }),
         ("scope_reopened_v2", EventKind::ScopeReopened { step: "canary".into(), step_deadline: Some(Timestamp(1_700_000_090_000)) }),
-        ("step_awaiting_v1", EventKind::StepAwaiting { step: "sign_off".into(), step_deadline: Some(Timestamp(7_000)) }),
+        ("step_withheld_v1", EventKind::StepAwaiting { step: "pay".into(), step_deadline: None, restores: 2 }),
+        ("step_awaiting_v1", EventKind::StepAwaiting { step: "sign_off".into(), step_deadline: Some(Timestamp(7_000)), restores: 0 }),
         (
             "signal_received_v1",
             EventKind::SignalReceived { name: "go".into(), id: "s1".into(), payload: Some(payload()), principal: principal() },

@@ -53,6 +53,7 @@ pub fn info_from_proto(proto: log::RunInfo) -> Result<RunInfo, CodecError> {
         pinned: proto.pinned,
         expected_by: proto.expected_by_ms.map(Timestamp),
         dry_run: proto.dry_run,
+        restores: proto.restores,
     })
 }
 
@@ -79,6 +80,7 @@ fn without_input(info: &RunInfo) -> log::RunInfo {
         pinned: info.pinned.clone(),
         expected_by_ms: info.expected_by.map(|time| time.0),
         dry_run: info.dry_run,
+        restores: info.restores,
     }
 }
 

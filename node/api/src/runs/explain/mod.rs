@@ -21,7 +21,7 @@ use quorus_node_service::{ServiceContext, captions, compare_run, possible_repair
 use quorus_node_state::{store::LoadedRun, system::FlowState};
 use quorus_proto::v1;
 use quorus_raft::GroupId;
-use quorus_spec::text::{plural, shell_word};
+use quorus_spec::text::{namespace_option, plural, shell_word};
 use tonic::Status;
 
 use super::{awaited_limits, measured};
@@ -161,6 +161,9 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
         _ if run.head.spent.is_some() && quorus_engine::goes_forward(plan, id) => "the budget is used up; then ",
         _ => "",
     };
+    if step.is_withheld(&run.info, state, service.system.restores()) {
+        return (withheld(run, id), state.ready_at);
+    }
     if let Some(wait) = state.suspension() {
         return (suspended(plan, run, id, state, wait, held), wait.entry.started_at);
     }
@@ -202,6 +205,16 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
             (String::new(), state.ready_at)
         }
     }
+}
+
+/// What a person has to do about a task that is withheld.
+fn withheld(run: &LoadedRun, id: &StepId) -> String {
+    let (place, run_id, step) = (namespace_option(&run.info.namespace), shell_word(&run.info.run_id), shell_word(id.as_str()));
+    format!(
+        "a person: it has `on_crash: fail`, and may have been executed before the restore or recovery. \
+         If it had its effect: `quorus runs skip {run_id} {step} --reason TEXT{place}`. \
+         If not: `quorus runs restart {run_id} --from {step}{place}`"
+    )
 }
 
 /// What a suspended function waits for. `held` says what holds up the run.

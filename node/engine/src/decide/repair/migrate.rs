@@ -53,6 +53,8 @@ impl Decider<'_, '_, '_> {
             if status == StepStatus::Pending {
                 continue;
             }
+            // A withheld task has its input already.
+            let status = if self.is_withheld(&instance) { StepStatus::Queued } else { status };
             let before = instance.step;
             let difference = match to.step(&before.id) {
                 None => Some(format!("step {id} was started, and is missing")),

@@ -3,6 +3,8 @@
 //! For a step inside of a container, the steps after the container are undone first, then those
 //! after the step inside of the container. The other steps in the container keep their results, and
 //! the container continues.
+//!
+//! A task that is withheld after a restore is only executed. Nothing is undone for it.
 
 use super::super::Decider;
 use super::Justification;
@@ -10,6 +12,12 @@ use crate::run::{Instance, States, downstream, entry_at};
 use crate::{Phase, PlannedKind, Rejection, Repair, Role, StepId};
 
 pub(in super::super) fn restart_from(decider: &mut Decider<'_, '_, '_>, step: &StepId, why: Justification<'_>) -> Result<(), Rejection> {
+    if let Some(withheld) = decider.instance(step).ok().filter(|instance| decider.is_withheld(instance)) {
+        decider.repaired(Repair::Retry, Some(step.clone()), why, false);
+        decider.execute_withheld(&withheld);
+        decider.settle();
+        return Ok(());
+    }
     let head = decider.draft.head();
     if !head.status.is_final() && !decider.is_held() {
         return Err(Rejection::RunActive(head.status));

@@ -10,7 +10,7 @@
 //! | cancelled | no |
 //!
 //! `fold` decides whether the outcome leaves the step in doubt. A step that was asked to stop is
-//! not retried.
+//! not retried. [`super::once`] has the rules of `on_crash: fail`.
 
 use super::{backoff, schedule::GenerationStart};
 use crate::{
@@ -52,7 +52,7 @@ impl<'d> Decider<'_, 'd, '_> {
         // many workers gave it back, nobody knows what they left behind. And a node that shuts down
         // during an HTTP or emit call does not know the result of that call.
         let is_call = matches!(task.builtin, Some(BuiltIn::Http | BuiltIn::Emit));
-        let in_doubt = matches!(outcome, Outcome::Released(_)) && (is_call || matches!(next, Next::Fail(_)));
+        let in_doubt = matches!(outcome, Outcome::Released(_)) && (is_call || task.fail_on_crash || matches!(next, Next::Fail(_)));
         self.push(EventKind::AttemptEnded { step: instance.id.clone(), attempt, outcome, retry_at, in_doubt });
         let after = self.draft.current(instance);
         if lifts && after.is_some_and(|after| after.no_return && !after.in_doubt && after.preemptions == 0 && after.journal.is_none()) {
@@ -74,6 +74,14 @@ impl<'d> Decider<'_, 'd, '_> {
 
     fn next(&self, instance: &Instance<'d>, task: &PlannedTask, state: &StepState, outcome: &Outcome) -> Next {
         let stopping = state.cancel_deadline.is_some();
+        let is_unknown = matches!(outcome, Outcome::Abandoned(_) | Outcome::Released(_) | Outcome::TimedOut(_));
+        if is_unknown && !stopping && self.may_have_run(instance) {
+            // The task is withheld when it is scheduled.
+            return Next::Retry(Millis(0));
+        }
+        if let Some(failure) = super::once::final_failure(task, state, outcome).filter(|_| !stopping) {
+            return Next::Fail(failure);
+        }
         match outcome {
             // A success counts even if the attempt was asked to stop: the work is done.
             Outcome::Succeeded(output) => Next::Succeed(output.clone()),

@@ -6,6 +6,7 @@ pub(super) mod checkpoint;
 pub(super) mod complete;
 pub(super) mod journal;
 pub(super) mod lease;
+mod once;
 mod policies;
 pub(super) mod schedule;
 pub(super) mod schedule_timeout;

@@ -23,7 +23,7 @@ impl<'d> Decider<'_, 'd, '_> {
         self.leave_late_pools(instance, task, step_deadline);
         let queue = self.queue(instance, task);
         let spent = self.spent(instance);
-        let waits = self.draft.head().paused_by.is_some() || self.is_held_back(instance) || spent.is_some();
+        let waits = self.draft.head().paused_by.is_some() || self.is_held_back(instance) || spent.is_some() || self.may_have_run(instance);
         // Only the queue knows which workers read journals.
         let has_journal = self.draft.current(instance).is_some_and(|state| state.journal.is_some());
         let worker = if waits || has_journal { None } else { self.context.credits.take(queue, instance.step, task, self.draft.run.info()) };
@@ -38,12 +38,16 @@ impl<'d> Decider<'_, 'd, '_> {
                 step_deadline: first.step_deadline,
             }),
         }
+        self.withholds(instance);
         if let Some(spent) = spent {
             self.hold_for_budget(spent);
         }
     }
 
     pub(in crate::decide) fn lease(&mut self, instance: &Instance<'d>, task: &PlannedTask, worker: WorkerId, first: GenerationStart) {
+        if self.withholds(instance) {
+            return;
+        }
         let queue = self.queue(instance, task);
         let attempt = self.draft.current(instance).map_or(0, |state| state.attempt) + 1;
         let token = Token::new(self.context.era, self.draft.head().seq + 1);

@@ -27,6 +27,9 @@ pub(in crate::decide) fn schedule_timeout(decider: &mut Decider<'_, '_, '_>, ste
 
 impl<'d> Decider<'_, 'd, '_> {
     pub(in crate::decide) fn not_taken(&mut self, instance: &Instance<'d>) {
+        if self.withholds(instance) {
+            return;
+        }
         let Some((state, task)) = self.draft.current(instance).zip(instance.step.kind.task()) else { return };
         let pool = state.pool + 1;
         if (pool as usize) < task.pools.len() {

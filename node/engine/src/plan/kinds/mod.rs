@@ -55,6 +55,7 @@ impl Compiler<'_> {
                 let with = self.http(at, http);
                 Some(PlannedKind::Task(Box::new(PlannedTask {
                     only_reads: http::only_reads(http),
+                    fail_on_crash: http.fail_on_crash,
                     ..self.builtin(BuiltIn::Http, with, around)
                 })))
             }
@@ -97,6 +98,7 @@ impl Compiler<'_> {
             pools: Vec::<PlannedPool>::new(),
             slots: 1,
             children: Vec::new(),
+            fail_on_crash: false,
             starts: String::new(),
             builtin: Some(builtin),
             only_reads: builtin == BuiltIn::Gate,

@@ -53,6 +53,7 @@ impl Compiler<'_> {
             pools,
             slots: task.slots.unwrap_or(1),
             children: task.children.clone(),
+            fail_on_crash: task.fail_on_crash,
             starts: String::new(),
             builtin: None,
             only_reads: false,

@@ -81,6 +81,7 @@ fn lifecycle(event: &HistoryEvent, because: impl Fn(String) -> String, why: Stri
         EventType::ScopeRetried => format!("is tried again{}", because(why)),
         EventType::StepReopened => format!("begins again, generation {}", event.generation),
         EventType::ScopeReopened => "continues".to_owned(),
+        EventType::StepAwaiting if !event.reason.is_empty() => format!("waits for a person: {}", event.reason),
         EventType::StepAwaiting => format!("waits for a signal or for people{until}"),
         EventType::SignalReceived => format!("signal {} arrived{by}", event.signal),
         EventType::SignalConsumed => format!("took the signal {}", event.signal),

@@ -69,6 +69,7 @@ impl Compiler {
             selectors: task.selectors.clone(),
             slots: task.slots,
             children: task.children.clone(),
+            fail_on_crash: matches!(self.choice(&format!("{path}.on_crash"), task.on_crash), v1::OnCrash::Fail),
         }
     }
 

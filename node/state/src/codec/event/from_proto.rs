@@ -111,9 +111,11 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
         Kind::ScopeReopened(event) => {
             EventKind::ScopeReopened { step: step(event.step), step_deadline: event.step_deadline_ms.map(Timestamp) }
         }
-        Kind::StepAwaiting(event) => {
-            EventKind::StepAwaiting { step: step(event.step), step_deadline: event.step_deadline_ms.map(Timestamp) }
-        }
+        Kind::StepAwaiting(event) => EventKind::StepAwaiting {
+            step: step(event.step),
+            step_deadline: event.step_deadline_ms.map(Timestamp),
+            restores: event.restores,
+        },
         Kind::SignalReceived(event) => EventKind::SignalReceived {
             name: event.name,
             id: event.id,

@@ -110,8 +110,8 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::ScopeReopened { step, step_deadline } => {
             Kind::ScopeReopened(log::ScopeReopened { step: text(step), step_deadline_ms: millis(step_deadline) })
         }
-        EventKind::StepAwaiting { step, step_deadline } => {
-            Kind::StepAwaiting(log::StepAwaiting { step: text(step), step_deadline_ms: millis(step_deadline) })
+        EventKind::StepAwaiting { step, step_deadline, restores } => {
+            Kind::StepAwaiting(log::StepAwaiting { step: text(step), step_deadline_ms: millis(step_deadline), restores: *restores })
         }
         EventKind::SignalReceived { name, id, payload, principal } => Kind::SignalReceived(log::SignalReceived {
             name: name.clone(),

@@ -202,7 +202,7 @@ fn runs_that_wait_take_no_memory_from_those_at_work() {
     shard.apply(&[epoch(), record(vec![start(0, 2)])]);
     for uid in 1..=5_000 {
         let mut waits = start(uid, 0);
-        let awaiting = EventKind::StepAwaiting { step: step(0), step_deadline: None };
+        let awaiting = EventKind::StepAwaiting { step: step(0), step_deadline: None, restores: 0 };
         waits.events.push(encode_event(&Event { time: Timestamp(5), kind: awaiting }));
         shard.apply(&[record(vec![waits])]);
     }

@@ -241,6 +241,7 @@ impl World {
             used_by_all: 0.0,
             behind: &ApprovalsBehind::new(),
             era: 0,
+            restores: 0,
             format: self.format.number(),
             last_lines: &|_, _| None,
             is_cost: &|_| false,

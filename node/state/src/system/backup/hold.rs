@@ -33,6 +33,11 @@ impl SystemStore {
         self.cluster().map_or(0, |cluster| cluster.era)
     }
 
+    /// See [`ClusterInfo::restores`].
+    pub fn restores(&self) -> u32 {
+        self.cluster().map_or(0, |cluster| cluster.restores)
+    }
+
     /// Since when the cluster is held, and why; `None` if it is not.
     pub fn held(&self) -> Option<Switch> {
         let mut held = self.cluster()?.held.clone()?;
@@ -58,12 +63,19 @@ impl SystemStore {
 }
 
 impl ClusterInfo {
+    /// The value of [`Self::restores`] after one more.
+    pub fn next_restores(&self) -> u32 {
+        self.restores + u32::from(self.format >= crate::formats::Format::V6)
+    }
+
     /// Applies a change. Returns false if the cluster was held or released already.
     pub(in crate::system) fn change_hold(&mut self, at: AppliedAt, change: HoldChange) -> bool {
         match change {
             HoldChange::Hold { .. } if self.held.is_some() => false,
             HoldChange::Hold { principal, reason } => {
                 self.held = Some(Switch { since: at.time, by: principal, reason });
+                // The other cluster may execute steps before this one is released.
+                self.restores = self.next_restores();
                 true
             }
             HoldChange::Release { shift } => {

@@ -63,6 +63,9 @@ pub struct ClusterInfo {
     pub leader_regions: Vec<String>,
     /// How many times the cluster was restored from a backup. It is a part of fencing tokens.
     pub era: u32,
+    /// How often steps may have been executed without a record here: the cluster was restored or recovered, or another one was
+    /// restored from its backup. Counted from format 6 on.
+    pub restores: u32,
     /// Since when the cluster is held, and why; `None` if it is not.
     pub held: Option<Switch>,
     /// By how much timers are delayed, because the cluster was held when they were due.

@@ -44,6 +44,7 @@ impl ClusterInfo {
         self.last_replica = self.last_replica.max(highest.copied().unwrap_or(0));
         self.last_node = self.last_node.max(self.nodes.keys().last().copied().unwrap_or(0));
         self.nodes.retain(|node, _| !lost.contains(node));
+        self.restores = self.next_restores();
         self.place_keepers(keepers);
         let groups: Vec<GroupId> = self.placements.keys().copied().collect();
         for (shard, placement) in self.placements.iter_mut().filter(|(shard, _)| **shard != SYSTEM_GROUP) {

@@ -263,6 +263,7 @@ impl Try {
             EventType::StepQueued => self.open(step, at_ms, Kind::Queued, WORKER.to_owned()),
             EventType::StepWaiting => self.open(step, at_ms, Kind::Waiting, TIME.to_owned()),
             EventType::StepAwaiting if is_approval(step) => self.open(step, at_ms, Kind::Approval, APPROVAL.to_owned()),
+            EventType::StepAwaiting if !event.reason.is_empty() => self.open(step, at_ms, Kind::Waiting, "waits for a person".to_owned()),
             EventType::StepAwaiting => self.open(step, at_ms, Kind::Waiting, SIGNAL.to_owned()),
             EventType::ScopeStarted | EventType::ScopeReopened => self.open(step, at_ms, Kind::Inside, INSIDE.to_owned()),
             EventType::StepLeased => self.open(step, at_ms, Kind::Running, words()),

@@ -1,0 +1,100 @@
+//! `on_crash: fail`: no attempt follows one whose result is unknown (ADR 0130).
+//!
+//! A restored or recovered cluster does not know what its runs did after the state that it has. So it *withholds* such a task:
+//! the step is in doubt, has no timeout, and waits until a person skips it or lets it be executed.
+
+use super::schedule::GenerationStart;
+use crate::{
+    BuiltIn, EventKind, Failure, Outcome, Payload, PlannedStep, PlannedTask, RunInfo, StepState, StepStatus,
+    decide::{Decider, reserved},
+    failure_type,
+    run::{Instance, States},
+};
+
+impl PlannedStep {
+    /// True if the step has `on_crash: fail`, may have been executed without a record, and was not withheld for that yet.
+    /// `restores` is [`crate::Context::restores`].
+    pub fn may_have_run(&self, info: &RunInfo, state: Option<&StepState>, restores: u32) -> bool {
+        info.restores < restores
+            && !info.dry_run
+            && self.kind.task().is_some_and(|task| task.fail_on_crash)
+            && state.is_none_or(|state| state.restores < restores)
+    }
+
+    /// True if only a person can let the task begin. For a task that was in its queue at the restore, that is recorded only when
+    /// something would happen to it.
+    pub fn is_withheld(&self, info: &RunInfo, state: &StepState, restores: u32) -> bool {
+        (state.status == StepStatus::Awaiting && state.restores > 0 && state.suspension().is_none())
+            || (is_between_attempts(state) && self.may_have_run(info, Some(state), restores))
+    }
+}
+
+fn is_between_attempts(state: &StepState) -> bool {
+    matches!(state.status, StepStatus::Queued | StepStatus::BackingOff)
+}
+
+impl<'d> Decider<'_, 'd, '_> {
+    pub(in crate::decide) fn may_have_run(&self, instance: &Instance<'d>) -> bool {
+        let (info, restores) = (self.draft.run.info(), self.context.restores);
+        // Ordinary runs are spared the search for the entry.
+        info.restores < restores && instance.step.may_have_run(info, self.draft.current(instance), restores)
+    }
+
+    pub(in crate::decide) fn is_withheld(&self, instance: &Instance<'d>) -> bool {
+        self.draft.current(instance).is_some_and(|state| instance.step.is_withheld(self.draft.run.info(), state, self.context.restores))
+    }
+
+    /// Withholds a task that waits for its next attempt, if it may have run. Returns true if it did that.
+    pub(in crate::decide) fn withholds(&mut self, instance: &Instance<'d>) -> bool {
+        let withholds = self.may_have_run(instance) && self.draft.current(instance).is_some_and(is_between_attempts);
+        if withholds {
+            self.withhold(instance);
+        }
+        withholds
+    }
+
+    fn withhold(&mut self, instance: &Instance<'d>) {
+        self.push(EventKind::StepAwaiting { step: instance.id.clone(), step_deadline: None, restores: self.context.restores });
+        if instance.step.point_of_no_return {
+            self.pass_no_return(instance);
+        }
+    }
+
+    /// Schedules a withheld task. It keeps its idempotency key, and its timeout begins again.
+    pub(in crate::decide) fn execute_withheld(&mut self, instance: &Instance<'d>) {
+        if self.may_have_run(instance) {
+            self.withhold(instance);
+        }
+        let Some((task, state)) = instance.step.kind.task().zip(self.draft.current(instance)) else { return };
+        // With the checkpoint of a lost call, the node would refuse to call.
+        if task.builtin == Some(BuiltIn::Http) && state.checkpoint.is_some() {
+            let (attempt, checkpoint) = (state.attempt, Payload::json(&serde_json::Value::Null));
+            self.push(EventKind::StepCheckpointed { step: instance.id.clone(), attempt, checkpoint });
+        }
+        let step_deadline = self.step_timeout(instance).map(|timeout| self.context.now.plus(timeout));
+        self.schedule(instance, task, GenerationStart { input: None, step_deadline });
+    }
+}
+
+/// The failure with which `on_crash: fail` ends a step after this outcome. `None` if the usual rules apply.
+pub(super) fn final_failure(task: &PlannedTask, state: &StepState, outcome: &Outcome) -> Option<Failure> {
+    let is_http = task.builtin == Some(BuiltIn::Http);
+    // A node stores a checkpoint before it calls. Without one, nothing was sent.
+    if !task.fail_on_crash || (is_http && state.checkpoint_attempt != state.attempt) {
+        return None;
+    }
+    let what = match outcome {
+        Outcome::Abandoned(reason) => format!("was lost ({reason})"),
+        Outcome::Released(_) => "was given back by its worker".to_owned(),
+        // A node reports a slow server itself. So this node is lost, and its lease is only longer than the timeout.
+        Outcome::TimedOut(_) if is_http && state.failures + 1 < task.retry.max_attempts => "was lost".to_owned(),
+        Outcome::TimedOut(failure) => return Some(Failure { non_retryable: true, ..failure.clone() }),
+        // A command that was killed and a pod that was evicted are reported as failures, too.
+        Outcome::Failed(failure) if !is_http && !failure.nothing_done => return Some(failure.clone()),
+        Outcome::Failed(_) | Outcome::Succeeded(_) | Outcome::Suspended(_) | Outcome::Cancelled { .. } => return None,
+    };
+    let kind = if is_http { failure_type::HTTP_INTERRUPTED } else { failure_type::INTERRUPTED };
+    let message =
+        format!("attempt {} {what}, and the step has `on_crash: fail`; check whether it had an effect before you retry it", state.attempt);
+    Some(Failure { non_retryable: true, ..reserved(kind, message) })
+}
