@@ -39,7 +39,8 @@ export interface DevNode {
 
 /**
  * A cluster of `quorusd dev` on free ports, whose data is deleted at the end. It ignores the `QUORUS_...` variables of
- * this process, and so do its clients and workers: a test never reaches another cluster.
+ * this process, and so do its clients and workers: a test never reaches another cluster. Only `QUORUS_STEP_COMPAT`
+ * still counts.
  *
  * @example
  * const cluster = await DevCluster.start();

@@ -2,8 +2,8 @@
 
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { messageOf } from "../errors.js";
+import { stringifyJson } from "../json.js";
 import { byteLength, decode, type Encoded, encode, PAYLOAD_BYTES_MAX, toPayload } from "../payload.js";
-import type { Mask } from "../secrets/mask.js";
 import { inStepSpan } from "../tracing.js";
 import type { Attempt } from "../worker/attempt.js";
 import type { Calls, StepName } from "../worker/context.js";
@@ -40,6 +40,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       if (attempt.hasOwnCheckpoint) throw invalidStep(MIXED);
       if (!attempt.hasJournal && (request.kind !== "step" || request.undo)) {
         const what = request.undo ? "an undo" : request.kind === "wait" ? "a wait" : "ctx.publish";
+        if (attempt.isCompat) throw invalidStep(`${what} needs a worker without QUORUS_STEP_COMPAT`);
         throw invalidStep(`${what} needs a cluster of format 5: upgrade all its nodes`);
       }
       return request;
@@ -94,7 +95,7 @@ export function callsOf(attempt: Attempt, task: Task<never>): Calls {
       } finally {
         scope.isOver = true;
       }
-      const { json, hadSecret } = recorded(name, value, attempt.mask);
+      const { json, hadSecret } = recorded(name, value, attempt);
       if (hadSecret) attempt.log(`the result of the step \`${name}\` has a secret, which is masked`);
       return json;
     };
@@ -175,9 +176,12 @@ export function resultOf({ value }: Entry): unknown {
   return typeof value === "string" ? restore(value) : value && decode(value);
 }
 
-function recorded(name: string, value: unknown, mask: Mask): ReturnType<typeof record> {
+function recorded(name: string, value: unknown, { mask, isCompat }: Attempt): ReturnType<typeof record> {
   try {
-    return record(value, mask);
+    if (!isCompat) return record(value, mask);
+    const plain = stringifyJson(value);
+    const json = mask.json(plain);
+    return { json, hadSecret: json !== plain };
   } catch (error) {
     const message = `the result of the step \`${name}\`: ${messageOf(error)}`;
     throw new TaskError("InvalidOutput", message, { retryable: false, cause: error });

@@ -19,8 +19,10 @@ const REFUSALS_MAX = 100;
 
 /** What a journal needs of its attempt. */
 export interface Recorder {
-  /** False in a cluster that can store only the results of steps. */
+  /** False if only the results of steps are stored, in the checkpoint. */
   readonly hasJournal: boolean;
+  /** True if steps have the results and failures of version 0.3.0. */
+  readonly isCompat: boolean;
   /** How long an entry is held back for a recorded call that does not come. */
   readonly patienceMs: number;
   now(): number;
@@ -63,7 +65,8 @@ interface Open {
 interface Executed {
   readonly open: Open;
   readonly entry: Entry;
-  readonly error?: Error;
+  /** What the function gets if the entry has a failure. */
+  readonly error?: unknown;
 }
 
 export class Journal {
@@ -252,9 +255,11 @@ export class Journal {
       const value = await execute();
       this.#executed.push({ open, entry: { ...open.entry, value, endedMs: this.#recorder.now() } });
     } catch (thrown) {
-      const original = asStepFailed(thrown);
+      const { isCompat } = this.#recorder;
+      // `asStepFailed` changes an error, so it gets only the message of one that must stay as it is.
+      const original = asStepFailed(isCompat && thrown instanceof Error ? thrown.message : thrown);
       const entry = { ...open.entry, undo: undefined, failure: this.#recorder.failureOf(original) };
-      const error = asRecorded(original, entry.failure);
+      const error = isCompat ? thrown : asRecorded(original, entry.failure);
       const failed = { open, entry: { ...entry, endedMs: this.#recorder.now() }, error };
       this.#unseen.add(failed);
       open.answer.whenAwaited(() => {
@@ -270,7 +275,7 @@ export class Journal {
   /** Appends results in the order of their ends. A failure holds back those after it, until the function has got it. */
   #record(): void {
     if (!this.#turn && this.#executed.length > 0) this.#recordFailure();
-    while (this.#executed[0] && !this.#executed[0].error && !this.#undecided) {
+    while (this.#executed[0] && !this.#executed[0].entry.failure && !this.#undecided) {
       const { open, entry } = this.#executed.shift()!;
       this.#entries.push(entry);
       this.#takers.set(entry, open);
@@ -313,7 +318,7 @@ export class Journal {
 
   #isFailureDue(): boolean {
     const { length } = this.#entries;
-    return this.#executed[0]?.error !== undefined && this.#got === length && this.#acknowledged === length;
+    return this.#executed[0]?.entry.failure !== undefined && this.#got === length && this.#acknowledged === length;
   }
 
   #inTurn(act: () => void): void {

@@ -10,6 +10,7 @@ import { execute, type Tools } from "../worker/execute.js";
 import { type Assignment, isAppend, type Outcome, type Report } from "../worker/protocol.js";
 import { isTask, nameOfChild, type Task } from "../worker/task.js";
 import type { Entry, Failed, Suspension } from "./entry.js";
+import { wantsStepCompat } from "./compat.js";
 import { detailsOf } from "./errors.js";
 import { type Duration, endOf } from "./time.js";
 
@@ -233,7 +234,13 @@ class Run implements Host {
       undo: this.#undo ?? [],
     };
     const tasks = new Map([[type, this.#task]]);
-    const tools: Tools = { tasks, secrets: new Secrets({}, {}), encryption: undefined, logger: QUIET };
+    const tools: Tools = {
+      tasks,
+      secrets: new Secrets({}, {}),
+      encryption: undefined,
+      logger: QUIET,
+      wantsStepCompat: wantsStepCompat(),
+    };
     const attempt = (this.#attempt = new Attempt(assignment as Assignment, this));
     const poll = () => this.poll();
     aborted?.addEventListener("abort", poll);

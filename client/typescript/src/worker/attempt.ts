@@ -60,6 +60,7 @@ export class Attempt implements Recorder {
   undo: readonly Entry[] = [];
   older = new Checkpointed();
   hasOwnCheckpoint = false;
+  isCompat = false;
   usage: Usage | undefined;
   readonly #host: Host;
   #cancellation: Cancellation | undefined;
@@ -103,7 +104,7 @@ export class Attempt implements Recorder {
   }
 
   get hasJournal(): boolean {
-    return this.task.hasJournal;
+    return this.task.hasJournal && !this.isCompat;
   }
 
   get hasHiddenValues(): boolean {
@@ -122,8 +123,11 @@ export class Attempt implements Recorder {
   }
 
   /** Decrypts what earlier attempts have stored. */
-  restore(): void {
+  restore(wantsStepCompat: boolean): void {
     const { checkpoint, journal, undo } = this.task;
+    // The order of a journal depends on recorded failures. So the steps of 0.3.0 are kept in the checkpoint, and a
+    // function that has a journal goes on as it began.
+    this.isCompat = wantsStepCompat && journal.length + undo.length === 0;
     if (!this.#host.encryption && [...journal, ...undo].some(({ fingerprint }) => isEncrypted(fingerprint))) {
       throw new Error("the journal is encrypted, and this worker has no keys");
     }

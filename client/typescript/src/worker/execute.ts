@@ -21,6 +21,7 @@ export interface Tools {
   readonly secrets: Secrets;
   readonly encryption: Encryption | undefined;
   readonly logger: Logger;
+  readonly wantsStepCompat: boolean;
 }
 
 export function execute(attempt: Attempt, tools: Tools): Promise<Outcome> {
@@ -75,7 +76,8 @@ export function nameOf({ task }: Attempt): string {
   return `attempt ${task.attempt} of step \`${task.step}\` of run \`${task.runId}\``;
 }
 
-async function inputOf(attempt: Attempt, task: Task<never>, { secrets, encryption }: Tools): Promise<unknown> {
+async function inputOf(attempt: Attempt, task: Task<never>, tools: Tools): Promise<unknown> {
+  const { secrets, encryption } = tools;
   let { input } = attempt.task;
   if (attempt.task.secrets.length > 0) {
     const values = await secrets.resolve(attempt.task.secrets, attempt.task.secretPlaces).catch((error: unknown) => {
@@ -88,7 +90,7 @@ async function inputOf(attempt: Attempt, task: Task<never>, { secrets, encryptio
   if (encryption) attempt.encryptedInput = input;
   try {
     input = encryption?.decrypt(input) ?? input;
-    attempt.restore();
+    attempt.restore(tools.wantsStepCompat);
   } catch (error) {
     throw new TaskError("DecryptionFailed", messageOf(error), { nothingDone: true });
   }

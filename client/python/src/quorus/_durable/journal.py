@@ -20,14 +20,14 @@ from contextvars import ContextVar
 from typing import Any, NoReturn
 
 from quorus import _tracing
-from quorus._durable import results, tags, timers
+from quorus._durable import compat, results, tags, timers
 from quorus._durable.entries import NULL, Entry, Kind, Suspension, Wait, checkpoint_of, fitting, steps_in
 from quorus._durable.failures import class_digest, failure_of, step_failed
 from quorus._durable.marks import Mark, Marker, Origin
 from quorus._durable.matching import Call
 from quorus._durable.rules import ABANDONED, Rules, entry_of
 from quorus._errors import Cancelled, CheckpointRefused, StepFailed, Suspended, TaskError
-from quorus._values import Payload
+from quorus._values import Payload, to_json
 from quorus._worker.job import Job, Reporter
 from quorus._worker.lines import TEXT_BYTES_MAX, cut
 
@@ -52,7 +52,11 @@ class Journal:
         self._reporter = reporter
         self._undo = undo
         self._older = steps_in(job.checkpoint)
-        self._rules = Rules(job.journal, self._older or (), keeps_failures=job.task.has_journal)
+        # The order of a journal depends on recorded failures. So the steps of 0.3.0 are kept in the checkpoint, and a
+        # function that has a journal goes on as it began.
+        self._is_compat = compat.is_wanted() and not job.journal and not job.undo
+        self._has_journal = job.task.has_journal and not self._is_compat
+        self._rules = Rules(job.journal, self._older or (), keeps_failures=self._has_journal)
         self._marker = Marker(job.mask, job.key)
         self._lock = threading.RLock()
         self._pid = os.getpid()
@@ -114,8 +118,9 @@ class Journal:
                 "ctx.step can't read the task's checkpoint: ctx.checkpoint has stored it, or it is encrypted and "
                 "this worker has no keys",
             )
-        if (undo or kind != "step") and not task.has_journal:
-            self.fail("InvalidStep", f"`{name}` waits, publishes or has an undo, which needs a cluster with format 5")
+        if (undo or kind != "step") and not self._has_journal:
+            needed = f"a worker without {compat.VARIABLE}" if self._is_compat else "a cluster with format 5"
+            self.fail("InvalidStep", f"`{name}` waits, publishes or has an undo, which needs {needed}")
         if undo and undo not in self._undo:
             self.fail("InvalidStep", f"`{undo}` undoes `{name}`, so declare it: @worker.task(undo=[{undo}])")
         if undo and not task.has_compensation:
@@ -138,7 +143,10 @@ class Journal:
     def recorded(self, call: Call, value: object, kind: Any) -> Payload:
         """Convert the result of a step."""
         try:
-            plain, is_equal = results.record(value, kind)
+            if self._is_compat:
+                plain, is_equal = Payload(to_json(value).encode()), True
+            else:
+                plain, is_equal = results.record(value, kind)
         except (TypeError, ValueError, RecursionError) as error:
             self.fail("InvalidOutput", f"the result of the step `{call.name}` can't be recorded: {error}")
         masked = tags.masked(plain, self._job.mask)
@@ -198,6 +206,8 @@ class Journal:
     def _entry(self, call: Call, entry: Entry) -> Entry:
         mark = Mark.unpack(entry.fingerprint)
         if entry.failure and entry.kind == "step":
+            if self._is_compat:
+                raise self._errors.pop(call)
             error = step_failed(call.name, entry.failure, mark.error if mark else b"", self._errors.pop(call, None))
             self._raised.append((error, call))
             raise error
@@ -232,7 +242,7 @@ class Journal:
 
     def _store(self) -> None:
         rules = self._rules
-        if self._job.task.has_journal:
+        if self._has_journal:
             end, size = rules.stored + 1, _size(rules.entries[rules.stored])
             while end < len(rules.entries) and (size := size + _size(rules.entries[end])) <= _APPEND_BYTES:
                 end += 1

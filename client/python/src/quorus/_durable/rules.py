@@ -31,7 +31,7 @@ class Rules:
     Args:
         entries: The journal.
         older: The steps in the checkpoint.
-        keeps_failures: False in a cluster without journals.
+        keeps_failures: False if the steps are stored in the checkpoint.
 
     Attributes:
         entries: The journal, with the entries that are not stored yet.
@@ -116,7 +116,7 @@ class Rules:
         if entry.failure is None:
             self.entries.append(entry)
             self._queue.append(Slot(entry, None, call, len(self.entries)))
-        elif call.mark.origin is Origin.THREAD:
+        elif call.mark.origin is Origin.THREAD and self._keeps_failures:
             # A pool goes on with its other items. Their calls would record a failure that nobody has caught.
             self._late_failures.append(Slot(entry, None, call))
         else:

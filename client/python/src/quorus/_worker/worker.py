@@ -17,6 +17,7 @@ from typing import Any, TypeVar, overload
 from typing_extensions import Self, Unpack
 
 from quorus._client.nodes import Cluster, Connection
+from quorus._durable import compat
 from quorus._durable.undo import undo_handler
 from quorus._encryption import Encryption, cipher_of
 from quorus._errors import ConfigError, Unavailable
@@ -85,6 +86,8 @@ class Worker:
             raise ConfigError("a worker needs a queue")
         if name == "":
             raise ConfigError("the name is empty")
+        # An unknown value stops the program, and not each of its tasks.
+        compat.is_wanted()
         self._handlers: dict[str, Handler] = {}
         self._settings = Settings(
             name=name,
