@@ -20,7 +20,7 @@ spec:
       password: {type: string, default: "", description: "the password, as a secret"}
   steps:
     - id: psql
-      task: {type: exec}
+      task: {type: exec, on_crash: fail}
       # After a lost answer, the transaction may have been committed.
       retry: {max_attempts: 1}
       with:

@@ -14,7 +14,7 @@ spec:
       parameters: {type: object, default: {}, description: "values by name, secrets included"}
   steps:
     - id: sqlite3
-      task: {type: exec}
+      task: {type: exec, on_crash: fail}
       # After a lost answer, the transaction may have been committed.
       retry: {max_attempts: 1}
       with:

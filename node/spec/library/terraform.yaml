@@ -46,7 +46,7 @@ spec:
       timeout: "${input.approve_within}"
     - id: apply
       needs: [{step: approve, accept: [succeeded]}]
-      task: {type: exec}
+      task: {type: exec, on_crash: fail}
       # A plan that was applied in part is stale, so another attempt would only hide the first error.
       retry: {max_attempts: 1}
       with:

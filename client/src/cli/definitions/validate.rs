@@ -19,7 +19,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args, globals: &Globals) -> Result<(), Failure> {
     let sources = source::read_all(&args.file)?;
-    let checked = source::check_with(&sources, &super::templates::of_files(&sources, globals).partial(), Severity::Warning, globals);
+    let library = super::templates::of_files(&sources, globals).partial().warning_of_repeats();
+    let checked = source::check_with(&sources, &library, Severity::Warning, globals);
     if globals.output != Format::Table {
         let problems = checked.diagnostics.iter().map(|diagnostic| {
             let mut value = render::value(&Problem::from(diagnostic));

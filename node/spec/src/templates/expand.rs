@@ -28,7 +28,8 @@ pub(crate) struct Use {
 
 /// Expands the templates of a workflow, and copies its defaults into the steps. Problems have the paths of the result.
 pub(crate) fn resolve(spec: &mut WorkflowSpec, problems: &mut Vec<Problem>) -> Origins {
-    let templates = std::mem::take(&mut spec.templates);
+    let mut templates = std::mem::take(&mut spec.templates);
+    templates.values_mut().for_each(shipped::add_later_fields);
     let mut expander =
         Expander { templates: &templates, checks: BTreeMap::new(), within: Vec::new(), bytes: 0, origins: Origins::default(), problems };
     let mut lists = [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)];

@@ -30,6 +30,7 @@ pub struct Library {
     /// The namespace of the definitions that name none. Empty for the default one.
     namespace: String,
     pub(crate) is_partial: bool,
+    pub(crate) warns_of_repeats: bool,
     templates: BTreeMap<String, std::sync::Arc<Entry>>,
 }
 
@@ -59,6 +60,13 @@ impl Library {
     #[must_use]
     pub fn partial(self) -> Self {
         Self { is_partial: true, ..self }
+    }
+
+    /// Also warns of steps that can be executed twice although they seem not to. Nodes don't, because programs that take each warning for
+    /// an error apply such steps.
+    #[must_use]
+    pub fn warning_of_repeats(self) -> Self {
+        Self { warns_of_repeats: true, ..self }
     }
 
     /// Adds the templates among the documents of a text. Of two with the same name, the first counts.
@@ -144,7 +152,8 @@ impl Library {
             let value = written.pointer(&format!("/{}", path.replace(['.', '['], "/").replace(']', "")));
             value.and_then(|value| fixed::parameter(value.as_str()?)).is_some()
         };
-        for traced in check_traced(&user, true).1 {
+        let repeats = if self.warns_of_repeats { crate::workflow::repeats::warnings(&user) } else { Vec::new() };
+        for traced in check_traced(&user, true).1.into_iter().chain(repeats) {
             let problem = traced.problem;
             match problem.path.strip_prefix(&own).filter(|rest| rest.starts_with('.')).map(|rest| format!("spec{rest}")) {
                 Some(path) if is_parameter(&path) && problem.code != "not-in-schema" => {}
@@ -216,6 +225,7 @@ pub fn copy_of(full_name: &str, template: &StepTemplate) -> TemplateSpec {
     let mut copy = TemplateSpec { shared_with: Vec::new(), copied_from: full_name.to_owned(), ..template.spec.clone().unwrap_or_default() };
     let namespace = full_name.split('/').next().unwrap_or_default();
     each_use(&mut copy.steps, |used| used.name = qualified(namespace, &used.name));
+    shipped::remove_later_fields(&mut copy);
     copy
 }
 

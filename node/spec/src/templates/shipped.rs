@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use quorus_proto::v1::StepTemplate;
+use quorus_proto::v1::{StepTemplate, TemplateSpec, step::Kind};
 
 use super::library::Entry;
 
@@ -33,4 +33,29 @@ pub(super) fn entry(full_name: &str) -> Option<&'static Entry> {
 /// The templates that come with Quorus.
 pub fn shipped_templates() -> impl Iterator<Item = &'static StepTemplate> {
     names().filter_map(|name| Some(&entry(&name)?.template))
+}
+
+/// Removes the fields of format 6 from the copy of a shipped template. So it can be applied before that format, and stays equal to the
+/// copies that are stored already (ADR 0130).
+pub(super) fn remove_later_fields(copy: &mut TemplateSpec) {
+    if entry(&copy.copied_from).is_none() {
+        return;
+    }
+    for step in &mut copy.steps {
+        if let Some(Kind::Task(task)) = &mut step.kind {
+            task.on_crash = 0;
+        }
+    }
+}
+
+/// Gives a copy these fields back, before it is planned.
+pub(super) fn add_later_fields(copy: &mut TemplateSpec) {
+    let Some(shipped) = entry(&copy.copied_from).and_then(|entry| entry.template.spec.as_ref()) else { return };
+    for step in &mut copy.steps {
+        let original = shipped.steps.iter().find(|original| original.id == step.id).and_then(|original| original.kind.as_ref());
+        let (Some(Kind::Task(task)), Some(Kind::Task(original))) = (&mut step.kind, original) else { continue };
+        if task.on_crash == 0 {
+            task.on_crash = original.on_crash;
+        }
+    }
 }

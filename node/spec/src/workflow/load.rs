@@ -83,6 +83,9 @@ pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded,
         // This often follows from an error, such as a misspelt `with`.
         problems.retain(|traced| !["missing-command", "missing-image"].contains(&traced.problem.code));
     }
+    if library.warns_of_repeats && plan.is_some() && read.is_ok() {
+        problems.extend(super::repeats::warnings(&workflow));
+    }
     let placed: Vec<_> = problems.iter().map(|traced| (&traced.problem, in_template(&read, (&workflow, library), traced))).collect();
     read.add_placed(placed);
     match plan {

@@ -13,3 +13,4 @@ pub(crate) mod header;
 pub(crate) mod item;
 pub(crate) mod load;
 pub(crate) mod planned;
+pub(crate) mod repeats;

@@ -12,6 +12,7 @@ mod json;
 mod language;
 mod limits;
 mod mistakes;
+mod on_crash;
 mod reading;
 mod reference;
 mod round_trip;
