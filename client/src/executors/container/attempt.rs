@@ -75,7 +75,8 @@ pub(super) async fn execute(shared: Arc<Shared>, context: TaskContext, result: o
     };
     let is_lost = attempt.context.cancellation().is_some_and(|cancellation| cancellation.reason == CancelReason::LeaseLost);
     // If the cluster ends a lease before its time, the step has timed out or was terminated. Then the pod must go.
-    if is_lost && attempt.folder.is_expired() && matches!(runtime, Runtime::Pods(_)) {
+    let has_next_attempt = !attempt.context.task().fails_on_crash;
+    if is_lost && has_next_attempt && attempt.folder.is_expired() && matches!(runtime, Runtime::Pods(_)) {
         // The next attempt adopts the pod. If none comes, the claim runs out.
         drop(result.send(outcome));
         return attempt.folder.remove();
@@ -193,6 +194,9 @@ impl Attempt {
 
     /// Ends when there is a container that belongs to this attempt.
     async fn begin(&self, began: Instant) -> Result<(), TaskError> {
+        if self.context.task().fails_on_crash {
+            self.unless_cancelled(self.context.try_checkpoint(self.begun_mark())).await??;
+        }
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let why = match self.try_to_begin().await {
@@ -203,6 +207,11 @@ impl Attempt {
             self.wait_for_start(began, &why)?;
             self.unless_cancelled(sleep(backoff.failed())).await?;
         }
+    }
+
+    /// The checkpoint of a step with `on_crash: fail`. The task has it if the worker gets the attempt again after a restart.
+    fn begun_mark(&self) -> serde_json::Value {
+        serde_json::json!({"attempt": self.context.task().attempt})
     }
 
     async fn try_to_begin(&self) -> Result<(), Trouble> {
@@ -223,6 +232,11 @@ impl Attempt {
                     self.note(&format!("goes on with {}, which an earlier attempt has created", runtime.name(job)));
                 }
                 Ok(())
+            }
+            _ if self.context.task().fails_on_crash && self.context.last_checkpoint() == Some(self.begun_mark()) => {
+                let message =
+                    format!("{} may have run before its worker was restarted, and the step has `on_crash: fail`", runtime.name(job));
+                Err(TaskError::failed("ContainerLost", message).non_retryable().into())
             }
             (Begin::Replace, Some(found)) => {
                 if !found.is_leaving {

@@ -20,7 +20,7 @@
 //! mean that nothing was done.
 //!
 //! With `on_crash: fail`, an attempt first stores in a checkpoint that it is about to call. If that
-//! attempt is lost, the next one finds the checkpoint, and does not call again.
+//! attempt is lost, the leader fails the step. A leader before 0.5.0 begins another attempt, which finds the checkpoint and does not call.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -116,7 +116,7 @@ pub(super) async fn execute(services: &Services, attempt: &Attempt) -> Ending {
     let once = request.on_crash == OnCrash::Fail;
     if once {
         if let Some(checkpoint) = attempt.last_checkpoint::<CallCheckpoint>()
-            && !checkpoint.answered
+            && (!checkpoint.answered || checkpoint.attempt == attempt.task().attempt)
         {
             let message = format!("attempt {} was lost in the middle of its call, and the step says `on_crash: fail`", checkpoint.attempt);
             return Fault::new("QuorusHttpInterrupted", message).non_retryable().ending();
@@ -473,8 +473,11 @@ mod tests {
         let mut tried = bench.start();
         assert!(matches!(tried.end().await, Ending::Failed(failure) if !failure.non_retryable));
         assert_eq!(tried.checkpoints, [json!({"attempt": 1, "answered": false}), json!({"attempt": 1, "answered": true})]);
-        // The earlier attempt got an answer, so the retry policy may repeat the call.
+        // The same attempt comes again if this worker was restarted.
         bench.task.checkpoint = Some(crate::executors::attempt::payload(&tried.checkpoints[1]));
+        assert_eq!(bench.failure().await.r#type, "QuorusHttpInterrupted");
+        bench.task.attempt = 2;
+        // The earlier attempt got an answer, so the retry policy may repeat the call.
         assert_eq!(bench.failure().await.r#type, "QuorusHttpStatus");
         assert_eq!(stub.requests().len(), 2);
         // The earlier attempt got no answer, so the call must not be repeated.

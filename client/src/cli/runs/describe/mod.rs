@@ -250,6 +250,7 @@ fn waits_for(step: &StepState, due: String) -> String {
             format!("child {} has not started; it may wait for a quota", child.run_id)
         }
         (Some(child), _) => format!("child {} is {}", child.run_id, states::run_status(child.status())),
+        (None, "") if step.status() == StepStatus::Awaiting && step.in_doubt => "waits for a person, see `quorus runs why`".to_owned(),
         (None, "") => due,
         (None, signal) => match &step.journal {
             Some(journal) => format!("signal {} {due}", journal.signals.join(" or ")).trim_end().to_owned(),

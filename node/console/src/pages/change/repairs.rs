@@ -211,7 +211,11 @@ impl Subject<'_> {
     fn restart(&self, step: &StepState) -> Offer {
         let offer = self.offer(Change::Restart, &format!(" --from {}", text::shell_word(&step.step)));
         let title = format!("Restart {} from {}", self.run.run_id, text::named(&step.step, &step.item_name));
-        let effects = self.continuation(&self.effects.continuation(Some(&step.step)));
+        let effects = if step.ended_at.is_none() && !self.has_ended() && !self.needs_attention() {
+            note("The step is executed now, and nothing is undone. First check that it had no effect before the restore or recovery.")
+        } else {
+            self.continuation(&self.effects.continuation(Some(&step.step)))
+        };
         let offer = offer.labelled("Restart from here").titled(title);
         Offer { effects, fields: vec![("step", step.step.clone())], confirm: "Restart".to_owned(), ..offer }
     }
