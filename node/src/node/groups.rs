@@ -50,10 +50,18 @@ impl Node {
         let group = host.open(group, Box::new(SystemReplica::new(system.clone()))).await?;
         // The cluster replaces damaged replicas of shards, but not those of group 0.
         group.read_log().await?;
-        recover::follow(recovery, port.clone(), system, stop);
+        recover::follow(recovery.clone(), port.clone(), system, stop);
         ready.wait_for("a leader of group 0");
         let bootstrap = Bootstrap { config, nodes, peers, support: &member.support, trust };
         let cluster = bootstrap::register(&bootstrap, &member.identity, &member.cluster_id, &group, system, clock).await?;
+        // Until the recovery is counted, the leaders of shards would execute steps with `on_crash: fail` that may have run.
+        let is_uncounted = |cluster: &quorus_node_state::system::ClusterInfo| {
+            cluster.next_restores() > cluster.restores && recovery.lost.iter().any(|node| cluster.nodes.contains_key(node))
+        };
+        if is_uncounted(&cluster) {
+            ready.wait_for("the record of the recovery");
+            drop(system.watch_cluster().wait_for(|cluster| !cluster.as_deref().is_some_and(is_uncounted)).await);
+        }
         if config.shards_are_given && cluster.shard_count != config.shards && config.join.is_empty() {
             tracing::warn!(configured = config.shards, actual = cluster.shard_count, "the number of shards was fixed at bootstrap");
         }
