@@ -20,8 +20,8 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
         return Err(errors::no_leader(led.shard));
     }
     let uid = uid_of(&store, namespace, run_id, &message.run_uid)?;
-    let run = store.run_head(uid).map_err(|error| errors::internal(&error))?.ok_or_else(|| errors::run_not_found(namespace, run_id))?;
-    if !run.status.is_final() {
+    let run = store.removable(uid).map_err(|error| errors::internal(&error))?.ok_or_else(|| errors::run_not_found(namespace, run_id))?;
+    if run.ended_at.is_none() {
         return Err(errors::run_not_ended(run_id));
     }
     if store.is_followed(uid).map_err(|error| errors::internal(&error))? {
@@ -30,8 +30,8 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
         return Err(errors::status(tonic::Code::FailedPrecondition, errors::reason::RUN_NOT_ENDED, why));
     }
     let retention = &context.retention;
-    let purge = retention.prepare(&store, uid).await.map_err(|error| not_removed(&error, led.shard))?;
-    let answers = retention.remove(led, Vec::from_iter(purge)).await.map_err(|error| not_removed(&error, led.shard))?;
+    let purge = retention.prepare(&store, led, &run).await.map_err(|error| not_removed(&error, led.shard))?;
+    let answers = retention.remove(led, vec![purge]).await.map_err(|error| not_removed(&error, led.shard))?;
     match answers.first() {
         Some(BatchAnswer::Applied) => {
             let subject = message.principal.as_ref().map(|principal| principal.subject.as_str()).unwrap_or_default();
@@ -46,6 +46,7 @@ pub async fn purge_run(context: &ServiceContext, led: &LedShard, message: &v1::P
 fn not_removed(error: &RemoveError, shard: GroupId) -> Status {
     match error {
         RemoveError::Store(_) | RemoveError::Export(_) => errors::internal(error),
+        RemoveError::NeedsFormat => errors::status(tonic::Code::FailedPrecondition, errors::reason::FORMAT_NOT_ACTIVE, error.to_string()),
         RemoveError::Propose(ProposeError::NotLeader { .. }) => errors::no_leader(shard),
         RemoveError::Propose(_) => errors::outcome_unknown(),
     }

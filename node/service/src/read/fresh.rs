@@ -104,8 +104,8 @@ pub fn uid_of(store: &ShardStore, namespace: &str, run_id: &str, run_uid: &str) 
         return store.current_uid(namespace, run_id).map_err(|error| errors::internal(&error))?.ok_or_else(not_found);
     }
     let uid = RunUid(u128::from_str_radix(run_uid, 16).map_err(|_| errors::invalid(vec![("run_uid".into(), "is not a uid".into())]))?);
-    let summary = store.run_summary(uid).map_err(|error| errors::internal(&error))?;
-    let named = summary.is_some_and(|run| run.info.namespace == namespace && run.info.run_id == run_id);
+    let info = store.info_without_input(uid).map_err(|error| errors::internal(&error))?;
+    let named = info.is_some_and(|info| info.namespace == namespace && info.run_id == run_id);
     if named { Ok(uid) } else { Err(not_found()) }
 }
 

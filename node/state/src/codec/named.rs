@@ -62,7 +62,7 @@ mod tests {
     fn record() -> log::Record {
         log::Record {
             term: 3,
-            purges: vec![log::PurgeRun { run_uid: Bytes::from_static(&[7; 16]), expected_seq: 9 }],
+            purges: vec![log::PurgeRun { run_uid: Bytes::from_static(&[7; 16]), expected_seq: 9, counted_bytes: None }],
             ..log::Record::default()
         }
     }

@@ -117,13 +117,22 @@ impl<'a> Overlay<'a> {
     pub(super) fn purge(&mut self, purge: &log::PurgeRun, remember: bool) -> Result<BatchAnswer, StoreError> {
         let Some(uid) = RunUid::from_bytes(&purge.run_uid) else { return Ok(BatchAnswer::Malformed) };
         let store = self.store;
-        match self.run(uid)? {
-            Some(run) if run.head.seq == purge.expected_seq && run.may_be_purged(store)? => {}
-            _ => return Ok(BatchAnswer::StaleSequence),
-        }
-        let Some(Some(mut run)) = self.runs.insert(uid, None) else { return Err(StoreError::Missing { what: "head", uid }) };
+        let is_due = |run: &CachedRun| Ok::<_, StoreError>(run.head.seq == purge.expected_seq && run.may_be_purged(store)?);
+        let mut run = match self.run(uid) {
+            Ok(Some(run)) if is_due(run)? => self.runs.remove(&uid).flatten().ok_or(StoreError::Missing { what: "head", uid })?,
+            Ok(_) => return Ok(BatchAnswer::StaleSequence),
+            Err(error) if error.is_damage() && purge.counted_bytes.is_some() => match CachedRun::rebuild(store, uid)? {
+                Some(run) if is_due(&run)? => {
+                    self.order.push(uid);
+                    Box::new(run)
+                }
+                _ => return Ok(BatchAnswer::StaleSequence),
+            },
+            Err(error) => return Err(error),
+        };
+        self.runs.insert(uid, None);
         self.purged.push(run.purge(self.store, self.batch)?);
-        let (started_at, bytes) = (run.head.started_at, run.counted_bytes());
+        let (started_at, bytes) = (run.head.started_at, purge.counted_bytes.unwrap_or(run.counted_bytes()));
         let listing = run.listing(self.store)?;
         if bytes > 0 {
             self.stored_bytes.replace(self.store, &listing.namespace, bytes, 0)?;

@@ -241,7 +241,7 @@ impl CachedRun {
         let listing = match self.listing.take() {
             Some(listing) => listing,
             None => {
-                let info = info::get(store.disk(), store.group(), self.uid)?;
+                let info = store.info_without_input(self.uid)?;
                 Box::new(FixedListFields::of(&info.ok_or(StoreError::Missing { what: "info", uid: self.uid })?))
             }
         };

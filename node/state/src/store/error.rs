@@ -31,6 +31,11 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// True if the disk has found stored bytes to be damaged.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Disk(DiskError::Damaged { .. }))
+    }
+
     /// Returns true if `error` or one of its sources is a store error.
     pub fn is_behind(error: &(dyn std::error::Error + 'static)) -> bool {
         std::iter::successors(Some(error), |error| error.source()).any(|error| error.is::<Self>())
@@ -40,5 +45,13 @@ impl StoreError {
 impl From<StoreError> for ApplyError {
     fn from(error: StoreError) -> Self {
         Self::with_source("the state can't be read or written", error)
+    }
+}
+
+/// The result of a read; `None` if it has met damaged data.
+pub(crate) fn unless_damaged<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match read {
+        Err(error) if error.is_damage() => Ok(None),
+        read => read.map(Some),
     }
 }

@@ -146,6 +146,27 @@ pub(crate) fn journal(
     Ok(entries)
 }
 
+/// Visits the events of a run in order, without the data of their values. Returns the bytes of the chunks that were read to the end.
+pub(super) fn visit_without_values(
+    reader: &(impl Reader + ?Sized),
+    group: GroupId,
+    uid: RunUid,
+    mut visitor: impl FnMut(Event) -> ControlFlow<()>,
+) -> Result<u64, StoreError> {
+    let mut size = 0;
+    reader.visit(&range(group, uid), |key, value| {
+        let (_, chunk) = chunk(key, value)?;
+        for bytes in &chunk.events {
+            if visitor(codec::decode_event_with(bytes.clone(), |_| Ok::<_, StoreError>(Bytes::new()))?).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        size += chunk.events.iter().chain([&chunk.value]).map(|part| part.len() as u64).sum::<u64>();
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(size)
+}
+
 /// The sequence of the first event of a stored chunk, and the chunk.
 fn chunk(key: &[u8], value: &[u8]) -> Result<(u64, log::HistoryChunk), StoreError> {
     let mut key = KeyReader::new(key)?;

@@ -60,11 +60,13 @@ pub mod testing;
 
 pub use epoch::Epoch;
 pub use error::StoreError;
+pub(crate) use error::unless_damaged;
 pub use index::{
-    expiry::{Expired, ExpiryPage, RemovableRun},
+    expiry::{Expired, ExpiryPage},
     list::{LIST_SCANNED_MAX, ListMerge, ListedRun, RunCount, RunCursor, RunPage, RunSummary, row_of},
     open::OpenStep,
     place::{PlaceEntry, RunPlace},
+    removable::RemovableRun,
     search::{Coverage, Unindexed},
     timer::{Timer, TimerEntry},
 };

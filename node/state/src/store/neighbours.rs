@@ -13,6 +13,7 @@ use super::{
     StoreError,
     key::{Family, KeyReader, KeyWriter},
     reader::Reader,
+    unless_damaged,
 };
 
 /// The least number of neighbouring runs that are read or deleted as a range.
@@ -28,7 +29,7 @@ pub(crate) fn between(group: GroupId, family: Family, first: RunUid, last: RunUi
 }
 
 /// Returns the value of each run's first row in a family whose keys begin with the uid, or `None` if it has no row. `uids` must be
-/// sorted. Runs for which a scan does not pay are left out of the result.
+/// sorted. Runs for which a scan does not pay, or meets damaged data, are left out of the result.
 pub(crate) fn first_rows(
     reader: &(impl Reader + ?Sized),
     group: GroupId,
@@ -40,7 +41,7 @@ pub(crate) fn first_rows(
         let [first, .., last] = near else { continue };
         let mut rows: BTreeMap<_, _> = near.iter().map(|uid| (*uid, None)).collect();
         let mut left = ROWS_FOR_EACH * near.len();
-        reader.visit(&between(group, family, *first, *last), |key, value| {
+        let scanned = reader.visit(&between(group, family, *first, *last), |key, value| {
             let uid = KeyReader::new(key)?.uid()?;
             if let Some(row) = rows.get_mut(&uid) {
                 row.get_or_insert_with(|| Bytes::copy_from_slice(value));
@@ -51,8 +52,10 @@ pub(crate) fn first_rows(
             }
             rows.retain(|wanted, _| *wanted <= uid);
             Ok(ControlFlow::Break(()))
-        })?;
-        all.extend(rows);
+        });
+        if unless_damaged(scanned)?.is_some() {
+            all.extend(rows);
+        }
     }
     Ok(all)
 }

@@ -19,8 +19,8 @@ use quorus_raft::{
 };
 
 use super::{
-    Coverage, Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovableRun, RemovedRuns, Request, RunCount,
-    RunCursor, RunPage, RunPlace, RunSummary, StoreError, Timer, TimerEntry, Unindexed, definition, discarded, epoch, head, history, id,
+    Coverage, Epoch, Expired, ExpiryPage, ItemPage, NoticeKey, OpenStep, PlaceEntry, RemovedRuns, Request, RunCount, RunCursor, RunPage,
+    RunPlace, RunSummary, StoreError, Timer, TimerEntry, Unindexed, definition, discarded, epoch, head, history, id,
     index::{expiry, list, listed, open, place, place::PlaceIndex, search, timer},
     info,
     key::Family,
@@ -193,40 +193,6 @@ impl ShardStore {
     pub fn first_owing_step(&self, uid: RunUid) -> Result<Option<StepId>, StoreError> {
         let first = place::places(self.disk(), self.group, PlaceIndex::Owed, Some(&RunPlace { uid, step: None }), 1)?.pop();
         Ok(first.filter(|place| place.uid == uid).and_then(|place| place.step))
-    }
-
-    /// Returns those of the runs that exist and have nothing left to deliver.
-    ///
-    /// # Errors
-    /// If the disk fails, or holds data that this version can't read.
-    pub fn without_deliveries(&self, mut uids: Vec<RunUid>) -> Result<Vec<RemovableRun>, StoreError> {
-        uids.sort_unstable();
-        let read = |family| super::neighbours::first_rows(self.disk(), self.group, family, &uids);
-        // A delivery that is added after the head was read changes the sequence.
-        let (mut heads, owed, notices) = (read(Family::Head)?, read(Family::Owed)?, read(Family::Notice)?);
-        let mut runs = Vec::with_capacity(uids.len());
-        for &uid in &uids {
-            let (row, is_scanned) = match heads.remove(&uid) {
-                Some(row) => (row, owed.get(&uid) == Some(&None) && notices.get(&uid) == Some(&None)),
-                None => (self.disk().read(&head::key(self.group, uid))?, false),
-            };
-            if let Some((head, _)) = row.map(crate::codec::decode_head).transpose()?
-                && (is_scanned || !self.owes(uid)?)
-            {
-                runs.push(RemovableRun { uid, seq: head.seq, ended_at: head.ended_at, parent: head.parent });
-            }
-        }
-        Ok(runs)
-    }
-
-    /// Returns true if a run or one of its steps still has something to deliver.
-    fn owes(&self, uid: RunUid) -> Result<bool, StoreError> {
-        let mut owes = false;
-        self.disk().visit(&place::range_of_run(self.group, PlaceIndex::Owed, uid), |_, _| {
-            owes = true;
-            Ok(ControlFlow::Break(()))
-        })?;
-        Ok(owes || self.is_followed(uid)?)
     }
 
     /// True if a trigger has not yet had its event for an end of this run.

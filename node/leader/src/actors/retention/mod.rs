@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorus_engine::{Millis, RunUid};
+use quorus_engine::Millis;
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_state::{
     formats::Format,
@@ -29,7 +29,7 @@ use quorus_proto::log;
 use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::{PlanCache, RunMessages, dead_letter, export::Exporter, scan::ScanStart};
+use super::{PlanCache, PlanError, RunMessages, dead_letter, export::Exporter, scan::ScanStart};
 use crate::mailboxes::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
@@ -75,6 +75,9 @@ pub enum RemoveError {
     /// The history can't be written to its file.
     #[error("the history can't be exported: {0}")]
     Export(#[from] std::io::Error),
+    /// See [`RemovableRun::removal`].
+    #[error("the run is damaged, and can be removed once format 6 is active: use `quorus cluster finalize`")]
+    NeedsFormat,
     /// The record was refused, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -82,25 +85,21 @@ pub enum RemoveError {
 
 impl Retention {
     /// Exports the history of a run, if a folder is configured. Returns the part of a record that
-    /// removes the run; `None` if there is no such run.
-    pub async fn prepare(&self, store: &ShardStore, uid: RunUid) -> Result<Option<log::PurgeRun>, RemoveError> {
-        // Read the head before the export: if the run changes meanwhile, its sequence no longer
-        // matches, and the run stays.
-        let Some(head) = store.run_head(uid)? else { return Ok(None) };
-        self.prepare_at(store, uid, head.seq).await.map(Some)
-    }
-
-    /// Like [`Self::prepare`], for a run whose last event was `seq` before this call.
-    async fn prepare_at(&self, store: &ShardStore, uid: RunUid, seq: u64) -> Result<log::PurgeRun, RemoveError> {
+    /// removes the run. If the run has changed since `run` was read, its sequence no longer matches, and it stays.
+    pub async fn prepare(&self, store: &ShardStore, led: &LedShard, run: &RemovableRun) -> Result<log::PurgeRun, RemoveError> {
+        let purge = run.removal(led.format()).ok_or(RemoveError::NeedsFormat)?;
         if let Some(exporter) = self.export.clone() {
-            let store = store.clone();
-            let written = tokio::task::spawn_blocking(move || exporter.export(&store, uid)).await;
-            if let Err(error) = written.unwrap_or_else(|error| Ok(Err(std::io::Error::other(error))))? {
-                metrics::counter!(names::EXPORT_FAILURES).increment(1);
-                return Err(error.into());
-            }
+            let (store, uid) = (store.clone(), run.uid);
+            let written = match tokio::task::spawn_blocking(move || exporter.export(&store, uid)).await {
+                Ok(Err(error)) if error.is_damage() => {
+                    Err(std::io::Error::other("the run is damaged; if no node has a good copy, remove it while `export_dir` is not set"))
+                }
+                Ok(written) => written?,
+                Err(error) => Err(std::io::Error::other(error)),
+            };
+            written.inspect_err(|_| metrics::counter!(names::EXPORT_FAILURES).increment(1))?;
         }
-        Ok(log::PurgeRun { run_uid: Bytes::copy_from_slice(&uid.to_bytes()), expected_seq: seq })
+        Ok(purge)
     }
 
     /// Proposes to remove ended runs, and waits until this node has applied the record. Returns one
@@ -167,11 +166,15 @@ impl Actor for Purger {
     ) -> Result<(), ActorProcessingErr> {
         let look = LOOK * state.slowdown();
         if state.measure_in.is_zero() {
-            let letters = dead_letter::measure(&state.store, &state.plans, state.clock.now())?;
+            // The disk reports damage by itself. It must not keep this actor from removing the damaged run.
+            let letters = match dead_letter::measure(&state.store, &state.plans, state.clock.now()) {
+                Err(PlanError::Store(error)) if error.is_damage() => 0,
+                letters => letters?,
+            };
             state.measure_in = MEASURED_EVERY.max(MEASURE_PAUSE * u32::try_from(letters).unwrap_or(u32::MAX));
         }
         match state.index().await {
-            Err(RemoveError::Store(error)) => return Err(error.into()),
+            Err(RemoveError::Store(error)) if !error.is_damage() => return Err(error.into()),
             Err(error) => tracing::debug!(shard = state.led.shard, %error, "runs could not be indexed; the next look tries again"),
             Ok(()) => {}
         }
@@ -182,7 +185,7 @@ impl Actor for Purger {
             }
             Ok(Purged { kept: 0, .. }) => look,
             Ok(Purged { kept, .. }) => EXPORT_AGAIN.max(EXPORT_PAUSE * u32::try_from(kept).unwrap_or(u32::MAX)),
-            Err(RemoveError::Store(error)) => return Err(error.into()),
+            Err(RemoveError::Store(error)) if !error.is_damage() => return Err(error.into()),
             Err(error) => {
                 tracing::debug!(shard = state.led.shard, %error, "expired runs could not be removed; the next look tries again");
                 look
@@ -237,14 +240,14 @@ impl PurgerState {
         let (mut after, mut latest_end) = (None, None);
         // For each namespace, the runs that stay because of failed exports.
         let mut kept: BTreeMap<String, usize> = BTreeMap::new();
-        let namespace_of = |uid| self.store.run_info(uid).map(|info| info.map(|info| info.namespace).unwrap_or_default());
+        let namespace_of = |uid| self.store.info_without_input(uid).map(|info| info.map(|info| info.namespace).unwrap_or_default());
         loop {
             let page = self.store.expired_runs(since..=now, self.retention.default, after.as_ref(), REMOVED_AT_ONCE)?;
             let mut purges = Vec::with_capacity(page.runs.len());
             // A run stays as long as it has something to deliver. So don't propose to remove it.
             let runs = self.store.without_deliveries(page.runs.iter().map(|run| run.uid).collect())?;
             let needed = if self.led.format() < Format::V4 { BTreeSet::new() } else { children::needed(&runs, &*self.messages).await };
-            for RemovableRun { uid, seq, ended_at, .. } in runs.into_iter().filter(|run| !needed.contains(&run.uid)) {
+            for run @ &RemovableRun { uid, ended_at, .. } in runs.iter().filter(|run| !needed.contains(&run.uid)) {
                 latest_end = latest_end.max(ended_at);
                 if !kept.is_empty()
                     && let Some(count) = kept.get_mut(&namespace_of(uid)?).filter(|count| **count >= FAILURES_MAX)
@@ -252,11 +255,14 @@ impl PurgerState {
                     *count += 1;
                     continue;
                 }
-                match self.retention.prepare_at(&self.store, uid, seq).await {
+                match self.retention.prepare(&self.store, &self.led, run).await {
                     Ok(purge) => purges.push(purge),
                     Err(RemoveError::Export(error)) => {
                         *kept.entry(namespace_of(uid)?).or_default() += 1;
                         tracing::error!(shard = self.led.shard, %uid, %error, "an expired run is kept, since its history can't be exported");
+                    }
+                    Err(error @ RemoveError::NeedsFormat) => {
+                        tracing::error!(shard = self.led.shard, %uid, %error, "an expired run is kept")
                     }
                     Err(error) => return Err(error),
                 }

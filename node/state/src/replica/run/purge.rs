@@ -1,4 +1,6 @@
 //! Removes runs that have ended and have an empty outbox.
+//!
+//! Invariant: scans only choose how rows are deleted. If one meets damaged data, a range is deleted, which gives the same state.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -19,7 +21,7 @@ use crate::{
         payload,
         payload::PayloadKind,
         reader::Reader,
-        signal, step,
+        signal, step, unless_damaged,
     },
 };
 
@@ -37,6 +39,11 @@ const UNREAD_EVENTS_MAX: u64 = 16;
 const KEPT_READ_FOR_EACH: usize = 2;
 
 impl CachedRun {
+    /// A run whose head is damaged. It may only be removed, never changed.
+    pub(in crate::replica) fn rebuild(store: &ShardStore, uid: RunUid) -> Result<Option<Self>, StoreError> {
+        Ok(store.rebuild_head(uid)?.map(|(head, notes)| Self::of_head(uid, head, notes)))
+    }
+
     /// Records that an operator discarded a failed item in this generation.
     pub(in crate::replica) fn discard(&mut self, store: &ShardStore, step: &StepId, generation: u32, batch: &mut Batch) {
         self.discarded = true;
@@ -127,9 +134,10 @@ pub(in crate::replica) fn delete_rows(
 }
 
 /// Returns the uids of the other runs between these. If there are too many to read, the later ones of `runs` count as kept.
+/// If a head is damaged, all do.
 fn kept_among(store: &ShardStore, runs: &[PurgedRun]) -> Result<BTreeSet<RunUid>, StoreError> {
     let (mut kept, [first, .., last]) = (BTreeSet::new(), runs) else { return Ok(BTreeSet::new()) };
-    store.disk().visit(&between(store.group(), Family::Head, first.uid, last.uid), |key, _| {
+    let scanned = store.disk().visit(&between(store.group(), Family::Head, first.uid, last.uid), |key, _| {
         let uid = KeyReader::new(key)?.uid()?;
         let Err(later) = runs.binary_search_by_key(&uid, |run| run.uid) else { return Ok(ControlFlow::Continue(())) };
         kept.insert(uid);
@@ -138,8 +146,8 @@ fn kept_among(store: &ShardStore, runs: &[PurgedRun]) -> Result<BTreeSet<RunUid>
         }
         kept.extend(runs[later..].iter().map(|run| run.uid));
         Ok(ControlFlow::Break(()))
-    })?;
-    Ok(kept)
+    });
+    Ok(if unless_damaged(scanned)?.is_some() { kept } else { runs.iter().map(|run| run.uid).collect() })
 }
 
 fn delete_between(store: &ShardStore, first: RunUid, last: RunUid, batch: &mut Batch) -> Result<(), StoreError> {
@@ -196,11 +204,11 @@ impl Deletion {
     /// Scans the disk for the keys in a range.
     fn of(store: &ShardStore, range: (Bytes, Bytes)) -> Result<Self, StoreError> {
         let mut keys = Vec::new();
-        store.disk().visit(&range, |key, _| {
+        let scanned = store.disk().visit(&range, |key, _| {
             keys.push(Bytes::copy_from_slice(key));
             Ok(if keys.len() <= PURGED_BY_KEY_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-        })?;
-        Ok(if keys.len() <= PURGED_BY_KEY_MAX { Self::Keys(keys) } else { Self::Range(range) })
+        });
+        Ok(if unless_damaged(scanned)?.is_some() && keys.len() <= PURGED_BY_KEY_MAX { Self::Keys(keys) } else { Self::Range(range) })
     }
 
     fn may_have(&self, is_wanted: impl Fn(&[u8]) -> bool) -> bool {

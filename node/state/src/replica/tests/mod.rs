@@ -3,6 +3,7 @@
 mod agreement;
 mod cost;
 mod coverage;
+mod damage;
 mod fencing;
 mod groups;
 mod indexes;

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Returns all keys that contain a uid.
-fn keys_of(shard: &Shard, uid: RunUid) -> Vec<Bytes> {
+pub(super) fn keys_of(shard: &Shard, uid: RunUid) -> Vec<Bytes> {
     let prefix = GROUP.to_be_bytes();
     let mut keys = Vec::new();
     let visit = |key: &[u8], _: &[u8]| {
@@ -43,7 +43,7 @@ fn keys_of(shard: &Shard, uid: RunUid) -> Vec<Bytes> {
 }
 
 fn purge(shard: &mut Shard, uid: u128, expected_seq: u64) -> BatchAnswer {
-    let purges = vec![log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(uid).to_bytes()), expected_seq }];
+    let purges = vec![log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(uid).to_bytes()), expected_seq, counted_bytes: None }];
     match shard.apply(&[entry(9, &log::Record { term: 1, purges, ..log::Record::default() })]).remove(0) {
         RecordAnswer::Batches(answers) => answers[0],
         other => panic!("{other:?}"),
@@ -112,7 +112,7 @@ proptest! {
             let (batches, discards) = of(fates).unzip();
             record(log::Record { batches, discards, ..log::Record::default() })
         };
-        let purges: Vec<_> = of(&[REMOVED]).map(|(run, _)| log::PurgeRun { run_uid: run.run_uid, expected_seq: 4 }).collect();
+        let purges: Vec<_> = of(&[REMOVED]).map(|(run, _)| log::PurgeRun { run_uid: run.run_uid, expected_seq: 4, counted_bytes: None }).collect();
         let removal = |purges: &[log::PurgeRun]| record(log::Record { purges: purges.to_vec(), ..log::Record::default() });
 
         let (mut together, mut alone) = (shard(), shard());
@@ -131,7 +131,7 @@ proptest! {
 fn the_removal_of_neighbours_deletes_only_their_index_entries_one_by_one() {
     let mut shard = shard();
     let runs: Vec<_> = (1..=100).map(|counter| run(RunUid::counted(counter, 7).0, &counter.to_string(), "", 10, None)).collect();
-    let purges = runs.iter().map(|run| log::PurgeRun { run_uid: run.run_uid.clone(), expected_seq: 2 }).collect();
+    let purges = runs.iter().map(|run| log::PurgeRun { run_uid: run.run_uid.clone(), expected_seq: 2, counted_bytes: None }).collect();
     apply(&mut shard, runs);
     let mut batch = Batch::new();
     shard.replica.apply(&[entry(9, &log::Record { term: 1, purges, ..log::Record::default() })], &mut batch).unwrap();
@@ -194,7 +194,7 @@ fn a_discard_is_remembered_with_its_generation_until_the_run_is_removed() {
         step: "all[3]".into(),
         generation: 2,
     };
-    let purge = log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(1).to_bytes()), expected_seq: 2 };
+    let purge = log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(1).to_bytes()), expected_seq: 2, counted_bytes: None };
     let mut shard = shard();
     apply(&mut shard, vec![run(1, "run", "req-1", 10, None)]);
     let answers = shard.apply(&[record(log::Record { discards: vec![discard(1), discard(7)], ..log::Record::default() })]);
@@ -221,7 +221,7 @@ fn the_starts_of_removed_runs_are_remembered_if_the_record_says_so() {
     assert!(removed(&shard, "ns", "").is_empty(), "older formats have no such row");
 
     let remembering = |uid: u128, expected_seq| {
-        let purges = vec![log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(uid).to_bytes()), expected_seq }];
+        let purges = vec![log::PurgeRun { run_uid: Bytes::copy_from_slice(&RunUid(uid).to_bytes()), expected_seq, counted_bytes: None }];
         entry(9, &log::Record { term: 1, purges, remembers_purges: true, ..log::Record::default() })
     };
     // The last run has changed, so it stays.
@@ -240,14 +240,22 @@ fn a_neighbour_stays_while_it_owes_something_or_a_trigger_follows_it() {
     let uid = |counter| RunUid::counted(counter, 7);
     let mut runs: Vec<_> = (1..=20).map(|counter| run(uid(counter).0, &counter.to_string(), "", 10, None)).collect();
     runs[4].notices = vec![log::Notice { cause: log::NoticeCause::Ended.into(), ..log::Notice::default() }];
-    let purges: Vec<_> = runs.iter().map(|run| log::PurgeRun { run_uid: run.run_uid.clone(), expected_seq: 2 }).collect();
+    let purges: Vec<_> =
+        runs.iter().map(|run| log::PurgeRun { run_uid: run.run_uid.clone(), expected_seq: 2, counted_bytes: None }).collect();
     let mut shard = shard();
     apply(&mut shard, runs);
     let mut owed = Batch::new();
     owed.put(Table::State, place::key(GROUP, PlaceIndex::Owed, uid(9), Some(&"child".into())), Bytes::new());
     shard.disk.write(owed, Durability::Buffered).unwrap();
 
-    let removable = |counter| crate::store::RemovableRun { uid: uid(counter), seq: 2, ended_at: Some(Timestamp(10)), parent: None };
+    let removable = |counter| crate::store::RemovableRun {
+        uid: uid(counter),
+        seq: 2,
+        ended_at: Some(Timestamp(10)),
+        parent: None,
+        counted_bytes: 0,
+        is_rebuilt: false,
+    };
     let free: Vec<_> = (1..=20).filter(|counter| ![5, 9].contains(counter)).map(removable).collect();
     assert_eq!(shard.store.without_deliveries((1..=21).map(uid).collect()).unwrap(), free);
     assert_eq!(shard.store.without_deliveries([9, 5, 1].map(uid).into()).unwrap(), [removable(1)], "too few for a scan");

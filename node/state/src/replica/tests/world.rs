@@ -288,7 +288,7 @@ impl World {
         let owes = head.owes().next().is_some() || run.steps().values().any(|step| step.owes().is_some());
         let late = op.variant.is_multiple_of(7);
         let expected_seq = if late { head.seq - 1 } else { head.seq };
-        let purge = log::PurgeRun { run_uid: Bytes::copy_from_slice(&uid.to_bytes()), expected_seq };
+        let purge = log::PurgeRun { run_uid: Bytes::copy_from_slice(&uid.to_bytes()), expected_seq, counted_bytes: None };
         let gone = head.status.is_final() && !late && !owes;
         let answer = if gone { BatchAnswer::Applied } else { BatchAnswer::StaleSequence };
         // The same purge twice in one record: the second one finds no run.

@@ -11,7 +11,7 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use bytes::Bytes;
-use quorus_engine::{Millis, Parent, RunUid, Timestamp};
+use quorus_engine::{Millis, RunUid, Timestamp};
 use quorus_raft::GroupId;
 
 use crate::store::{
@@ -31,19 +31,6 @@ pub struct Expired {
     /// Uid of the run.
     pub uid: RunUid,
     place: Bytes,
-}
-
-/// A run that has nothing left to deliver.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RemovableRun {
-    /// Uid of the run.
-    pub uid: RunUid,
-    /// Sequence of its last event.
-    pub seq: u64,
-    /// `None` if the run was reopened.
-    pub ended_at: Option<Timestamp>,
-    /// The parent, if this is a child run.
-    pub parent: Option<Parent>,
 }
 
 /// A page of runs whose retention time is over.

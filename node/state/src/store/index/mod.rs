@@ -5,5 +5,6 @@ pub mod list;
 pub(crate) mod listed;
 pub(crate) mod open;
 pub mod place;
+pub(crate) mod removable;
 pub(crate) mod search;
 pub(crate) mod timer;
