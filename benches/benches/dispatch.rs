@@ -31,7 +31,7 @@ async fn node_and_worker(folder: &std::path::Path) -> anyhow::Result<Client> {
     let config = Config { listen, http_listen, advertise: address.clone(), peers, shards: 1, ..Config::alone(1, folder) };
     // The node gets its own tokio runtime, as it would have in its own process.
     let node = Runtime::new()?;
-    std::thread::spawn(move || node.block_on(node::run(config, None, CancellationToken::new())));
+    std::thread::spawn(move || node.block_on(node::run(config, None, quorus_tasks::Tasks::default(), CancellationToken::new())));
     let worker = Worker::builder([address.clone()]).queue("bench").concurrency(64).register("nothing", |_| async { Ok(()) }).build()?;
     tokio::spawn(worker.run(std::future::pending()));
     let client = Client::new(Options { endpoints: vec![address], ..Options::default() })?;

@@ -17,6 +17,7 @@ use quorus_node_cluster::balance::Balancer;
 use quorus_node_cluster::fitness::DiskCondition;
 use quorus_node_service::ServiceContext;
 use quorus_raft::{Contact, Taker};
+use quorus_tasks::Vital;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -45,10 +46,11 @@ pub(crate) fn start(
     let liveness = context.liveness.clone();
     // Probes may fail because this node hangs. The other one has answered the threads of Raft.
     context.host.judge_takers(move |group, node| liveness.seen(node).map_or(Taker::LastResort, |seen| seen.taker(group)));
+    let tasks = context.host.tasks().clone();
     let watch = async move {
         tokio::join!(watch_space(&space, &room, &shutdown), watch_delay(&context, &space, &syncs), step_aside(&context, &space, &balancer));
     };
-    tokio::spawn(async move { stop.run_until_cancelled(watch).await });
+    tasks.vital(Vital::DiskGuard, &stop, watch);
 }
 
 async fn watch_space(space: &DiskSpace, check: &Check, shutdown: &CancellationToken) {

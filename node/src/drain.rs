@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorus_node_cluster::balance::Balancer;
 use quorus_node_workers::gateway::{Gateway, Obstacle};
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// An election may make this node a leader again, and a worker may not have left. So both are asked to go
@@ -12,21 +13,22 @@ const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
 /// Follows the record of this node until `stop` is cancelled.
 pub(crate) fn start(balancer: Balancer, boot_id: u128, gateway: Gateway, stop: CancellationToken) {
-    let mut record = balancer.system.watch_cluster();
-    let follow = async move {
-        loop {
-            let drained = record.borrow_and_update().as_ref().is_some_and(|cluster| cluster.is_drained(balancer.me, boot_id));
-            gateway.set_obstacle(Obstacle::Drained, drained);
-            if !drained {
-                if record.changed().await.is_err() {
-                    break;
+    let state = (balancer.system.watch_cluster(), balancer.clone(), boot_id, gateway);
+    balancer.host.tasks().restartable(Restartable::Drain, &stop, state, |(record, balancer, boot_id, gateway)| {
+        Box::pin(async move {
+            loop {
+                let drained = record.borrow_and_update().as_ref().is_some_and(|cluster| cluster.is_drained(balancer.me, *boot_id));
+                gateway.set_obstacle(Obstacle::Drained, drained);
+                if !drained {
+                    if record.changed().await.is_err() {
+                        break;
+                    }
+                    continue;
                 }
-                continue;
+                balancer.give_all_away().await;
+                gateway.drain();
+                tokio::time::timeout(AGAIN_AFTER, record.changed()).await.ok();
             }
-            balancer.give_all_away().await;
-            gateway.drain();
-            tokio::time::timeout(AGAIN_AFTER, record.changed()).await.ok();
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+        })
+    });
 }

@@ -8,37 +8,38 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorus_node_base::{clock::Clock, observe::names};
 use quorus_node_state::{slo, slo::RunResult, store::StoreError, system::SystemStore};
+use quorus_tasks::{Restartable, Tasks};
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two updates of the indicators.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
 /// Starts the task that updates the metrics.
-pub(crate) fn follow(system: SystemStore, clock: Arc<dyn Clock>, stop: &CancellationToken) {
-    let stop = stop.clone();
-    let follow = async move {
-        let mut objectives = system.watch_objectives();
-        let mut shown = BTreeSet::new();
-        for result in [RunResult::Good, RunResult::Bad] {
-            metrics::counter!(names::WORKFLOW_RESULTS, "workflow" => "other", "result" => result.name()).increment(0);
-            metrics::counter!(names::CHANGES, "result" => result.name()).increment(0);
-        }
-        metrics::counter!(names::CHANGE_INCIDENTS).increment(0);
-        metrics::counter!(names::RETRIES).increment(0);
-        loop {
-            objectives.mark_unchanged();
-            match show(&system, &*clock, &shown) {
-                Ok(now) => shown = now,
-                Err(error) => tracing::error!(%error, "the budgets of objectives can't be read"),
+pub(crate) fn follow(system: SystemStore, clock: Arc<dyn Clock>, tasks: &Tasks, stop: &CancellationToken) {
+    tasks.restartable(Restartable::Indicators, stop, (system, clock), |(system, clock)| {
+        Box::pin(async move {
+            let mut objectives = system.watch_objectives();
+            let mut shown = BTreeSet::new();
+            for result in [RunResult::Good, RunResult::Bad] {
+                metrics::counter!(names::WORKFLOW_RESULTS, "workflow" => "other", "result" => result.name()).increment(0);
+                metrics::counter!(names::CHANGES, "result" => result.name()).increment(0);
             }
-            let changed = objectives.changed();
-            let changed = if shown.is_empty() { Ok(changed.await) } else { tokio::time::timeout(LOOK_EVERY, changed).await };
-            if matches!(changed, Ok(Err(_))) {
-                return;
+            metrics::counter!(names::CHANGE_INCIDENTS).increment(0);
+            metrics::counter!(names::RETRIES).increment(0);
+            loop {
+                objectives.mark_unchanged();
+                match show(system, &**clock, &shown) {
+                    Ok(now) => shown = now,
+                    Err(error) => tracing::error!(%error, "the budgets of objectives can't be read"),
+                }
+                let changed = objectives.changed();
+                let changed = if shown.is_empty() { Ok(changed.await) } else { tokio::time::timeout(LOOK_EVERY, changed).await };
+                if matches!(changed, Ok(Err(_))) {
+                    return;
+                }
             }
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+        })
+    });
 }
 
 /// Sets the metrics of all objectives. `shown` has the objectives of the last update. The gauges of those that were

@@ -18,7 +18,7 @@ use quorus_node_base::{
     disk_space::DiskSpace,
     folder::identity::{Identity, IdentityError},
     net::AddressBook,
-    observe::Readiness,
+    observe::{Check, Readiness},
     trust,
     trust::{Credentials, SecureListener, Security, Trust},
 };
@@ -29,6 +29,7 @@ use quorus_raft::{
     Net, Options,
     disk::{Disk, DiskError, RocksDisk, RocksOptions},
 };
+use quorus_tasks::{Restartable, Tasks};
 use tokio_util::sync::CancellationToken;
 
 /// Why a part of the environment can't be used.
@@ -94,13 +95,13 @@ impl Platform {
     ///
     /// # Errors
     /// If the port is taken, or the data folder can't be used.
-    pub fn of_machine(config: &Config, space: DiskSpace, trust: Trust) -> Result<Self, Error> {
+    pub fn of_machine(config: &Config, space: DiskSpace, trust: Trust, tasks: Tasks) -> Result<Self, Error> {
         let listener = StdListener::bind(config.listen).map_err(|source| listen_error(config.listen, source))?;
         let path = config.node.data_dir.join("db");
         let data_error = |source| Error::DataFolder { path: path.clone(), source };
         // While a table is copied and its files are merged, the copy can have twice the size of the table.
         let copy_bytes_max = space.free_bytes().map_or(u64::MAX, |free| free / 2);
-        let options = RocksOptions { copy_bytes_max, ..RocksOptions::default() };
+        let options = RocksOptions { copy_bytes_max, tasks: tasks.clone(), ..RocksOptions::default() };
         let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(&path, &options).map_err(data_error)?);
         let printer = config.log.steps.then(|| StepPrinter::new(disk.clone()));
         let logs_error = |source| Error::StepLogs { path: config.node.data_dir.join("logs"), source };
@@ -110,17 +111,22 @@ impl Platform {
         let is_other = !matches!(node_of_folder(&*disk, config), Ok(None));
         let peers = if is_other { BTreeMap::new() } else { config.peers.clone() };
         Ok(Self {
-            audit: AuditLog::open(&config.node.data_dir, config.audit_retention, clock.clone()).map_err(audit_error)?,
+            audit: AuditLog::open(&config.node.data_dir, config.audit_retention, clock.clone(), &tasks).map_err(audit_error)?,
             disk,
             clock,
             net: Arc::new(AddressBook::new(peers).secured_by(trust.clone())),
             listener: Arc::new(SecureListener::new(listener, trust.clone())),
             trust,
-            logs: StepLogs::open(&config.node.data_dir, printer).map_err(logs_error)?,
+            logs: StepLogs::open(&config.node.data_dir, printer, &tasks).map_err(logs_error)?,
             space,
             storages: Storages::default(),
-            replication: Options::default(),
+            replication: Options { tasks, ..Options::default() },
         })
+    }
+
+    /// Starts the background tasks of the node.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.replication.tasks
     }
 }
 
@@ -167,10 +173,26 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Warns if others can use this node, and everything that it does, without any proof of who they are: in the log, and
 /// among the readiness checks until the cluster is secure.
-pub(crate) fn warn_if_open(config: &Config, trust: &Trust, readiness: &Readiness, stop: &CancellationToken) {
+pub(crate) fn warn_if_open(config: &Config, trust: &Trust, readiness: &Readiness, tasks: &Tasks, stop: &CancellationToken) {
+    let done = stop.child_token();
+    let state = (open_warning(config, trust, readiness), trust.clone(), done.clone());
+    tasks.restartable(Restartable::OpenWarning, &done, state, |(warning, trust, done)| {
+        Box::pin(async move {
+            if let Some(check) = warning {
+                while trust.security() < Security::Secure {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+                check.pass();
+            }
+            done.cancel();
+        })
+    });
+}
+
+fn open_warning(config: &Config, trust: &Trust, readiness: &Readiness) -> Option<Check> {
     let is_open = trust.is_possible() && trust.security() < Security::Secure;
     if !is_open || config.insecure || config.listen.ip().to_canonical().is_loopback() {
-        return;
+        return None;
     }
     tracing::warn!(
         listen = %config.listen,
@@ -179,14 +201,7 @@ pub(crate) fn warn_if_open(config: &Config, trust: &Trust, readiness: &Readiness
     );
     let check = readiness.check(OPEN);
     check.warn(format!("anybody who reaches {} can use and change the cluster", config.listen));
-    let (trust, stop) = (trust.clone(), stop.clone());
-    let watch = async move {
-        while trust.security() < Security::Secure {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-        check.pass();
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(watch).await });
+    Some(check)
 }
 
 #[cfg(test)]
@@ -212,10 +227,10 @@ mod tests {
         let silenced = Config { insecure: true, ..reached.clone() };
         let (readiness, stop) = (Readiness::default(), CancellationToken::new());
         for quiet in [here, silenced] {
-            warn_if_open(&quiet, &trust, &readiness, &stop);
+            warn_if_open(&quiet, &trust, &readiness, &Tasks::default(), &stop);
             assert!(readiness.verdict().checks.is_empty());
         }
-        warn_if_open(&reached, &trust, &readiness, &stop);
+        warn_if_open(&reached, &trust, &readiness, &Tasks::default(), &stop);
         let verdict = readiness.verdict();
         assert!(verdict.ready && verdict.warnings[0].1.contains("0.0.0.0:7401"), "{verdict:?}");
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorus_node_base::{config::Config, crash_point, folder::FolderError, observe::logging, version::Version};
+use quorus_tasks::Vital;
 use tokio::{
     runtime,
     signal::unix::{Signal, SignalKind, signal},
@@ -59,8 +60,10 @@ fn live(config: Config) -> anyhow::Result<()> {
     let for_raft = runtime::Builder::new_multi_thread().enable_all().thread_name("quorusd-raft").build().context("starting the runtime")?;
     let ended = runtime.block_on(async {
         let shutdown = CancellationToken::new();
-        tokio::spawn(stop_on_signal(signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, shutdown.clone()));
-        tokio::spawn(ignore_hangups(signal(SignalKind::hangup())?));
+        let (tasks, never) = (crash_point::tasks(), CancellationToken::new());
+        let (terminate, interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        tasks.vital(Vital::Signals, &never, stop_on_signal(terminate, interrupt, shutdown.clone()));
+        tasks.vital(Vital::Signals, &never, ignore_hangups(signal(SignalKind::hangup())?));
         crash_point::allow_stalled_work();
         tracing::info!(
             node = config.node.id,
@@ -70,7 +73,7 @@ fn live(config: Config) -> anyhow::Result<()> {
             data = %node::absolute(&config.node.data_dir).display(),
             "starts"
         );
-        node::run(config, Some(for_raft.handle().clone()), shutdown).await.context("the node stopped")
+        node::run(config, Some(for_raft.handle().clone()), tasks, shutdown).await.context("the node stopped")
     });
     // Dropping a runtime would wait for all its threads. But a thread of tokio misses the call to end if a task has just yielded.
     for_raft.shutdown_background();

@@ -10,8 +10,9 @@ use std::{
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use quorus_proto::peer::raft_service_server::RaftServiceServer;
+use quorus_tasks::{Restartable, Tasks, Vital};
 use tokio::{runtime::Handle, sync::watch, time::Instant};
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     DiskDelay, Error, Fatal, Group, GroupId, Index, KeptHistory, NodeId, Options, Peers, ReplicaId, ShardId, SplitOff, StateMachine, Taker,
@@ -64,7 +65,7 @@ impl Host {
         let config_error = |reason: String| Error::Config { group: 0, reason };
         let raft_config = supervisor::raft_config(&options).map_err(|error| config_error(error.to_string()))?;
         let alarm = Alarm::new();
-        let writer = Writer::start(Arc::clone(&disk), options.writer, alarm)
+        let writer = Writer::start(Arc::clone(&disk), options.writer, alarm, &options.tasks)
             .map_err(|error: io::Error| config_error(format!("cannot start the writer: {error}")))?;
         let links = Arc::new(Links::new(options.node_id, options.cluster_id.clone(), options.election_max, peers));
         let shared = Arc::new(Shared::new(options, raft_config, disk, writer, links));
@@ -76,16 +77,15 @@ impl Host {
             observed: Mutex::new(Instant::now()),
             neighbours: Mutex::default(),
             takers: OnceLock::new(),
-            tasks: TaskTracker::new(),
+            supervisors: TaskTracker::new(),
         });
-        let options = Arc::clone(inner.shared.options());
-        options.runtime.clone().unwrap_or_else(Handle::current).spawn(pulse::run(Arc::downgrade(&inner), options));
-        tokio::spawn(observe(Arc::downgrade(&inner)));
-        tokio::spawn(older::run(Arc::downgrade(&inner)));
-        if let Some(state_flushes) = inner.shared.disk().state_flushes() {
-            tokio::spawn(early_purge::run(Arc::downgrade(&inner), state_flushes));
-        }
+        start_tasks(&inner);
         Ok(Self { inner })
+    }
+
+    /// Starts the background tasks of this node.
+    pub fn tasks(&self) -> &Tasks {
+        &self.inner.shared.options().tasks
     }
 
     /// The gRPC service that the node must add to its router. Calls for groups that are not open
@@ -157,7 +157,18 @@ impl Host {
         inner.set_raft(raft.clone());
         self.inner.groups.write().insert(group, Arc::clone(&inner));
         self.inner.forget_split(group);
-        *inner.supervisor.lock() = Some(self.inner.tasks.spawn(supervisor::run(Arc::clone(&inner), raft)));
+        let (supervised, done) = (Arc::clone(&inner), inner.stop.child_token());
+        let supervisor = self.tasks().vital_graceful(
+            Vital::RaftSupervisor,
+            &done.clone(),
+            self.inner.supervisors.track_future(async move {
+                supervisor::run(Arc::clone(&supervised), raft).await;
+                if supervised.host().writer().alarm().raised() {
+                    done.cancel();
+                }
+            }),
+        );
+        *inner.supervisor.lock() = Some(supervisor);
         Ok(Group::new(inner))
     }
 
@@ -263,8 +274,8 @@ impl Host {
     /// leaderships first.
     pub async fn shutdown(&self) {
         self.inner.shared.stopping().cancel();
-        self.inner.tasks.close();
-        self.inner.tasks.wait().await;
+        self.inner.supervisors.close();
+        self.inner.supervisors.wait().await;
         self.inner.shared.links().close();
         self.inner.groups.write().clear();
         // The writer finishes this empty write after everything that was queued earlier. It flushes
@@ -287,7 +298,7 @@ pub(crate) struct HostInner {
     observed: Mutex<Instant>,
     pub(crate) neighbours: Mutex<Neighbours>,
     pub(crate) takers: OnceLock<Takers>,
-    tasks: TaskTracker,
+    supervisors: TaskTracker,
 }
 
 /// Marks a node as being checked, until it is dropped.
@@ -364,6 +375,39 @@ impl HostInner {
     /// already.
     pub(crate) fn begin_check(&self, node: NodeId) -> Option<NodeCheck<'_>> {
         self.checked_nodes.lock().insert(node).then(|| NodeCheck { host: self, node })
+    }
+}
+
+/// Starts the tasks that serve all groups.
+fn start_tasks(host: &Arc<HostInner>) {
+    let options = host.shared.options();
+    let (tasks, life) = (&options.tasks, HostLife { host: Arc::downgrade(host), over: host.shared.stopping().child_token() });
+    {
+        let (_entered, of_pulse, options) = (options.runtime.as_ref().map(Handle::enter), life.clone(), Arc::clone(options));
+        tasks.vital(Vital::Heartbeats, &life.over, async move { of_pulse.run(pulse::run(of_pulse.host.clone(), options)).await });
+    }
+    tasks.restartable(Restartable::RaftObserver, &life.over, life.clone(), |life| Box::pin(life.run(observe(life.host.clone()))));
+    tasks.restartable(Restartable::LogReader, &life.over, life.clone(), |life| Box::pin(life.run(older::run(life.host.clone()))));
+    if let Some(flushes) = host.shared.disk().state_flushes() {
+        tasks.restartable(Restartable::EarlyPurge, &life.over, (life.clone(), flushes), |(life, flushes)| {
+            Box::pin(life.run(early_purge::run(life.host.clone(), flushes.clone())))
+        });
+    }
+}
+
+/// The tasks of a host may end when it is stopped or dropped, or when its disk has failed.
+#[derive(Clone)]
+struct HostLife {
+    host: Weak<HostInner>,
+    over: CancellationToken,
+}
+
+impl HostLife {
+    async fn run(&self, work: impl Future<Output = ()>) {
+        work.await;
+        if self.host.upgrade().is_none_or(|host| host.shared.stopping().is_cancelled() || host.shared.writer().alarm().raised()) {
+            self.over.cancel();
+        }
     }
 }
 

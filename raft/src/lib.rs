@@ -21,7 +21,7 @@
 //!
 //! Read next: [`Host`] (one per process), [`Group`] (one per replica), [`disk`] (what is stored,
 //! and where).
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod disk;
 pub mod load;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorus_tasks::Tasks;
 use tokio::runtime::Handle;
 
 use crate::NodeId;
@@ -77,6 +78,8 @@ pub struct Options {
     /// A runtime with several threads for the Raft cores and their connections, so that they don't wait behind other tasks.
     /// `None`: they share the runtime of the caller.
     pub runtime: Option<Handle>,
+    /// Starts the background tasks. The caller must watch [`Tasks::fatal`].
+    pub tasks: Tasks,
 }
 
 impl Options {
@@ -109,6 +112,7 @@ impl Default for Options {
             read_timeout: Duration::from_secs(5),
             writer: WriterMode::Thread,
             runtime: None,
+            tasks: Tasks::default(),
         }
     }
 }

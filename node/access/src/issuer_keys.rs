@@ -86,7 +86,7 @@ impl IssuerKeys {
     /// Fetches the keys of an OIDC issuer, also if the request that needs them is given up.
     fn begin(self: &Arc<Self>, issuer: &str) -> JoinHandle<Result<(), IssuerProblem>> {
         let (keys, issuer) = (self.clone(), issuer.to_owned());
-        tokio::spawn(async move { keys.fetch(&issuer).await })
+        quorus_tasks::short("issuer-keys", async move { keys.fetch(&issuer).await })
     }
 
     async fn fetch(&self, issuer: &str) -> Result<(), IssuerProblem> {

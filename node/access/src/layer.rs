@@ -147,7 +147,7 @@ fn endings(refused: impl Future<Output = Status> + Send + 'static) -> (Ending, E
     let ending = |task| Ending { refusal: refusal.clone(), ended: Box::pin(token.clone().cancelled_owned()), _task: task };
     let messages = ending(None);
     let (cancelled, told) = (token.clone(), refusal.clone());
-    let task = tokio::spawn(async move {
+    let task = quorus_tasks::short("stream-access", async move {
         // This can't fail, because the refusal is set only here.
         told.set(refused.await).ok();
         cancelled.cancel();

@@ -17,7 +17,7 @@
 //! Each node decides by its own replica of group 0. It asks another node only before it refuses an unknown key
 //! (`catch_up.rs`). [`CheckAccess`] applies the rules to every gRPC request.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod admit;
 mod authentication;

@@ -4,6 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use quorus_node_service::ServiceContext;
 use quorus_node_state::formats::Format;
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two searches for files to compress.
@@ -14,17 +15,18 @@ pub(crate) fn start(context: Arc<ServiceContext>, plain_bytes: u64, stop: Cancel
     if !context.audit.is_kept() {
         return;
     }
-    let compress = async move {
-        loop {
-            tokio::time::sleep(EVERY).await;
-            if context.system.cluster().is_some_and(|cluster| cluster.format >= Format::V5)
-                && let Err(error) = compress_all(&context, plain_bytes).await
-            {
-                tracing::warn!(%error, "a file of the audit log can't be compressed; it stays as it is");
+    context.host.tasks().restartable(Restartable::AuditCompression, &stop, (context.clone(), plain_bytes), |(context, plain_bytes)| {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(EVERY).await;
+                if context.system.cluster().is_some_and(|cluster| cluster.format >= Format::V5)
+                    && let Err(error) = compress_all(context, *plain_bytes).await
+                {
+                    tracing::warn!(%error, "a file of the audit log can't be compressed; it stays as it is");
+                }
             }
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(compress).await });
+        })
+    });
 }
 
 async fn compress_all(context: &ServiceContext, plain_bytes: u64) -> io::Result<()> {

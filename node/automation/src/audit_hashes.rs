@@ -11,6 +11,7 @@ use quorus_proto::{
     v1::{self, audit_log_service_client::AuditLogServiceClient},
 };
 use quorus_raft::NodeId;
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, transport::Channel};
 
@@ -25,14 +26,15 @@ pub(crate) fn start(context: Arc<ServiceContext>, stop: CancellationToken) {
     if !context.audit.is_kept() {
         return;
     }
-    let note = async move {
-        let mut noted = BTreeMap::new();
-        loop {
-            tokio::time::sleep(EVERY).await;
-            note(&context, &mut noted).await;
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(note).await });
+    context.host.tasks().restartable(Restartable::AuditHashes, &stop, context.clone(), |context| {
+        Box::pin(async move {
+            let mut noted = BTreeMap::new();
+            loop {
+                tokio::time::sleep(EVERY).await;
+                note(context, &mut noted).await;
+            }
+        })
+    });
 }
 
 /// Records the hashes of audit logs that have grown. `noted` has the number of the last recorded line of each node.

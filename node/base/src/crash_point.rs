@@ -1,10 +1,12 @@
-//! Points in the code where a test can make a node crash, exactly between two steps. There are four more functions
+//! Points in the code where a test can make a node crash, exactly between two steps. There are five more functions
 //! for tests. One stops the replica of group 0 for a while, and one all threads but those of Raft. One hides which formats the node can read, so that it
-//! looks like a program of the first release. One simulates a full disk.
+//! looks like a program of the first release. One simulates a full disk. One ends background tasks.
 //!
 //! Crash points exist only in builds with debug assertions, and only if `QUORUS_CRASH_AT=<point>@<marker file>` is
 //! set. The first node that reaches the point creates the marker file and aborts, as if by `kill -9`. If the marker
 //! file already exists, nothing happens.
+
+use quorus_tasks::Tasks;
 
 /// A crash point. It lies between the step in its name and the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +113,7 @@ pub fn allow_stalled_work() {
     let pause = std::time::Duration::from_millis(20);
     for _ in 0..tokio::runtime::Handle::current().metrics().num_workers() {
         let file = file.clone();
-        tokio::spawn(async move {
+        quorus_tasks::short("stalled-work", async move {
             loop {
                 while std::fs::read_to_string(&file).is_ok_and(|ids| ids.lines().any(|id| id.parse() == Ok(std::process::id()))) {
                     std::thread::sleep(pause);
@@ -120,6 +122,27 @@ pub fn allow_stalled_work() {
             }
         });
     }
+}
+
+/// The background tasks of this process. In test builds, a kind ends whenever it runs while the file in `QUORUS_END_TASKS` has
+/// the line `NAME panic` or `NAME return`.
+pub fn tasks() -> Tasks {
+    let Some(file) = std::env::var_os("QUORUS_END_TASKS").filter(|_| cfg!(debug_assertions)) else { return Tasks::default() };
+    let tasks = Tasks::for_test();
+    let planned = tasks.clone();
+    let read = move || {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let lines = text.lines().filter_map(|line| line.split_once(' '));
+        planned.plan_ends(lines.filter_map(|(name, end)| Some((name.to_owned(), end.parse().ok()?))).collect());
+    };
+    read();
+    quorus_tasks::short::<()>("planned-ends", async move {
+        loop {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            read();
+        }
+    });
+    tasks
 }
 
 /// True while the file in `QUORUS_KEEP_FORMATS_QUIET` exists. Then the node does not report which

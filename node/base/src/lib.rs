@@ -9,7 +9,7 @@
 //! - [`crash_point`]: lets tests end a node between two steps.
 //! - [`backlog`]: reads the channels that all runs share.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod api_key;
 pub mod backlog;

@@ -11,6 +11,7 @@ use quorus_node_state::system::SYSTEM_GROUP;
 use quorus_node_state::system::SystemStore;
 use quorus_raft::DiskDelay;
 use quorus_raft::{Group, Host, NodeId};
+use quorus_tasks::Restartable;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -55,15 +56,14 @@ pub struct Balancer {
 impl Balancer {
     /// Moves leaderships to their preferred nodes until `stop` is cancelled.
     pub fn start(self, stop: CancellationToken) {
-        tokio::spawn(async move {
-            stop.run_until_cancelled(async {
+        self.host.tasks().restartable(Restartable::Balancer, &stop, self.clone(), |balancer| {
+            Box::pin(async move {
                 loop {
                     sleep(LOOK_EVERY).await;
-                    self.leave_unreadable().await;
-                    self.look().await;
+                    balancer.leave_unreadable().await;
+                    balancer.look().await;
                 }
             })
-            .await
         });
     }
 

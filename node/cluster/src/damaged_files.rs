@@ -24,6 +24,7 @@ use quorus_raft::{
     Host,
     disk::{DamagedFile, Disk, DiskError, NeededRows, Obstacle, Table},
 };
+use quorus_tasks::Vital;
 use tokio_util::sync::CancellationToken;
 
 use crate::{fitness, fitness::Fitness};
@@ -66,17 +67,19 @@ impl DamagedFiles {
         stop: &CancellationToken,
     ) -> Self {
         let watched = Self { files: disk.damaged().into(), removable: Arc::default() };
-        let (removable, shutdown, stop) = (watched.removable.clone(), shutdown.clone(), stop.clone());
+        let (removable, shutdown, stop) = (watched.removable.clone(), shutdown.clone(), stop.child_token());
+        let (tasks, done) = (host.tasks(), stop.clone());
         let restart = move || {
             removable.store(true, Ordering::Relaxed);
             shutdown.cancel();
+            done.cancel();
         };
         if watched.files.is_empty() {
             let wait = async move {
                 needs_restart.cancelled().await;
                 restart();
             };
-            tokio::spawn(async move { stop.run_until_cancelled(wait).await });
+            tasks.vital(Vital::DamagedFiles, &stop, wait);
             return watched;
         }
         let warnings: Vec<_> = watched.files.iter().map(warning).collect();
@@ -89,7 +92,7 @@ impl DamagedFiles {
                 files.not_needed(&*disk, &host, &fitness, &check).await;
                 restart();
             };
-            tokio::spawn(async move { stop.run_until_cancelled(wait).await });
+            tasks.vital(Vital::DamagedFiles, &stop, wait);
         }
         watched
     }

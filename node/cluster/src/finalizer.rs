@@ -11,6 +11,7 @@ use quorus_node_state::{
     system::{ClusterInfo, SYSTEM_GROUP, SystemAnswer, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{Host, NodeId};
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 pub use self::progress::{Obstacle, Progress};
@@ -69,15 +70,13 @@ impl Finalizer {
 
     /// Activates the next format when it is time. Runs until `stop` is cancelled.
     pub fn start(&self, host: Host, system: SystemStore, stop: CancellationToken) {
-        let finalizer = self.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(async {
+        host.tasks().restartable(Restartable::Finalizer, &stop, (self.clone(), host.clone(), system), |(finalizer, host, system)| {
+            Box::pin(async move {
                 loop {
-                    finalizer.look(&host, &system).await;
+                    finalizer.look(host, system).await;
                     tokio::time::sleep(LOOK_EVERY).await;
                 }
             })
-            .await
         });
     }
 

@@ -13,6 +13,7 @@ use futures::future::join_all;
 use quorus_node_base::{net::probe, trust::Trust};
 use quorus_proto::peer::{ProbeRequest, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
+use quorus_tasks::{Restartable, Tasks};
 use tokio_util::sync::CancellationToken;
 
 use crate::liveness::Liveness;
@@ -58,22 +59,22 @@ impl Finder {
     }
 
     /// Asks the addresses of `join` now, and again whenever a node is silent, until `stop` is cancelled.
-    pub fn search(&self, mut search: Search, stop: &CancellationToken) {
+    pub fn search(&self, mut search: Search, tasks: &Tasks, stop: &CancellationToken) {
         search.join.retain(|address| *address != search.address);
         if search.join.is_empty() {
             return;
         }
-        let (finder, stop) = (self.clone(), stop.clone());
-        let ask = async move {
-            loop {
-                join_all(search.join.iter().map(|address| finder.ask(&search, address))).await;
-                tokio::time::sleep(ASK_AGAIN).await;
-                while !finder.liveness.misses_a_node() {
+        tasks.restartable(Restartable::Finder, stop, (self.clone(), search), |(finder, search)| {
+            Box::pin(async move {
+                loop {
+                    join_all(search.join.iter().map(|address| finder.ask(search, address))).await;
                     tokio::time::sleep(ASK_AGAIN).await;
+                    while !finder.liveness.misses_a_node() {
+                        tokio::time::sleep(ASK_AGAIN).await;
+                    }
                 }
-            }
-        };
-        tokio::spawn(async move { stop.run_until_cancelled(ask).await });
+            })
+        });
     }
 
     /// Asks who is at an address. The connection is a new one, so a host name is resolved again.

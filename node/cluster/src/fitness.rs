@@ -33,6 +33,7 @@ use quorus_raft::{
     stored_shards,
 };
 use quorus_spec::text::shard_names;
+use quorus_tasks::{Restartable, Tasks};
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -172,11 +173,13 @@ impl Fitness {
     }
 
     /// Reports changes, and reads unreadable replicas again, until `stop` is cancelled.
-    pub fn start(&self, disk: Arc<dyn Disk>, check: Check, stop: CancellationToken) {
-        let fitness = self.clone();
-        let found = disk.damage_found();
-        let tasks = async move { tokio::join!(fitness.tell(&check), fitness.prove(&disk), fitness.find_damage(&*disk, found)) };
-        tokio::spawn(async move { stop.run_until_cancelled(tasks).await });
+    pub fn start(&self, disk: Arc<dyn Disk>, check: Check, tasks: &Tasks, stop: CancellationToken) {
+        let state = (self.clone(), disk.damage_found(), disk, check);
+        tasks.restartable(Restartable::Fitness, &stop, state, |(fitness, found, disk, check)| {
+            Box::pin(async move {
+                tokio::join!(fitness.tell(check), fitness.prove(disk), fitness.find_damage(&**disk, found.clone()));
+            })
+        });
     }
 
     /// Finds the replicas with the damage that a read has met. Requests and backups would otherwise fail again and again, because
@@ -320,7 +323,7 @@ mod tests {
         damage.put(Table::State, key.clone(), "garbage");
         disk.write(damage, Durability::Synced).unwrap();
         let (fitness, readiness, stop) = (Fitness::default(), Readiness::default(), CancellationToken::new());
-        fitness.start(disk.clone(), readiness.check("shards"), stop.clone());
+        fitness.start(disk.clone(), readiness.check("shards"), &Tasks::default(), stop.clone());
         fitness.lost(7, "damaged".to_owned(), None);
         assert_eq!((fitness.unfit().len(), fitness.damaged()), (1, vec![]), "one failed read does not cost the replica");
 

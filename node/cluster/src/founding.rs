@@ -89,7 +89,8 @@ impl Founding<'_> {
         let later = || async { errors::no_leader(0).into_http::<Body>() };
         let routes = Routes::new(service).into_axum_router().fallback(later);
         let router = Server::builder().add_routes(routes.into());
-        let mut server = tokio::spawn(router.serve_with_incoming_shutdown(listener.incoming()?, stop.clone().cancelled_owned()));
+        let mut server =
+            quorus_tasks::short("founding", router.serve_with_incoming_shutdown(listener.incoming()?, stop.clone().cancelled_owned()));
 
         self.trust.joins(self.token.filter(|_| !self.trust.is_certified()).map(|token| token.root));
         let role = self.ask_until_known(ready).await;

@@ -10,7 +10,7 @@
 //! - [`backup`], [`restore`]: writes an archive, and makes a new cluster from one.
 //! - [`recover`]: brings a cluster back that has lost its majority.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod backup;
 pub mod balance;

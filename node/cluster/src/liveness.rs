@@ -20,6 +20,7 @@ use quorus_node_state::{formats::Support, system::SystemStore};
 use quorus_proto::peer::ProbeResponse;
 use quorus_raft::{GroupId, Peers};
 use quorus_raft::{Host, Taker};
+use quorus_tasks::{Restartable, Tasks};
 use tokio::sync::Notify;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -99,6 +100,8 @@ pub struct Seen {
     pub drained: bool,
     /// How well the node's disk works.
     pub disk: DiskCondition,
+    /// The kinds of background tasks that keep failing on the node.
+    pub failing_tasks: Vec<String>,
     /// What the node has heard of the others. `None` if an old version does not report it.
     pub report: Option<Report>,
 }
@@ -157,7 +160,7 @@ impl Probing {
                 None => peers.is_silent(node),
             }
             if let Some(check) = answer.as_ref().and_then(|answer| address_check.after_answer(&answer.address)) {
-                tokio::spawn(check);
+                quorus_tasks::short("address-check", check);
             }
             let says_time = answer.as_ref().map(|answer| answer.now_ms).filter(|now| *now != 0);
             if let Some(said) = says_time {
@@ -183,21 +186,30 @@ impl Probing {
     }
 }
 
+/// A node that is probed. Its results are forgotten when this is dropped.
+struct Probed {
+    node: u64,
+    liveness: Liveness,
+}
+
+impl Drop for Probed {
+    fn drop(&mut self) {
+        let mut nodes = self.liveness.nodes.lock();
+        nodes.answer.remove(&self.node);
+        nodes.silent.remove(&self.node);
+        nodes.steadiness.remove(&self.node);
+    }
+}
+
 impl Liveness {
     /// Sends probes to the other nodes until `stop` is cancelled. Until the cluster is registered,
     /// `founders` are its nodes.
-    pub fn start(prober: Probing, founders: &BTreeSet<u64>, system: &SystemStore, stop: &CancellationToken) -> Self {
+    pub fn start(prober: Probing, founders: &BTreeSet<u64>, system: &SystemStore, tasks: &Tasks, stop: &CancellationToken) -> Self {
         let liveness = Self::default();
-        let (started, me) = (liveness.clone(), prober.me);
-        other_nodes::follow(me, founders.clone(), system, stop, move |node, stop| {
-            let (liveness, prober) = (started.clone(), prober.clone());
-            tokio::spawn(async move {
-                stop.run_until_cancelled(prober.run(node, &liveness)).await;
-                let mut nodes = liveness.nodes.lock();
-                nodes.answer.remove(&node);
-                nodes.silent.remove(&node);
-                nodes.steadiness.remove(&node);
-            });
+        let (started, me, starter) = (liveness.clone(), prober.me, tasks.clone());
+        other_nodes::follow(me, founders.clone(), system, tasks, stop, move |node, stop| {
+            let state = (prober.clone(), Probed { node, liveness: started.clone() });
+            starter.restartable(Restartable::Probes, &stop, state, |(prober, probed)| Box::pin(prober.run(probed.node, &probed.liveness)));
         });
         liveness
     }
@@ -308,6 +320,7 @@ impl Liveness {
                     time_zone_data: answer.time_zone_data,
                     workers: answer.workers,
                     drained: answer.drained,
+                    failing_tasks: condition.failing_tasks,
                     disk: DiskCondition {
                         free_bytes: condition.free_bytes,
                         is_low: condition.disk_low,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorus_node_state::system::SystemStore;
 use quorus_raft::NodeId;
+use quorus_tasks::{Tasks, Vital};
 use tokio_util::sync::CancellationToken;
 
 /// Calls `start` for each other node of the cluster. The token ends when the node has left, or when
@@ -12,11 +13,12 @@ pub fn follow(
     me: NodeId,
     founders: BTreeSet<NodeId>,
     system: &SystemStore,
+    tasks: &Tasks,
     stop: &CancellationToken,
     start: impl Fn(NodeId, CancellationToken) + Send + 'static,
 ) {
     let (mut cluster, stop) = (system.watch_cluster(), stop.clone());
-    tokio::spawn(async move {
+    tasks.vital(Vital::OtherNodes, &stop.clone(), async move {
         let mut running: BTreeMap<NodeId, CancellationToken> = BTreeMap::new();
         loop {
             let nodes = match &*cluster.borrow_and_update() {
@@ -33,7 +35,7 @@ pub fn follow(
                     token
                 });
             }
-            if !matches!(stop.run_until_cancelled(cluster.changed()).await, Some(Ok(()))) {
+            if cluster.changed().await.is_err() {
                 break;
             }
         }

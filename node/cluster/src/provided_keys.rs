@@ -19,6 +19,7 @@ use quorus_node_state::{
 };
 use quorus_proto::log::{AccessEntry, ApiKey, ChangeAccess, Principal, access_entry::Entry};
 use quorus_raft::Host;
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// Pause between two readings of the folder.
@@ -46,14 +47,15 @@ pub struct ProvidedKeys {
 impl ProvidedKeys {
     /// Tries once to add the keys, and then starts the task that follows the folder.
     pub async fn start(self, stop: CancellationToken) {
-        let mut said = self.keep(&BTreeSet::new()).await;
-        let follow = async move {
-            loop {
-                tokio::time::sleep(LOOK_AGAIN).await;
-                said = self.keep(&said).await;
-            }
-        };
-        tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+        let said = self.keep(&BTreeSet::new()).await;
+        self.host.tasks().clone().restartable(Restartable::ProvidedKeys, &stop, (self, said), |(keys, said)| {
+            Box::pin(async move {
+                loop {
+                    tokio::time::sleep(LOOK_AGAIN).await;
+                    *said = keys.keep(said).await;
+                }
+            })
+        });
     }
 
     /// Returns the faults, and warns of those that were not `said` before.

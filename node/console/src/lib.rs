@@ -34,7 +34,7 @@
 
 // The futures of requests are nested deeper than the compiler's default limit.
 #![recursion_limit = "256"]
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod answer;
 mod approver;

@@ -10,7 +10,7 @@
 //! Invariant: only the headers that `request.rs` names reach the services. So a cookie is no credential, and nobody can
 //! send the metadata of a node.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 mod answer;
 mod request;

@@ -7,6 +7,7 @@ use quorus_node_base::{
     observe::Readiness,
 };
 use quorus_node_cluster::balance::Balancer;
+use quorus_tasks::Vital;
 use ractor::ActorRef;
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +20,7 @@ const GIVE_AWAY_EVERY: Duration = Duration::from_millis(500);
 /// Compares the clocks until `stop` is cancelled. While the node is outside, the actors of its
 /// shards are stopped, its leaderships are given away, and it is not ready.
 pub fn start(bound: ClockBound, readiness: &Readiness, balancer: Balancer, root: ActorRef<NodeMessage>, stop: &CancellationToken) {
-    let looking = bound.clone();
+    let (looking, tasks) = (bound.clone(), balancer.host.tasks().clone());
     let look = async move {
         loop {
             looking.look();
@@ -66,6 +67,11 @@ pub fn start(bound: ClockBound, readiness: &Readiness, balancer: Balancer, root:
             }
         }
     };
-    let stop = stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(async { tokio::join!(look, act) }).await });
+    tasks.vital(Vital::ClockGuard, stop, async {
+        tokio::select! {
+            biased;
+            () = look => {}
+            () = act => {}
+        }
+    });
 }

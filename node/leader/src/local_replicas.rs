@@ -21,6 +21,7 @@ use quorus_raft::{
     disk::{Disk, DiskError},
     stored_group,
 };
+use quorus_tasks::Vital;
 use ractor::ActorRef;
 use tokio::{runtime::Handle, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -156,6 +157,7 @@ impl LocalReplicas {
     /// Follows the record in group 0 until `stop` is cancelled. Tells the root actor of replicas that come and go.
     pub fn follow(self, fitness: Fitness, root: ActorRef<NodeMessage>, stop: CancellationToken) {
         let (mut record, mut split_off) = (self.system.watch_cluster(), self.host.split_off());
+        let tasks = self.host.tasks().clone();
         let follow = async move {
             loop {
                 let cluster = record.borrow_and_update().clone();
@@ -184,6 +186,6 @@ impl LocalReplicas {
                 }
             }
         };
-        tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+        tasks.vital(Vital::LocalReplicas, &stop, follow);
     }
 }

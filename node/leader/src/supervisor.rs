@@ -19,7 +19,9 @@ use quorus_node_base::causes::with_causes;
 use quorus_node_cluster::balance;
 use quorus_node_state::{store::StoreError, system::SystemStore};
 use quorus_raft::{Group, GroupId, Leadership, ProposeError, ShardId};
+use quorus_tasks::{Restartable, Tasks};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     actors::{ActorFailed, LeaderContext, LedGroup, ShardArguments, ShardSupervisor},
@@ -98,14 +100,14 @@ impl Actor for NodeSupervisor {
         let (groups, led, offered) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let held = context.system.held().is_some();
         tell_hold(&context.system);
-        follow_hold(&context.system, myself);
+        follow_hold(&context.system, myself, context.port.tasks());
         Ok(NodeState { context, groups, led, offered, warned: BTreeMap::new(), ticker: ticker.get_id(), clock_outside: true, held })
     }
 
     async fn handle(&self, myself: ActorRef<NodeMessage>, message: NodeMessage, state: &mut NodeState) -> Result<(), ActorProcessingErr> {
         match message {
             NodeMessage::Opened(group) => {
-                watch(&group, myself);
+                watch(&group, myself, state.context.port.tasks());
                 state.groups.insert(group.id(), group);
                 Ok(())
             }
@@ -220,7 +222,7 @@ impl NodeState {
             return;
         }
         let (context, root) = (self.context.clone(), myself.clone());
-        tokio::spawn(async move {
+        quorus_tasks::short("leadership-offer", async move {
             balance::give_away(context.node_id, &group, &context.liveness, None).await;
             tokio::time::sleep(RETRY).await;
             // If the root actor has stopped, the node is shutting down.
@@ -291,31 +293,38 @@ fn tell_hold(system: &SystemStore) {
 }
 
 /// Tells the root actor whether the cluster is held.
-fn follow_hold(system: &SystemStore, root: ActorRef<NodeMessage>) {
-    let mut record = system.watch_cluster();
-    tokio::spawn(async move {
-        loop {
-            let held = record.borrow_and_update().as_ref().is_some_and(|cluster| cluster.held.is_some());
-            if root.cast(NodeMessage::Held(held)).is_err() || record.changed().await.is_err() {
-                break;
+fn follow_hold(system: &SystemStore, root: ActorRef<NodeMessage>, tasks: &Tasks) {
+    let done = CancellationToken::new();
+    tasks.restartable(Restartable::HoldWatcher, &done, (system.watch_cluster(), root, done.clone()), |(record, root, done)| {
+        Box::pin(async move {
+            loop {
+                let held = record.borrow_and_update().as_ref().is_some_and(|cluster| cluster.held.is_some());
+                if root.cast(NodeMessage::Held(held)).is_err() || record.changed().await.is_err() {
+                    break;
+                }
             }
-        }
+            done.cancel();
+        })
     });
 }
 
 /// Tells the root actor about every change of a group's leadership and of its shards.
-fn watch(group: &Group, root: ActorRef<NodeMessage>) {
-    let (id, mut leadership, mut shards) = (group.id(), group.leadership(), group.watch_shards());
-    tokio::spawn(async move {
-        while root.cast(NodeMessage::Changed(id)).is_ok() {
-            let changed = tokio::select! {
-                biased;
-                changed = leadership.changed() => changed,
-                changed = shards.changed() => changed,
-            };
-            if changed.is_err() {
-                break;
+fn watch(group: &Group, root: ActorRef<NodeMessage>, tasks: &Tasks) {
+    let done = CancellationToken::new();
+    let state = (group.id(), group.leadership(), group.watch_shards(), root, done.clone());
+    tasks.restartable(Restartable::LeadershipWatcher, &done, state, |(id, leadership, shards, root, done)| {
+        Box::pin(async move {
+            while root.cast(NodeMessage::Changed(*id)).is_ok() {
+                let changed = tokio::select! {
+                    biased;
+                    changed = leadership.changed() => changed,
+                    changed = shards.changed() => changed,
+                };
+                if changed.is_err() {
+                    break;
+                }
             }
-        }
+            done.cancel();
+        })
     });
 }

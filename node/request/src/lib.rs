@@ -8,7 +8,7 @@
 //! - [`routing`]: the shard of a run, and the way to its leader.
 //! - [`audit`]: the log of who asked for what.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod admission;
 pub mod audit;

@@ -19,6 +19,7 @@
 //! next attempt on; those in Vault are kept for ten seconds. Only the secrets that the task lists
 //! are looked up. No type of this crate shows a value in its debug output.
 
+#![allow(clippy::disallowed_methods, reason = "workers use this crate, too. If the renewal of a token ends, the next read logs in")]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod definition;

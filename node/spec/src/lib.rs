@@ -45,7 +45,7 @@
 //! output of [`to_yaml`] reads back as the same message. Names and types of fields come only from
 //! the protobuf descriptors, so a new field needs no code here.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod applying;
 pub mod argo;

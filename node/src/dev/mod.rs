@@ -4,6 +4,8 @@
 //! use later, and `kill -9` of a node is a real failure. This process only starts, watches and
 //! stops the nodes: see [`cluster`].
 
+#![expect(clippy::disallowed_methods, reason = "this process starts nodes, and is none itself")]
+
 mod card;
 mod child;
 mod cluster;

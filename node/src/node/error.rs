@@ -60,9 +60,12 @@ pub enum Error {
     /// The state of group 0 can't be read.
     #[error("can't read the state of group 0")]
     Store(#[from] StoreError),
-    /// The supervisor of the actors can't start, or has stopped.
+    /// The supervisor of the actors can't start.
     #[error("the node's supervisor failed: {0}")]
     Supervisor(String),
+    /// A background task has ended that the node can't start again by itself.
+    #[error("{0}. Start the node again, and report this as a bug")]
+    Task(quorus_tasks::Failure),
     /// The disk has too little free space for the node to run.
     #[error(transparent)]
     DiskFull(#[from] DiskFull),

@@ -40,9 +40,9 @@ impl Node {
     /// Opens group 0, and waits until it knows the cluster.
     async fn open_system_group(&self) -> Result<(), Error> {
         let Self { config, member, nodes, folder, ready, stop, .. } = self;
-        let ServiceContext { host, disk, peers, system, port, clock, clock_bound, trust, .. } = &*self.context;
+        let ServiceContext { host, disk, peers, system, port, clock, trust, .. } = &*self.context;
         let recovery = recover::stored(&**disk)?.unwrap_or_default();
-        follow_members(config.node.id, system, peers, clock_bound, folder, recovery.lost.clone(), stop);
+        follow_members(&self.context, folder, recovery.lost.clone(), stop);
         // The first nodes create group 0 together. A node that joins later receives group 0 from its leader.
         let members = nodes.iter().map(|node| (*node, *node)).collect();
         let group =

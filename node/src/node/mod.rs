@@ -35,6 +35,7 @@ use quorus_node_base::{
 };
 use quorus_node_console::Console;
 use quorus_node_http::HttpApi;
+use quorus_tasks::Tasks;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -52,10 +53,10 @@ use crate::{
 /// # Errors
 /// Why the node could not start or had to stop. After a fault, the process must end, because its memory can't be
 /// trusted.
-pub async fn run(config: Config, for_raft: Option<Handle>, shutdown: CancellationToken) -> Result<(), Error> {
+pub async fn run(config: Config, for_raft: Option<Handle>, tasks: Tasks, shutdown: CancellationToken) -> Result<(), Error> {
     let stop = CancellationToken::new();
     let _guard = stop.clone().drop_guard();
-    let readiness = Readiness::default();
+    let readiness = Readiness::of(tasks.clone());
     quorus_node_base::observe::diagnostics::set_readiness(&readiness);
     // Other checks may pass earlier. Until this check passes, too, the node is not ready.
     readiness.check("cluster");
@@ -69,7 +70,7 @@ pub async fn run(config: Config, for_raft: Option<Handle>, shutdown: Cancellatio
     http.spawn(readiness.clone(), routes, Arc::new(guard.clone()), trust.clone(), stop)
         .map_err(|source| listen_error(config.http_listen, source))?;
     let Some(space) = DiskSpace::open(config.node.id, &config.node.data_dir, &readiness, &shutdown).await else { return Ok(()) };
-    let mut platform = Platform::of_machine(&config, space, trust)?;
+    let mut platform = Platform::of_machine(&config, space, trust, tasks)?;
     platform.replication.runtime = for_raft;
     let cluster = Identity::stored(&*platform.disk)?.and_then(|own| own.cluster_id).map(|_| platform.trust.security());
     if let Some(notice) = Notice::of(&config, cluster) {
@@ -105,13 +106,21 @@ pub fn run_on(
     http: HttpParts,
     shutdown: CancellationToken,
 ) -> LocalBoxFuture<'static, Result<(), Error>> {
-    // An `async fn` would be compiled again in each crate that awaits it.
-    Box::pin(async move {
+    let tasks = platform.tasks().clone();
+    let node = Box::pin(async move {
         let Some(opened) = open::open(&platform, config, readiness, &shutdown).await? else { return Ok(()) };
         let (folder, space) = (opened.folder.clone(), platform.space.clone());
         tokio::select! {
             ended = live(platform, opened, http, shutdown.child_token()) => ended.and_then(|()| space.check().map_err(Error::from)),
             error = folder.failed() => Err(error.into()),
+        }
+    });
+    // An `async fn` would be compiled again in each crate that awaits it.
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            failure = tasks.fatal() => Err(Error::Task(failure)),
+            ended = node => ended,
         }
     })
 }
@@ -125,14 +134,14 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
     // Groups may flush their state while they open, and a backup may still lack their records.
     let history = node.context.host.keep_history();
     // The server comes first, so that this node can vote while it waits for a cluster.
-    let mut server = node.start_server(listener, &http).await?;
+    let server = node.start_server(listener, &http).await?;
     let shards = tokio::select! {
         shards = node.open_groups() => shards?,
         () = node.has_left() => return Err(node.folder.removed().into()),
         fault = node.disk_failed() => return Err(fault),
         () = node.shutdown.cancelled() => return Ok(()),
     };
-    let mut leaders = node.start_leaders(&shards).await?;
+    let leaders = node.start_leaders(&shards).await?;
     let described = node.start_tasks(&leaders, history);
     let ready = async {
         node.until_reached().await;
@@ -147,8 +156,8 @@ async fn live(platform: Platform, opened: Opened, http: HttpParts, shutdown: Can
     http.hooks.open(node.context.clone());
     let health = node.report_ready(&server, shards.len()).await;
 
-    node.until_end(&mut server, &mut leaders).await?;
-    health.abort();
+    node.until_end().await?;
+    drop(health);
     node.stop_in_order(server, leaders).await
 }
 

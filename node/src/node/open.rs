@@ -106,7 +106,7 @@ pub(super) async fn open(
     if let Err(error) = trust.certify(config.node.id, signer, platform.clock.now()) {
         tracing::warn!(%error, "this node has no certificate");
     }
-    platform::warn_if_open(&config, &trust, &readiness, shutdown);
+    platform::warn_if_open(&config, &trust, &readiness, platform.tasks(), shutdown);
     let addresses = match system.cluster() {
         Some(cluster) => recorded_addresses(&cluster),
         None => config.addresses(),

@@ -98,8 +98,8 @@ impl Node {
         let me = opened.config.node.id;
         let ready = opened.readiness.check("cluster");
         ready.wait_for("the node starts");
-        platform.audit.begin(me, opened.readiness.check("audit"));
-        let traces = Traces::start(opened.config.otlp.as_ref(), &stop)?;
+        platform.audit.begin(me, opened.readiness.check("audit"), platform.tasks());
+        let traces = Traces::start(opened.config.otlp.as_ref(), platform.tasks(), &stop)?;
         let steady = Arc::new(SteadyClock::new(platform.clock));
         let platform = Platform { clock: steady.clone(), ..platform };
         let clock_bound = ClockBound::new(steady, opened.nodes.len(), CLOCK_OFFSET_MAX);
@@ -109,7 +109,7 @@ impl Node {
         let times = Times::new(opened.config.lease, opened.config.raft.election_max, CLOCK_OFFSET_MAX);
         let context = Arc::new(service_context(&platform, &opened, &member, times, clock_bound, fitness, &stop)?);
         let Opened { config, readiness, nodes, folder, .. } = opened;
-        let (space, draining, needs_restart) = (platform.space, CancellationToken::new(), CancellationToken::new());
+        let (space, draining, needs_restart) = (platform.space, stop.child_token(), CancellationToken::new());
         let node = Self {
             _history: config.otlp.as_ref().map(|_| context.host.keep_history()),
             config,
@@ -160,7 +160,7 @@ async fn find_cluster(
         Some(cluster_id) => cluster_id,
         None => {
             readiness.check("cluster").wait_for("the other nodes of the new cluster");
-            let early = server::serve_probes(&**listener, prober.clone(), trust, stop)?;
+            let early = server::serve_probes(&**listener, prober.clone(), trust, platform.tasks(), stop)?;
             let bootstrap = Bootstrap { config, nodes, peers, support: &support, trust };
             let found = tokio::select! {
                 found = bootstrap.find(&identity) => found?,
@@ -192,13 +192,14 @@ fn service_context(
     let host = Host::new(raft_options(replication.clone(), config, &cluster_id), disk.clone(), peers.clone())?;
     let led = LedShards::default();
     let dispatcher = Dispatcher::new(times, clock.clone(), led.clone());
-    let gateway = Gateway::start(me, nodes, system, dispatcher.clone(), peers, logs.clone(), stop);
+    let gateway = Gateway::new(me, system, logs.clone());
+    gateway.start(nodes, dispatcher.clone(), peers, host.tasks(), stop);
     let address = config.advertise.clone();
     let search = Search { me, cluster_id: cluster_id.clone(), address: address.clone(), join: config.join.clone(), trust: trust.clone() };
     let probing = Probing { me, cluster_id, address, peers: peers.clone(), clock: clock_bound.clone(), folder: folder.clone() };
-    let liveness = Liveness::start(probing, nodes, system, stop);
+    let liveness = Liveness::start(probing, nodes, system, host.tasks(), stop);
     let finder = Finder::new(peers.clone(), liveness.clone());
-    finder.search(search, stop);
+    finder.search(search, host.tasks(), stop);
     let port = SystemPort::new(me, host.clone(), peers.clone(), clock.clone(), system.clone());
     let registrar = Registrar::new(system.clone(), port.clone(), peers.clone(), trust.clone());
     member.prober.runs(Running { host: host.clone(), gateway: gateway.clone(), registrar, finder });

@@ -6,9 +6,11 @@ use std::{
     sync::Arc,
 };
 
-use quorus_node_base::{clock::bound::ClockBound, folder::Folder, observe::Check};
+use quorus_node_base::{folder::Folder, observe::Check};
+use quorus_node_service::ServiceContext;
 use quorus_node_state::system::{ClusterInfo, NodeState, SystemStore};
-use quorus_raft::{Group, Peers};
+use quorus_raft::Group;
+use quorus_tasks::Restartable;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -19,36 +21,34 @@ pub(super) fn recorded_addresses(cluster: &ClusterInfo) -> BTreeMap<u64, String>
 
 /// Passes the nodes of the cluster on to those that have to know them, whenever they change. Nodes that are `lost` for
 /// ever don't count, although they may still be recorded.
-pub(super) fn follow_members(
-    me: u64,
-    system: &SystemStore,
-    peers: &Arc<Peers>,
-    clock_bound: &ClockBound,
-    folder: &Folder,
-    lost: BTreeSet<u64>,
-    stop: &CancellationToken,
-) {
-    let (mut record, stop) = (system.watch_cluster(), stop.clone());
-    let (peers, clock_bound, folder) = (peers.clone(), clock_bound.clone(), folder.clone());
-    let follow = async move {
-        loop {
-            let cluster = record.borrow_and_update().clone();
-            // A node that was removed, or whose replica of group 0 does not show its own arrival yet, keeps
-            // the last known members.
-            if let Some(cluster) = cluster.filter(|cluster| cluster.nodes.contains_key(&me)) {
-                peers.record(&recorded_addresses(&cluster));
-                let nodes: BTreeSet<u64> = cluster.nodes.keys().copied().filter(|node| !lost.contains(node)).collect();
-                clock_bound.set_nodes(nodes.len());
-                if let Err(error) = folder.set_nodes(&nodes) {
-                    tracing::error!(%error, "can't read what is known of the other nodes' data folders");
+pub(super) fn follow_members(context: &Arc<ServiceContext>, folder: &Folder, lost: BTreeSet<u64>, stop: &CancellationToken) {
+    context.host.tasks().restartable(
+        Restartable::MemberAddresses,
+        stop,
+        (context.clone(), folder.clone(), lost),
+        |(context, folder, lost)| {
+            Box::pin(async move {
+                let ServiceContext { node_id: me, system, peers, clock_bound, .. } = &**context;
+                let mut record = system.watch_cluster();
+                loop {
+                    let cluster = record.borrow_and_update().clone();
+                    // A node that was removed, or whose replica of group 0 does not show its own arrival yet, keeps
+                    // the last known members.
+                    if let Some(cluster) = cluster.filter(|cluster| cluster.nodes.contains_key(me)) {
+                        peers.record(&recorded_addresses(&cluster));
+                        let nodes: BTreeSet<u64> = cluster.nodes.keys().copied().filter(|node| !lost.contains(node)).collect();
+                        clock_bound.set_nodes(nodes.len());
+                        if let Err(error) = folder.set_nodes(&nodes) {
+                            tracing::error!(%error, "can't read what is known of the other nodes' data folders");
+                        }
+                    }
+                    if record.changed().await.is_err() {
+                        break;
+                    }
                 }
-            }
-            if record.changed().await.is_err() {
-                break;
-            }
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+            })
+        },
+    );
 }
 
 /// Waits until the shards of a new cluster are placed.
@@ -129,7 +129,7 @@ mod tests {
         system::{NodeInfo, SystemCommand, SystemPort, SystemReplica},
     };
     use quorus_raft::{
-        GroupConfig, Host, Options,
+        GroupConfig, Host, Options, Peers,
         disk::{Disk, MemoryDisk},
     };
 

@@ -20,7 +20,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 impl Node {
     /// Waits until the node is asked to stop, or has left the cluster. Fails at a fault.
-    pub(super) async fn until_end(&self, server: &mut Running, leaders: &mut Leaders) -> Result<(), Error> {
+    pub(super) async fn until_end(&self) -> Result<(), Error> {
         tokio::select! {
             () = self.shutdown.cancelled() => Ok(()),
             () = self.has_left() => {
@@ -28,8 +28,6 @@ impl Node {
                 Ok(())
             }
             fault = self.disk_failed() => Err(fault),
-            _ = &mut leaders.ended => Err(Error::Supervisor("it stopped".to_owned())),
-            error = server.failed() => Err(error.into()),
             reason = self.context.system.meets_newer_format() => Err(newer_format(&self.config, reason)),
         }
     }

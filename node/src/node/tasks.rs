@@ -12,8 +12,10 @@ use quorus_node_leader::{clock_guard, supervisor, supervisor::NodeMessage};
 use quorus_node_service::{ServiceContext, start_builtin_worker};
 use quorus_node_workers::gateway::follow_flow;
 use quorus_raft::{Group, KeptHistory};
+use quorus_tasks::Vital;
 use ractor::ActorRef;
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::sync::watch;
+use tokio_util::sync::DropGuard;
 
 use super::{Error, HttpParts, parts::Node, replicas::OwnReplicas};
 use crate::{disk_guard, drain, indicators};
@@ -21,8 +23,6 @@ use crate::{disk_guard, drain, indicators};
 /// The root of the actors that lead shards, and what decides whether they may.
 pub(super) struct Leaders {
     pub(super) root: ActorRef<NodeMessage>,
-    /// Resolves if the root has ended.
-    pub(super) ended: JoinHandle<()>,
     pub(super) damaged: DamagedFiles,
     clock_doubt: watch::Receiver<Option<UntrustedClock>>,
 }
@@ -49,8 +49,9 @@ impl Node {
         let ServiceContext { host, disk, fitness, clock_bound, .. } = &**context;
         let started = supervisor::start(context.for_leaders(config.cancel_grace, config.limits.run_bytes(), self.traces.clone())).await;
         let (root, ended) = started.map_err(|error| Error::Supervisor(error.to_string()))?;
+        host.tasks().vital(Vital::RootActor, draining, async move { drop(ended.await) });
         host.groups().into_iter().for_each(|group| fitness.opened(group));
-        fitness.start(disk.clone(), readiness.check("shards"), stop.clone());
+        fitness.start(disk.clone(), readiness.check("shards"), host.tasks(), stop.clone());
         let damaged = DamagedFiles::watch(disk, host, fitness, readiness, self.needs_restart.clone(), shutdown, draining);
         // Until the clock is confirmed, the supervisor starts no actors for shards on this node.
         let clock_doubt = clock_bound.outside();
@@ -58,15 +59,15 @@ impl Node {
         for group in shards {
             root.cast(NodeMessage::Opened(group.clone())).map_err(|error| Error::Supervisor(error.to_string()))?;
         }
-        Ok(Leaders { root, ended, damaged, clock_doubt })
+        Ok(Leaders { root, damaged, clock_doubt })
     }
 
     /// Starts the tasks in the background. The result becomes true when group 0 has this node's address and labels.
     pub(super) fn start_tasks(&self, leaders: &Leaders, history: KeptHistory) -> watch::Receiver<bool> {
         let Self { config, context, readiness, draining, stop, .. } = self;
         let ServiceContext { host, system, port, clock, gateway, .. } = &**context;
-        follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), stop);
-        indicators::follow(system.clone(), clock.clone(), stop);
+        follow_flow(system.clone(), context.dispatcher.clone(), gateway.clone(), host.tasks(), stop);
+        indicators::follow(system.clone(), clock.clone(), host.tasks(), stop);
         self.start_permits();
         let (storages, progress, clock_bound) = (context.storages.clone(), context.backups.clone(), context.clock_bound.clone());
         backup::start(
@@ -103,7 +104,7 @@ impl Node {
             clock_bound.inside().await;
             permits.run().await;
         };
-        tokio::spawn(async move { stop.run_until_cancelled(report).await });
+        self.context.host.tasks().vital(Vital::Permits, &stop, report);
     }
 
     /// Gives the cluster the keys among this node's credentials.
@@ -114,16 +115,21 @@ impl Node {
         self.shutdown.run_until_cancelled(Box::pin(keys.start(self.draining.clone()))).await;
     }
 
-    /// Says that the node is ready. Returns the task that takes this back while no shard has a leader.
-    pub(super) async fn report_ready(&self, server: &Running, shards: usize) -> JoinHandle<()> {
+    /// Says that the node is ready. Until the guard is dropped, a task takes this back while no shard has a leader.
+    pub(super) async fn report_ready(&self, server: &Running, shards: usize) -> DropGuard {
         self.readiness.set_replicas(OwnReplicas::of(&self.context));
         let [leaders, network] = ["leaders", "network"].map(|name| self.readiness.check(name));
         leaders.pass();
         network.pass();
         self.ready.pass();
         server.health().set(true).await;
-        let following = tokio::spawn(health::follow(self.context.clone(), leaders, network, server.health().clone()));
+        let following = self.stop.child_token();
+        self.context.host.tasks().vital(
+            Vital::Health,
+            &following,
+            health::follow(self.context.clone(), leaders, network, server.health().clone()),
+        );
         tracing::info!(node = self.config.node.id, cluster = %self.member.cluster_id, shards, "ready");
-        following
+        following.drop_guard()
     }
 }

@@ -51,7 +51,7 @@ async fn a_node_ends_if_its_disk_fails_before_it_is_ready() {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
     let address = listen.to_string();
     let config = Config { listen, advertise: address.clone(), peers: BTreeMap::from([(1, address)]), ..Config::alone(1, folder.path()) };
-    let mut platform = Platform::of_machine(&config, DiskSpace::unlimited(), platform::trust(&config).unwrap()).unwrap();
+    let mut platform = Platform::of_machine(&config, DiskSpace::unlimited(), platform::trust(&config).unwrap(), Tasks::default()).unwrap();
     platform.disk = Arc::new(FailingDisk(platform.disk.clone()));
     let run = run_on(platform, config, Readiness::default(), HttpParts::default(), CancellationToken::new());
     let ended = tokio::time::timeout(Duration::from_secs(60), run).await;

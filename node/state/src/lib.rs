@@ -7,7 +7,7 @@
 //! - [`limits`], [`slo`], [`query`]: the rules of limits, objectives and filters. Without I/O.
 //! - [`archive`]: the files of a backup.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod archive;
 pub mod changes;

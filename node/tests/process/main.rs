@@ -2,6 +2,7 @@
 //! with what the workers executed.
 
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "a test that can't go on says so by panicking")]
+#![allow(clippy::disallowed_methods, reason = "the tasks of tests are no part of a node")]
 
 mod automation;
 mod backup;

@@ -165,7 +165,7 @@ impl RocksDisk {
         holes::mark(path).map_err(|error| failed("mark a hole in the write-ahead log", &error))?;
         blobs::allow_many_files();
         // Opening may need the room of the trash that the last process has left.
-        let shortener = Shortener::start(path).map_err(|error| failed("set up threads", &error))?;
+        let shortener = Shortener::start(path, &options.tasks).map_err(|error| failed("set up threads", &error))?;
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let options_of = |table| family_options(table, options, &cache);
         let noted = repair::noted(path).map_err(|error| failed("read the list of damaged files", &error))?;

@@ -100,7 +100,7 @@ impl Group {
     fn renew(&self) {
         let Some(renewal) = self.inner().state().freshness().begin_renewal() else { return };
         let group = self.clone();
-        tokio::spawn(async move {
+        quorus_tasks::short("read-barrier", async move {
             let stop = group.inner().stop.clone();
             // If it fails, the next read that needs it asks again, and reports the error.
             let _failed = stop.run_until_cancelled(group.read_barrier()).await;

@@ -8,11 +8,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::{ConfigError, ServerState, SnapshotPolicy, type_config::async_runtime::watch::WatchReceiver};
+use quorus_tasks::{Restartable, Vital};
 use tokio::{
     sync::watch,
     task::yield_now,
     time::{Instant, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     Error, Leadership, Options, ReplicaId,
@@ -110,23 +112,29 @@ pub(crate) async fn start(group: &Arc<GroupInner>) -> Result<Raft, Error> {
         // lease that its previous process granted has ended.
         raft.runtime_config().elect(false);
         let (raft, inner) = (raft.clone(), Arc::clone(group));
-        tokio::spawn(async move {
+        quorus_tasks::short("election-delay", async move {
             tokio::time::sleep(wait).await;
             raft.runtime_config().elect(inner.differs_at().is_none());
         });
     }
     raft.run();
-    tokio::spawn(apply_deferred(deferral, raft.clone()));
+    let (tasks, core_ended) = (&host.options().tasks, CancellationToken::new());
+    tasks.vital_graceful(Vital::DeferredEntries, &core_ended, apply_deferred(deferral, raft.clone(), core_ended.clone()));
     initialize(group, &raft).await?;
     if wait.is_zero() && group.differs_at().is_none() && is_first_of_split(&raft, replica).await {
-        tokio::spawn(lead_first(group.leadership.subscribe(), raft.clone()));
+        quorus_tasks::short("first-election", lead_first(group.leadership.subscribe(), raft.clone()));
     }
-    tokio::spawn(trim::run(Arc::downgrade(group), raft.clone()));
+    tasks.restartable(
+        Restartable::LogTrim,
+        &core_ended,
+        (Arc::downgrade(group), raft.clone(), core_ended.clone()),
+        |(group, raft, core_ended)| Box::pin(trim::run(group.clone(), raft.clone(), core_ended)),
+    );
     Ok(raft)
 }
 
 /// Applies the deferred entries whenever their timer ends, until the Raft core has ended.
-async fn apply_deferred(mut timer: DeferralTimer, raft: Raft) {
+async fn apply_deferred(mut timer: DeferralTimer, raft: Raft, core_ended: CancellationToken) {
     while timer.ended().await {
         // openraft runs this in the task that applies entries.
         let applied = raft.with_state_machine::<_, Result<(), StoreError>>(|state| Box::pin(async move { state.apply_deferred() })).await;
@@ -136,11 +144,12 @@ async fn apply_deferred(mut timer: DeferralTimer, raft: Raft) {
             // entries itself.
             Ok(Err(_)) => {
                 let _ended = raft.shutdown().await;
-                return;
+                break;
             }
-            Err(_) => return,
+            Err(_) => break,
         }
     }
+    core_ended.cancel();
 }
 
 /// Writes the first membership of a new group. Does nothing if the group has one.
@@ -159,7 +168,7 @@ async fn initialize(group: &GroupInner, raft: &Raft) -> Result<(), Error> {
         Ok(()) => {
             // A single voter becomes leader without an election, so it needs no help.
             if config.members.len() > 1 && config.members.keys().next() == Some(&config.replica) {
-                tokio::spawn(lead_first(group.leadership.subscribe(), raft.clone()));
+                quorus_tasks::short("first-election", lead_first(group.leadership.subscribe(), raft.clone()));
             }
             Ok(())
         }

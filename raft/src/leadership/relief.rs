@@ -52,7 +52,7 @@ impl Relief {
             let taker = |node| host.takers.get().map_or(Taker::Ready, |takers| takers(group.id(), node));
             let Some(node) = successor(delay, &status.replicas, &contacts, taker) else { continue };
             self.0.insert(group.id(), Instant::now());
-            tokio::spawn(async move {
+            quorus_tasks::short("hand-over", async move {
                 // The log comes second, because it may be on the same disk.
                 let error = group.transfer_leader(node).await.err().map(|error| error.to_string());
                 tracing::warn!(group = group.id(), node, delay = ?delay.usual, error, "the disk is slow; the leadership goes to another node");

@@ -102,7 +102,7 @@ pub(crate) fn ping(host: &HostInner) {
         if last.is_none_or(|last| now - last >= shared.options().ping_after() - shared.options().heartbeat / 2) {
             neighbour.pinged = Some(now);
             let deadline = now + 2 * shared.options().election_max;
-            tokio::spawn(async move { link.ping(deadline).await });
+            quorus_tasks::short("raft-ping", async move { link.ping(deadline).await });
         }
     }
 }

@@ -208,7 +208,7 @@ impl Link {
         state.stream += 1;
         let stream = state.stream;
         let link = Arc::clone(self);
-        let task = tokio::spawn(async move {
+        let task = quorus_tasks::short("raft-lane", async move {
             let reason = link.exchange(receiver, stream).await;
             link.break_off(Some(stream), &reason);
         });

@@ -73,7 +73,7 @@ impl RaftService for Endpoint {
         }
         let mut lane = AnsweringLane { host: Arc::clone(&host), replies, sessions: BTreeMap::new() };
         let stop = host.shared().stopping();
-        tokio::spawn(async move {
+        quorus_tasks::short("raft-lane", async move {
             loop {
                 tokio::select! {
                     biased;
@@ -172,7 +172,7 @@ impl AnsweringLane {
             Some(Call::Append(append)) if append.session != 0 => self.append_in_session(id, &group, append),
             Some(call) => {
                 let replies = self.replies.clone();
-                tokio::spawn(async move {
+                quorus_tasks::short("raft-call", async move {
                     match answer(&group, call).await {
                         // Sending fails if the lane has ended. Then nobody needs the reply.
                         Ok(reply) => drop(replies.send(RaftReply { id, reply: Some(reply) })),
@@ -195,7 +195,7 @@ impl AnsweringLane {
         if !current {
             let Some(raft) = group.raft() else { return refuse(&self.replies, id, "the group is not running") };
             let (requests, receiver) = mpsc::unbounded_channel();
-            tokio::spawn(run_session(Arc::clone(group), raft, receiver, self.replies.clone()));
+            quorus_tasks::short("raft-appends", run_session(Arc::clone(group), raft, receiver, self.replies.clone()));
             self.sessions.insert(group.id(), Session { id: session, requests });
         }
         if let Some(session) = self.sessions.get(&group.id())

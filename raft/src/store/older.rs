@@ -56,7 +56,7 @@ async fn read_or_stop(group: &Arc<GroupInner>) -> bool {
     // The supervisor opens the group again, and this task then finds the damage again. So the replica counts as
     // failing.
     *group.log.write() = None;
-    tokio::spawn(async move {
+    quorus_tasks::short("core-shutdown", async move {
         let _ended = raft.shutdown().await;
     });
     false

@@ -48,7 +48,7 @@ async fn stores_of(
     options: &Options,
 ) -> Result<(Arc<StateShared>, LogStore, StateStore), StoreError> {
     let alarm = Alarm::new();
-    let writer = Writer::start(Arc::clone(&disk), options.writer, alarm.clone()).unwrap();
+    let writer = Writer::start(Arc::clone(&disk), options.writer, alarm.clone(), &quorus_tasks::Tasks::default()).unwrap();
     let log = LogStore::open(GROUP, Arc::clone(&disk), writer, options)?;
     let shared = StateShared::new(GROUP..GROUP + 1, disk, alarm, machine, Default::default());
     let state = StateStore::open(&shared, log.clone()).await?;
@@ -183,7 +183,8 @@ async fn a_log_that_ends_before_what_was_committed_is_refused() {
 async fn a_failed_write_raises_the_alarm_and_is_not_tried_again() {
     let disk = Arc::new(MemoryDisk::new());
     let alarm = Alarm::new();
-    let writer = Writer::start(disk.clone(), WriterMode::Task { sync_max: Duration::ZERO }, alarm.clone()).unwrap();
+    let writer =
+        Writer::start(disk.clone(), WriterMode::Task { sync_max: Duration::ZERO }, alarm.clone(), &quorus_tasks::Tasks::default()).unwrap();
     let mut log = LogStore::open(GROUP, disk.clone(), writer, &task_options()).unwrap();
     disk.fail_writes();
     assert!(log.save_vote(&Vote::new(1, 1)).await.is_err());

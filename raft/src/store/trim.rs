@@ -11,6 +11,7 @@
 use std::{sync::Weak, time::Duration};
 
 use openraft::type_config::async_runtime::watch::WatchReceiver;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     Index, Options, ReplicaId,
@@ -25,15 +26,15 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const SHARDS_PER_LIMIT: usize = 8;
 
 /// Trims the log, until the Raft core of the group has ended.
-pub(crate) async fn run(group: Weak<GroupInner>, raft: Raft) {
+pub(crate) async fn run(group: Weak<GroupInner>, raft: Raft, core_ended: &CancellationToken) {
     let mut snapshots = raft.watch_snapshot_progress();
     loop {
         tokio::select! {
             biased;
-            changed = snapshots.changed() => if changed.is_err() { return },
+            changed = snapshots.changed() => if changed.is_err() { return core_ended.cancel() },
             () = tokio::time::sleep(INTERVAL) => {}
         }
-        let Some(plan) = group.upgrade().and_then(|group| check(&group, &raft, snapshots.get())) else { return };
+        let Some(plan) = group.upgrade().and_then(|group| check(&group, &raft, snapshots.get())) else { return core_ended.cancel() };
         // Both calls fail only if the Raft core has ended. The next check notices it.
         if plan.snapshot {
             let _ended = raft.trigger().snapshot().await;

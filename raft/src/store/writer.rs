@@ -17,10 +17,12 @@ use std::{
     time::Duration,
 };
 
+use quorus_tasks::{Tasks, Vital};
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     Fatal, WriterMode,
@@ -101,22 +103,24 @@ impl Alarm {
 
 impl Writer {
     /// Starts the writer. In the mode `Task` it must be called within a tokio runtime.
-    pub(crate) fn start(disk: Arc<dyn Disk>, mode: WriterMode, alarm: Alarm) -> io::Result<Self> {
+    pub(crate) fn start(disk: Arc<dyn Disk>, mode: WriterMode, alarm: Alarm, tasks: &Tasks) -> io::Result<Self> {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let syncs = Arc::new(AtomicU64::new(0));
         let meter = Arc::<DelayMeter>::default();
         let mut rounds = Rounds { disk, alarm: alarm.clone(), syncs: Arc::clone(&syncs), meter: Arc::clone(&meter) };
+        let done = CancellationToken::new();
         match mode {
             WriterMode::Thread => {
-                std::thread::Builder::new().name("raft-writer".to_owned()).spawn(move || {
+                tasks.vital_thread(Vital::RaftWriter, "raft-writer", &done.clone(), move || {
                     while let Some(first) = receiver.blocking_recv() {
                         let round = rounds.write(first, &mut receiver);
                         rounds.sync(round);
                     }
+                    done.cancel();
                 })?;
             }
             WriterMode::Task { sync_max } => {
-                tokio::spawn(async move {
+                tasks.vital_graceful(Vital::RaftWriter, &done.clone(), async move {
                     while let Some(first) = receiver.recv().await {
                         let round = rounds.write(first, &mut receiver);
                         if round.durability >= Durability::Synced {
@@ -127,6 +131,7 @@ impl Writer {
                         }
                         rounds.sync(round);
                     }
+                    done.cancel();
                 });
             }
         }

@@ -116,7 +116,8 @@ type Acked = Arc<Mutex<Vec<String>>>;
 async fn run_node(node: NodeId, disk: Arc<MemoryDisk>, world: Shared, options: Options) -> turmoil::Result {
     let Shared { events, acked, killed } = world;
     let writer = WriterMode::Task { sync_max: SYNC_MAX };
-    let options = Options { node_id: node, cluster_id: "simulated".to_owned(), writer, ..options };
+    let options =
+        Options { node_id: node, cluster_id: "simulated".to_owned(), writer, tasks: quorus_tasks::Tasks::for_simulation(), ..options };
     let stored = Arc::clone(&disk);
     let host = Host::new(options, disk, Arc::new(Peers::new(Arc::new(SimulatedNet { killed })))).unwrap();
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;

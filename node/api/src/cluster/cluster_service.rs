@@ -45,6 +45,8 @@ impl ClusterService for Api {
             let seen = context.liveness.seen(*node_id);
             let disk = (*node_id == context.node_id).then(|| context.fitness.disk()).or(seen.as_ref().map(|seen| seen.disk));
             let disk = disk.or_else(|| node_problems::disk_of_silent(contacts.get(node_id)?, context.host.silence_max()));
+            let failing = (*node_id == context.node_id).then(|| context.host.tasks().failing());
+            let failing = failing.or_else(|| Some(seen.as_ref()?.failing_tasks.clone())).unwrap_or_default();
             let own = (*node_id == context.node_id).then(|| (env!("CARGO_PKG_VERSION").to_owned(), zones::version().to_owned()));
             let (version, time_zone_data) = own.or(seen.map(|seen| (seen.version, seen.time_zone_data))).unwrap_or_default();
             let silent = context.liveness.silent_since(*node_id).map(|since| i64::try_from(since.elapsed().as_millis()).unwrap_or(0));
@@ -71,7 +73,7 @@ impl ClusterService for Api {
                 disk_free_bytes: disk.and_then(|disk| disk.free_bytes),
                 disk_delay: disk.and_then(|disk| disk.delay.try_into().ok()),
                 unreachable_nodes: reach.missed_by(*node_id).into_iter().collect(),
-                problems: node_problems::of(*node_id, disk, &reach),
+                problems: node_problems::of(*node_id, disk, &reach, &failing),
             }
         });
         let nodes = nodes.collect();

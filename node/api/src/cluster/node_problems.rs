@@ -1,19 +1,24 @@
-//! Says what is wrong with a node that is up: its disk, and its links to the others.
+//! Says what is wrong with a node that is up: its disk, its links to the others, and its background tasks.
 
 use std::time::Duration;
 
 use quorus_node_cluster::{fitness::DiskCondition, reach::Reach};
 use quorus_raft::Contact;
 use quorus_raft::NodeId;
+use quorus_tasks::failing_sentence;
 
 /// One sentence for each problem of a node.
-pub(crate) fn of(node: NodeId, disk: Option<DiskCondition>, reach: &Reach) -> Vec<String> {
+pub(crate) fn of(node: NodeId, disk: Option<DiskCondition>, reach: &Reach, failing_tasks: &[String]) -> Vec<String> {
     let low = disk.filter(|disk| disk.is_low).map(|disk| {
         let free = disk.free_bytes.map(|free| format!(": {:.1} GiB are free", free as f64 / f64::from(1 << 30))).unwrap_or_default();
         format!("the disk is almost full{free}")
     });
     let missed = reach.missed_by(node).into_iter().map(|other| format!("it can't reach node {other}, which is alive"));
-    low.into_iter().chain(disk.and_then(|disk| disk.slowness())).chain(missed).collect()
+    low.into_iter()
+        .chain(disk.and_then(|disk| disk.slowness()))
+        .chain(missed)
+        .chain(failing_tasks.iter().map(|name| failing_sentence(name)))
+        .collect()
 }
 
 /// The disk of a node that answers no probes, if it hangs. Reads that hang can take all threads but those of Raft.

@@ -111,6 +111,7 @@ fn condition(disk: DiskCondition, host: &Host) -> NodeCondition {
         disk_low: disk.is_low,
         disk_delay_ms: millis(disk.delay),
         disk_hangs: disk.hangs,
+        failing_tasks: host.tasks().failing(),
         silent_ms: quorus_node_cluster::reach::silences(&host.contacts(), host.silence_max())
             .into_iter()
             .map(|(node, silent_for)| (node, millis(silent_for)))

@@ -72,7 +72,7 @@ impl WorkerService for Workers {
         let responses: Self::WorkStream =
             if register.batches { Box::pin(worker_batches::packed(responses)) } else { Box::pin(without_yield(responses)) };
         let session = WorkerSession::open(self.gateway.clone(), register, worker);
-        tokio::spawn(async move {
+        quorus_tasks::short("worker-stream", async move {
             let _permit = permit;
             loop {
                 let request = match requests.message().await {

@@ -138,7 +138,10 @@ impl Links {
         if self.broken_since.take_if(|since| since.elapsed() >= BROKEN_FOR).is_some() {
             let balancer = context.balancer();
             let moves = balancer.better_leaders(|node, seen| seen.report.is_some() && !seen.disk.is_low && reach.faults(node) < faults);
-            tokio::spawn(async move { balancer.hand_over(moves, "some nodes and this one can't reach each other").await });
+            quorus_tasks::short(
+                "hand-over",
+                async move { balancer.hand_over(moves, "some nodes and this one can't reach each other").await },
+            );
         }
         missed
     }

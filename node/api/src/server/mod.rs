@@ -25,6 +25,7 @@ use quorus_proto::{
     peer::{dispatch_service_server::DispatchServiceServer, node_service_server::NodeServiceServer},
     v1::worker_service_server::WorkerServiceServer,
 };
+use quorus_tasks::{Tasks, Vital};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::{
@@ -90,9 +91,6 @@ pub enum Error {
     /// Reflection can't use the descriptors of the services.
     #[error("reflection can't be served")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The HTTP server failed.
-    #[error("the transport failed: {0}")]
-    Transport(String),
 }
 
 /// The dependencies of the gRPC server.
@@ -112,7 +110,7 @@ pub struct Server {
 /// A running server.
 pub struct Running {
     stop: CancellationToken,
-    task: JoinHandle<Result<(), tonic::transport::Error>>,
+    task: JoinHandle<()>,
     health: Health,
 }
 
@@ -133,7 +131,13 @@ impl Health {
 ///
 /// # Errors
 /// If the socket can't be used.
-pub fn serve_probes(listener: &dyn Listen, prober: Prober, trust: &Trust, stop: &CancellationToken) -> Result<Running, Error> {
+pub fn serve_probes(
+    listener: &dyn Listen,
+    prober: Prober,
+    trust: &Trust,
+    tasks: &Tasks,
+    stop: &CancellationToken,
+) -> Result<Running, Error> {
     let stop = stop.child_token();
     let incoming = listener.incoming()?;
     let later = || async { errors::no_leader(0).into_http::<Body>() };
@@ -142,7 +146,7 @@ pub fn serve_probes(listener: &dyn Listen, prober: Prober, trust: &Trust, stop: 
         .http2_max_header_list_size(METADATA_BYTES_MAX)
         .layer(RequireTls(trust.clone()))
         .add_routes(routes.into());
-    let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
+    let task = serve(tasks, Vital::GrpcServer, &stop, router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
     Ok(Running { stop, task, health: Health(None) })
 }
 
@@ -206,8 +210,9 @@ impl Server {
         let mut incoming = listener.incoming()?;
         if let Some(runtime) = api.host.runtime() {
             let (lanes, others) = lanes::split(incoming);
-            // Its connections are accepted by the other server, so it has no faults of its own.
-            runtime.spawn(builder.add_service(api.host.services()).serve_with_incoming_shutdown(lanes, stop.clone().cancelled_owned()));
+            let _entered = runtime.enter();
+            let server = builder.add_service(api.host.services()).serve_with_incoming_shutdown(lanes, stop.clone().cancelled_owned());
+            serve(api.host.tasks(), Vital::RaftServer, &stop, server);
             incoming = others;
         }
         let router = builder
@@ -221,9 +226,27 @@ impl Server {
             .add_service(NodeServiceServer::new(prober))
             .add_service(links.max_decoding_message_size(LINK_BYTES_MAX).max_encoding_message_size(TASK_BYTES_MAX))
             .add_service(api.host.services());
-        let task = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()));
+        let task = serve(
+            api.host.tasks(),
+            Vital::GrpcServer,
+            &stop,
+            router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()),
+        );
         Ok(Running { stop, task, health: Health(Some(health)) })
     }
+}
+
+fn serve(
+    tasks: &Tasks,
+    kind: Vital,
+    stop: &CancellationToken,
+    server: impl Future<Output = Result<(), tonic::transport::Error>> + Send + 'static,
+) -> JoinHandle<()> {
+    tasks.vital_graceful(kind, stop, async move {
+        if let Err(error) = server.await {
+            tracing::error!(?error, "the gRPC server failed");
+        }
+    })
 }
 
 async fn set_serving(health: &HealthReporter, serving: bool) {
@@ -237,15 +260,6 @@ impl Running {
     /// The status that gRPC health checks report.
     pub fn health(&self) -> &Health {
         &self.health
-    }
-
-    /// Resolves if the server ends without having been stopped.
-    pub async fn failed(&mut self) -> Error {
-        match (&mut self.task).await {
-            Ok(Ok(())) => Error::Transport("it ended".to_owned()),
-            Ok(Err(error)) => Error::Transport(format!("{error:?}")),
-            Err(error) => Error::Transport(error.to_string()),
-        }
     }
 
     /// Stops the server. Open calls get [`STOP_WITHIN`] to end; then they are cut off.

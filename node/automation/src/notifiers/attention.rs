@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use quorus_node_leader::actors::{DeadLetter, PlanError};
 use quorus_node_service::{ServiceContext, captions};
 use quorus_node_workers::executors::{CloudEvent, NotTaken, OperatorClient};
+use quorus_tasks::Restartable;
 use reqwest::Url;
 use serde_json::json;
 use tokio::time::Instant;
@@ -25,19 +26,19 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Posts events to `url` until `stop` is cancelled.
 pub(super) fn start(url: Url, api: Arc<ServiceContext>, stop: CancellationToken) {
-    let tell = async move {
-        let client = OperatorClient::default();
-        let mut told = BTreeSet::new();
-        let mut pause = LOOK_EVERY;
-        loop {
-            tokio::time::sleep(pause).await;
-            let began = Instant::now();
-            let (known, asked_for) = look(&client, &url, &api, &told).await;
-            told = known;
-            pause = pause_after(began, LOOK_EVERY).max(asked_for.unwrap_or_default());
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(tell).await });
+    api.host.tasks().restartable(Restartable::AttentionUrl, &stop, (url, api.clone(), BTreeSet::new()), |(url, api, told)| {
+        Box::pin(async move {
+            let client = OperatorClient::default();
+            let mut pause = LOOK_EVERY;
+            loop {
+                tokio::time::sleep(pause).await;
+                let began = Instant::now();
+                let (known, asked_for) = look(&client, url, api, told).await;
+                *told = known;
+                pause = pause_after(began, LOOK_EVERY).max(asked_for.unwrap_or_default());
+            }
+        })
+    });
 }
 
 /// Posts the events whose ids are not in `told`. Returns the ids of all posted events whose runs

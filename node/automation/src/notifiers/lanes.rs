@@ -3,9 +3,10 @@
 //! Each receiver has a lane, which sends its messages one after another. So a receiver that does not answer delays no
 //! other. A notice is removed once its message was accepted. A lane itself only remembers when to try again.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use quorus_node_base::observe::names;
 use quorus_node_leader::mailboxes::LedShard;
 use quorus_node_service::ServiceContext;
@@ -17,6 +18,7 @@ use quorus_proto::{
     log::{self, ChangeResource, Notice, NoticeCause},
     v1::{NotifierReceiver, notifier_receiver::Receiver},
 };
+use quorus_tasks::Restartable;
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -46,31 +48,32 @@ type About = (u128, i32, String);
 
 /// Sends notices until `stop` is cancelled.
 pub(super) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
-    let ended = stop.clone();
-    let send = async move {
-        let mut resources = api.system.watch_resources();
-        // Without notifiers there is nothing to do.
-        if resources.wait_for(|book| !book.notifiers.is_empty()).await.is_err() {
-            return;
-        }
-        let (sender, pace) = (Sender::new(&api), Pace::default());
-        let mut lanes = BTreeMap::new();
-        loop {
-            let began = Instant::now();
-            look(&api, &sender, &pace, &mut lanes, &stop).await;
-            let pause = pause_after(began, LOOK_EVERY);
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                // A change of group 0 may be a new notice, so the search begins at once.
-                changed = resources.changed() => {
-                    if changed.is_err() {
-                        return;
+    // The lanes outlive a restart, so that no message is sent a second time while it is under way.
+    let state = (api.clone(), Pace::default(), Lanes::new(), stop.clone());
+    api.host.tasks().restartable(Restartable::Notifiers, &stop, state, |(api, pace, lanes, stop)| {
+        Box::pin(async move {
+            let mut resources = api.system.watch_resources();
+            // Without notifiers there is nothing to do.
+            if resources.wait_for(|book| !book.notifiers.is_empty()).await.is_err() {
+                return;
+            }
+            let sender = Sender::new(api);
+            loop {
+                let began = Instant::now();
+                look(api, &sender, pace, lanes, stop).await;
+                let pause = pause_after(began, LOOK_EVERY);
+                tokio::select! {
+                    () = tokio::time::sleep(pause) => {}
+                    // A change of group 0 may be a new notice, so the search begins at once.
+                    changed = resources.changed() => {
+                        if changed.is_err() {
+                            return;
+                        }
                     }
                 }
             }
-        }
-    };
-    tokio::spawn(async move { ended.run_until_cancelled(send).await });
+        })
+    });
 }
 
 /// The pause after a search: `shortest`, or twenty times as long as a search that took long.
@@ -140,8 +143,14 @@ async fn look(api: &Arc<ServiceContext>, sender: &Sender, pace: &Pace, lanes: &m
         let mut owed: Vec<Owed> = owed.into_values().collect();
         owed.sort_by_key(|owed| owed.last.time_ms);
         let (api, sender, pace, stop) = (api.clone(), sender.clone(), pace.clone(), stop.clone());
-        let work = async move { stop.run_until_cancelled(send_all(&api, &sender, &pace, owed)).await.unwrap_or(Ok(())) };
-        lanes.entry(receiver).or_default().work = Some(tokio::spawn(work));
+        let work = async move {
+            let sent = stop.run_until_cancelled(AssertUnwindSafe(send_all(&api, &sender, &pace, owed)).catch_unwind()).await;
+            sent.unwrap_or(Ok(Ok(()))).unwrap_or_else(|_| {
+                api.host.tasks().part_panicked(Restartable::Notifiers);
+                Err(Pause { at_least: Duration::ZERO })
+            })
+        };
+        lanes.entry(receiver).or_default().work = Some(quorus_tasks::short("notifier-lane", work));
     }
 }
 

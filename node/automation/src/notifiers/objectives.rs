@@ -19,6 +19,7 @@ use quorus_proto::{
     v1::{NotifierEvent, Slo},
 };
 use quorus_spec::text::shell_word;
+use quorus_tasks::Restartable;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -35,15 +36,16 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Starts the task that checks the budgets until `stop` is cancelled. It does something only while this node leads
 /// group 0.
 pub(super) fn start(api: Arc<ServiceContext>, stop: CancellationToken) {
-    let follow = async move {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            if let Err(status) = look(&api).await {
-                tracing::debug!(%status, "the budgets of objectives can't be checked yet");
+    api.host.tasks().restartable(Restartable::Objectives, &stop, api.clone(), |api| {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(LOOK_EVERY).await;
+                if let Err(status) = look(api).await {
+                    tracing::debug!(%status, "the budgets of objectives can't be checked yet");
+                }
             }
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+        })
+    });
 }
 
 /// Raises alarms for budgets that were spent since the last check, and ends those for budgets that have recovered.

@@ -23,6 +23,7 @@ use quorus_proto::{
     v1::Schedule,
 };
 use quorus_raft::{Group, Term};
+use quorus_tasks::Restartable;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -47,7 +48,9 @@ const ROUNDS_MAX: usize = 8;
 
 /// Runs all schedules until `stop`, whenever this node leads group 0 and its clock is confirmed.
 pub fn start(context: Arc<ServiceContext>, group: Group, doubt: watch::Receiver<Option<UntrustedClock>>, stop: CancellationToken) {
-    tokio::spawn(async move { stop.run_until_cancelled(follow_leadership(context, group, doubt)).await });
+    context.host.tasks().restartable(Restartable::Schedules, &stop, (context.clone(), group, doubt), |(context, group, doubt)| {
+        Box::pin(follow_leadership(context.clone(), group.clone(), doubt.clone()))
+    });
 }
 
 async fn follow_leadership(context: Arc<ServiceContext>, group: Group, mut doubt: watch::Receiver<Option<UntrustedClock>>) {
@@ -149,8 +152,8 @@ impl Driver {
                     }
                     // It is unknown which task has panicked. So all schedules that are being handled get another
                     // turn. That does no harm, because only one of two decisions is recorded.
-                    Err(error) => {
-                        tracing::error!(%error, "a task that handles a schedule panicked");
+                    Err(_) => {
+                        self.context.host.tasks().part_panicked(Restartable::Schedules);
                         let later = Turn::At(Timestamp(now.0 + i64::try_from(AFTER_FAULT.as_millis()).unwrap_or(0)));
                         agenda.values_mut().filter(|turn| matches!(turn, Turn::Now(_))).for_each(|turn| *turn = later);
                     }

@@ -185,7 +185,7 @@ fn permission(origin: Option<&HeaderValue>) -> Response {
 
 async fn take(State(hooks): State<Hooks>, Path((namespace, name)): Path<(String, String)>, request: Request) -> Response {
     // A request is dropped when its sender leaves. Its run may have been started by then, and has to be counted.
-    let taken = tokio::spawn(take_and_count(hooks, namespace, name, request));
+    let taken = quorus_tasks::short("webhook", take_and_count(hooks, namespace, name, request));
     taken.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 

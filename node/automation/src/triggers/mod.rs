@@ -28,9 +28,10 @@ mod refresh;
 pub mod secret;
 
 pub use hook::Hooks;
+use quorus_tasks::Restartable;
 
 /// Handles the ends of the runs of the shards that this node leads, and polls while it leads group 0, until `stop` is cancelled.
 pub(crate) fn start(context: &std::sync::Arc<quorus_node_service::ServiceContext>, stop: &tokio_util::sync::CancellationToken) {
-    tokio::spawn(stop.clone().run_until_cancelled_owned(follow::run(context.clone())));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(poll::run(context.clone())));
+    context.host.tasks().restartable(Restartable::AfterTriggers, stop, context.clone(), |context| Box::pin(follow::run(context.clone())));
+    context.host.tasks().restartable(Restartable::Polls, stop, context.clone(), |context| Box::pin(poll::run(context.clone())));
 }

@@ -5,6 +5,7 @@
 //! repeats the same requests. All polls of a trigger have one run id, so they never overlap.
 
 use quorus_engine::ENCRYPTED_MARKER;
+use quorus_tasks::Restartable;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
@@ -81,6 +82,9 @@ pub(super) async fn run(context: Arc<ServiceContext>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::new());
     while book.wait_for(|book| !book.polls.is_empty()).await.is_ok() {
         while let Some(ended) = tasks.try_join_next_with_id() {
+            if ended.as_ref().is_err_and(tokio::task::JoinError::is_panic) {
+                context.host.tasks().part_panicked(Restartable::Polls);
+            }
             let id = ended.map_or_else(|error| error.id(), |(id, ())| id);
             running.retain(|_, task| *task != id);
         }

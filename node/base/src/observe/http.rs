@@ -25,6 +25,7 @@ use axum::{
 };
 use futures::{StreamExt as _, future::BoxFuture, stream::BoxStream};
 use metrics_exporter_prometheus::PrometheusHandle;
+use quorus_tasks::{Restartable, Vital};
 use quorus_tls::Protocol;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -100,14 +101,19 @@ impl Http {
         guard: Arc<dyn Guard>,
         trust: Trust,
         shutdown: CancellationToken,
-    ) -> io::Result<JoinHandle<io::Result<()>>> {
+    ) -> io::Result<JoinHandle<()>> {
         let metrics = metrics::install().map_err(io::Error::other)?;
-        tokio::spawn(shutdown.clone().run_until_cancelled_owned(metrics::keep_up(metrics.clone())));
+        let tasks = readiness.tasks.clone();
+        tasks.restartable(Restartable::MetricsUpkeep, &shutdown, metrics.clone(), |handle| Box::pin(metrics::keep_up(handle.clone())));
         let router = router(Shared { readiness, metrics, guard }).merge(more).layer(from_fn_with_state(trust.clone(), require_tls));
         let address = self.listener.local_addr()?;
         let port = Port { address, connections: greeted(tcp_streams(&self.listener)?, trust, Protocol::Http1) };
         let service = router.into_make_service_with_connect_info::<Peer>();
-        Ok(tokio::spawn(async move { axum::serve(port, service).with_graceful_shutdown(shutdown.cancelled_owned()).await }))
+        Ok(tasks.vital_graceful(Vital::HttpServer, &shutdown.clone(), async move {
+            if let Err(error) = axum::serve(port, service).with_graceful_shutdown(shutdown.cancelled_owned()).await {
+                tracing::error!(%error, "the HTTP server failed");
+            }
+        }))
     }
 }
 
@@ -187,6 +193,7 @@ fn short(verdict: &Verdict) -> String {
 }
 
 async fn render(State(shared): State<Shared>, head: Parts) -> Response {
+    ::metrics::gauge!(super::names::BACKGROUND_FAILING).set(shared.readiness.tasks.failing().len() as f64);
     match shared.guard.admits(Shown::Metrics, &head).await {
         Ok(()) => ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], metrics::render(&shared.metrics)).into_response(),
         Err(refusal) => refused(&refusal),
@@ -263,7 +270,7 @@ mod tests {
         assert!(get(address, "/readyz?verbose").await.ends_with("\r\n\r\nok\n"), "probes need no credential");
 
         shutdown.cancel();
-        server.await.unwrap().unwrap();
+        server.await.unwrap();
     }
 
     #[test]

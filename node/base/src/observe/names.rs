@@ -120,6 +120,10 @@ pub const DISK_FREE: &str = "quorus_disk_free_bytes";
 pub const DISK_DELAY: &str = "quorus_disk_delay_seconds";
 /// Nodes that are alive, but that this one can't call.
 pub const UNREACHABLE_NODES: &str = "quorus_unreachable_nodes";
+/// Panics and early returns of background tasks.
+pub const BACKGROUND_FAILURES: &str = quorus_tasks::FAILURES_METRIC;
+/// Kinds of background tasks that keep failing.
+pub const BACKGROUND_FAILING: &str = "quorus_background_tasks_failing";
 /// CPU time of the process.
 pub const PROCESS_CPU: &str = "process_cpu_seconds_total";
 /// Memory of the process.
@@ -217,6 +221,8 @@ pub const DESCRIPTIONS: &[Description] = &[
     row(DISK_FREE, Kind::Gauge, "Free bytes on the disk with the data folder"),
     row(DISK_DELAY, Kind::Gauge, "Duration of the calls that make up the slowest second of the disk's recent work"),
     row(UNREACHABLE_NODES, Kind::Gauge, "Other nodes that are alive, but do not answer the calls of this one"),
+    row(BACKGROUND_FAILURES, Kind::Counter, "Panics and early returns of the background tasks of this node"),
+    row(BACKGROUND_FAILING, Kind::Gauge, "Kinds of background tasks that have failed at least 3 times in the last 10 minutes"),
     row(PROCESS_CPU, Kind::Counter, "Seconds of CPU time, user and system"),
     row(PROCESS_RESIDENT, Kind::Gauge, "Bytes of resident memory"),
     row(PROCESS_OPEN_FDS, Kind::Gauge, "Open file descriptors"),

@@ -11,12 +11,14 @@ use std::{
 };
 
 use parking_lot::RwLock;
+use quorus_tasks::{Tasks, failing_sentence};
 
 /// The checks of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     checks: Arc<RwLock<BTreeMap<&'static str, State>>>,
     replicas: Arc<OnceLock<Box<dyn Replicas>>>,
+    pub(super) tasks: Tasks,
 }
 
 /// The check of the node's replicas. It is made only for callers who ask for it.
@@ -51,6 +53,11 @@ pub struct Verdict {
 }
 
 impl Readiness {
+    /// The readiness of the node with these background tasks.
+    pub fn of(tasks: Tasks) -> Self {
+        Self { tasks, ..Self::default() }
+    }
+
     /// Adds a check that does not pass yet. If there is a check with this name, it is reset.
     pub fn check(&self, name: &'static str) -> Check {
         let check = Check { name, readiness: self.clone() };
@@ -60,9 +67,15 @@ impl Readiness {
 
     /// The current result of all checks.
     pub fn verdict(&self) -> Verdict {
-        let checks = self.checks.read();
+        let mut checks = self.checks.read().clone();
+        let ready = !checks.is_empty() && checks.values().all(|state| !matches!(state, State::Waits(_)));
+        // Only a warning: the same bug may hit all nodes, and then none would get requests.
+        let failing: Vec<_> = self.tasks.failing().iter().map(|name| failing_sentence(name)).collect();
+        if !failing.is_empty() {
+            checks.insert("background", State::Warns(failing.join("; ")));
+        }
         Verdict {
-            ready: !checks.is_empty() && checks.values().all(|state| !matches!(state, State::Waits(_))),
+            ready,
             checks: checks
                 .iter()
                 .map(|(name, state)| match state {

@@ -224,7 +224,7 @@ impl Archiver {
                 let kept = u64::try_from(self.backup.keep.as_millis()).unwrap_or(u64::MAX);
                 let oldest = self.now().saturating_sub(kept);
                 let archive = archive.clone();
-                let task = tokio::spawn(async move { expiry::remove(&archive, group, oldest).await });
+                let task = quorus_tasks::short("backup-expiry", async move { expiry::remove(&archive, group, oldest).await });
                 place.job = Some(Job::Expiry(AbortOnDropHandle::new(task)));
             }
         }
@@ -279,7 +279,7 @@ impl Archiver {
         place.copy = Some(copy);
         self.parts.progress.change(group, |progress| progress.copying = true);
         let (archive, time, copies) = (archive.clone(), self.parts.clock.now(), self.copies.clone());
-        let task = tokio::spawn(async move {
+        let task = quorus_tasks::short("backup-copy", async move {
             // Nobody closes the semaphore.
             let _permit = copies.acquire().await;
             copy::upload(&archive, group, copy, state, time).await

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::ManuallyDrop,
     sync::Arc,
     time::Duration,
 };
@@ -12,8 +13,9 @@ use quorus_node_state::{
     system::{Backup, SystemPort, SystemStore},
 };
 use quorus_raft::{GroupId, Host, KeptHistory, Term};
+use quorus_tasks::Restartable;
 use tokio::sync::Semaphore;
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Progress, archiver::Archiver, marker};
 
@@ -42,21 +44,19 @@ pub struct Parts {
 /// Backs the cluster up while its settings ask for that, until `stop` is cancelled. `history` must be from before the groups were
 /// opened.
 pub fn start(parts: Parts, history: KeptHistory, stop: CancellationToken) {
-    tokio::spawn(async move {
-        let mut history = parts.system.backup().map(|_| history);
-        let work = async {
+    // The groups still run while the node stops, and it may lead again after its next start.
+    let history = ManuallyDrop::new(parts.system.backup().map(|_| history));
+    parts.host.tasks().restartable(Restartable::Backup, &stop, (parts.clone(), history), |(parts, history)| {
+        Box::pin(async move {
             let mut backup = parts.system.watch_backup();
             while backup.wait_for(Option::is_some).await.is_ok() {
                 // Archivers read the logs, also after an outage of the storage, and on a node that has just become a leader.
                 history.get_or_insert_with(|| parts.host.keep_history());
-                let Parts { host, system, port, clock, clock_bound, .. } = &parts;
-                tokio::join!(marker::run(host.clone(), system.clone(), port.clone(), clock.clone(), clock_bound), archive_groups(&parts));
-                history = None;
+                let Parts { host, system, port, clock, clock_bound, .. } = &*parts;
+                tokio::join!(marker::run(host.clone(), system.clone(), port.clone(), clock.clone(), clock_bound), archive_groups(parts));
+                **history = None;
             }
-        };
-        stop.run_until_cancelled(work).await;
-        // The groups still run while the node stops, and it may lead again after its next start.
-        std::mem::forget(history);
+        })
     });
 }
 
@@ -64,7 +64,7 @@ pub fn start(parts: Parts, history: KeptHistory, stop: CancellationToken) {
 async fn archive_groups(parts: &Parts) {
     // One copy at a time, because each of them reads a whole state.
     let copies = Arc::new(Semaphore::new(1));
-    let mut running: BTreeMap<GroupId, (Term, Backup, AbortOnDropHandle<()>)> = BTreeMap::new();
+    let mut running: BTreeMap<GroupId, (Term, Backup, DropGuard)> = BTreeMap::new();
     while let Some(backup) = parts.system.backup() {
         let groups: BTreeMap<_, _> = parts
             .host
@@ -80,8 +80,11 @@ async fn archive_groups(parts: &Parts) {
         let known: BTreeSet<GroupId> = running.keys().copied().collect();
         running.retain(|id, (term, with, _)| *with == backup && groups.get(id).is_some_and(|(now, _)| now == term));
         for (id, (term, group)) in groups.into_iter().filter(|(id, _)| !known.contains(id)) {
-            let archiver = Archiver::new(group, backup.clone(), parts.clone(), copies.clone());
-            running.insert(id, (term, backup.clone(), AbortOnDropHandle::new(tokio::spawn(archiver.run()))));
+            let (stop, state) = (CancellationToken::new(), (group, backup.clone(), parts.clone(), copies.clone()));
+            parts.host.tasks().restartable(Restartable::Archiver, &stop, state, |(group, backup, parts, copies)| {
+                Box::pin(Archiver::new(group.clone(), backup.clone(), parts.clone(), copies.clone()).run())
+            });
+            running.insert(id, (term, backup.clone(), stop.drop_guard()));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

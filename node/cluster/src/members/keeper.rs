@@ -23,6 +23,7 @@ use quorus_node_state::{
 };
 use quorus_proto::peer::{ShareTrustRequest, ShareTrustResponse, node_service_client::NodeServiceClient};
 use quorus_raft::{NodeId, Peers};
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -77,35 +78,36 @@ pub struct Keeper {
 
 impl Keeper {
     /// Starts the task, which reacts to changes of group 0.
-    pub fn start(mut self, stop: CancellationToken) {
+    pub fn start(self, stop: CancellationToken) {
         if !self.trust.is_possible() {
             return;
         }
-        let keep = async move {
-            let mut record = self.system.watch_cluster();
-            let mut said = (String::new(), Timestamp(0));
-            loop {
-                let cluster = record.borrow_and_update().clone();
-                let mut pause = if self.trust.progress().0 == 0 { LOOK_FOR_ADOPTION } else { LOOK_AGAIN };
-                if let Some(cluster) = cluster.filter(|cluster| cluster.format >= Format::V3 && cluster.nodes.contains_key(&self.me))
-                    && let Err(error) = self.keep(&cluster).await
-                {
-                    pause = LOOK_AGAIN;
-                    let (text, now) = (error.to_string(), self.clock.now());
-                    if text != said.0 || now.0 - said.1.0 >= REMIND_MS {
-                        tracing::warn!(error = text, "the certificates of this node are not as they should be");
-                        said = (text, now);
+        self.port.tasks().clone().restartable(Restartable::Certificates, &stop, self, |keeper| {
+            Box::pin(async move {
+                let mut record = keeper.system.watch_cluster();
+                let mut said = (String::new(), Timestamp(0));
+                loop {
+                    let cluster = record.borrow_and_update().clone();
+                    let mut pause = if keeper.trust.progress().0 == 0 { LOOK_FOR_ADOPTION } else { LOOK_AGAIN };
+                    if let Some(cluster) = cluster.filter(|cluster| cluster.format >= Format::V3 && cluster.nodes.contains_key(&keeper.me))
+                        && let Err(error) = keeper.keep(&cluster).await
+                    {
+                        pause = LOOK_AGAIN;
+                        let (text, now) = (error.to_string(), keeper.clock.now());
+                        if text != said.0 || now.0 - said.1.0 >= REMIND_MS {
+                            tracing::warn!(error = text, "the certificates of this node are not as they should be");
+                            said = (text, now);
+                        }
+                    }
+                    tokio::select! {
+                        changed = record.changed() => if changed.is_err() {
+                            return;
+                        },
+                        () = tokio::time::sleep(pause) => {}
                     }
                 }
-                tokio::select! {
-                    changed = record.changed() => if changed.is_err() {
-                        return;
-                    },
-                    () = tokio::time::sleep(pause) => {}
-                }
-            }
-        };
-        tokio::spawn(async move { stop.run_until_cancelled(keep).await });
+            })
+        });
     }
 
     /// Takes all steps that this node can take now.

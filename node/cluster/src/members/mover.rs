@@ -1,8 +1,9 @@
 //! Makes the Raft groups that this node leads have the replicas that group 0 records, and splits them where it records a new group.
 
 use std::collections::BTreeMap;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorus_node_base::{crash_point, crash_point::CrashPoint};
 use quorus_node_state::{
@@ -10,6 +11,7 @@ use quorus_node_state::{
     system::{ClusterInfo, MembersChange, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{Group, GroupId, Host, NodeId};
+use quorus_tasks::Restartable;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -57,17 +59,15 @@ impl Mover {
 
     /// Moves replicas until `stop` is cancelled.
     pub fn start(&self, stop: CancellationToken) {
-        let mover = self.clone();
-        tokio::spawn(async move {
-            let mut record = mover.inner.system.watch_cluster();
-            let look = async {
+        self.inner.host.tasks().restartable(Restartable::Mover, &stop, (self.clone(), stop.clone()), |(mover, stop)| {
+            Box::pin(async move {
+                let mut record = mover.inner.system.watch_cluster();
                 loop {
-                    let pause = if mover.look(&stop) { LOOK_EVERY } else { LOOK_IDLE_EVERY };
+                    let pause = if mover.look(stop) { LOOK_EVERY } else { LOOK_IDLE_EVERY };
                     // The mover has the sender, so the channel does not close.
                     tokio::time::timeout(pause, record.changed()).await.ok();
                 }
-            };
-            stop.run_until_cancelled(look).await;
+            })
         });
     }
 
@@ -89,8 +89,10 @@ impl Mover {
             };
             changes = true;
             let (mover, cluster, stop) = (self.clone(), cluster.clone(), stop.clone());
-            tokio::spawn(async move {
-                stop.run_until_cancelled(mover.take(&cluster, &group, step)).await;
+            quorus_tasks::short("move-step", async move {
+                if AssertUnwindSafe(stop.run_until_cancelled(mover.take(&cluster, &group, step))).catch_unwind().await.is_err() {
+                    mover.inner.host.tasks().part_panicked(Restartable::Mover);
+                }
                 mover.inner.busy.lock().remove(&id);
             });
         }

@@ -12,6 +12,7 @@ use quorus_node_state::{
     system::{ClusterInfo, MembersChange, NodeState, SYSTEM_GROUP, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::{Host, NodeId};
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -94,9 +95,8 @@ impl Planner {
 
     /// Plans moves of replicas until `stop` is cancelled.
     pub fn start(&self, host: Host, system: SystemStore, stop: CancellationToken) {
-        let planner = self.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(async {
+        host.tasks().restartable(Restartable::Planner, &stop, (self.clone(), host.clone(), system), |(planner, host, system)| {
+            Box::pin(async move {
                 loop {
                     tokio::time::sleep(LOOK_EVERY).await;
                     let leads = host.group(SYSTEM_GROUP).filter(|group| group.leadership().borrow().here);
@@ -121,7 +121,6 @@ impl Planner {
                     }
                 }
             })
-            .await
         });
     }
 

@@ -11,6 +11,7 @@ use quorus_node_state::{
     system::{ClusterInfo, MembersChange, Recovery, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::disk::{Batch, Disk, Table};
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 /// The key of the record of lost nodes in the data folder.
@@ -35,13 +36,11 @@ pub(super) fn put(recovery: &Recovery, batch: &mut Batch) -> serde_json::Result<
 
 /// Starts a task that records the lost nodes in group 0. Does nothing if they are already recorded.
 pub fn follow(recovery: Recovery, port: SystemPort, system: &SystemStore, stop: &CancellationToken) {
-    if knows_lost(system, &recovery).is_none() {
-        return;
-    }
-    let (system, stop) = (system.clone(), stop.clone());
+    let done = stop.child_token();
+    let state = (recovery, port.clone(), system.clone(), done.clone());
+    port.tasks().restartable(Restartable::RecoveryRecord, &done, state, |(recovery, port, system, done)| Box::pin(async move {if knows_lost(system, recovery).is_none() { return done.cancel(); }
     tracing::warn!(lost = ?recovery.lost, "this data folder was recovered: the cluster continues without the nodes that are lost for ever");
-    let record = async move {
-        while let Some(cluster) = knows_lost(&system, &recovery) {
+    while let Some(cluster) = knows_lost(system, recovery) {
             // Formats before 3 can't store that nodes are lost.
             let command = if cluster.format < Format::V3 {
                 SystemCommand::ActivateFormat(Format::V3)
@@ -55,8 +54,7 @@ pub fn follow(recovery: Recovery, port: SystemPort, system: &SystemStore, stop: 
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         tracing::info!(lost = ?recovery.lost, "the lost nodes are no members of the cluster any more");
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(record).await });
+    done.cancel(); }));
 }
 
 /// The cluster, if it still has one of the lost nodes.

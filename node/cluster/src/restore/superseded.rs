@@ -10,6 +10,7 @@ use quorus_node_state::{
     system::{HoldChange, SystemCommand, SystemPort, SystemStore},
 };
 use quorus_raft::Group;
+use quorus_tasks::Restartable;
 use tokio_util::sync::CancellationToken;
 
 use crate::backup::successor;
@@ -20,16 +21,22 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 /// Holds this cluster once its archive says that another one was restored from it. Looks at the archive
 /// while this node leads group 0, until `stop` is cancelled.
 pub fn follow(port: SystemPort, system: SystemStore, storages: Storages, group: Group, stop: CancellationToken) {
-    let follow = async move {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let leads = group.leadership().borrow().here;
-            if leads && let Err(error) = look(&port, &system, &storages).await {
-                tracing::warn!("can't find out whether another cluster was restored from the backup: {error:#}");
-            }
-        }
-    };
-    tokio::spawn(async move { stop.run_until_cancelled(follow).await });
+    port.tasks().restartable(
+        Restartable::SupersededCheck,
+        &stop,
+        (port.clone(), system, storages, group),
+        |(port, system, storages, group)| {
+            Box::pin(async move {
+                loop {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                    let leads = group.leadership().borrow().here;
+                    if leads && let Err(error) = look(port, system, storages).await {
+                        tracing::warn!("can't find out whether another cluster was restored from the backup: {error:#}");
+                    }
+                }
+            })
+        },
+    );
 }
 
 async fn look(port: &SystemPort, system: &SystemStore, storages: &Storages) -> anyhow::Result<()> {

@@ -23,20 +23,23 @@ mod deliver;
 mod held;
 mod pending;
 
-use std::{sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 pub(crate) use deliver::ShardClients;
+use futures::FutureExt as _;
 use quorus_node_request::routing::RunKey;
 use quorus_node_state::{
     store::{RunPlace, ShardStore, StoreError},
     system::SlotNews,
 };
+use quorus_tasks::Restartable;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{
     sync::{broadcast::error::RecvError, mpsc::UnboundedReceiver},
     task::AbortHandle,
     time::Instant,
 };
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
     children::ChildStarts,
@@ -102,13 +105,13 @@ pub(crate) struct CourierState {
     next_look: Instant,
     sleep: u64,
     sleeper: Option<AbortHandle>,
-    /// Tasks that forward news from run actors and from group 0 to the courier.
-    feeds: Vec<AbortHandle>,
+    /// Stops the tasks that forward news from run actors and from group 0 to the courier.
+    _feeds: DropGuard,
 }
 
 impl Drop for CourierState {
     fn drop(&mut self) {
-        for task in self.feeds.drain(..).chain(self.sleeper.take()) {
+        if let Some(task) = self.sleeper.take() {
             task.abort();
         }
     }
@@ -123,8 +126,9 @@ impl Actor for Courier {
         let CourierArguments { led, store, clients, outbox, election_max } = with;
         // Subscribe to changes before the first scan of the outbox index, so that no entry is
         // missed between the two.
-        let slots = follow_slots(&myself, &clients, led.shard);
-        let feeds = vec![slots, follow_outbox(&myself, outbox)];
+        let feeds = CancellationToken::new();
+        follow_slots(&myself, &clients, led.shard, &feeds);
+        follow_outbox(&myself, &clients, outbox, &feeds);
         let now = Instant::now();
         myself.cast(CourierMessage::LookAtAll)?;
         Ok(CourierState {
@@ -137,7 +141,7 @@ impl Actor for Courier {
             next_look: now + LOOK_EVERY,
             sleep: 0,
             sleeper: None,
-            feeds,
+            _feeds: feeds.drop_guard(),
         })
     }
 
@@ -183,8 +187,11 @@ impl CourierState {
             while self.pending.in_flight() < IN_FLIGHT_MAX {
                 let Some(entry) = self.pending.next() else { break };
                 let (myself, delivery) = (myself.clone(), self.delivery.clone());
-                tokio::spawn(async move {
-                    let delivered = delivery.deliver(&entry).await;
+                quorus_tasks::short("delivery", async move {
+                    let delivered = AssertUnwindSafe(delivery.deliver(&entry)).catch_unwind().await.unwrap_or_else(|_| {
+                        delivery.clients.port.tasks().part_panicked(Restartable::OutboxFeed);
+                        DeliveryStatus::Failed
+                    });
                     // If the courier has stopped, the leadership has ended. The next leader finds
                     // the entry in the index.
                     myself.cast(CourierMessage::Done(entry, delivered)).ok();
@@ -230,7 +237,7 @@ impl CourierState {
         }
         self.sleep += 1;
         let (myself, sleep) = (myself.clone(), self.sleep);
-        let sleeper = tokio::spawn(async move {
+        let sleeper = quorus_tasks::short("courier-sleep", async move {
             tokio::time::sleep_until(at).await;
             myself.cast(CourierMessage::Look(sleep)).ok();
         });
@@ -238,36 +245,44 @@ impl CourierState {
     }
 }
 
-fn follow_outbox(myself: &ActorRef<CourierMessage>, mut outbox: UnboundedReceiver<OutboxEntry>) -> AbortHandle {
-    let myself = myself.clone();
-    let feed = tokio::spawn(async move {
-        while let Some(entry) = outbox.recv().await {
-            if myself.cast(CourierMessage::Entry(entry)).is_err() {
-                return;
+fn follow_outbox(
+    myself: &ActorRef<CourierMessage>,
+    clients: &ShardClients,
+    outbox: UnboundedReceiver<OutboxEntry>,
+    stop: &CancellationToken,
+) {
+    clients.port.tasks().restartable(Restartable::OutboxFeed, stop, (myself.clone(), outbox, stop.clone()), |(courier, outbox, stop)| {
+        Box::pin(async move {
+            while let Some(entry) = outbox.recv().await {
+                if courier.cast(CourierMessage::Entry(entry)).is_err() {
+                    break;
+                }
             }
-        }
+            // The leadership has ended.
+            stop.cancel();
+        })
     });
-    feed.abort_handle()
 }
 
 /// Forwards the concurrency slots that group 0 grants to runs of this shard. They are read from this node's replica of
 /// group 0.
-fn follow_slots(myself: &ActorRef<CourierMessage>, clients: &ShardClients, shard: u32) -> AbortHandle {
-    let (myself, mut news) = (myself.clone(), clients.system.subscribe_slots());
-    let feed = tokio::spawn(async move {
-        loop {
-            let message = match news.recv().await {
-                Ok(SlotNews::Granted { run, .. }) if run.shard != shard => continue,
-                Ok(SlotNews::Granted { key, run }) => {
-                    CourierMessage::Entry(OutboxEntry { key: RunKey::new(&key.namespace, &run.run_id), uid: run.uid, step: None })
+fn follow_slots(myself: &ActorRef<CourierMessage>, clients: &ShardClients, shard: u32, stop: &CancellationToken) {
+    let state = (myself.clone(), clients.system.subscribe_slots(), shard, stop.clone());
+    clients.port.tasks().restartable(Restartable::SlotFeed, stop, state, |(courier, news, shard, stop)| {
+        Box::pin(async move {
+            loop {
+                let message = match news.recv().await {
+                    Ok(SlotNews::Granted { run, .. }) if run.shard != *shard => continue,
+                    Ok(SlotNews::Granted { key, run }) => {
+                        CourierMessage::Entry(OutboxEntry { key: RunKey::new(&key.namespace, &run.run_id), uid: run.uid, step: None })
+                    }
+                    Ok(SlotNews::LookAgain) | Err(RecvError::Lagged(_)) => CourierMessage::LookAtAll,
+                    Err(RecvError::Closed) => return,
+                };
+                if courier.cast(message).is_err() {
+                    return stop.cancel();
                 }
-                Ok(SlotNews::LookAgain) | Err(RecvError::Lagged(_)) => CourierMessage::LookAtAll,
-                Err(RecvError::Closed) => return,
-            };
-            if myself.cast(message).is_err() {
-                return;
             }
-        }
+        })
     });
-    feed.abort_handle()
 }

@@ -13,7 +13,9 @@ use quorus_node_state::{
     store::{ShardStore, StoreError},
     system::{FlowCommand, SystemCommand, SystemPort},
 };
-use tokio::{sync::mpsc, task::AbortHandle};
+use quorus_tasks::Restartable;
+use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::task;
 use crate::dispatch::Dispatcher;
@@ -66,27 +68,22 @@ pub(super) fn added_attempts(dispatcher: &Dispatcher, run: &Run, events: &[Event
 #[derive(Clone)]
 pub(crate) struct MeterSender(mpsc::UnboundedSender<Meter>);
 
-/// Stops the reporting task when it is dropped, at the end of the leadership.
-pub(crate) struct MeterTask(AbortHandle);
-
-impl Drop for MeterTask {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl MeterSender {
-    /// Starts the task that reports meters to group 0, beginning with all meters of the shard.
+    /// Starts the task that reports meters to group 0, beginning with all meters of the shard. The guard stops it.
     ///
     /// # Errors
     /// If the meters can't be read.
-    pub(crate) fn start(store: ShardStore, port: SystemPort) -> Result<(Self, MeterTask), StoreError> {
-        let known = store.meters()?.into_iter().map(|(meter, _)| meter).collect();
+    pub(crate) fn start(store: ShardStore, port: SystemPort) -> Result<(Self, DropGuard), StoreError> {
+        let known: BTreeSet<Meter> = store.meters()?.into_iter().map(|(meter, _)| meter).collect();
         // This channel is unbounded but stays short: the reporting task empties it and keeps each
         // changed meter only once.
         let (sender, changed) = mpsc::unbounded_channel();
-        let task = tokio::spawn(report(store, port, known, changed));
-        Ok((Self(sender), MeterTask(task.abort_handle())))
+        let stop = CancellationToken::new();
+        let state = (store, port.clone(), known, changed, stop.clone());
+        port.tasks().restartable(Restartable::Meters, &stop, state, |(store, port, due, changed, stop)| {
+            Box::pin(report(store, port, due, changed, stop))
+        });
+        Ok((Self(sender), stop.drop_guard()))
     }
 
     /// Reports a meter whose total has risen.
@@ -97,10 +94,16 @@ impl MeterSender {
     }
 }
 
-async fn report(store: ShardStore, port: SystemPort, mut due: BTreeSet<Meter>, mut changed: mpsc::UnboundedReceiver<Meter>) {
+async fn report(
+    store: &ShardStore,
+    port: &SystemPort,
+    due: &mut BTreeSet<Meter>,
+    changed: &mut mpsc::UnboundedReceiver<Meter>,
+    stop: &CancellationToken,
+) {
     loop {
         if due.is_empty() {
-            let Some(meter) = changed.recv().await else { return };
+            let Some(meter) = changed.recv().await else { return stop.cancel() };
             due.insert(meter);
         }
         while let Ok(meter) = changed.try_recv() {

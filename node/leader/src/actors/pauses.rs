@@ -27,7 +27,8 @@ use quorus_node_state::{
     slo::is_change,
     system::{SystemPort, SystemStore},
 };
-use tokio::task::AbortHandle;
+use quorus_tasks::Restartable;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Pause before a failed read of group 0 is repeated.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -41,28 +42,22 @@ pub(crate) struct Pauses {
     sure: Arc<AtomicBool>,
 }
 
-/// Stops the task that reads group 0 when it is dropped, at the end of the leadership.
-pub(crate) struct PauseTask(AbortHandle);
-
-impl Drop for PauseTask {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl Pauses {
     /// Starts a task that reads group 0 until one read succeeds. Call it only after this node has
-    /// won the election: an earlier read may be too old.
-    pub(crate) fn start(system: SystemStore, port: SystemPort) -> (Self, PauseTask) {
+    /// won the election: an earlier read may be too old. The guard stops the task.
+    pub(crate) fn start(system: SystemStore, port: SystemPort) -> (Self, DropGuard) {
         let sure = Arc::new(AtomicBool::new(false));
-        let known = sure.clone();
-        let task = tokio::spawn(async move {
-            while port.read_barrier().await.is_err() {
-                tokio::time::sleep(ASK_AGAIN).await;
-            }
-            known.store(true, Ordering::Release);
+        let done = CancellationToken::new();
+        port.tasks().restartable(Restartable::Pauses, &done, (port.clone(), sure.clone(), done.clone()), |(port, sure, done)| {
+            Box::pin(async move {
+                while port.read_barrier().await.is_err() {
+                    tokio::time::sleep(ASK_AGAIN).await;
+                }
+                sure.store(true, Ordering::Release);
+                done.cancel();
+            })
         });
-        (Self { system, sure }, PauseTask(task.abort_handle()))
+        (Self { system, sure }, done.drop_guard())
     }
 
     /// Waits until this leader knows all that group 0 had decided before its election, but at most for `within`.

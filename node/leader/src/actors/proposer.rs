@@ -15,7 +15,9 @@ use quorus_node_state::{
 };
 use quorus_proto::log;
 use quorus_raft::{Group, ProposeError, ShardId};
+use quorus_tasks::{Tasks, Vital};
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 /// Maximum number of records that are replicated at a time. While one record is synced to disk, the
 /// next one is sent. More of them would make records smaller, not faster, and every record costs
@@ -50,10 +52,11 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts the proposer of a leadership. It ends when the last handle is dropped.
-    pub(crate) fn start(group: Group, term: u64, system: SystemStore) -> Self {
+    pub(crate) fn start(group: Group, term: u64, system: SystemStore, tasks: &Tasks) -> Self {
         let (proposals, receiver) = mpsc::unbounded_channel();
         let first_shard = group.id();
-        tokio::spawn(run(group, term, system, receiver));
+        let done = CancellationToken::new();
+        tasks.vital_graceful(Vital::Proposer, &done, run(group, term, system, receiver, done.clone()));
         Self { first_shard, proposals }
     }
 
@@ -77,7 +80,7 @@ impl Proposer {
     }
 }
 
-async fn run(group: Group, term: u64, system: SystemStore, mut proposals: mpsc::UnboundedReceiver<Proposal>) {
+async fn run(group: Group, term: u64, system: SystemStore, mut proposals: mpsc::UnboundedReceiver<Proposal>, done: CancellationToken) {
     let mut in_flight = FuturesUnordered::new();
     let mut waiting = Vec::new();
     let mut marks = system.marks().subscribe();
@@ -92,6 +95,7 @@ async fn run(group: Group, term: u64, system: SystemStore, mut proposals: mpsc::
             Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
             received = proposals.recv_many(&mut waiting, BATCHES_MAX), if in_flight.len() < RECORDS_MAX => {
                 if received == 0 {
+                    done.cancel();
                     break;
                 }
                 // A closed channel means that the run actor was killed together with its

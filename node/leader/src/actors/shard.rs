@@ -32,12 +32,13 @@ use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::Instant;
+use tokio_util::sync::DropGuard;
 
 use super::{
     OutboxSender, PlanCache, PlanError, RunMessages,
     courier::{Courier, CourierArguments, ShardClients},
-    meters::{MeterSender, MeterTask},
-    pauses::{PauseTask, Pauses},
+    meters::MeterSender,
+    pauses::Pauses,
     proposer::Proposer,
     retention::{Purger, PurgerState, Retention},
     run_actor::{RunActor, RunArguments},
@@ -126,14 +127,20 @@ pub struct LedGroup {
     pub(crate) term: u64,
     proposer: Proposer,
     pauses: Pauses,
-    _pause_task: PauseTask,
+    _pause_task: DropGuard,
 }
 
 impl LedGroup {
     /// Starts the tasks of a leadership. This node has won the election.
     pub(crate) fn start(group: Group, term: u64, context: &LeaderContext) -> Self {
         let (pauses, pause_task) = Pauses::start(context.system.clone(), context.port.clone());
-        Self { proposer: Proposer::start(group.clone(), term, context.system.clone()), group, term, pauses, _pause_task: pause_task }
+        Self {
+            proposer: Proposer::start(group.clone(), term, context.system.clone(), context.port.tasks()),
+            group,
+            term,
+            pauses,
+            _pause_task: pause_task,
+        }
     }
 }
 
@@ -181,7 +188,7 @@ struct Open {
     timers: ActorRef<TimerMessage>,
     outbox: OutboxSender,
     meters: MeterSender,
-    _meter_task: MeterTask,
+    _meter_task: DropGuard,
     traces: ShardTraces,
 }
 

@@ -245,7 +245,7 @@ impl TimersState {
         self.sleep += 1;
         self.wakes_at = Some(wakes_at);
         let (myself, sleep) = (myself.clone(), self.sleep);
-        let sleeper = tokio::spawn(async move {
+        let sleeper = quorus_tasks::short("timer-sleep", async move {
             tokio::time::sleep_until(wakes_at).await;
             // If the timer actor has stopped, the leadership has ended, and nothing has to be
             // woken.

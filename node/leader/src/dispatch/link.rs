@@ -26,13 +26,22 @@ use crate::mailboxes::{Ask, LedShard, Refusal, Reply, Request, SessionKey};
 /// Serves a gateway's link until the link ends or the same gateway opens a newer one.
 pub async fn serve(dispatcher: Dispatcher, requests: impl Stream<Item = LinkRequest>, link: LinkSender) {
     let (number, replaced) = dispatcher.link_opened(link.clone());
+    let _open = OpenLink(&dispatcher, number);
     let mut requests = pin!(requests);
     while let Some(Some(request)) = replaced.run_until_cancelled(requests.next()).await {
         if let Some(message) = request.message {
             handle(&dispatcher, number, &link, message);
         }
     }
-    dispatcher.link_closed(number);
+}
+
+/// Closes a link when it is dropped. So its gateway opens a new one after a panic, too.
+struct OpenLink<'a>(&'a Dispatcher, u64);
+
+impl Drop for OpenLink<'_> {
+    fn drop(&mut self) {
+        self.0.link_closed(self.1);
+    }
 }
 
 fn handle(dispatcher: &Dispatcher, number: u64, link: &LinkSender, message: link_request::Message) {
@@ -145,7 +154,7 @@ fn renew_leases(dispatcher: &Dispatcher, key: SessionKey, link: &LinkSender, ren
         let Some(led) = dispatcher.shards().get(shard) else { continue };
         let (dispatcher, link, with_checkpoint) = (dispatcher.clone(), link.clone(), with_checkpoint.clone());
         let (session, heartbeat) = (renew.session, renew.heartbeat_id);
-        tokio::spawn(async move {
+        quorus_tasks::short("link-answer", async move {
             if !led.confirmed().await {
                 return;
             }

@@ -290,7 +290,7 @@ impl PermitPort {
         let now = millis(self.inner.born.elapsed());
         let result = act(now, coordinator);
         if let Some(reservations) = coordinator.begin_reserving(now) {
-            tokio::spawn(self.clone().reserve(group, tenure, reservations));
+            quorus_tasks::short("reservation", self.clone().reserve(group, tenure, reservations));
         }
         Ok(result)
     }

@@ -36,7 +36,7 @@ impl DispatchService for LinkService {
                 marks.learn(mark);
             }
         });
-        tokio::spawn(link::serve(self.dispatcher.clone(), requests, sender));
+        quorus_tasks::short("link-stream", link::serve(self.dispatcher.clone(), requests, sender));
         let tell_mark = |mark| LinkResponse { message: Some(link_response::Message::Mark(mark)) };
         let responses = self.marks.clone().announce(without_yield(receiver), tell_mark);
         Ok(Response::new(Box::pin(responses.map(Ok))))

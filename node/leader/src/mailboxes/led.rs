@@ -126,7 +126,7 @@ impl LedShard {
         let led = self.clone();
         // Wait for the quorum in a task of its own, so that the run actor can continue with the
         // next requests.
-        tokio::spawn(async move {
+        quorus_tasks::short("confirmed-answers", async move {
             let confirmed = led.confirmed().await;
             for Decided { request, answer } in external {
                 let answer = if confirmed { answer } else { Err(Refusal::NotLeader { shard: led.shard }) };

@@ -9,6 +9,7 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use quorus_engine::{RunInfo, RunUid, StepId};
 use quorus_node_base::{config::Otlp, observe::names};
 use quorus_node_state::store::{ShardStore, StoreError};
+use quorus_tasks::{Restartable, Tasks};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -53,15 +54,19 @@ impl Traces {
     ///
     /// # Errors
     /// If the headers can't be read.
-    pub fn start(settings: Option<&Otlp>, stop: &CancellationToken) -> Result<Self, Error> {
+    pub fn start(settings: Option<&Otlp>, tasks: &Tasks, stop: &CancellationToken) -> Result<Self, Error> {
         let Some(settings) = settings else { return Ok(Self::default()) };
         let collector = Collector::new(settings)?;
         let sampling = Sampling(settings.sampling);
         let (traces, Waiting { spans, repeated }) = Self::with_queues(sampling);
-        let (stop_sending, stop_repeating) = (stop.clone(), stop.clone());
-        let sending = send(collector.clone(), spans);
-        tokio::spawn(async move { stop_sending.run_until_cancelled(sending).await });
-        tokio::spawn(async move { stop_repeating.run_until_cancelled(repeat(collector, sampling, repeated)).await });
+        // Each task has a sender, so that its queue does not close before `stop`.
+        tasks.restartable(Restartable::TraceSender, stop, (collector.clone(), spans, traces.clone()), |(collector, spans, _)| {
+            Box::pin(send(collector, spans))
+        });
+        let state = (collector, sampling, repeated, traces.clone());
+        tasks.restartable(Restartable::TraceRepeater, stop, state, |(collector, sampling, runs, _)| {
+            Box::pin(repeat(collector, *sampling, runs))
+        });
         Ok(traces)
     }
 
@@ -109,7 +114,7 @@ impl Traces {
     }
 }
 
-async fn send(collector: Collector, mut waiting: mpsc::Receiver<Span>) {
+async fn send(collector: &Collector, waiting: &mut mpsc::Receiver<Span>) {
     let mut spans = Vec::new();
     while waiting.recv_many(&mut spans, SPANS_AT_ONCE).await > 0 {
         let is_full = spans.len() == SPANS_AT_ONCE;
@@ -120,10 +125,10 @@ async fn send(collector: Collector, mut waiting: mpsc::Receiver<Span>) {
     }
 }
 
-async fn repeat(collector: Collector, sampling: Sampling, mut waiting: mpsc::Receiver<StoredRunName>) {
+async fn repeat(collector: &Collector, sampling: Sampling, waiting: &mut mpsc::Receiver<StoredRunName>) {
     let mut spans = Vec::new();
     while let Some((store, uid)) = waiting.recv().await {
-        if let Err(error) = repeat_run(&collector, sampling, store, uid, &mut spans).await {
+        if let Err(error) = repeat_run(collector, sampling, store, uid, &mut spans).await {
             tracing::error!(%uid, %error, "the history of a run can't be read, so its trace may lack spans");
         }
         if waiting.is_empty() && !spans.is_empty() {

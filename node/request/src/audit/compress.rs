@@ -105,7 +105,7 @@ mod tests {
     /// A log with five files of 100 lines.
     fn log(data: &Path) -> AuditLog {
         (0..5).for_each(|day| append(data, day));
-        let log = AuditLog::open(data, KEEP, Arc::new(SystemClock)).unwrap();
+        let log = AuditLog::open(data, KEEP, Arc::new(SystemClock), &quorus_tasks::Tasks::default()).unwrap();
         while log.head().is_none() {
             thread::yield_now();
         }

@@ -23,7 +23,9 @@ use quorus_node_base::{
     clock::Clock,
     observe::{Check, names},
 };
+use quorus_tasks::{Restartable, Tasks, Vital};
 use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     compress,
@@ -105,7 +107,7 @@ impl AuditLog {
     /// # Errors
     /// If the thread can't be started. A folder that can't be written is no error here, because runs don't need the
     /// log.
-    pub fn open(data: &Path, keep: Duration, clock: Arc<dyn Clock>) -> io::Result<Self> {
+    pub fn open(data: &Path, keep: Duration, clock: Arc<dyn Clock>, tasks: &Tasks) -> io::Result<Self> {
         let folder = data.join(FOLDER);
         let (entries, waiting) = sync_channel(WAITING_MAX);
         let (node, dropped, state) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default(), Arc::<watch::Sender<State>>::default());
@@ -123,7 +125,8 @@ impl AuditLog {
             lost: 0,
             refusals: Refusals::default(),
         };
-        let writer = WriterThread(thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&waiting))?);
+        let done = CancellationToken::new();
+        let writer = WriterThread(tasks.vital_thread(Vital::AuditWriter, "audit", &done.clone(), move || writer.run(&waiting, &done))?);
         Ok(Self {
             inner: Some(Arc::new(Inner {
                 folder,
@@ -217,21 +220,23 @@ impl AuditLog {
 
     /// Sets the number of this node, which is not known before the node has joined a cluster. From now on, the check
     /// shows whether the audit log can be written. The check always passes, because runs don't need the log.
-    pub fn begin(&self, node: u64, check: Check) {
+    pub fn begin(&self, node: u64, check: Check, tasks: &Tasks) {
         check.pass();
         let Some(inner) = &self.inner else { return };
         inner.node.store(node, Ordering::Relaxed);
-        let mut state = inner.state.subscribe();
-        tokio::spawn(async move {
-            loop {
-                match &state.borrow_and_update().fault {
-                    Some(fault) => check.warn(fault.clone()),
-                    None => check.pass(),
+        let done = CancellationToken::new();
+        tasks.restartable(Restartable::AuditCheck, &done, (inner.state.subscribe(), check, done.clone()), |(state, check, done)| {
+            Box::pin(async move {
+                loop {
+                    match &state.borrow_and_update().fault {
+                        Some(fault) => check.warn(fault.clone()),
+                        None => check.pass(),
+                    }
+                    if state.changed().await.is_err() {
+                        return done.cancel();
+                    }
                 }
-                if state.changed().await.is_err() {
-                    break;
-                }
-            }
+            })
         });
     }
 }
@@ -282,7 +287,7 @@ impl Refusals {
 }
 
 impl Writer {
-    fn run(&mut self, entries: &Receiver<Entry>) {
+    fn run(&mut self, entries: &Receiver<Entry>, done: &CancellationToken) {
         // Find the last line of an existing audit log at once, because [`AuditLog::head`] returns it.
         self.turn();
         loop {
@@ -302,6 +307,7 @@ impl Writer {
             entries.try_iter().take(BATCH).for_each(|entry| self.take(entry));
             self.turn();
         }
+        done.cancel();
         // The process is about to end, so sync now.
         self.unsynced = self.unsynced.and_then(|since| since.checked_sub(SYNC_EVERY));
         self.turn();
@@ -403,8 +409,8 @@ mod tests {
     use crate::audit::files::list;
 
     fn log(data: &Path) -> AuditLog {
-        let log = AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock)).unwrap();
-        log.begin(3, Readiness::default().check("audit"));
+        let log = AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock), &Tasks::default()).unwrap();
+        log.begin(3, Readiness::default().check("audit"), &Tasks::default());
         log
     }
 

@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     async fn log(data: &Path, subjects: &[&str]) -> AuditLog {
-        let log = AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock)).unwrap();
+        let log = AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock), &quorus_tasks::Tasks::default()).unwrap();
         for (subject, index) in subjects.iter().zip(0..) {
             let object = [("name".to_owned(), format!("w{index}"))].into();
             let verdict = if index == 1 { Verdict::Denied } else { Verdict::Ok };

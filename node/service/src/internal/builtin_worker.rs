@@ -17,15 +17,17 @@ pub fn start_builtin_worker(config: &Config, lease: Duration, context: &Arc<Serv
     }
     let signals = Arc::new(EmittedSignals::new(context.clone()));
     let services = Services::new(AllowedAddresses::new(config.http_allow_private.clone()), context.secrets.clone(), signals);
-    executors::start(executors::Arguments {
+    let clock = context.clock.clone();
+    let arguments = executors::Arguments {
         gateway: context.gateway.clone(),
         services: Arc::new(services),
         node_id: config.node.id,
         // The incarnation must stay secret. So it is not the boot id, which every probe of a node returns. It is
         // short, because it is stored several times with each step.
-        incarnation: BASE64URL_NOPAD.encode(&context.clock.unique().to_be_bytes()[..12]),
+        incarnation: Box::new(move || BASE64URL_NOPAD.encode(&clock.unique().to_be_bytes()[..12])),
         concurrency: config.builtin_concurrency,
         lease,
         stop: stop.clone(),
-    });
+    };
+    executors::start(arguments, context.host.tasks());
 }

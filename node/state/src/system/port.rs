@@ -21,6 +21,7 @@ use quorus_proto::{
     },
 };
 use quorus_raft::{Group, Host, NodeId, Peers, ProposeError};
+use quorus_tasks::{Restartable, Tasks};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -76,6 +77,11 @@ impl SystemPort {
         Box::pin(group.read_within(max_age)).await.map(drop).map_err(|_| errors::no_leader(SYSTEM_GROUP))
     }
 
+    /// Starts the background tasks of this node.
+    pub fn tasks(&self) -> &Tasks {
+        self.inner.host.tasks()
+    }
+
     /// Starts a task that keeps the recorded address and labels of this node up to date. The receiver becomes true
     /// after the first try.
     pub fn describe_node(
@@ -85,22 +91,23 @@ impl SystemPort {
         labels: &BTreeMap<String, String>,
         stop: &CancellationToken,
     ) -> watch::Receiver<bool> {
-        let (port, stop) = (self.clone(), stop.clone());
-        let (address, incarnation, labels) = (address.to_owned(), incarnation.to_owned(), labels.clone());
-        let (tried, receiver) = watch::channel(false);
-        let record = async move {
-            // The replica of a node that has just joined may not have applied its arrival yet.
-            let (node, mut cluster) = (port.inner.node_id, port.inner.system.watch_cluster());
-            let has_arrived = |cluster: &ClusterInfo| cluster.nodes.contains_key(&node) || cluster.has_removed(node);
-            if cluster.wait_for(|cluster| cluster.as_deref().is_some_and(has_arrived)).await.is_err() {
-                return;
-            }
-            while port.record_node(&address, &incarnation, &labels).await {
-                tried.send_replace(true);
-                tokio::time::sleep(DESCRIBED_EVERY).await;
-            }
-        };
-        tokio::spawn(async move { stop.run_until_cancelled(record).await });
+        let ((tried, receiver), done) = (watch::channel(false), stop.child_token());
+        let state = (self.clone(), address.to_owned(), incarnation.to_owned(), labels.clone(), tried, done.clone());
+        self.tasks().restartable(Restartable::OwnAddress, &done, state, |(port, address, incarnation, labels, tried, done)| {
+            Box::pin(async move {
+                // The replica of a node that has just joined may not have applied its arrival yet.
+                let (node, mut cluster) = (port.inner.node_id, port.inner.system.watch_cluster());
+                let has_arrived = |cluster: &ClusterInfo| cluster.nodes.contains_key(&node) || cluster.has_removed(node);
+                if cluster.wait_for(|cluster| cluster.as_deref().is_some_and(has_arrived)).await.is_err() {
+                    return;
+                }
+                while port.record_node(address, incarnation, labels).await {
+                    tried.send_replace(true);
+                    tokio::time::sleep(DESCRIBED_EVERY).await;
+                }
+                done.cancel();
+            })
+        });
         receiver
     }
 

@@ -53,7 +53,7 @@ async fn it_serves_after_its_node_was_cut_off() {
     drain_other_workers(&cluster, 1);
     (2..=3).for_each(|node| cluster.signal(node, Signal::Pause));
     until_not_serving(&cluster, 1).await;
-    (2..=3).for_each(|node| cluster.signal(node, Signal::Resume));
+    (2..=3).for_each(|node| cluster.signal(node, Signal::Continue));
     cluster.ready().await;
     an_http_step_succeeds(&cluster, "r").await;
 }

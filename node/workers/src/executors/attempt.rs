@@ -238,7 +238,7 @@ impl Attempt {
 /// Executes an attempt, and reports its result.
 pub(super) async fn run(services: Arc<Services>, attempt: Attempt) {
     let (lease, reports) = (attempt.task.lease.clone(), attempt.reports.clone());
-    let ending = match tokio::spawn(execute(services, attempt)).await {
+    let ending = match quorus_tasks::short("builtin-executor", execute(services, attempt)).await {
         Ok(ending) => ending,
         // The message of the panic may contain a secret, so it is only in the node's log.
         Err(_) => Fault::new("QuorusPanic", "the node's executor panicked; see its log").ending(),

@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 use quorus_lease::{Action, Leases, Moment, StopReason};
 use quorus_proto::v1::{self, work_request::Message, work_response};
+use quorus_tasks::{Restartable, Tasks};
 use tokio::{
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
     time::Instant,
@@ -41,8 +42,8 @@ pub struct Arguments {
     pub services: Arc<Services>,
     /// Id of this node.
     pub node_id: u64,
-    /// Random id of this process.
-    pub incarnation: String,
+    /// Makes a random id for each start of the worker. Under its old id, leaders would send it tasks again that it has begun.
+    pub incarnation: Box<dyn Fn() -> String + Send + Sync>,
     /// How many attempts may run at a time.
     pub concurrency: u32,
     /// How long a lease lives without renewal.
@@ -52,8 +53,8 @@ pub struct Arguments {
 }
 
 /// Starts the built-in worker. Only `stop` ends it.
-pub fn start(arguments: Arguments) {
-    tokio::spawn(async move { arguments.stop.run_until_cancelled(run(&arguments)).await });
+pub fn start(arguments: Arguments, tasks: &Tasks) {
+    tasks.restartable(Restartable::BuiltinWorker, &arguments.stop.clone(), arguments, |arguments| Box::pin(run(arguments)));
 }
 
 /// Dropping the future stops the attempts, because their handles are dropped with it.
@@ -61,7 +62,7 @@ async fn run(arguments: &Arguments) {
     let Arguments { gateway, services, node_id, incarnation, concurrency, lease, .. } = arguments;
     let mut register = v1::RegisterWorker {
         name: format!("node-{node_id}/builtin"),
-        incarnation: incarnation.clone(),
+        incarnation: incarnation(),
         queues: vec![QUEUE.to_owned()],
         capacity: *concurrency,
         ..Default::default()
@@ -246,7 +247,7 @@ impl BuiltinWorker {
             handle.stop.send_replace(Some(Stop::Draining { until: Instant::now() }));
         }
         self.running.insert(lease, handle);
-        tokio::spawn(attempt::run(self.services.clone(), attempt));
+        quorus_tasks::short("builtin-attempt", attempt::run(self.services.clone(), attempt));
     }
 
     fn stop(&self, lease: &Bytes, stop: Stop) {

@@ -18,6 +18,7 @@ use quorus_proto::{
 };
 use quorus_raft::Peers;
 use quorus_rules::Backoff;
+use quorus_tasks::{Tasks, Vital};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -60,18 +61,9 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Starts the links: in memory to this node's own dispatcher, by gRPC to the other nodes.
-    /// Until the cluster is registered, `founders` are its nodes.
-    pub fn start(
-        node_id: u64,
-        founders: &BTreeSet<u64>,
-        system: &SystemStore,
-        dispatcher: Dispatcher,
-        peers: &Arc<Peers>,
-        logs: StepLogs,
-        stop: &CancellationToken,
-    ) -> Self {
-        let gateway = Self {
+    /// A gateway without links.
+    pub fn new(node_id: u64, system: &SystemStore, logs: StepLogs) -> Self {
+        Self {
             node_id,
             registry: Arc::default(),
             logs,
@@ -79,38 +71,38 @@ impl Gateway {
             system: system.clone(),
             links: Arc::default(),
             obstacles: watch::Sender::default(),
-        };
-        let (own, ended) = (gateway.clone(), stop.clone());
-        tokio::spawn(async move { ended.run_until_cancelled(own.link_to_self(dispatcher)).await });
-        let (linking, peers) = (gateway.clone(), peers.clone());
-        other_nodes::follow(node_id, founders.clone(), system, stop, move |node, stop| {
+        }
+    }
+
+    /// Starts the links: in memory to this node's own dispatcher, by gRPC to the other nodes.
+    /// Until the cluster is registered, `founders` are its nodes.
+    pub fn start(&self, founders: &BTreeSet<u64>, dispatcher: Dispatcher, peers: &Arc<Peers>, tasks: &Tasks, stop: &CancellationToken) {
+        self.link_to_self(dispatcher, tasks, stop);
+        let (linking, peers, starter) = (self.clone(), peers.clone(), tasks.clone());
+        other_nodes::follow(self.node_id, founders.clone(), &self.system, tasks, stop, move |node, stop| {
             let (gateway, peers) = (linking.clone(), peers.clone());
-            tokio::spawn(async move {
+            starter.vital_graceful(Vital::Link, &stop.clone(), async move {
                 stop.run_until_cancelled(gateway.link_to(node, peers)).await;
                 gateway.registry.lock().link_down(node);
                 gateway.links.lock().remove(&node);
             });
         });
-        let (reporter, stop) = (gateway.clone(), stop.clone());
-        tokio::spawn(async move {
-            stop.run_until_cancelled(async {
-                let mut gauges = SlotGauges::default();
-                let mut alive_at = Instant::now();
-                loop {
-                    tokio::time::sleep(LOOK_EVERY).await;
-                    let mut registry = reporter.registry.lock();
-                    registry.report_again();
-                    registry.meet_demand();
-                    gauges.update(registry.slots());
-                    if alive_at.elapsed() >= ALIVE_EVERY - LOOK_EVERY / 2 {
-                        alive_at = Instant::now();
-                        registry.show_alive();
-                    }
+        let reporter = self.clone();
+        tasks.vital(Vital::GatewayTick, stop, async move {
+            let mut gauges = SlotGauges::default();
+            let mut alive_at = Instant::now();
+            loop {
+                tokio::time::sleep(LOOK_EVERY).await;
+                let mut registry = reporter.registry.lock();
+                registry.report_again();
+                registry.meet_demand();
+                gauges.update(registry.slots());
+                if alive_at.elapsed() >= ALIVE_EVERY - LOOK_EVERY / 2 {
+                    alive_at = Instant::now();
+                    registry.show_alive();
                 }
-            })
-            .await
+            }
         });
-        gateway
     }
 
     /// Registers the session of a worker whose stream has begun. Returns its number.
@@ -200,16 +192,18 @@ impl Gateway {
         waiting.into_iter().for_each(|(lease, lines)| self.write(&lease, lines));
     }
 
-    async fn link_to_self(&self, dispatcher: Dispatcher) {
+    fn link_to_self(&self, dispatcher: Dispatcher, tasks: &Tasks, stop: &CancellationToken) {
         let (requests, from_gateway) = mpsc::unbounded_channel();
         let (to_gateway, responses) = mpsc::unbounded_channel();
         let mut responses = without_yield(responses);
-        let served = tokio::spawn(serve_link(dispatcher, without_yield(from_gateway), to_gateway));
+        tasks.vital(Vital::OwnDispatcher, stop, serve_link(dispatcher, without_yield(from_gateway), to_gateway));
         self.registry.lock().link_up(self.node_id, requests);
-        while let Some(response) = responses.next().await {
-            self.handle(self.node_id, response);
-        }
-        served.abort();
+        let gateway = self.clone();
+        tasks.vital(Vital::OwnLink, stop, async move {
+            while let Some(response) = responses.next().await {
+                gateway.handle(gateway.node_id, response);
+            }
+        });
     }
 
     async fn link_to(&self, node: u64, peers: Arc<Peers>) {
@@ -273,7 +267,7 @@ impl Gateway {
             Message::Demand(demand) => registry.demanded(node, demand),
             Message::Leading(leading) => {
                 if let Some(deposed) = registry.leading(node, leading).filter(|deposed| *deposed != self.node_id) {
-                    tokio::spawn(self.clone().relink_if_owing(deposed));
+                    quorus_tasks::short("relink", self.clone().relink_if_owing(deposed));
                 }
             }
             Message::Mark(mark) => self.marks.learn(mark),

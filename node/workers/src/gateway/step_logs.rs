@@ -25,7 +25,9 @@ use quorus_engine::{AttemptRef, RunUid, StepId};
 use quorus_node_leader::dispatch::LeaseName;
 use quorus_proto::v1;
 use quorus_raft::{GroupId, disk::create_private_folder};
+use quorus_tasks::{Restartable, Tasks};
 use sha2::{Digest, Sha256};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     log_file::{self, Header, LogFile},
@@ -119,13 +121,16 @@ impl StepLogs {
     ///
     /// # Errors
     /// If the folder or the thread can't be created.
-    pub fn open(data: &Path, printer: Option<StepPrinter>) -> io::Result<Self> {
+    pub fn open(data: &Path, mut printer: Option<StepPrinter>, tasks: &Tasks) -> io::Result<Self> {
         let folder = data.join("logs");
         create_private_folder(&folder)?;
         let (writes, waiting) = channel();
         let waiting_bytes = Arc::new(AtomicUsize::new(0));
         let (into, counter, are_printed) = (folder.clone(), waiting_bytes.clone(), printer.is_some());
-        std::thread::Builder::new().name("step-logs".to_owned()).spawn(move || write_all(&into, &waiting, &counter, printer))?;
+        let done = CancellationToken::new();
+        tasks.restartable_thread(Restartable::StepLogs, "step-logs", &done.clone(), move || {
+            write_all(&into, &waiting, &counter, &mut printer, &done)
+        })?;
         Ok(Self { kept: Some(Kept { folder, writes, waiting_bytes, are_printed }) })
     }
 
@@ -205,12 +210,18 @@ fn is_asked_for(header: &Header, asked: &v1::GetRunLogsRequest, unnamed: bool) -
     is_here && (asked.step.is_empty() || header.step == asked.step) && (asked.attempt == 0 || header.attempt == asked.attempt)
 }
 
-fn write_all(folder: &Path, waiting: &Receiver<Job>, waiting_bytes: &AtomicUsize, mut printer: Option<StepPrinter>) {
+fn write_all(
+    folder: &Path,
+    waiting: &Receiver<Job>,
+    waiting_bytes: &AtomicUsize,
+    printer: &mut Option<StepPrinter>,
+    done: &CancellationToken,
+) {
     let mut untrimmed = TRIM_EVERY_BYTES;
     while let Ok(job) = waiting.recv() {
         let bytes = job.bytes();
         waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        let write = match (job, &mut printer) {
+        let write = match (job, &mut *printer) {
             (Job::Lines(write), None) => write,
             (Job::Lines(write), Some(printer)) => {
                 // If standard error fails, there is no place to report that.
@@ -240,6 +251,7 @@ fn write_all(folder: &Path, waiting: &Receiver<Job>, waiting_bytes: &AtomicUsize
             tracing::warn!(%error, %run, %step, "log lines of a step can't be written");
         }
     }
+    done.cancel();
 }
 
 fn append(folder: &Path, write: Append) -> io::Result<()> {
@@ -303,7 +315,7 @@ mod tests {
     #[test]
     fn a_reader_finds_the_lines_that_arrived_before_it() {
         let data = tempfile::tempdir().unwrap();
-        let logs = StepLogs::open(data.path(), None).unwrap();
+        let logs = StepLogs::open(data.path(), None, &Tasks::default()).unwrap();
         logs.kept.as_ref().unwrap().send(Job::Lines(write(1, "a", &["last words"])));
         assert_eq!(texts(&logs, 1, "a"), ["last words"]);
     }
@@ -311,7 +323,7 @@ mod tests {
     #[test]
     fn lines_are_kept_by_run_and_step_and_found_again_by_another_process() {
         let data = tempfile::tempdir().unwrap();
-        let logs = StepLogs::open(data.path(), None).unwrap();
+        let logs = StepLogs::open(data.path(), None, &Tasks::default()).unwrap();
         let folder = data.path().join("logs");
         append(&folder, write(1, "a[3].b", &["one", "two"])).unwrap();
         append(&folder, write(1, "a[3].b", &["three"])).unwrap();
@@ -328,7 +340,7 @@ mod tests {
     #[test]
     fn who_names_a_namespace_gets_no_lines_of_others() {
         let data = tempfile::tempdir().unwrap();
-        let logs = StepLogs::open(data.path(), None).unwrap();
+        let logs = StepLogs::open(data.path(), None, &Tasks::default()).unwrap();
         append(&data.path().join("logs"), write(1, "s", &["one"])).unwrap();
         let older = r#"{"step": "s", "attempt": 2}
 {"t": 7, "s": "stdout", "l": "two"}
@@ -345,7 +357,7 @@ mod tests {
     #[test]
     fn a_line_that_a_crash_has_cut_takes_no_other_along() {
         let data = tempfile::tempdir().unwrap();
-        let logs = StepLogs::open(data.path(), None).unwrap();
+        let logs = StepLogs::open(data.path(), None, &Tasks::default()).unwrap();
         let folder = data.path().join("logs");
         append(&folder, write(1, "s", &["one", "two"])).unwrap();
         let path = fs::read_dir(folder.join(RunUid(1).to_string())).unwrap().next().unwrap().unwrap().path();
@@ -383,7 +395,7 @@ mod tests {
     fn a_long_log_keeps_its_beginning_and_its_end_and_lines_keep_their_positions() {
         for are_numbered in [true, false] {
             let data = tempfile::tempdir().unwrap();
-            let logs = StepLogs::open(data.path(), None).unwrap();
+            let logs = StepLogs::open(data.path(), None, &Tasks::default()).unwrap();
             let line = |position: u32| v1::LogLine {
                 text: format!("{position:0200}"),
                 number: if are_numbered { position + 1 } else { 0 },

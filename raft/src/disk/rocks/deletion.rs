@@ -16,7 +16,9 @@ use std::{
 };
 
 use librocksdb_sys as ffi;
+use quorus_tasks::{Restartable, Tasks};
 use rocksdb::{AsRawPtr as _, Env, Options};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::disk::{Space, space_of};
 
@@ -53,13 +55,16 @@ pub(super) fn set_env_with_trash(database: &mut Options, env: &Env) {
 
 /// Shortens the trash in the folder of a database, until it is dropped.
 pub(super) struct Shortener {
+    /// Is dropped before the thread is woken.
+    _stop: DropGuard,
     _running: mpsc::Sender<()>,
 }
 
 impl Shortener {
-    pub(super) fn start(folder: &Path) -> io::Result<Self> {
+    pub(super) fn start(folder: &Path, tasks: &Tasks) -> io::Result<Self> {
         let (folder, (running, stopped)) = (folder.to_owned(), mpsc::channel());
-        std::thread::Builder::new().name("rocksdb:trash".to_owned()).spawn(move || {
+        let stop = CancellationToken::new();
+        tasks.restartable_thread(Restartable::DatabaseTrash, "rocksdb:trash", &stop, move || {
             let (mut trash, mut listed) = (Trash::of(&folder), Instant::now());
             while stopped.recv_timeout(trash.free_piece()) == Err(RecvTimeoutError::Timeout) {
                 if listed.elapsed() >= LIST_EVERY {
@@ -67,7 +72,7 @@ impl Shortener {
                 }
             }
         })?;
-        Ok(Self { _running: running })
+        Ok(Self { _stop: stop.drop_guard(), _running: running })
     }
 }
 

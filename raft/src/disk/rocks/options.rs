@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorus_tasks::Tasks;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options, ReadOptions};
 
 use crate::disk::{Order, Table};
@@ -72,6 +73,8 @@ pub struct RocksOptions {
     pub blob_garbage_bytes: u64,
     /// If more than that was removed, the state is merged once it has had no flush for this long.
     pub quiet_after: Duration,
+    /// Starts the threads for upkeep.
+    pub tasks: Tasks,
 }
 
 impl Default for RocksOptions {
@@ -85,6 +88,7 @@ impl Default for RocksOptions {
             copy_bytes_max: u64::MAX,
             blob_garbage_bytes: 512 << 20,
             quiet_after: Duration::from_secs(30),
+            tasks: Tasks::default(),
         }
     }
 }

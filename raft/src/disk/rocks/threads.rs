@@ -21,6 +21,7 @@ pub(super) fn background() -> Result<Env, rocksdb::Error> {
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the standard library has no priorities")]
 fn start_flush_thread(mut threads: Env) {
+    #[expect(clippy::disallowed_methods, reason = "the thread is joined at once")]
     let creator = std::thread::Builder::new().spawn(move || {
         // SAFETY: the call takes only a number. On Linux it changes the calling thread alone.
         unsafe { libc::nice(10) };

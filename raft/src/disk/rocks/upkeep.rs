@@ -12,7 +12,9 @@ use std::{
     time::Duration,
 };
 
+use quorus_tasks::Restartable;
 use rocksdb::DB;
+use tokio_util::sync::CancellationToken;
 
 use super::{RocksOptions, blobs::Collection, compression::Compression, quiet_merge::QuietMerge};
 
@@ -21,6 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The thread ends when this is dropped.
 pub(super) struct Upkeep {
     shared: Arc<Shared>,
+    stop: CancellationToken,
     thread: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -39,7 +42,8 @@ impl Upkeep {
         let (of_thread, state, (running, stopped)) = (Arc::clone(&shared), state.to_owned(), mpsc::channel());
         let (mut compression, mut collection) = (Compression::default(), Collection::new(options.blob_garbage_bytes));
         let mut merge = QuietMerge::new(options);
-        let thread = std::thread::Builder::new().name("rocksdb:upkeep".to_owned()).spawn(move || {
+        let stop = CancellationToken::new();
+        let thread = options.tasks.restartable_thread(Restartable::DatabaseUpkeep, "rocksdb:upkeep", &stop, move || {
             let Shared { db, freed, is_merging } = &*of_thread;
             let Some(state) = db.cf_handle(&state) else { return };
             let mut has_failed = false;
@@ -58,7 +62,7 @@ impl Upkeep {
                 }
             }
         })?;
-        Ok(Self { shared, thread: Some((running, thread)) })
+        Ok(Self { shared, stop, thread: Some((running, thread)) })
     }
 
     pub(super) fn count_freed(&self, bytes: u64) {
@@ -72,6 +76,7 @@ impl Drop for Upkeep {
     /// Waits for the thread, because it keeps the database open.
     fn drop(&mut self) {
         if let Some((running, thread)) = self.thread.take() {
+            self.stop.cancel();
             drop(running);
             if self.shared.is_merging.load(Ordering::SeqCst) {
                 self.shared.db.cancel_all_background_work(false);

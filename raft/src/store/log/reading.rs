@@ -166,7 +166,9 @@ mod tests {
     /// Reads six entries of term 2. The first one is written before the read, and those before `written` during it.
     fn read_while_written(written: Index, still_on_disk: &[RaftEntry]) -> Vec<RaftEntry> {
         let disk = Arc::new(Racing::default());
-        let writer = Writer::start(disk.clone(), WriterMode::Task { sync_max: Duration::ZERO }, Alarm::new()).unwrap();
+        let writer =
+            Writer::start(disk.clone(), WriterMode::Task { sync_max: Duration::ZERO }, Alarm::new(), &quorus_tasks::Tasks::default())
+                .unwrap();
         let log = LogStore::open(GROUP, disk.clone(), writer, &Options { log_cache_bytes: 0, ..Options::default() }).unwrap();
         disk.log.set(Arc::downgrade(&log.shared)).unwrap();
         still_on_disk.iter().for_each(|entry| disk.put(entry));

@@ -10,7 +10,7 @@ use super::*;
 use crate::audit::read::Query;
 
 fn open(data: &Path) -> AuditLog {
-    AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock)).unwrap()
+    AuditLog::open(data, Duration::from_secs(3600), Arc::new(SystemClock), &quorus_tasks::Tasks::default()).unwrap()
 }
 
 fn delete(caller: Option<Caller>) -> Request<Body> {

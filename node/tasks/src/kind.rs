@@ -1,0 +1,154 @@
+//! All kinds of background tasks, each with what depends on it. Logs, metrics and the status have their names in kebab case.
+
+use strum::{IntoStaticStr, VariantNames};
+
+/// A task that is started again. Wherever it ends, it leaves nothing half changed that its next start does not repair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Restartable {
+    /// Triggers that follow the ends of runs.
+    AfterTriggers,
+    /// The backup of one group.
+    Archiver,
+    /// Posts to `attention_url`.
+    AttentionUrl,
+    /// The warning that the audit log can't be written.
+    AuditCheck,
+    /// The compression of older files of the audit log.
+    AuditCompression,
+    /// The hashes that protect the audit log against changes.
+    AuditHashes,
+    /// The marks of the backup, and the starts of its archivers.
+    Backup,
+    /// Moves of leaderships to their preferred nodes.
+    Balancer,
+    /// Steps of the kinds `http`, `gate` and `emit`.
+    BuiltinWorker,
+    /// The renewal of the node's certificate.
+    Certificates,
+    /// The gradual deletion of obsolete files.
+    DatabaseTrash,
+    /// Merges that free room on the disk.
+    DatabaseUpkeep,
+    /// The effect of `quorus nodes drain`.
+    Drain,
+    /// The early removal of log entries that all replicas have.
+    EarlyPurge,
+    /// The activation of a new format.
+    Finalizer,
+    /// The search for nodes whose address has changed.
+    Finder,
+    /// Reports of replicas that can't be read.
+    Fitness,
+    /// News of limits, pauses and drained workers.
+    Flow,
+    /// News that the cluster is held or released.
+    HoldWatcher,
+    /// The metrics of objectives.
+    Indicators,
+    /// News that this node leads a group.
+    LeadershipWatcher,
+    /// The check of older log entries after a start.
+    LogReader,
+    /// The limit for the length of a group's log.
+    LogTrim,
+    /// News of the addresses of other nodes.
+    MemberAddresses,
+    /// Reports of what budgets have used.
+    Meters,
+    /// The limit for the memory of metrics.
+    MetricsUpkeep,
+    /// Moves of replicas, and splits of groups.
+    Mover,
+    /// The messages of notifiers.
+    Notifiers,
+    /// Alarms for the error budgets of objectives.
+    Objectives,
+    /// The end of the warning that the cluster is open.
+    OpenWarning,
+    /// News of messages between runs.
+    OutboxFeed,
+    /// The record of this node's address and labels.
+    OwnAddress,
+    /// A new leader's first read of the paused workflows.
+    Pauses,
+    /// Plans for moves and repairs of replicas.
+    Planner,
+    /// Triggers that poll.
+    Polls,
+    /// The probes of one other node.
+    Probes,
+    /// The renewal of the keys in `credentials_dir`.
+    ProvidedKeys,
+    /// The gauges of Raft, and the sign that the node does not hang.
+    RaftObserver,
+    /// The record of the lost nodes after a recovery.
+    RecoveryRecord,
+    /// The starts of scheduled runs.
+    Schedules,
+    /// News that a run has got its concurrency key.
+    SlotFeed,
+    /// The log lines of steps.
+    StepLogs,
+    /// The hold of a cluster that was restored elsewhere.
+    SupersededCheck,
+    /// The traces that a new leader sends again.
+    TraceRepeater,
+    /// The spans of runs.
+    TraceSender,
+}
+
+/// A task whose end stops the node. It may leave shared state half changed, or the node is not safe without it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Vital {
+    /// The lines of the audit log.
+    AuditWriter,
+    /// The protection from a wrong clock.
+    ClockGuard,
+    /// The restart that removes damaged files.
+    DamagedFiles,
+    /// Log entries that a follower applies later.
+    DeferredEntries,
+    /// The protection from a full or slow disk.
+    DiskGuard,
+    /// Repeated outcomes, and signs of life for workers.
+    GatewayTick,
+    /// The API, and the calls of other nodes.
+    GrpcServer,
+    /// The checks of leaders and links.
+    Health,
+    /// The heartbeats of Raft.
+    Heartbeats,
+    /// Probes, metrics, webhooks and the console.
+    HttpServer,
+    /// The link from this node's workers to another node.
+    Link,
+    /// The opening and deletion of this node's replicas.
+    LocalReplicas,
+    /// The starts of probes and links for new nodes.
+    OtherNodes,
+    /// The leaders' end of the link within this node.
+    OwnDispatcher,
+    /// The workers' end of the link within this node.
+    OwnLink,
+    /// The permits of steps under limits.
+    Permits,
+    /// The records with the decisions of a group.
+    Proposer,
+    /// The messages of Raft from other nodes.
+    RaftServer,
+    /// The restarts of a group's Raft core, and news of its leader.
+    RaftSupervisor,
+    /// The writes of logs and votes.
+    RaftWriter,
+    /// The actors of the shards that this node leads.
+    RootActor,
+    /// The orderly stop after SIGTERM.
+    Signals,
+}
+
+/// The names of all tasks that are started again.
+pub const RESTARTABLE: &[&str] = Restartable::VARIANTS;
+/// The names of all tasks whose end stops the node.
+pub const VITAL: &[&str] = Vital::VARIANTS;
