@@ -124,6 +124,7 @@ fn task(queue: &str) -> Kind {
     Kind::Task(TaskDefinition {
         task_type: "work".to_owned(),
         queue: queue.to_owned(),
+        fail_on_crash: queue == "slow",
         children: vec!["other".to_owned()],
         ..TaskDefinition::default()
     })

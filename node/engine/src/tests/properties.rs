@@ -32,6 +32,7 @@ enum Move {
     Slot(u8),
     Pause(bool),
     Retry,
+    Restore,
     Restart(prop::sample::Index),
     Skip(prop::sample::Index),
     Compensate,
@@ -59,6 +60,7 @@ fn moves() -> impl Strategy<Value = Move> {
         1 => (0..8_u8).prop_map(Move::Slot),
         1 => any::<bool>().prop_map(Move::Pause),
         2 => Just(Move::Retry),
+        1 => Just(Move::Restore),
         1 => step().prop_map(Move::Restart),
         1 => step().prop_map(Move::Skip),
         1 => Just(Move::Compensate),
@@ -187,6 +189,7 @@ impl World {
                 drop(self.act(&Command::Resume { principal: Principal::default(), reason: String::new(), raise_budget: 0.0 }));
             }
             Move::Retry => drop(self.act(&Command::Retry { principal: Principal::default(), reason: String::new(), raise_budget: 0.0 })),
+            Move::Restore => self.restores += 1,
             Move::Use(at, amount) => self.report(&self.step_at(*at), *amount),
             Move::Restart(at) => {
                 let step = self.step_at(*at);
@@ -291,6 +294,10 @@ impl World {
             } else if let Some(step) = self.first(StepStatus::Awaiting) {
                 match &self.run.planned(&step).unwrap().kind {
                     PlannedKind::Approval(_) => self.approve(&step, true),
+                    PlannedKind::Task(_) if self.run.step(&step).unwrap().suspension().is_none() => {
+                        let (principal, reason) = nobody();
+                        self.act(&Command::RestartFrom { step, principal, reason }).unwrap();
+                    }
                     _ => self.signal(200),
                 }
             } else if status == RunStatus::NeedsAttention {

@@ -296,3 +296,15 @@ async fn a_backup_of_three_nodes_is_restored_to_one_and_to_five() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_with_on_crash_fail_wait_for_a_person_after_a_restore() {
+    let backup = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", backup.path().display());
+    let cluster = Cluster::start(1).await;
+    cluster.client().start_backup(v1::StartBackupRequest { to: url.clone(), ..Default::default() }).await.unwrap();
+    let _worker = crate::workers::once::start_runs_to_restore(&cluster).await;
+    let restored = Cluster::start_restored(&url, &archived(&cluster.client()).await, &[]).await;
+    restored.client().release_cluster(v1::ReleaseClusterRequest::default()).await.unwrap();
+    crate::workers::once::restored_runs_wait_for_a_person(&restored).await;
+}

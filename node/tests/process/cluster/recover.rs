@@ -184,3 +184,17 @@ async fn two_nodes_of_five_go_on_together() {
         assert_eq!(end(&client, &format!("r{run}")).await.status(), RunStatus::Succeeded);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_with_on_crash_fail_wait_for_a_person_after_a_recovery() {
+    let mut cluster = Cluster::start_with(3, &[("QUORUS_LEASE", "8s")]).await;
+    cluster.kill(1);
+    let worker = crate::workers::once::start_runs_to_restore(&cluster).await;
+    cluster.kill(2);
+    cluster.kill(3);
+    drop(worker);
+    recover_with(&mut cluster, &[3], &[1, 2]);
+    cluster.restart(3);
+    cluster.ready().await;
+    crate::workers::once::restored_runs_wait_for_a_person(&cluster).await;
+}

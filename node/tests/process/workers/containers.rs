@@ -191,3 +191,23 @@ async fn containers_of_a_worker_that_stays_away_are_removed() {
     drop(killed);
     setup.nothing_is_left().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs podman"]
+async fn a_container_with_on_crash_fail_is_adopted_after_a_restart_but_not_created_again() {
+    let setup = Setup::start(&[]).await;
+    apply(&setup.cluster.client(), &ANY.replace("quorus.container", "quorus.container, on_crash: fail")).await;
+    let killed = setup.worker();
+    let container = setup.waiting("adopted").await;
+    drop(killed);
+    setup.podman(&["kill", "--signal=USR1", &container]);
+    let killed = setup.worker();
+    setup.ends("adopted", RunStatus::Succeeded).await;
+
+    let container = setup.waiting("gone").await;
+    drop(killed);
+    setup.podman(&["rm", "--force", "--time=0", &container]);
+    let _worker = setup.worker();
+    let run = setup.ends("gone", RunStatus::Failed).await;
+    assert!(runs::step(&run, "only").in_doubt && run.failure.unwrap().r#type == "ContainerLost");
+}

@@ -6,6 +6,7 @@ mod encrypted;
 mod files;
 pub mod flow;
 pub mod foreign_worker;
+pub mod once;
 mod pools;
 mod slots;
 mod slow_storage;
