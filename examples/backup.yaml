@@ -31,7 +31,7 @@ spec:
       retry: {max_attempts: 3, initial_interval: 1m, max_interval: 10m}
     - id: verify
       needs: [pack]
-      task: {type: exec, queue: backup}
+      task: {type: exec, queue: backup, on_crash: retry}
       with:
         command: [tar, -tzf, "${input.target}/backup-${run.id}.tar.gz"]
       retry: {max_attempts: 1}   # an archive that can't be read stays so

@@ -240,6 +240,13 @@ if ((format >= 5)); then
     kill $!
 fi
 
+if ((format >= 6)); then
+    echo "golden: uses what format 6 has brought" >&2
+    quietly apply -f since-6.yaml --yes
+    start once once
+    until_step once pay leased
+fi
+
 echo "golden: asks" >&2
 mkdir "$work/said"
 ask() { quorus "$@" -o json >"$work/said/$*.json"; }

@@ -54,7 +54,7 @@ spec:
     - id: checksum
       description: Both sets list the same prices, although they store them differently.
       needs: [migrate]
-      task: {type: quorus.container, queue: pods}
+      task: {type: quorus.container, queue: pods, on_crash: retry}
       with:
         image: "${input.image}"
         env: *apis
@@ -67,7 +67,7 @@ spec:
       retry: {max_attempts: 1}
     - id: smoke
       needs: [checksum]
-      task: {type: quorus.container, queue: pods}
+      task: {type: quorus.container, queue: pods, on_crash: retry}
       with:
         image: "${input.image}"
         env: *apis
@@ -92,7 +92,7 @@ spec:
           - id: observe
             description: Calls the service 100 times, as clients do. Prints how often the new set has answered.
             needs: [shift]
-            task: {type: quorus.container, queue: pods}
+            task: {type: quorus.container, queue: pods, on_crash: retry}
             with:
               image: "${input.image}"
               env: {API: "http://catalog.${input.namespace}/cgi-bin/api", SET: "${steps.sets.output.new}"}

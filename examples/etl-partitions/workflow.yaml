@@ -52,7 +52,7 @@ spec:
           - id: transform
             description: Checks each order, and adds up the cents of each product.
             needs: [extract]
-            task: {type: exec, queue: compute}
+            task: {type: exec, queue: compute, on_crash: retry}
             with:
               files: {in: {orders: "${steps.extract.output.files.orders}"}, out: [sums]}
               env: {PREFIX: "${input.day},${item}"}

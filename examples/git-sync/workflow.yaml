@@ -19,7 +19,7 @@ spec:
   retention: 7d
   steps:
     - id: apply
-      task: {type: exec, queue: sync}
+      task: {type: exec, queue: sync, on_crash: retry}
       schedule_timeout: 5m
       attempt_timeout: 10m
       # The schedule tries again.

@@ -26,7 +26,7 @@ spec:
       group:
         steps:
           - id: do_restart
-            http: {method: POST, url: "${input.api}/services/${input.service}/restart"}
+            http: {method: POST, url: "${input.api}/services/${input.service}/restart", on_crash: retry}
             limits: [restarts]
             retry: {max_attempts: 1}
           - id: restarted

@@ -95,7 +95,7 @@ spec:
     - id: healthy
       needs: [canary]
       description: The canary has less than 1% errors.
-      task: {type: exec}
+      task: {type: exec, on_crash: retry}
       retry: {max_attempts: 1}
       with:
         env: {HEALTHY: "${input.error_rate < 1.0}", OK: "\e[32mok  \e[0m", FAIL: "\e[1;31mFAIL\e[0m"}

@@ -354,3 +354,11 @@ DERIVED = {"timeout_expression", "from_parameters"}
 )
 def test_the_typed_fields_are_those_of_the_language(typed, message, others):
     assert {name.removesuffix("_") for name in typed.__annotations__} | others == set(message.DESCRIPTOR.fields_by_name)
+
+
+def test_on_crash_belongs_to_the_task_of_a_step_or_compensation() -> None:
+    workflow = Workflow("pay")
+    workflow.step("pay", "charge", on_crash="fail").compensate("refund", on_crash="retry")
+    [step] = workflow.to_dict()["spec"]["steps"]
+    assert step["task"] == {"type": "charge", "on_crash": "fail"}
+    assert step["compensate"]["task"] == {"type": "refund", "on_crash": "retry"}

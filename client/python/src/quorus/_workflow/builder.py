@@ -8,7 +8,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, TypeAlias, TypeVar
+from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
 
 from typing_extensions import Self, Unpack
 
@@ -19,6 +19,7 @@ from quorus._workflow.fields import AnyStepFields, CompensationFields, Fields, M
 Task: TypeAlias = Callable[..., object] | str | Fields
 Needs: TypeAlias = "Sequence[Step | str | Fields]"
 Child: TypeAlias = "Workflow | Callable[..., object] | str"
+OnCrash: TypeAlias = Literal["retry", "fail"]
 S = TypeVar("S", bound="Step")
 
 TASK_ATTRIBUTE = "__quorus_task__"
@@ -69,10 +70,16 @@ class Step:
         return Expr(f"steps.{self.id}.error")
 
     def compensate(
-        self, task: Task, input: object = None, *, queue: str | None = None, **fields: Unpack[CompensationFields]
+        self,
+        task: Task,
+        input: object = None,
+        *,
+        queue: str | None = None,
+        on_crash: OnCrash | None = None,
+        **fields: Unpack[CompensationFields],
     ) -> Self:
         """Undo the step with a task if the run fails later. Expressions read the step as ``self``."""
-        compensation = _task_fields(task, input, queue)
+        compensation = _task_fields(task, input, queue, on_crash)
         compensation.update(fields)
         own = self._fields.get("task", {}).get("type")
         undo = self._fields.get("compensate", {}).get("task", {})
@@ -105,6 +112,7 @@ class Scope:
         input: object = None,
         *,
         queue: str | None = None,
+        on_crash: OnCrash | None = None,
         needs: Needs = (),
         **fields: Unpack[StepFields],
     ) -> Step:
@@ -115,16 +123,17 @@ class Scope:
             task: A function that a worker has registered, the type of a task, or the whole field ``task``.
             input: The field ``with``. A text stays text; values of the run come from :func:`expr` and other steps.
             queue: Default: the first queue of the function's worker, or else ``default``.
+            on_crash: With ``fail``, the task is executed at most once. Default: ``retry``.
             needs: Steps to wait for, beside those whose results the step uses.
             **fields: Other fields of the step.
         """
-        own = _task_fields(task, input, queue)
+        own = _task_fields(task, input, queue, on_crash)
         if callable(task):
             declared = declaration_of(task)
             own |= declared.fields
             self._children += declared.children
             if declared.undo:
-                undo = {name: value for name, value in own["task"].items() if name != "children"}
+                undo = {name: value for name, value in own["task"].items() if name not in {"children", "on_crash"}}
                 own["compensate"] = {"task": undo | {"type": f"{declared.type}.undo"}, "with": _undo_input(input)}
         return self._append(Step(id, needs, own | fields))
 
@@ -344,6 +353,7 @@ class Workflow(_WithSteps):
         task: Callable[..., object],
         *,
         queue: str | None = None,
+        on_crash: OnCrash | None = None,
         namespace: str | None = None,
         **fields: Unpack[StepFields],
     ) -> Self:
@@ -354,7 +364,7 @@ class Workflow(_WithSteps):
         """
         name = declaration_of(task).type
         workflow = cls(name, namespace=namespace, labels={FUNCTION_LABEL: name})
-        workflow.output = workflow.step("main", task, expr("input"), queue=queue, **fields).output
+        workflow.output = workflow.step("main", task, expr("input"), queue=queue, on_crash=on_crash, **fields).output
         workflow._is_function = True
         return workflow
 
@@ -423,7 +433,7 @@ def _need(need: Step | str | Fields) -> Any:
     return need.id if isinstance(need, Step) else need
 
 
-def _task_fields(task: Task, input: object, queue: str | None) -> dict[str, Any]:
+def _task_fields(task: Task, input: object, queue: str | None, on_crash: OnCrash | None) -> dict[str, Any]:
     if isinstance(task, str):
         task = {"type": task}
     elif not isinstance(task, Mapping):
@@ -431,4 +441,5 @@ def _task_fields(task: Task, input: object, queue: str | None) -> dict[str, Any]
         children = [child_name(child) for child in declared.children]
         task = {"type": declared.type} | ({} if declared.queue == "default" else {"queue": declared.queue})
         task = {**task, "children": children} if children else task
+    task = {**task, "on_crash": on_crash} if on_crash else task
     return {"task": {**task, "queue": queue} if queue else task} | ({} if input is None else {"with": input})

@@ -1,0 +1,14 @@
+# What format 6 has brought. Older programs don't apply this file.
+# Its worker is lost with the stop. Another attempt would succeed.
+api_version: quorus/v1
+kind: Workflow
+metadata: {name: once}
+spec:
+  defaults: {on_crash: retry}
+  steps:
+    - id: pay
+      task: {type: exec, on_crash: fail}
+      with: {command: 'test -n "$LATER" || exec sleep 600'}
+      attempt_timeout: 2400h
+      continue_on_error: true
+  output: "${steps.pay.error.type}"
