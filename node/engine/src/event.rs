@@ -106,8 +106,7 @@ pub enum EventKind {
         /// When the step times out.
         step_deadline: Option<Timestamp>,
     },
-    /// An attempt was asked to stop. If its worker does not answer by the deadline, the attempt
-    /// ends.
+    /// An attempt was asked to stop. It keeps its lease meanwhile.
     StepCancelRequested {
         /// The step of the attempt.
         step: StepId,
@@ -115,6 +114,8 @@ pub enum EventKind {
         deadline: Timestamp,
         /// Reason that the worker is told.
         reason: String,
+        /// The type of the failure if the attempt has timed out. `None` if the step is cancelled. Since format 6.
+        timeout: Option<String>,
     },
     /// A step ended. Recorded once per generation of the step.
     StepEnded {

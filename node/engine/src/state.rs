@@ -454,6 +454,19 @@ pub struct Lease {
     pub duration: Millis,
     /// When the attempt times out. The dispatcher watches it; it is not a durable timer.
     pub attempt_deadline: Option<Timestamp>,
+    /// Set while an attempt that has timed out is stopping. Since format 6.
+    pub timed_out: Option<Box<TimedOutAttempt>>,
+}
+
+/// The timeout of an attempt that has not stopped yet. It becomes the outcome, whatever the worker reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TimedOutAttempt {
+    /// Type of the failure.
+    pub kind: String,
+    /// Message of the failure.
+    pub message: String,
+    /// When the grace period ends. Armed as a timer.
+    pub deadline: Timestamp,
 }
 
 /// The outcome of an ended attempt, kept so that a repeated report gets the same answer.
@@ -482,7 +495,7 @@ pub enum TimerKind {
     Due,
     /// The step times out, see [`StepState::step_deadline`].
     StepTimeout,
-    /// A cancelled attempt must have stopped, see [`StepState::cancel_deadline`].
+    /// The grace period of an attempt ends, see [`StepState::stop_deadline`].
     CancelGrace,
     /// The compensation of the run times out, see [`RunHead::compensation_deadline`].
     CompensationTimeout,

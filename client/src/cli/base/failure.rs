@@ -162,7 +162,7 @@ fn hint(error: &Error) -> &'static str {
         (Error::Unavailable { last, .. }, "NOT_TRUSTED") => not_trusted(&last.message),
         (Error::Unavailable { last, .. }, "") if last.from_transport => no_connection(&last.message),
         (_, "RUN_ENDING") => {
-            "the earlier run is still compensating its steps, see `quorus runs why`; repeat the command with the same --request-id, or give \
+            "the run is still stopping or undoing its steps, see `quorus runs why`; repeat the command with the same --request-id, or give \
              more --timeout"
         }
         (Error::Unavailable { .. }, _) => "most nodes must be up for an answer; see `quorus cluster status`",

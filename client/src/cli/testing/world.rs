@@ -238,12 +238,12 @@ impl<'t> World<'t> {
                 let attempt = AttemptRef { step: step.clone(), attempt: *attempt, token: *token };
                 self.begin(attempt, *attempt_deadline);
             }
-            EventKind::StepCancelRequested { step, .. } => {
+            EventKind::StepCancelRequested { step, timeout, .. } => {
                 let Some(state) = self.run.step(step) else { return };
                 let Some(lease) = &state.lease else { return };
                 let attempt = AttemptRef { step: step.clone(), attempt: state.attempt, token: lease.token };
                 let outcome = self.current.get(step).cloned().unwrap_or_default();
-                if !outcome.fields.ignores_cancel {
+                if timeout.is_some() || !outcome.fields.ignores_cancel {
                     let nothing_done = outcome.fields.nothing_done;
                     self.at(self.now, Command::Complete { attempt, outcome: Ended::Cancelled { nothing_done } });
                 }

@@ -114,8 +114,7 @@ impl<'d> Decider<'_, 'd, '_> {
         }
     }
 
-    /// Ends a step that exceeded its timeout, without a retry. An executing attempt loses its
-    /// lease.
+    /// Ends a step that exceeded its timeout, without a retry.
     fn time_out(&mut self, instance: &Instance<'d>, state: &StepState) {
         if state.status == StepStatus::Leased && self.may_have_run(instance) {
             return self.end_attempt(instance, Outcome::Abandoned("the cluster was restored or recovered".to_owned()));
@@ -126,6 +125,7 @@ impl<'d> Decider<'_, 'd, '_> {
         let failure = reserved(failure_type::STEP_TIMEOUT, self.took_too_long("step", self.step_timeout(instance)));
         let failure = Failure { non_retryable: true, ..failure };
         match state.status {
+            StepStatus::Leased if self.stops_before_timeout(instance) => self.ask_to_stop(instance, &failure.message, Some(failure.kind)),
             StepStatus::Leased => {
                 let failure = Failure { details: (self.context.last_lines)(&instance.id, state.attempt), ..failure };
                 let outcome = Outcome::TimedOut(failure.clone());

@@ -34,7 +34,6 @@ impl<'d> Decider<'_, 'd, '_> {
     }
 
     fn stop(&mut self, instance: &Instance<'d>, reason: &str) {
-        let deadline = self.context.now.plus(self.context.cancel_grace);
         let Some(state) = self.draft.current(instance) else { return };
         // Compensations are never stopped.
         if instance.undoes {
@@ -46,7 +45,7 @@ impl<'d> Decider<'_, 'd, '_> {
             }
             StepStatus::Leased => {
                 if state.cancel_deadline.is_none() {
-                    self.push(EventKind::StepCancelRequested { step: instance.id.clone(), deadline, reason: reason.to_owned() });
+                    self.ask_to_stop(instance, reason, None);
                 }
             }
             StepStatus::Running if state.child.is_some() => self.stop_child(instance, reason),
@@ -65,6 +64,14 @@ impl<'d> Decider<'_, 'd, '_> {
             }
             StepStatus::Pending | StepStatus::Succeeded | StepStatus::Failed | StepStatus::Skipped | StepStatus::Cancelled => {}
         }
+    }
+
+    /// Asks the current attempt to stop. A grace period that has begun stays as it is.
+    pub(super) fn ask_to_stop(&mut self, instance: &Instance<'d>, reason: &str, timeout: Option<String>) {
+        let Some((task, state)) = instance.step.kind.task().zip(self.draft.step(&instance.id)) else { return };
+        let grace = task.grace(self.context.cancel_grace, timeout.is_some());
+        let deadline = state.stop_deadline().unwrap_or(self.context.now.plus(grace));
+        self.push(EventKind::StepCancelRequested { step: instance.id.clone(), deadline, reason: reason.to_owned(), timeout });
     }
 
     /// Cancels the child run of a step, which waits until the child has ended. If the child is to

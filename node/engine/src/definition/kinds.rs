@@ -53,6 +53,8 @@ pub struct TaskDefinition {
     pub pools: Vec<PoolDefinition>,
     /// How many of a worker's slots the task takes. `None` means 1.
     pub slots: Option<u32>,
+    /// How long an attempt may take to stop. `None` means the default.
+    pub cancel_grace: Option<Millis>,
     /// The workflows that a durable function may start as child runs.
     pub children: Vec<String>,
     /// True for `on_crash: fail`.

@@ -74,7 +74,10 @@ pub fn fold<S: StateMut>(state: &mut S, event: &Event) -> Result<(), S::Error> {
             step::ready(state, event.time, &None, *step_deadline);
             step::waiting(state, *until);
         }
-        EventKind::StepCancelRequested { step, deadline, reason: _ } => step::cancel_requested(state.step(step)?, *deadline),
+        EventKind::StepCancelRequested { step, deadline, reason: _, timeout: None } => step::cancel_requested(state.step(step)?, *deadline),
+        EventKind::StepCancelRequested { step, deadline, reason, timeout: Some(kind) } => {
+            step::timed_out(state.step(step)?, kind, reason, *deadline);
+        }
         EventKind::StepEnded { step, status, output, failure, skip, handled, undo, keeps_items } => {
             let seq = head.seq;
             let state_of_step = state.step(step)?;

@@ -3,7 +3,7 @@
 
 use crate::{
     Failure, JournalEntry, JournalKind, Lease, Millis, Outcome, Payload, Phase, RecordedOutcome, SkipCause, StepState, StepStatus,
-    Timestamp, Token, WorkerId, failure_type,
+    TimedOutAttempt, Timestamp, Token, WorkerId, failure_type,
 };
 
 /// Stores the values that only the first event of a generation has.
@@ -48,7 +48,7 @@ pub(super) fn leased(
 ) {
     state.status = StepStatus::Leased;
     state.attempt = attempt;
-    state.lease = Some(Lease { token, leased_at: time, duration, attempt_deadline });
+    state.lease = Some(Lease { token, leased_at: time, duration, attempt_deadline, timed_out: None });
     state.worker = Some(worker.clone());
     state.due = None;
     state.schedule_deadline = None;
@@ -69,6 +69,16 @@ pub(super) fn waiting(state: &mut StepState, until: Timestamp) {
 pub(super) fn cancel_requested(state: &mut StepState, deadline: Timestamp) {
     state.cancel_deadline = Some(deadline);
     state.step_deadline = None;
+}
+
+/// After the timeout of an attempt the step may be retried, so its own timeout stays armed.
+pub(super) fn timed_out(state: &mut StepState, kind: &str, message: &str, deadline: Timestamp) {
+    if let Some(lease) = &mut state.lease {
+        lease.timed_out = Some(Box::new(TimedOutAttempt { kind: kind.to_owned(), message: message.to_owned(), deadline }));
+    }
+    if kind == failure_type::STEP_TIMEOUT {
+        state.step_deadline = None;
+    }
 }
 
 pub(super) fn attempt_ended(state: &mut StepState, attempt: u32, outcome: &Outcome, retry_at: Option<Timestamp>) {

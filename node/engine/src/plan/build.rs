@@ -69,6 +69,7 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
         labels: definition.labels.clone(),
         timeout: definition.timeout,
         compensation_timeout: definition.compensation_timeout,
+        cleans_up: !flat.finally.is_empty() || steps.iter().any(|step| step.compensation.is_some() || step.compensates_child()),
         retention: definition.retention,
         on_failure: definition.on_failure,
         on_step_failure: definition.on_step_failure,

@@ -32,6 +32,8 @@ pub struct PlannedTask {
     pub schedule_timeout: Millis,
     /// The longest time between two signs of life from the worker's code.
     pub heartbeat_timeout: Option<Millis>,
+    /// How long an attempt may take to stop, if the step says so. See [`PlannedTask::grace`].
+    pub cancel_grace: Option<Millis>,
     /// Labels that a worker must have to get the task.
     pub selectors: BTreeMap<String, String>,
     /// Worker pools that are tried one after another. Empty for a task with a single queue.
@@ -51,6 +53,24 @@ pub struct PlannedTask {
     /// The secrets that `with` refers to. No other markers are replaced.
     pub secrets: SecretReferences,
     pub(crate) with: Option<Template>,
+}
+
+impl PlannedTask {
+    /// The time that an attempt gets to stop for any cause. `None` for a function without a `cancel_grace`: it gets the
+    /// cluster's `default` only when it is cancelled.
+    pub fn assured_grace(&self, default: Millis) -> Option<Millis> {
+        self.cancel_grace.or(matches!(self.task_type.as_str(), COMMAND_TASK | CONTAINER_TASK).then_some(default))
+    }
+
+    /// The time that an attempt gets to stop after a timeout or a cancellation.
+    pub fn grace(&self, default: Millis, has_timed_out: bool) -> Millis {
+        self.assured_grace(default).unwrap_or(if has_timed_out { Millis(0) } else { default })
+    }
+
+    /// True if an attempt must have stopped before its run goes on, because that run or its parent may undo something.
+    pub fn is_awaited(&self, plan: &super::Plan, is_child_run: bool) -> bool {
+        !self.only_reads && (plan.cleans_up || is_child_run)
+    }
 }
 
 /// A worker pool: one of the queues in which a task is tried.

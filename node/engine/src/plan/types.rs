@@ -26,6 +26,8 @@ pub struct Plan {
     pub timeout: Option<Millis>,
     /// Time limit of all compensations of a run together.
     pub compensation_timeout: Option<Millis>,
+    /// True if the workflow has a compensation or `finally`.
+    pub cleans_up: bool,
     /// How long a run is kept after its end. `None` means the setting of the cluster.
     pub retention: Option<Millis>,
     /// What happens after a failure that nothing handles.

@@ -1,7 +1,7 @@
 //! The durable timers of a run and of its steps, derived from the state. The stored index of timers
 //! holds exactly these.
 
-use crate::{RunHead, RunStatus, StepState, StepStatus, TimerKind, Timestamp};
+use crate::{RunHead, RunStatus, StepState, StepStatus, TimedOutAttempt, TimerKind, Timestamp};
 
 impl RunHead {
     /// The armed timers of the run itself: the run timeout, the compensation timeout, the time limit for getting a
@@ -21,10 +21,20 @@ impl RunHead {
 }
 
 impl StepState {
+    /// The timeout of the current attempt, while that is stopping.
+    pub fn timed_out(&self) -> Option<&TimedOutAttempt> {
+        self.lease.as_ref()?.timed_out.as_deref()
+    }
+
+    /// The end of the grace period, if the current attempt was cancelled or has timed out.
+    pub fn stop_deadline(&self) -> Option<Timestamp> {
+        self.cancel_deadline.or_else(|| Some(self.timed_out()?.deadline))
+    }
+
     /// The armed timers of the step: end of a wait or back-off, step timeout, and end of the grace
     /// period.
     pub fn timers(&self) -> impl Iterator<Item = (TimerKind, Timestamp)> {
-        [(TimerKind::Due, self.due), (TimerKind::StepTimeout, self.step_deadline), (TimerKind::CancelGrace, self.cancel_deadline)]
+        [(TimerKind::Due, self.due), (TimerKind::StepTimeout, self.step_deadline), (TimerKind::CancelGrace, self.stop_deadline())]
             .into_iter()
             .filter_map(|(kind, time)| time.map(|time| (kind, time)))
     }

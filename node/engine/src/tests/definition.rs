@@ -107,6 +107,7 @@ fn kind(word: &str, args: &Args) -> Kind {
             queue: text("queue"),
             fail_on_crash: args.flag("once"),
             priority: args.get("priority").map_or(0, |text| text.parse().unwrap()),
+            cancel_grace: args.get("cancel_grace").map(duration),
             slots: args.get("slots").map(|text| text.parse().unwrap()),
             children: args.get("children").map(str::to_owned).into_iter().collect(),
             pools: args.get("pools").map(|pools| pools.split(',').map(pool).collect()).unwrap_or_default(),

@@ -30,7 +30,7 @@ pub(super) fn event(seq: u64, event: &Event) -> String {
         EventKind::StepWaiting { step, until, step_deadline } => {
             format!("{step} waiting{}{}", at("until", Some(*until)), at("ended by", *step_deadline))
         }
-        EventKind::StepCancelRequested { step, deadline, reason } => {
+        EventKind::StepCancelRequested { step, deadline, reason, timeout: _ } => {
             format!("{step} asked to stop{} because: {reason}", at("by", Some(*deadline)))
         }
         EventKind::StepEnded { step, status, output, failure, skip, handled, undo, keeps_items: _ } => {

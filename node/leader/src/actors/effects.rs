@@ -7,8 +7,8 @@
 use std::{sync::Arc, time::Duration};
 
 use quorus_engine::{
-    AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Payload, Run, RunUid, StepId, StepState, StepStatus, TimerKind, Timestamp,
-    Token,
+    AttemptRef, Event, EventKind, Failure, Outcome, OutcomeKind, Payload, Run, RunStatus, RunUid, StepId, StepState, StepStatus, TimerKind,
+    Timestamp, Token,
 };
 use quorus_node_base::observe::{handles, names};
 use quorus_node_request::routing::RunKey;
@@ -60,6 +60,9 @@ impl Effects<'_> {
     pub(super) fn of_events(&self, uid: RunUid, events: &[Event], draw: &mut CreditDraw<'_>) -> Result<Vec<Refused>, StoreError> {
         let mut refused = Vec::new();
         let current = uid == self.run.info().uid;
+        if let Some(end) = events.iter().rfind(|event| matches!(event.kind, EventKind::RunEnded { status: RunStatus::Terminated, .. })) {
+            self.dispatcher.terminated(uid, end.time);
+        }
         for event in events {
             match &event.kind {
                 EventKind::RunStarted(info) => {
@@ -175,10 +178,12 @@ impl Effects<'_> {
                     self.arm(uid, Some(step), TimerKind::Due, Some(*until));
                     self.arm(uid, Some(step), TimerKind::StepTimeout, *step_deadline);
                 }
-                EventKind::StepCancelRequested { step, deadline, reason } => {
+                EventKind::StepCancelRequested { step, deadline, reason, timeout } => {
                     self.arm(uid, Some(step), TimerKind::CancelGrace, Some(*deadline));
                     if let Some(name) = self.lease_name(step).filter(|_| current) {
-                        self.dispatcher.cancel(&name, reason, self.cancel_grace);
+                        let (plan, is_child_run) = (self.run.plan(), self.run.info().parent.is_some());
+                        let stop = task::stop_request(Some(plan), is_child_run, step, timeout.is_some(), reason, self.cancel_grace);
+                        self.dispatcher.cancel(&name, stop);
                     }
                 }
                 EventKind::StepEnded { step, status, output, .. } => {
@@ -213,7 +218,7 @@ impl Effects<'_> {
     pub(super) fn redeliver(&self, step: &StepId, token: Token, session: SessionKey) -> Result<Option<Refused>, StoreError> {
         let name = self.lease_name(step).filter(|name| name.attempt.token == token);
         let Some((name, state)) = name.zip(self.run.step(step)) else { return Ok(None) };
-        if state.cancel_deadline.is_some() {
+        if state.stop_deadline().is_some() {
             self.dispatcher.take_back(&name, session, self.cancel_grace);
         } else if let Some(failure) = self.refusal(step) {
             return Ok(Some((name.attempt, failure)));
@@ -259,7 +264,10 @@ impl Effects<'_> {
     }
 
     fn task(&self, state: &StepState, name: &LeaseName) -> Result<Option<v1::Task>, StoreError> {
-        let Some(mut task) = task::task(self.run.plan(), self.run.info(), state, name, &self.secrets, self.traces) else { return Ok(None) };
+        let Some(mut task) = task::task(self.run.plan(), self.run.info(), state, name, &self.secrets, self.traces, self.cancel_grace)
+        else {
+            return Ok(None);
+        };
         task.has_journal = self.has_journals;
         task.journal = self.journal(&name.attempt.step)?;
         if let Some(undone) = name.attempt.step.undoes() {
@@ -439,7 +447,10 @@ mod tests {
             attempt_deadline: None,
         };
         apply(&mut run, leased);
-        apply(&mut run, EventKind::StepCancelRequested { step: step.clone(), deadline: Timestamp(9), reason: "cancelled".into() });
+        apply(
+            &mut run,
+            EventKind::StepCancelRequested { step: step.clone(), deadline: Timestamp(9), reason: "cancelled".into(), timeout: None },
+        );
 
         let (timers, _) = Actor::spawn(None, NoTimers, ()).await.unwrap();
         let key = RunKey::new("default", "r");

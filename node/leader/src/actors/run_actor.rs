@@ -17,12 +17,11 @@ mod turn;
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
-    time::Duration,
 };
 
 use bytes::Bytes;
 use quorus_engine::{
-    ApprovalsBehind, Command, Context, Decision, Event, EventKind, Millis, NextState, Outcome, Plan, Rejection, Run, RunUid, StepStatus,
+    ApprovalsBehind, Command, Context, Decision, Event, EventKind, NextState, Outcome, Plan, Rejection, Run, RunUid, StepStatus,
     decide_with_state,
 };
 use quorus_node_base::{crash_point::CrashPoint, observe::names};
@@ -46,6 +45,7 @@ use super::{
     proposer::Proposer,
     results::{FirstEnd, fails_change, first_result},
     shard::LeaderContext,
+    task::millis,
     timers::TimerMessage,
 };
 use crate::{
@@ -228,7 +228,8 @@ impl RunState {
             Ask::Command(command) => {
                 let Some(uid) = current else { return Ok(Err(Rejection::UnknownRun.into())) };
                 turn.has_advanced |= matches!(command, Command::Advance);
-                Ok(self.command(command, turn, draw).map(|_| Answer { uid, existing: false }))
+                let too_late = self.too_late(command);
+                Ok(self.command(command, turn, draw).and_then(|_| too_late.map_or(Ok(Answer { uid, existing: false }), Err)))
             }
             Ask::Change { request_id, digest, command } => {
                 let Some(uid) = current else { return Ok(Err(Rejection::UnknownRun.into())) };
@@ -268,11 +269,17 @@ impl RunState {
         }
     }
 
+    /// The answer to the outcome of an attempt that has timed out. It ends the attempt, but does not count.
+    fn too_late(&self, command: &Command) -> Option<Refusal> {
+        let Command::Complete { attempt, .. } = command else { return None };
+        let timeout = self.run.as_ref()?.step(&attempt.step).filter(|state| state.attempt == attempt.attempt)?.timed_out()?;
+        Some(Rejection::StaleLease { step: attempt.step.clone(), why: timeout.message.clone() }.into())
+    }
+
     /// Decides a command on the current state, and folds the resulting events into it. Returns
     /// false if the command changed nothing.
     fn command(&mut self, command: &Command, turn: &mut Turn, draw: &mut CreditDraw<'_>) -> Result<bool, Refusal> {
         let Some(run) = &mut self.run else { return Err(Rejection::UnknownRun.into()) };
-        let millis = |duration: Duration| Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
         let parks = match command {
             Command::Start(info) | Command::Redrive { info, .. } => self.with.pauses.may_hold_back(info),
             _ => false,
@@ -283,6 +290,12 @@ impl RunState {
         let used_by_all =
             shared.map_or(Ok(0.0), |meter| context.system.used(&meter)).map_err(|error| Refusal::Broken(error.to_string()))?;
         let broken = |error: StoreError| Refusal::Broken(error.to_string());
+        if matches!(command, Command::Compensate { .. } | Command::Retry { .. } | Command::RestartFrom { .. } | Command::Skip { .. })
+            && run.plan().cleans_up
+            && let Some(part) = context.dispatcher.still_executed(&self.with.store, run.info().uid, run.head()).map_err(broken)?
+        {
+            return Err(Refusal::StillExecuted(part));
+        }
         let behind = match command {
             Command::Skip { .. } | Command::Migrate { .. } => context.plans.approvals_behind(&context.system, run).map_err(broken)?,
             _ => ApprovalsBehind::new(),

@@ -369,7 +369,7 @@ async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) ->
                 }
             };
             let dispatcher = &context.dispatcher;
-            let info = || store.run_info(uid).ok().flatten().map(std::borrow::Cow::Owned);
+            let info = || store.run_info(uid).ok().flatten().map(std::borrow::Cow::<quorus_engine::RunInfo>::Owned);
             let held = held && plan.as_deref().is_none_or(|plan| quorus_engine::goes_forward(plan, &step));
             match (state.status, &state.lease) {
                 // A held back step is queued when its run is resumed or repaired.
@@ -386,6 +386,18 @@ async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) ->
                     let limits = super::task::limits(dispatcher, plan.as_deref(), &step, &state, info);
                     let (duration, deadline) = (Duration::from_millis(lease.duration.0), lease.attempt_deadline);
                     let slots = plan.as_deref().map_or(1, |plan| super::task::slots(plan, &step));
+                    let stop = state.stop_deadline().map(|_| {
+                        let is_child_run = info().is_none_or(|info| info.parent.is_some());
+                        let reason = state.timed_out().map_or("the step was cancelled", |timeout| &timeout.message);
+                        super::task::stop_request(
+                            plan.as_deref(),
+                            is_child_run,
+                            &step,
+                            state.timed_out().is_some(),
+                            reason,
+                            context.cancel_grace,
+                        )
+                    });
                     let attempt = quorus_engine::AttemptRef { step, attempt: state.attempt, token: lease.token };
                     let name = LeaseName { shard, key, uid, attempt, slots };
                     let mut entry = LeaseEntry::new(name, state.worker.unwrap_or_default(), duration, deadline, heartbeat);
@@ -393,6 +405,9 @@ async fn outstanding(shard: u32, context: &LeaderContext, store: &ShardStore) ->
                     // The worker belongs to the cluster from whose backup this one was restored, so the attempt is
                     // lost.
                     entry.inherited_until = (lease.token.era() < era).then(Instant::now);
+                    if let Some(stop) = stop {
+                        entry.ask_to_stop(stop);
+                    }
                     leases.push((entry, limits));
                 }
                 (status, _) => return Err(format!("step {step} of run {uid} is listed as open, but is {status:?}").into()),

@@ -1,7 +1,7 @@
 //! Builds the task that a worker receives for an attempt. It depends only on the plan and on the
 //! state of the run, so every leader builds the same task.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
 
 use prost::Message;
 use quorus_engine::{Millis, Plan, RunInfo, RunUid, StepId, StepState, Timestamp};
@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::secrets;
 use crate::{
-    dispatch::{Dispatcher, LeaseName, Selectors, WaitingTask, with_journal},
+    dispatch::{Dispatcher, LeaseName, Selectors, StopRequest, WaitingTask, with_journal},
     traces::Traces,
 };
 
@@ -24,6 +24,7 @@ pub(crate) fn task(
     name: &LeaseName,
     secrets: &SecretBook,
     traces: &Traces,
+    cancel_grace: Duration,
 ) -> Option<v1::Task> {
     let planned = plan.planned(&name.attempt.step)?;
     let task = planned.kind.task()?;
@@ -58,9 +59,30 @@ pub(crate) fn task(
         in_doubt: state.in_doubt && state.failures + state.preemptions > 0,
         fails_on_crash: task.fail_on_crash,
         has_compensation: planned.compensation.is_some(),
+        cancel_grace_ms: task.assured_grace(millis(cancel_grace)).map_or(0, |grace| grace.0),
         // The caller adds what comes from the history.
         ..v1::Task::default()
     })
+}
+
+/// The request for an attempt that was cancelled or has timed out. `default` is the setting `cancel_grace`.
+pub(crate) fn stop_request(
+    plan: Option<&Plan>,
+    is_child_run: bool,
+    step: &StepId,
+    has_timed_out: bool,
+    reason: &str,
+    default: Duration,
+) -> StopRequest {
+    let Some((plan, task)) = plan.and_then(|plan| Some((plan, plan.planned(step)?.kind.task()?))) else {
+        return StopRequest::new(reason, default, true);
+    };
+    let grace = task.grace(millis(default), has_timed_out);
+    StopRequest::new(reason, Duration::from_millis(grace.0), task.is_awaited(plan, is_child_run))
+}
+
+pub(super) fn millis(duration: Duration) -> Millis {
+    Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Identifies a step of a run.

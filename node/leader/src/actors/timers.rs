@@ -175,7 +175,9 @@ impl TimersState {
                 earliest = earliest.min(timer.due);
                 let left = self.left(timer);
                 let inherited = || self.with.dispatcher.inherited_until(timer.uid).filter(|_| ends_attempts(timer.kind));
-                let waits_until = fired.get(timer).copied().or_else(inherited).filter(|until| *until > now);
+                let stopping = timer.step.as_ref().filter(|_| timer.kind == TimerKind::CancelGrace);
+                let stopping = stopping.and_then(|step| self.with.dispatcher.stopping_until(timer.uid, step));
+                let waits_until = fired.get(timer).copied().or_else(inherited).max(stopping).filter(|until| *until > now);
                 waits_until.map(|until| until - now).or_else(|| Some(left).filter(|left| *left > Duration::ZERO))
             },
         );

@@ -61,6 +61,11 @@ impl Times {
         Self { lease: outage + outage / 3, heartbeat: outage / 6, election_max, clock_offset_max }
     }
 
+    /// How long a lease can last that another leader has renewed until now.
+    pub fn inherited(&self) -> Duration {
+        self.lease.mul_f64(1.1) + self.election_max
+    }
+
     /// How long a live worker may need to reach the leader through another node. It notices a silent
     /// node half an interval after its next heartbeat.
     pub fn reconnect(&self) -> Duration {
@@ -142,7 +147,7 @@ impl Dispatcher {
     pub fn adopt(&self, led: LedShard, waiting: Vec<WaitingTask>, leases: Vec<(LeaseEntry, LimitRefs)>) {
         let (shard, term) = (led.shard, led.term);
         let wall = self.inner.clock.now();
-        let until = Instant::now() + self.inner.times.lease.mul_f64(1.1) + self.inner.times.election_max;
+        let until = Instant::now() + self.inner.times.inherited();
         // Another machine's clock set the deadlines below, so they are extended by the largest
         // difference.
         let offset = u64::try_from(self.inner.times.clock_offset_max.as_millis()).unwrap_or(0);
@@ -320,15 +325,6 @@ impl Dispatcher {
         }
     }
 
-    /// Tells the worker to stop an attempt within `grace`, after an applied decision has asked for
-    /// that.
-    pub fn cancel(&self, name: &LeaseName, reason: &str, grace: Duration) {
-        let tables = self.inner.tables.lock();
-        if let Some(session) = tables.leases.get(name.uid, &name.attempt).and_then(|lease| lease.session) {
-            tables.cancel(session, name, reason, grace);
-        }
-    }
-
     /// Takes back an attempt that was asked to stop before its task reached the worker. The worker
     /// gives the attempt back, and drops the task if it still arrives. This does not renew the
     /// lease: a worker that does not answer loses the lease when it expires.
@@ -348,6 +344,7 @@ impl Dispatcher {
         {
             let mut tables = self.inner.tables.lock();
             tables.resize_shares(led);
+            tables.terminated.retain(|_, (at, _)| self.lease_left(*at, wall).is_some());
             for (why, lease) in tables.leases.overdue(wall) {
                 let name = lease.name;
                 let attempt = name.attempt.clone();

@@ -15,7 +15,7 @@ use std::{
 use quorus_engine::{AttemptRef, Millis, Payload, RunUid, StepId, Timestamp, WorkerId};
 use tokio::time::Instant;
 
-use super::LeaseName;
+use super::{LeaseName, StopRequest};
 use crate::mailboxes::SessionKey;
 
 /// The lease of an attempt, with its deadlines.
@@ -43,6 +43,8 @@ pub struct LeaseEntry {
     pub last_lines: Option<Payload>,
     /// See [`crate::mailboxes::Credit::share`].
     pub share: Option<std::sync::Arc<()>>,
+    /// Set once the attempt was asked to stop.
+    pub(super) stop: Option<Box<StopRequest>>,
     /// Set if a new process seems to have replaced the worker. The lease ends then, unless it is renewed.
     replaced_at: Option<Instant>,
     check_at: Instant,
@@ -95,9 +97,22 @@ impl LeaseEntry {
             progress_at: now,
             last_lines: None,
             share: None,
+            stop: None,
             replaced_at: None,
             check_at: expires_at,
         }
+    }
+
+    /// Records the first request to stop. From then on no timeout shortens the grace period.
+    pub fn ask_to_stop(&mut self, stop: StopRequest) {
+        self.replaced_at = self.replaced_at.filter(|_| !stop.is_awaited);
+        self.stop.get_or_insert_with(|| Box::new(stop));
+        (self.attempt_deadline, self.heartbeat_timeout) = (None, None);
+    }
+
+    /// A copy that does not count for the share of its namespace.
+    pub(super) fn without_share(&self) -> Self {
+        Self { share: None, ..self.clone() }
     }
 
     fn id(&self) -> Id {
@@ -156,12 +171,7 @@ impl Leases {
 
     /// Forgets and returns the leases of a run.
     pub fn remove_run(&mut self, uid: RunUid) -> Vec<LeaseEntry> {
-        let steps: Vec<_> = self
-            .entries
-            .range((uid, StepId::from(""))..)
-            .take_while(|((other, _), _)| *other == uid)
-            .map(|((_, step), _)| step.clone())
-            .collect();
+        let steps: Vec<_> = self.of_run(uid).map(|entry| entry.name.attempt.step.clone()).collect();
         steps.iter().filter_map(|step| self.remove(uid, step)).collect()
     }
 
@@ -200,7 +210,28 @@ impl Leases {
 
     /// Ends a lease after `patience`, unless it is renewed before. A second call does not delay that.
     pub fn replace(&mut self, uid: RunUid, attempt: &AttemptRef, patience: Duration, wall: Timestamp) {
-        self.change(uid, attempt, wall, |entry, now| entry.replaced_at = entry.replaced_at.or(Some(now + patience)));
+        self.change(uid, attempt, wall, |entry, now| {
+            // A container outlives its worker until the lease ends.
+            if !entry.stop.as_ref().is_some_and(|stop| stop.is_awaited) {
+                entry.replaced_at = entry.replaced_at.or(Some(now + patience));
+            }
+        });
+    }
+
+    /// See [`LeaseEntry::ask_to_stop`].
+    pub(super) fn ask_to_stop(&mut self, name: &LeaseName, stop: StopRequest, wall: Timestamp) {
+        self.change(name.uid, &name.attempt, wall, |entry, _| entry.ask_to_stop(stop));
+    }
+
+    /// The request that this attempt stops, if there is one.
+    pub(super) fn stop_request(&mut self, name: &LeaseName) -> Option<&mut StopRequest> {
+        let entry = self.entries.get_mut(&(name.uid, name.attempt.step.clone()))?;
+        entry.stop.as_deref_mut().filter(|_| entry.name.attempt == name.attempt)
+    }
+
+    /// The leases of a run.
+    pub(super) fn of_run(&self, uid: RunUid) -> impl Iterator<Item = &LeaseEntry> {
+        self.entries.range((uid, StepId::from(""))..).take_while(move |((other, _), _)| *other == uid).map(|(_, entry)| entry)
     }
 
     /// Records that the user's code made progress. Returns false if the lease is unknown.
@@ -245,11 +276,7 @@ impl Leases {
     /// The time from which the last inherited lease of a run may be given up. `None` if the run has
     /// no inherited lease.
     pub fn inherited_until(&self, uid: RunUid) -> Option<Instant> {
-        self.entries
-            .range((uid, StepId::from(""))..)
-            .take_while(|((other, _), _)| *other == uid)
-            .filter_map(|(_, entry)| entry.inherited_until)
-            .max()
+        self.of_run(uid).filter_map(|entry| entry.inherited_until).max()
     }
 
     /// Returns the leases that have expired, or whose attempts took too long. They stay in the

@@ -235,6 +235,7 @@ fn complete(dispatcher: &Dispatcher, key: SessionKey, report: peer::ReportOutcom
             Refusal::NotLeader { .. }
             | Refusal::OutcomeUnknown
             | Refusal::Ending
+            | Refusal::StillExecuted(_)
             | Refusal::RequestIdReused
             | Refusal::MayBeSamePerson { .. }
             | Refusal::Broken(_),

@@ -114,7 +114,7 @@ impl Dispatcher {
                 if !bound::is_holder(&lease.worker, &worker) {
                     tables.cancel(key, name, STARTED_ANEW, Duration::ZERO);
                 } else if held.contains(name) {
-                    tables.leases.renew(name.uid, &name.attempt, key, self.inner.times.lease, wall);
+                    tables.renew(name, key, self.inner.times, wall);
                 } else if lease.session != Some(key) {
                     tables.undelivered.insert((name.uid, name.attempt.step.clone()), (name.clone(), key));
                 }
@@ -146,6 +146,7 @@ impl Dispatcher {
                 return OutcomeAction::Refuse;
             }
         }
+        tables.stopped_late(key, name);
         OutcomeAction::Decide(Command::Complete { attempt: name.attempt.clone(), outcome })
     }
 
@@ -187,8 +188,7 @@ impl Dispatcher {
         if tables.sessions.worker(key).is_none() {
             return (Vec::new(), Vec::new());
         }
-        let lease = self.inner.times.lease;
-        let renew = |name: &LeaseName| tables.is_held_by(key, name) && tables.leases.renew(name.uid, &name.attempt, key, lease, wall);
+        let renew = |name: &LeaseName| tables.is_held_by(key, name) && tables.renew(name, key, self.inner.times, wall);
         names.iter().cloned().partition(renew)
     }
 

@@ -8,6 +8,7 @@
 //! - [`permits`]: permits of the cluster's limits that this node's leaders hold.
 //! - [`permit_port`]: connects the node to the limit coordinator.
 //! - [`leases`]: what workers execute, and until when.
+//! - [`stopping`], [`terminated`]: attempts that have to stop before anything is undone.
 //! - [`dispatcher`]: all of these tables behind one lock.
 //! - [`serving`]: matches waiting tasks with free workers.
 //! - [`credits`]: credits that a decision takes and may give back.
@@ -37,8 +38,10 @@ mod service;
 mod serving;
 mod sessions;
 mod shares;
+mod stopping;
 mod sub_queue;
 mod tables;
+mod terminated;
 mod ticker;
 mod waiting;
 
@@ -55,6 +58,8 @@ pub use permits::{PermitEnd, Permits};
 pub use presence::{Absence, QueueWorkers};
 pub use service::LinkService;
 pub use sessions::{LinkSender, Session, Sessions};
+pub use stopping::StopRequest;
 pub use sub_queue::{NAMESPACES, READS_JOURNALS, Selectors, SubQueue, fits, knows, may_serve, with_journal};
+pub use terminated::StillExecuted;
 pub use ticker::Ticker;
 pub use waiting::{AGE, Depth, PRIORITIES, Waiting, WaitingTask};

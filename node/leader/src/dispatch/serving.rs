@@ -50,6 +50,7 @@ impl RequeueDecision {
                 | Refusal::NotLeader { .. }
                 | Refusal::OutcomeUnknown
                 | Refusal::Ending
+                | Refusal::StillExecuted(_)
                 | Refusal::RequestIdReused
                 | Refusal::MayBeSamePerson { .. },
             ) => Self::Gone,

@@ -23,6 +23,7 @@ pub(super) struct Tables {
     pub(super) sessions: Sessions,
     pub(super) waiting: Waiting,
     pub(super) leases: Leases,
+    pub(super) terminated: super::terminated::Terminated,
     /// Leases whose tasks have not reached their workers, with the sessions to push them to. They wait here while their
     /// shards have no quorum.
     pub(super) undelivered: BTreeMap<(RunUid, StepId), (LeaseName, SessionKey)>,

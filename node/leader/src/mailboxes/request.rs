@@ -149,6 +149,9 @@ pub enum Refusal {
     /// The active run with this id is being cancelled to make room, and has not ended yet.
     #[error("the run with this id is being cancelled to make room for this one; ask again with the same request id")]
     Ending,
+    /// A repair could undo something while a part of the terminated run is still executed.
+    #[error("the run was terminated, and can't be undone or repaired until {0}")]
+    StillExecuted(crate::dispatch::StillExecuted),
     /// An earlier request with the same id had another content.
     #[error("the request id belongs to another request, which asked for something else; this one changed nothing. Use an id of its own")]
     RequestIdReused,

@@ -55,7 +55,7 @@ pub fn event(sequence: u64, event: &Event) -> v1::HistoryEvent {
             wire.due_at = Some(time(*until));
             wire.step_status = v1::StepStatus::Waiting.into();
         }
-        EventKind::StepCancelRequested { step, deadline, reason } => {
+        EventKind::StepCancelRequested { step, deadline, reason, timeout: _ } => {
             of_step(&mut wire, EventType::StepCancelRequested, step);
             wire.due_at = Some(time(*deadline));
             wire.reason = reason.clone();

@@ -213,6 +213,9 @@ async fn cancel_child_here(
         Err(Refusal::Rejected(rejection)) => Some(rejection),
         Err(other) => return Err(run_error(&child.namespace, &child.run_id, &other)),
     };
+    if is_still_executed(context, led.shard, uid)? {
+        return Ok(peer::CancelChildResponse { ended: None });
+    }
     if let Some(end) = end_of(context, led.shard, uid)? {
         return Ok(peer::CancelChildResponse { ended: Some(end) });
     }
@@ -407,6 +410,13 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
     };
     let (on_conflict, on_reuse) = (OnConflict::Reject, OnReuse::Allow);
     Ok(Ok(StartAsk { info, definition: version.workflow, on_conflict, on_reuse, ended: Vec::new(), started: None }))
+}
+
+/// True if a terminated run has not stopped yet. It tells its parent when it has.
+fn is_still_executed(context: &ServiceContext, shard: GroupId, uid: RunUid) -> Result<bool, Status> {
+    let store = context.store(shard);
+    let Some(head) = store.run_head(uid).map_err(|error| errors::internal(&error))? else { return Ok(false) };
+    Ok(context.dispatcher.still_executed(&store, uid, &head).map_err(|error| errors::internal(&error))?.is_some())
 }
 
 /// How a run ended; `None` if it has not ended.

@@ -57,7 +57,9 @@ pub fn run_error(namespace: &str, run_id: &str, refusal: &Refusal) -> Status {
     match refusal {
         Refusal::NotLeader { shard } => no_leader(*shard),
         Refusal::OutcomeUnknown => outcome_unknown(),
-        Refusal::Ending => retry_later(Code::Unavailable, reason::RUN_ENDING, refusal.to_string(), Duration::from_millis(500)),
+        Refusal::Ending | Refusal::StillExecuted(_) => {
+            retry_later(Code::Unavailable, reason::RUN_ENDING, refusal.to_string(), Duration::from_millis(500))
+        }
         Refusal::Broken(_) => internal(refusal),
         Refusal::RequestIdReused => status(Code::AlreadyExists, reason::REQUEST_ID_REUSED, refusal.to_string()),
         Refusal::MayBeSamePerson { .. } => status(Code::PermissionDenied, reason::NOT_AN_APPROVER, refusal.to_string()),

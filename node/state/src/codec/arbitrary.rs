@@ -11,7 +11,7 @@ use quorus_engine::{
     Ancestry, Approval, Attention, AttentionCause, ChildState, Compensation, Event, EventKind, Failure, FailureKey, Lease, Migrated,
     Millis, OnConflict, Outcome, OutcomeKind, Parent, Payload, Phase, Principal, RecordedOutcome, RecordedRepair, Repair, RootRun, RunHead,
     RunInfo, RunStatus, RunUid, ScopeState, SignalKey, SignalState, SkipCause, SlotState, Spent, StepId, StepState, StepStatus, StepUsage,
-    Timestamp, Token, Usage, WorkerId,
+    TimedOutAttempt, Timestamp, Token, Usage, WorkerId,
 };
 
 mod journal;
@@ -308,6 +308,7 @@ fn lease() -> impl Strategy<Value = Lease> {
         token: Token(token),
         leased_at,
         duration: Millis(duration),
+        timed_out: attempt_deadline.map(|deadline| Box::new(TimedOutAttempt { kind: "k".into(), message: "m".into(), deadline })),
         attempt_deadline,
     })
 }
@@ -536,7 +537,9 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
         (step_id(), time(), option::of(time()))
             .prop_map(|(step, until, step_deadline)| EventKind::StepWaiting { step, until, step_deadline })
             .boxed(),
-        (step_id(), time(), text()).prop_map(|(step, deadline, reason)| EventKind::StepCancelRequested { step, deadline, reason }).boxed(),
+        (step_id(), time(), text(), option::of("[A-Z]{1,8}"))
+            .prop_map(|(step, deadline, reason, timeout)| EventKind::StepCancelRequested { step, deadline, reason, timeout })
+            .boxed(),
         (step_id(), step_status(), option::of(payload()), option::of(failure()), skip(), any::<[bool; 3]>())
             .prop_map(|(step, status, output, failure, skip, [handled, undo, keeps_items])| EventKind::StepEnded {
                 step,

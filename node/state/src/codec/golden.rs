@@ -153,7 +153,7 @@ fn events() -> Vec<(&'static str, EventKind)> {
         ("step_waiting_v1", EventKind::StepWaiting { step: "nap".into(), until: Timestamp(4_000), step_deadline: Some(Timestamp(7_000)) }),
         (
             "step_cancel_requested_v1",
-            EventKind::StepCancelRequested { step: "build".into(), deadline: Timestamp(6_500), reason: "run failed".into() },
+            EventKind::StepCancelRequested { step: "build".into(), deadline: Timestamp(6_500), reason: "run failed".into(), timeout: None },
         ),
         (
             "step_ended_v1",
@@ -440,6 +440,7 @@ fn state_keeps_its_bytes() {
             leased_at: Timestamp(2),
             duration: Millis(30_000),
             attempt_deadline: Some(Timestamp(8_000)),
+            timed_out: None,
         }),
         worker: Some(worker()),
         checkpoint: Some(payload()),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Lease, Millis, RecordedOutcome, StepState, Timestamp, Token};
+use quorus_engine::{Lease, Millis, RecordedOutcome, StepState, TimedOutAttempt, Timestamp, Token};
 use quorus_proto::log;
 
 use super::{
@@ -146,6 +146,11 @@ fn lease_to_proto(lease: &Lease) -> log::Lease {
         leased_at_ms: lease.leased_at.0,
         duration_ms: lease.duration.0,
         attempt_deadline_ms: lease.attempt_deadline.map(|time| time.0),
+        timed_out: lease.timed_out.as_ref().map(|timeout| log::TimedOutAttempt {
+            r#type: timeout.kind.clone(),
+            message: timeout.message.clone(),
+            deadline_ms: timeout.deadline.0,
+        }),
     }
 }
 
@@ -155,6 +160,9 @@ fn lease_from_proto(proto: log::Lease) -> Lease {
         leased_at: Timestamp(proto.leased_at_ms),
         duration: Millis(proto.duration_ms),
         attempt_deadline: proto.attempt_deadline_ms.map(Timestamp),
+        timed_out: proto.timed_out.map(|timeout| {
+            Box::new(TimedOutAttempt { kind: timeout.r#type, message: timeout.message, deadline: Timestamp(timeout.deadline_ms) })
+        }),
     }
 }
 

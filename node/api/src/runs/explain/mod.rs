@@ -183,12 +183,18 @@ fn why(context: &ReasonContext<'_>, step: &PlannedStep, id: &StepId, state: &Ste
         StepStatus::Leased => {
             let worker = state.worker.as_ref().map(|worker| worker.name.as_str()).unwrap_or_default();
             let since = state.lease.as_ref().map(|lease| lease.leased_at);
-            let stopping = if state.cancel_deadline.is_some() { ", which was asked to stop" } else { "" };
+            let stopping = match state.timed_out() {
+                Some(timeout) => format!(", which was asked to stop ({})", timeout.message),
+                None if state.cancel_deadline.is_some() => ", which was asked to stop".to_owned(),
+                None => String::new(),
+            };
+            let is_awaited = !stopping.is_empty() && step.kind.task().is_some_and(|task| task.is_awaited(plan, run.info.parent.is_some()));
+            let awaited = if is_awaited { "; nothing is undone until it has stopped, or its lease is over" } else { "" };
             let missing = dispatcher.absence(run.info.uid, id).map(|missing| absent(&missing)).unwrap_or_default();
             let is_gate = step.kind.task().is_some_and(|task| task.builtin == Some(BuiltIn::Gate));
             let last_lines = is_gate.then(|| dispatcher.last_lines(run.info.uid, id, state.attempt)).flatten();
             let seen = last_lines.as_ref().and_then(measured::of_gate).map(|seen| format!("; {seen}")).unwrap_or_default();
-            (format!("attempt {} on worker {worker}{stopping}{missing}{seen}", state.attempt), since)
+            (format!("attempt {} on worker {worker}{stopping}{missing}{awaited}{seen}", state.attempt), since)
         }
         StepStatus::BackingOff => {
             let why = state.failure.as_ref().map(|failure| format!("{}: {}", failure.kind, failure.message)).unwrap_or_default();

@@ -94,6 +94,7 @@ impl Compiler<'_> {
             attempt_timeout: around.attempt_timeout.unwrap_or(attempt),
             schedule_timeout: around.schedule_timeout.unwrap_or(SCHEDULE),
             heartbeat_timeout: None,
+            cancel_grace: None,
             selectors: std::collections::BTreeMap::new(),
             pools: Vec::<PlannedPool>::new(),
             slots: 1,

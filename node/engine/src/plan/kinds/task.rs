@@ -11,6 +11,8 @@ use crate::{Millis, TaskDefinition};
 const QUEUE: &str = "default";
 /// Maximum number of pools of a task.
 const POOLS_MAX: usize = 16;
+/// Longest `cancel_grace`. The setting has the same limit.
+const CANCEL_GRACE_MAX: Millis = Millis(60 * 60 * 1_000);
 /// Default number of preemptions per pool. The same as for a step without pools.
 const POOL_PREEMPTIONS: u32 = 10;
 /// Maximum length of a selector. Labels of workers have the same limit.
@@ -49,6 +51,7 @@ impl Compiler<'_> {
             attempt_timeout: around.attempt_timeout.unwrap_or(TASK_ATTEMPT),
             schedule_timeout,
             heartbeat_timeout: around.heartbeat_timeout,
+            cancel_grace: task.cancel_grace,
             selectors: task.selectors.clone(),
             pools,
             slots: task.slots.unwrap_or(1),
@@ -63,6 +66,9 @@ impl Compiler<'_> {
     }
 
     fn check_task(&mut self, path: &str, task: &TaskDefinition) {
+        if task.cancel_grace.is_some_and(|grace| grace.0 > CANCEL_GRACE_MAX.0) {
+            self.error(format!("{path}.cancel_grace"), "invalid-duration", format!("`cancel_grace` is at most {CANCEL_GRACE_MAX}"), "");
+        }
         if task.task_type.is_empty() {
             self.error(format!("{path}.type"), "missing-task-type", "a task needs the type of function that executes it", "");
         } else if task.task_type == CONTAINER_TASK {

@@ -123,6 +123,11 @@ impl Engine {
             (Report::Stopped { nothing_done }, _) => complete(Outcome::Cancelled { nothing_done }),
         };
         self.act(&command);
+        // In the model, an attempt that has timed out stops at once.
+        let step = StepId::from(instance);
+        if self.world.run.step(&step).is_some_and(|state| state.timed_out().is_some()) {
+            self.act(&Command::Complete { attempt: self.world.attempt(&step), outcome: Outcome::Cancelled { nothing_done: false } });
+        }
         if let Command::Complete { .. } = command {
             self.reported = Some(command);
         }

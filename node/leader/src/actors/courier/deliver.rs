@@ -26,6 +26,7 @@ use super::{
 };
 use crate::{
     actors::{LeaderContext, OutboxEntry, PlanCache, PlanError, RunMessages},
+    dispatch::Dispatcher,
     mailboxes::{Ask, LedShard, Refusal, Reply, Request},
     traces::Traces,
 };
@@ -44,6 +45,8 @@ pub(crate) struct ShardClients {
     pub(crate) traces: Traces,
     /// The compiled plans.
     pub(crate) plans: PlanCache,
+    /// Knows the attempts of terminated runs.
+    pub(crate) dispatcher: Dispatcher,
 }
 
 impl ShardClients {
@@ -55,6 +58,7 @@ impl ShardClients {
             system: context.system.clone(),
             traces: context.traces.clone(),
             plans: context.plans.clone(),
+            dispatcher: context.dispatcher.clone(),
             clock: context.clock.clone(),
         }
     }
@@ -139,6 +143,10 @@ impl DeliveryContext {
 
     async fn notify_parent(&self, entry: &OutboxEntry, info: &RunInfo, head: &RunHead) -> Result<DeliveryStatus, DeliveryError> {
         let Some(parent) = &head.parent else { return Ok(DeliveryStatus::Done) };
+        if self.clients.dispatcher.still_executed(&self.store, info.uid, head)?.is_some() {
+            // The parent would begin to undo its work. No event announces the end of this wait, so the delivery is repeated.
+            return Ok(DeliveryStatus::Failed);
+        }
         let parent = v1::RunParent {
             namespace: parent.namespace.clone(),
             run_id: parent.run_id.clone(),

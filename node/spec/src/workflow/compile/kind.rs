@@ -68,6 +68,7 @@ impl Compiler {
             priority: task.priority,
             selectors: task.selectors.clone(),
             slots: task.slots,
+            cancel_grace: self.millis(&format!("{path}.cancel_grace"), task.cancel_grace.as_ref()),
             children: task.children.clone(),
             fail_on_crash: matches!(self.choice(&format!("{path}.on_crash"), task.on_crash), v1::OnCrash::Fail),
         }

@@ -59,9 +59,12 @@ pub(super) fn kind(kind: Kind) -> Result<EventKind, CodecError> {
             until: Timestamp(event.until_ms),
             step_deadline: event.step_deadline_ms.map(Timestamp),
         },
-        Kind::StepCancelRequested(event) => {
-            EventKind::StepCancelRequested { step: step(event.step), deadline: Timestamp(event.deadline_ms), reason: event.reason }
-        }
+        Kind::StepCancelRequested(event) => EventKind::StepCancelRequested {
+            step: step(event.step),
+            deadline: Timestamp(event.deadline_ms),
+            reason: event.reason,
+            timeout: Some(event.timeout_type).filter(|kind| !kind.is_empty()),
+        },
         Kind::StepEnded(event) => EventKind::StepEnded {
             step: step(event.step),
             status: step_status_from_proto(event.status)?,

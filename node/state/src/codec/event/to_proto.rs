@@ -58,9 +58,12 @@ pub(super) fn kind(kind: &EventKind) -> Kind {
         EventKind::StepWaiting { step, until, step_deadline } => {
             Kind::StepWaiting(log::StepWaiting { step: text(step), until_ms: until.0, step_deadline_ms: millis(step_deadline) })
         }
-        EventKind::StepCancelRequested { step, deadline, reason } => {
-            Kind::StepCancelRequested(log::StepCancelRequested { step: text(step), deadline_ms: deadline.0, reason: reason.clone() })
-        }
+        EventKind::StepCancelRequested { step, deadline, reason, timeout } => Kind::StepCancelRequested(log::StepCancelRequested {
+            step: text(step),
+            deadline_ms: deadline.0,
+            reason: reason.clone(),
+            timeout_type: timeout.clone().unwrap_or_default(),
+        }),
         EventKind::StepEnded { step, status, output, failure, skip, handled, undo, keeps_items } => Kind::StepEnded(log::StepEnded {
             step: text(step),
             status: step_status_to_proto(*status).into(),
