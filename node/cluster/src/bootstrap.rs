@@ -21,7 +21,7 @@ use quorus_node_state::{
     formats,
     formats::{Format, OwnSupport},
     system::{
-        ClusterInfo, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, groups_needed, numbered,
+        ClusterInfo, KeyScope, NodeInfo, SystemCommand, SystemStore, TimerShifts, TrustInfo, first_placements, groups_needed, numbered,
         replicas_wanted,
     },
 };
@@ -174,6 +174,7 @@ pub fn first_cluster(cluster_id: &str, nodes: BTreeMap<u64, NodeInfo>, shards: u
         nodes_awaited: 0,
         leader_regions: Vec::new(),
         era: 0,
+        keys: KeyScope::default(),
         restores: 0,
         held: None,
         timer_shifts: TimerShifts::default(),

@@ -49,6 +49,8 @@ pub struct RunInfo {
     pub expected_by: Option<Timestamp>,
     /// True for a dry run, which executes only steps that change nothing. Since format 4.
     pub dry_run: bool,
+    /// What the idempotency keys are derived from. `None` means the uid. Since format 6.
+    pub key_seed: Option<crate::KeySeed>,
     /// How often the cluster had been restored or recovered when the run, or its first ancestor, was started. If that has happened
     /// again since, steps may have been executed without a record. Since format 6.
     pub restores: u32,

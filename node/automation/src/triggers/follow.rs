@@ -161,7 +161,7 @@ fn event(context: &ServiceContext, store: &ShardStore, key: NoticeKey, info: &qu
     let plan = context.plans.get(store, &info.digest).map_err(|error| error.to_string())?;
     plan.input_schema.iter().for_each(|schema| quorus_spec::without_write_only(schema, &mut input));
     let started_at = store.run_head(key.uid).map_err(|error| error.to_string())?.map_or(ended_at, |head| head.started_at);
-    Ok(Event::of_end(json!({
+    let mut event = Event::of_end(json!({
         "workflow": info.workflow,
         "run_id": info.run_id,
         "run_uid": info.uid.to_string(),
@@ -173,5 +173,10 @@ fn event(context: &ServiceContext, store: &ShardStore, key: NoticeKey, info: &qu
         "parent": info.parent.as_ref().map(|parent| &parent.run_id),
         "started_at": started_at.to_string(),
         "ended_at": ended_at.to_string(),
-    })))
+    }));
+    // A run that is repeated after a restore has another uid, but its end is the same event.
+    if let Some(seed) = info.key_seed {
+        event.id = Some(format!("{:032x} {}", u128::from_be_bytes(seed.0), status.name()));
+    }
+    Ok(event)
 }

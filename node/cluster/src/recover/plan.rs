@@ -136,7 +136,7 @@ pub fn plan(found: &[Inspection], lost: &BTreeSet<NodeId>) -> anyhow::Result<Pla
     let ends = groups.iter().copied().zip(groups.iter().copied().skip(1).chain([record.shard_count.saturating_add(1)]));
     let mut plan = Plan {
         cluster_id: record.cluster_id.clone(),
-        recovery: Recovery { lost: lost.clone(), keepers: BTreeMap::new() },
+        recovery: Recovery { lost: lost.clone(), ..Recovery::default() },
         alone: BTreeMap::new(),
         heirs: BTreeMap::new(),
         ends: ends.filter(|(group, end)| end.saturating_sub(*group) > 1).collect(),
@@ -145,6 +145,10 @@ pub fn plan(found: &[Inspection], lost: &BTreeSet<NodeId>) -> anyhow::Result<Pla
     for group in groups {
         plan.add(group, found, record);
     }
+    // Groups that have kept their majority may have worked on after the loss, so their logs count last.
+    let logs = found.iter().flat_map(|folder| &folder.groups);
+    let last_times = logs.filter_map(|(group, replica)| Some((plan.alone.contains_key(group), replica.last_time_ms?)));
+    plan.recovery.lost_since_ms = last_times.max().map(|(_, time)| time);
     let has_majority = plan.alone.is_empty() && plan.recovery.keepers.is_empty() && 2 * found.len() > record.nodes.len();
     ensure!(
         !has_majority,

@@ -45,7 +45,8 @@ pub fn follow(recovery: Recovery, port: SystemPort, system: &SystemStore, stop: 
             let command = if cluster.format < Format::V3 {
                 SystemCommand::ActivateFormat(Format::V3)
             } else {
-                SystemCommand::ChangeMembers(MembersChange::Recover(recovery.clone()))
+                let lost_since_ms = recovery.lost_since_ms.filter(|_| cluster.format >= Format::V6);
+SystemCommand::ChangeMembers(MembersChange::Recover(Recovery { lost_since_ms, ..recovery.clone() }))
             };
             if let Err(status) = port.propose(&command).await {
                 tracing::info!(%status, "the loss of the nodes can't be recorded yet; trying again");

@@ -189,6 +189,7 @@ fn renewed(old: &ClusterInfo, groups: impl Iterator<Item = GroupId>, identity: &
         last_node: old.last_node.max(old.nodes.keys().last().copied().unwrap_or(0)).max(node),
         last_replica,
         era: old.era + 1,
+        keys: old.keys_after_loss(held.since),
         restores: old.next_restores(),
         held: Some(held),
         ..old.clone()

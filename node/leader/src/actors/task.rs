@@ -8,7 +8,6 @@ use quorus_engine::{Millis, Plan, RunInfo, RunUid, StepId, StepState, Timestamp}
 use quorus_node_request::{routing::RunKey, wire::to_proto};
 use quorus_node_state::{limits::LimitRefs, system::SecretBook};
 use quorus_proto::v1;
-use sha2::{Digest, Sha256};
 
 use super::secrets;
 use crate::{
@@ -33,7 +32,7 @@ pub(crate) fn task(
     Some(v1::Task {
         lease: lease.encode_to_vec().into(),
         token: name.attempt.token.0,
-        idempotency_key: idempotency_key(info, &name.attempt.step, state.generation),
+        idempotency_key: data_encoding::HEXLOWER.encode(&info.idempotency_key(&name.attempt.step, state.generation)),
         namespace: lease.namespace,
         run_id: lease.run_id,
         run_uid: info.uid.to_string(),
@@ -170,14 +169,4 @@ pub(crate) fn heartbeat_timeout(plan: &Plan, step: &StepId) -> Option<Millis> {
 /// Returns how many of a worker's slots the task of a step takes.
 pub(crate) fn slots(plan: &Plan, step: &StepId) -> u32 {
     plan.planned(step).and_then(|step| step.kind.task()).map_or(1, |task| task.slots)
-}
-
-/// Returns the idempotency key of a step. All attempts of one generation of the step share it;
-/// every other step and generation has another one.
-fn idempotency_key(info: &RunInfo, step: &StepId, generation: u32) -> String {
-    let mut hash = Sha256::new();
-    hash.update(info.uid.to_bytes());
-    hash.update(generation.to_be_bytes());
-    hash.update(step.as_str());
-    data_encoding::HEXLOWER.encode(&hash.finalize()[..16])
 }

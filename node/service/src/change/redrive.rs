@@ -162,6 +162,7 @@ impl ItemRun {
             input,
             principal,
             request_id: uid.to_string(),
+            key_seed: of.key_seed.map(|_| quorus_engine::KeySeed(of.idempotency_key(item, generation))),
             deadline: None,
             expected_by: None,
             retention: plan.retention,

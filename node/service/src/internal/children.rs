@@ -6,8 +6,8 @@
 
 use futures::FutureExt;
 use quorus_engine::{
-    Ancestry, Command, EventKind, Failure, Parent, PlannedStep, Principal, Rejection, RootRun, RunHead, RunInfo, RunStatus, RunUid, StepId,
-    failure_type,
+    Ancestry, Command, EventKind, Failure, KeySeed, Parent, PlannedStep, Principal, Rejection, RootRun, RunHead, RunInfo, RunStatus,
+    RunUid, StepId, failure_type,
 };
 use quorus_node_leader::mailboxes::{Ask, LedShard, OnConflict, OnReuse, Refusal, StartAsk};
 use quorus_node_request::{
@@ -404,6 +404,7 @@ async fn start_of(context: &ServiceContext, child: &peer::ChildRun, uid: RunUid)
         root_principal: child.root_principal.clone().map(|root| principal(context, Some(root))),
         ancestry,
         dry_run: child.dry_run,
+        key_seed: KeySeed::from_bytes(&child.key_seed).filter(|_| format >= Format::V6),
         restores: child.restores,
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, None, allowed),

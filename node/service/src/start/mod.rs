@@ -13,6 +13,7 @@ pub mod quotas;
 pub(crate) mod with_signal;
 pub(crate) mod workflows;
 
+mod key_seed;
 mod request;
 
 use quorus_engine::PolicyPoint;
@@ -174,6 +175,7 @@ pub(super) async fn start_here(context: &ServiceContext, led: &LedShard, start: 
         root_principal: None,
         ancestry: None,
         dry_run: start.dry_run,
+        key_seed: context.system.cluster().and_then(|cluster| key_seed::of_start(&cluster, start, now)),
         restores: context.system.restores(),
         pinned: pinned(context, &plan)?,
         expected_by: context.expected_by(&plan, now, start.expected_by, allowed),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorus_engine::{Ancestry, Millis, RootRun, RunInfo, Timestamp};
+use quorus_engine::{Ancestry, KeySeed, Millis, RootRun, RunInfo, Timestamp};
 use quorus_proto::log;
 
 use super::{
@@ -53,6 +53,7 @@ pub fn info_from_proto(proto: log::RunInfo) -> Result<RunInfo, CodecError> {
         pinned: proto.pinned,
         expected_by: proto.expected_by_ms.map(Timestamp),
         dry_run: proto.dry_run,
+        key_seed: (!proto.key_seed.is_empty()).then(|| key_seed_from_proto(&proto.key_seed)).transpose()?,
         restores: proto.restores,
     })
 }
@@ -80,8 +81,13 @@ fn without_input(info: &RunInfo) -> log::RunInfo {
         pinned: info.pinned.clone(),
         expected_by_ms: info.expected_by.map(|time| time.0),
         dry_run: info.dry_run,
+        key_seed: info.key_seed.map(|seed| Bytes::copy_from_slice(&seed.0)).unwrap_or_default(),
         restores: info.restores,
     }
+}
+
+fn key_seed_from_proto(bytes: &[u8]) -> Result<KeySeed, CodecError> {
+    KeySeed::from_bytes(bytes).ok_or(CodecError::Length { what: "seed of idempotency keys", expected: 16, actual: bytes.len() })
 }
 
 fn ancestry_to_proto(ancestry: &Ancestry) -> log::Ancestry {

@@ -75,6 +75,7 @@ pub use backup::{
 pub use cluster::{
     ClusterInfo, NodeInfo, NodeState, PlacementInfo, ReplicaInfo, first_placements,
     groups::{groups_needed, numbered},
+    key_scope::KeyScope,
     members::MembersChange,
     recovery::Recovery,
     replicas_wanted,

@@ -207,6 +207,7 @@ impl DeliveryContext {
             root_principal: principal(info.starter()),
             depth: info.depth().saturating_add(1),
             dry_run: info.dry_run,
+            key_seed: info.child_key_seed(step, state, &child.workflow).0.to_vec().into(),
             restores: info.restores,
             first_run_id: info.first_ancestor().0.to_owned(),
             first_uid: uid_bytes(info.first_ancestor().1),

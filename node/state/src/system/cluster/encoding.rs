@@ -76,6 +76,8 @@ pub(in crate::system) fn cluster_to_proto(cluster: &ClusterInfo) -> log::Cluster
         nodes_awaited: cluster.nodes_awaited,
         leader_regions: cluster.leader_regions.clone(),
         era: cluster.era,
+        key_cluster_id: cluster.keys.cluster_id.clone(),
+        lost_key_period: cluster.keys.lost_period,
         restores: cluster.restores,
         held: cluster.held.as_ref().map(switch_to_proto),
         timer_shifts: cluster
@@ -141,6 +143,7 @@ pub(in crate::system) fn cluster_from_proto(mut proto: log::Cluster) -> ClusterI
         nodes_awaited: proto.nodes_awaited,
         leader_regions: proto.leader_regions,
         era: proto.era,
+        keys: super::key_scope::KeyScope { cluster_id: proto.key_cluster_id, lost_period: proto.lost_key_period },
         restores: proto.restores,
         held: proto.held.map(switch_from_proto),
         timer_shifts: TimerShifts(proto.timer_shifts.into_iter().map(shift_from_proto).collect()),

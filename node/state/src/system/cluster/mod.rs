@@ -2,6 +2,7 @@
 
 pub(super) mod encoding;
 pub(super) mod groups;
+pub(super) mod key_scope;
 pub(super) mod members;
 pub(super) mod recovery;
 pub(super) mod spread;
@@ -63,6 +64,8 @@ pub struct ClusterInfo {
     pub leader_regions: Vec<String>,
     /// How many times the cluster was restored from a backup. It is a part of fencing tokens.
     pub era: u32,
+    /// What lets lost starts have their idempotency keys again.
+    pub keys: key_scope::KeyScope,
     /// How often steps may have been executed without a record here: the cluster was restored or recovered, or another one was
     /// restored from its backup. Counted from format 6 on.
     pub restores: u32,
