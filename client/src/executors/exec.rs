@@ -23,7 +23,7 @@
 //! the details of a failure, then have `files`. If the worker has a storage and the step's log was cut, the output has `log`.
 //!
 //! When the attempt is told to stop, the whole process group gets SIGTERM, and SIGKILL after the
-//! grace period. When the command has ended, processes that it left in its group are killed.
+//! grace period. When the command ends by itself, processes that it left in its group are killed.
 //!
 //! The environment has the run, step, attempt, token and idempotency key (`QUORUS_...`). It also
 //! names two files to which a command may append:
@@ -169,11 +169,12 @@ pub async fn exec_with_files(context: TaskContext, settings: Exec, storage: Opti
         let pipes = async { tokio::join!(read_out, read_err, write_stdin(stdin, input.stdin.as_ref())) };
         // This future never ends. It only runs beside the process.
         let follow = async { tokio::join!(usage.follow(&context), checkpoints.follow(&context)) };
-        tokio::pin!(pipes, follow);
+        let ended = end(&mut process, &context);
+        tokio::pin!(pipes, follow, ended);
         let mut piping = true;
         let status = loop {
             tokio::select! {
-                status = end(&mut process, &context) => break status,
+                status = &mut ended => break status,
                 _ = &mut pipes, if piping => piping = false,
                 _ = &mut follow => {}
             }
@@ -380,8 +381,8 @@ async fn write_stdin(stdin: Option<ChildStdin>, value: Option<&Value>) {
     }
 }
 
-/// Waits until the process has ended. Stops it if the attempt is told to stop. If this future is
-/// dropped, it can be called again.
+/// Waits until the process has ended. If the attempt is told to stop, this waits for the whole group, because a shell ends
+/// before its programs. They get SIGTERM only once: many skip their clean-up after a second one.
 async fn end(process: &mut Process, context: &TaskContext) -> io::Result<ExitStatus> {
     tokio::select! {
         biased;
@@ -391,11 +392,12 @@ async fn end(process: &mut Process, context: &TaskContext) -> io::Result<ExitSta
     process.terminate();
     tokio::select! {
         biased;
-        status = process.wait() => return status,
+        status = process.wait_for_group() => return status,
         () = context.grace_over() => {}
     }
+    context.log("the command has not stopped within its grace period, and is killed");
     process.kill();
-    process.wait().await
+    process.wait_for_group().await
 }
 
 pub(super) fn verdict(context: &TaskContext, status: ExitStatus, err: &Capture, output: Output) -> Result<Output, TaskError> {

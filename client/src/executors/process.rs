@@ -8,9 +8,12 @@
 //! The kernel regards the *thread* that started a process as its parent. So processes are started
 //! on the threads of the tokio runtime, which live as long as the runtime.
 
-use std::{io, process::ExitStatus};
+use std::{io, process::ExitStatus, time::Duration};
 
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+
+/// Time between two checks whether a group has ended. Only the parent of a process can wait for it.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// A running process, and its process group.
 #[derive(Debug)]
@@ -39,6 +42,16 @@ impl Process {
         self.child.wait().await
     }
 
+    /// Waits until all processes of the group have ended. Returns the status of the process itself.
+    pub(super) async fn wait_for_group(&mut self) -> io::Result<ExitStatus> {
+        let status = self.wait().await?;
+        let group = self.group;
+        while signal(group, 0) && !tokio::task::spawn_blocking(move || has_only_zombies(group)).await? {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(status)
+    }
+
     /// Sends SIGTERM to the whole group.
     pub(super) fn terminate(&self) {
         signal(self.group, libc::SIGTERM);
@@ -56,13 +69,29 @@ impl Drop for Process {
     }
 }
 
+/// True if all processes of the group have ended, but were not reaped. In a container without an init process they never are.
+/// False where there is no `/proc`.
+fn has_only_zombies(group: libc::pid_t) -> bool {
+    let is_zombie = |entry: std::fs::DirEntry| {
+        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        // After the name come the state, the parent and the group. The 18th field is the number of threads.
+        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        (fields.get(2)?.parse() == Ok(group)).then(|| fields[0] == "Z" && fields.get(17) == Some(&"1"))
+    };
+    // A process may start another one and end while the list is read. So it is read twice.
+    (0..2).all(|_| {
+        let mut members = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(is_zombie).peekable();
+        members.peek().is_some() && members.all(|is_zombie| is_zombie)
+    })
+}
+
+/// Returns false if no process of the group got the signal.
 #[expect(unsafe_code, reason = "std can't signal a group; kill(2) takes no pointers and fails harmlessly if the group is gone")]
-fn signal(group: libc::pid_t, signal: libc::c_int) {
+fn signal(group: libc::pid_t, signal: libc::c_int) -> bool {
     // SAFETY: no memory is passed. The group id is that of a child process, so it is above 1.
     // Therefore the signal reaches neither all processes nor this process's own group.
-    unsafe {
-        libc::kill(-group, signal);
-    }
+    unsafe { libc::kill(-group, signal) == 0 }
 }
 
 #[cfg(target_os = "linux")]

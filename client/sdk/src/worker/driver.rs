@@ -39,7 +39,7 @@ use crate::{ApiError, Error, error::NOT_TRUSTED};
 /// Filters of logs name this target.
 const LOG: &str = "quorus_client::worker::driver";
 
-/// Time that attempts have to stop when the worker stops.
+/// Time that attempts have to stop when the worker stops, unless their tasks ask for more.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// Further time for nodes to acknowledge the last outcomes.
 const FLUSH_GRACE: Duration = Duration::from_secs(3);
@@ -65,6 +65,8 @@ pub(super) struct Identity {
 }
 
 struct Running {
+    /// Time that the attempt has to stop when the worker stops.
+    stop_grace: Duration,
     signal: Signal,
     checkpoints: watch::Sender<Checkpoints>,
 }
@@ -454,7 +456,8 @@ impl Driver {
             encryption: self.shared.encryption.clone(),
             task: Arc::new(task),
         };
-        self.running.insert(context.task.lease.clone(), Running { signal, checkpoints });
+        let stop_grace = Duration::from_millis(context.task.cancel_grace_ms).max(STOP_GRACE);
+        self.running.insert(context.task.lease.clone(), Running { stop_grace, signal, checkpoints });
         self.live += 1;
         self.tracker.spawn(attempt::execute(self.shared.clone(), context));
     }
@@ -478,9 +481,10 @@ impl Driver {
 
     fn next_phase(&mut self) {
         if matches!(self.phase, Phase::Draining(_)) {
-            self.phase = Phase::Stopping(Instant::now() + STOP_GRACE + FLUSH_GRACE);
+            let longest = self.running.values().map(|running| running.stop_grace).max().unwrap_or(STOP_GRACE);
+            self.phase = Phase::Stopping(Instant::now() + longest + FLUSH_GRACE);
             for running in self.running.values() {
-                running.signal.cancel(Cancellation { reason: CancelReason::Shutdown, grace: STOP_GRACE });
+                running.signal.cancel(Cancellation { reason: CancelReason::Shutdown, grace: running.stop_grace });
             }
         }
     }
