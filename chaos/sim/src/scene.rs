@@ -133,7 +133,9 @@ impl Scene {
         if scene.features.has(Feature::Backup) {
             scene.keep_logs = scene.keep_logs.max(backup::KEEP_LOGS_MIN);
         }
-        if [Feature::Secure, Feature::Splits, Feature::Triggers, Feature::Functions].into_iter().any(|feature| scene.features.has(feature))
+        if [Feature::Secure, Feature::Splits, Feature::Triggers, Feature::Functions, Feature::Once]
+            .into_iter()
+            .any(|feature| scene.features.has(feature))
         {
             // The first format has no certificates, splits, templates or journals.
             scene.formats_hidden_for = None;

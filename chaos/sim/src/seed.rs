@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::features::sets;
 use super::{
     features::{
-        Feature, Features, admin, formats::HiddenFormats, functions, restore::Restores, secure, settled, sickness, splits, triggers,
+        Feature, Features, admin, formats::HiddenFormats, functions, once, restore::Restores, secure, settled, sickness, splits, triggers,
     },
     harvest::{self, ReplicaState},
     load::{crowd, random::Random, work},
@@ -188,6 +188,9 @@ fn simulate(wanted: &SeedOptions) -> anyhow::Result<Outcome> {
     }
     if scene.features.has(Feature::Secure) {
         outcome.seen.extend(admin::seen(&world)?);
+    }
+    if once::is_active(&scene) {
+        outcome.violations.extend(once::judge(&evidence, &mut outcome.seen));
     }
     if scene.features.has(Feature::Policies) {
         let (result, denials) = invariants::i20_denied_steps::judge(&evidence);

@@ -308,7 +308,7 @@ test("a workflow built in code equals its YAML form", async () => {
     "pack",
     paid.output["line-items"],
     (each, item) => {
-      const box = each.step("box", "box", { item, by: approved.output });
+      const box = each.step("box", "box", { item, by: approved.output }, { onCrash: "fail" });
       return each.step("label", { http: { url: text`https://labels.example.org/${box.output[0]}` } }).output.body;
     },
     { maxParallel: 2, timeout: "1h" },
@@ -345,7 +345,7 @@ spec:
         max_parallel: 2
         collect: "\${steps.label.output.body}"
         steps:
-          - {id: box, task: {type: box}, with: {item: "\${item}", by: "\${steps.ask.output}"}}
+          - {id: box, task: {type: box, on_crash: fail}, with: {item: "\${item}", by: "\${steps.ask.output}"}}
           - {id: label, needs: [box], http: {url: "https://labels.example.org/\${steps.box.output[0]}"}}
     - {id: poll, needs: [pack], repeat: {until: steps.look.output.done, max_iterations: 3, steps: [{id: look, task: {type: look}}]}}
     - {id: rest, needs: [{step: pay, accept: [skipped]}], group: {steps: [{id: pause, wait: {for: 1m}}]}}

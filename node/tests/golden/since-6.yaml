@@ -9,6 +9,5 @@ spec:
     - id: pay
       task: {type: exec, on_crash: fail}
       with: {command: 'test -n "$LATER" || exec sleep 600'}
-      attempt_timeout: 2400h
       continue_on_error: true
   output: "${steps.pay.error.type}"

@@ -133,7 +133,12 @@ impl<'e> Undoing<'_, 'e> {
             // effect.
             (Some(planned), StepStatus::Failed | StepStatus::Cancelled) if is_container || planned.kind == "workflow" => Some(false),
             // A step that fails because every worker gave it back owes its compensation, too.
-            (Some(_), StepStatus::Failed) if event.failure.as_ref().is_some_and(|failure| failure.r#type == "QuorusPreemptionLimit") => {
+            (Some(_), StepStatus::Failed)
+                if event
+                    .failure
+                    .as_ref()
+                    .is_some_and(|failure| ["QuorusPreemptionLimit", "QuorusInterrupted"].contains(&failure.r#type.as_str())) =>
+            {
                 Some(true)
             }
             (Some(_), StepStatus::Failed | StepStatus::Cancelled) => self.doubts.get(step).copied(),

@@ -36,13 +36,14 @@ pub(crate) const INVARIANT: Invariant = Invariant { id: "I8", title: "steps in o
 
 /// Failure types that the cluster creates after a timeout or a lost worker. Through them, faults
 /// can change the outcome of a run.
-const OF_TIME: [&str; 6] = [
+const OF_TIME: [&str; 7] = [
     "QuorusAttemptTimeout",
     "QuorusHeartbeatTimeout",
     "QuorusScheduleTimeout",
     "QuorusStepTimeout",
     "QuorusRunTimeout",
     "QuorusPreemptionLimit",
+    "QuorusInterrupted",
 ];
 
 fn check(joined: &Joined<'_>, findings: &mut Findings) {

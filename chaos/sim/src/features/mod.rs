@@ -12,6 +12,7 @@
 //! - `sets`: the feature in which leaders die while sets of definitions are applied, and the check that none is applied by half.
 //! - `triggers`: the feature in which leaders die while triggers poll and follow runs, and the check that each event has one run.
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
+//! - `once`: the feature in which tasks of the load have `on_crash: fail`, and the check that none begins twice.
 //! - `early-purges`, without a module: logs are purged after each flush of the state, as under a heavy load.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //!
@@ -25,6 +26,7 @@ pub(crate) mod changes;
 pub(crate) mod formats;
 pub(crate) mod functions;
 pub(crate) mod members;
+pub(crate) mod once;
 pub(crate) mod operator;
 pub(crate) mod regions;
 pub(crate) mod restore;
@@ -65,11 +67,13 @@ pub(super) enum Feature {
     Functions,
     /// Entries that all replicas have are purged after each flush of the state.
     EarlyPurges,
+    /// Tasks of the load have `on_crash: fail`.
+    Once,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 11] = [
+const ALL: [(Feature, &str, u64, u64); 12] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -92,6 +96,8 @@ const ALL: [(Feature, &str, u64, u64); 11] = [
     (Feature::Functions, "functions", 29, 4),
     // Seeds 35, 66, 97 and so on.
     (Feature::EarlyPurges, "early-purges", 31, 4),
+    // Seeds 32, 69, 106 and so on.
+    (Feature::Once, "once", 37, 32),
 ];
 
 /// The seeds up to this one have no features. Most planted bugs and tests use them.

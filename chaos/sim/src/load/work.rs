@@ -25,7 +25,7 @@ use tonic::Code;
 
 use super::site;
 use crate::{
-    features::{admin, secure},
+    features::{admin, once, secure},
     scene::{self, Scene},
     story::{self, Story},
 };
@@ -206,7 +206,7 @@ async fn work(context: TaskContext, worker: String, story: Story) -> Result<Valu
 /// occur. Never returns, since the host has to stay up.
 pub(crate) async fn run_client(number: u64, scene: Arc<Scene>, story: Story) -> turmoil::Result {
     let mut person = Person::new(number, scene.clone(), story.clone())?;
-    person.define().await;
+    person.define(&scene).await;
     let until = tokio::time::Instant::now() + scene.turmoil;
     let pace = person.dice.between(600, 3000);
     while tokio::time::Instant::now() < until {
@@ -265,10 +265,10 @@ impl Person {
 
     /// Applies all workflows, and tries until that succeeds. Every client does so, since applying a
     /// workflow twice changes nothing.
-    async fn define(&self) {
+    async fn define(&self, scene: &Scene) {
         for (name, steps) in WORKFLOWS {
             loop {
-                match self.client.apply_workflow(application(name, steps)).await {
+                match self.client.apply_workflow(application(name, &once::steps(scene, steps))).await {
                     Ok(_) => break,
                     Err(error) => self.story.note(format_args!("{} can't apply {name} yet: {}", self.name(), error.reason())),
                 }

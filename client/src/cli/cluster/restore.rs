@@ -17,9 +17,9 @@ use crate::cli::{
 
 /// What no list can show, because the restored state does not have it.
 const BEYOND_LISTS: &str =
-    "Steps with `on_crash: fail` are not repeated if the backup has format 6: each waits for a person, see `quorus runs why`.\n\
-    After the release, every run that had not ended executes its remaining steps, even if the old cluster has done them.
+    "After the release, every run that had not ended executes its remaining steps, even if the old cluster has done them.
 `quorus runs list --status open -n NAMESPACE` lists all such runs.
+Steps with `on_crash: fail` are not repeated if the backup has format 6: each waits for a person, see `quorus runs why`.
 Runs that began after the restored time are lost. If a client or a sender of events repeats such a start, the run executes again.
 ";
 

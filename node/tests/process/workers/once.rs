@@ -40,23 +40,23 @@ async fn no_step_has_two_effects_while_workers_and_nodes_are_killed_and_frozen()
         let begun = || effects().iter().filter(|id| batch.contains(id)).count();
         eventually("both workers are in the middle of steps", || async { (begun() > 3).then_some(()) }).await;
         let (of_worker, of_node) = [
-            (Some(Signal::KILL), None),
-            (None, Some(Signal::KILL)),
-            (Some(Signal::STOP), None),
-            (None, Some(Signal::STOP)),
-            (Some(Signal::KILL), Some(Signal::STOP)),
-            (None, Some(Signal::KILL)),
-            (Some(Signal::STOP), Some(Signal::KILL)),
+            (Some(Signal::Kill), None),
+            (None, Some(Signal::Kill)),
+            (Some(Signal::Pause), None),
+            (None, Some(Signal::Pause)),
+            (Some(Signal::Kill), Some(Signal::Pause)),
+            (None, Some(Signal::Kill)),
+            (Some(Signal::Pause), Some(Signal::Kill)),
             (None, None),
         ][round];
         let leader = cluster.leader_of(1).await;
-        if of_worker == Some(Signal::KILL) {
+        if of_worker == Some(Signal::Kill) {
             workers.kill(1).await.unwrap();
             workers.start_worker(1).unwrap();
         } else if let Some(signal) = of_worker {
             workers.signal(1, signal).unwrap();
         }
-        if of_node == Some(Signal::KILL) {
+        if of_node == Some(Signal::Kill) {
             cluster.kill(leader);
         } else if let Some(signal) = of_node {
             cluster.signal(leader, signal);
@@ -67,11 +67,11 @@ async fn no_step_has_two_effects_while_workers_and_nodes_are_killed_and_frozen()
             failed += usize::from(end(&other, id).await.status() == RunStatus::Failed);
         }
         assert!(of_worker.is_none() || failed > 0, "round {round}: the results of the lost worker are unknown");
-        workers.signal(1, Signal::CONT).unwrap();
-        if of_node == Some(Signal::KILL) {
+        workers.signal(1, Signal::Continue).unwrap();
+        if of_node == Some(Signal::Kill) {
             cluster.restart(leader);
         }
-        cluster.signal(leader, Signal::CONT);
+        cluster.signal(leader, Signal::Continue);
         cluster.ready().await;
     }
     workers.stop().await;
