@@ -55,8 +55,16 @@ pub(crate) fn run(config: Config) -> ! {
     }
 }
 
+/// Schemas are compiled and applied by recursion. The deepest accepted one must fit, also in a debug build.
+const STACK_BYTES: usize = 8 * 1024 * 1024;
+
 fn live(config: Config) -> anyhow::Result<()> {
-    let runtime = runtime::Builder::new_multi_thread().enable_all().thread_name("quorusd").build().context("starting the runtime")?;
+    let runtime = runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_name("quorusd")
+        .thread_stack_size(STACK_BYTES)
+        .build()
+        .context("starting the runtime")?;
     let for_raft = runtime::Builder::new_multi_thread().enable_all().thread_name("quorusd-raft").build().context("starting the runtime")?;
     let ended = runtime.block_on(async {
         let shutdown = CancellationToken::new();

@@ -163,8 +163,11 @@ pub(super) async fn read_target(request: Request<Body>, place: Place) -> Result<
         return Ok((request, Target::default()));
     }
     let (head, body) = request.into_parts();
-    let too_long = |_| Status::out_of_range(format!("the request is longer than {MESSAGE_BYTES_MAX} bytes, or broke off"));
-    let bytes = axum::body::to_bytes(axum::body::Body::new(body), MESSAGE_BYTES_MAX + FRAME_HEAD).await.map_err(too_long)?;
+    let unread = |error: axum::Error| match Status::from_error(error.into()) {
+        refusal if refusal.code() == Code::InvalidArgument => refusal,
+        _ => Status::out_of_range(format!("the request is longer than {MESSAGE_BYTES_MAX} bytes, or broke off")),
+    };
+    let bytes = axum::body::to_bytes(axum::body::Body::new(body), MESSAGE_BYTES_MAX + FRAME_HEAD).await.map_err(unread)?;
     let malformed = || errors::invalid(vec![("request".into(), "is not one message".into())]);
     let target = target::of(place, message(&bytes).ok_or_else(malformed)?).map_err(|_| malformed())?;
     Ok((Request::from_parts(head, Body::new(axum::body::Body::from(bytes))), target))

@@ -7,11 +7,13 @@
 //! - [`folder`], [`disk_space`]: the data folder, and the room on its disk.
 //! - [`observe`]: logs, metrics and probes.
 //! - [`crash_point`]: lets tests end a node between two steps.
+//! - [`aside`]: keeps long computations from holding up other tasks.
 //! - [`backlog`]: reads the channels that all runs share.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::disallowed_methods))]
 
 pub mod api_key;
+pub mod aside;
 pub mod backlog;
 pub mod causes;
 pub mod child_process;

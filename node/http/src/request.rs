@@ -8,7 +8,8 @@ use axum::{
 };
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use quorus_node_access::browser::{Sender, is_looked_up, sender};
-use quorus_node_base::{config::HttpApiMode, connection::ConnectedPeer, net::charset};
+use quorus_node_base::{aside, config::HttpApiMode, connection::ConnectedPeer, net::charset};
+use quorus_node_request::costly::turns_of;
 use quorus_node_request::wire::{MESSAGE_BYTES_MAX, errors, errors::reason};
 use quorus_proto::{MAX_MESSAGE_METADATA, REASON_METADATA};
 use quorus_spec::{json, text::cut};
@@ -95,7 +96,10 @@ pub(super) async fn convert(method: &MethodDescriptor, head: Parts, body: Body) 
         let text = charset::json_text(&content_type, &bytes).map_err(|why| invalid("request", &why))?;
         json::read(&input, if text.is_empty() { "{}" } else { &text }).map_err(|mistake| invalid(&mistake.field, &mistake.description))
     };
-    let message = if is_small { read() } else { tokio::task::spawn_blocking(read).await.map_err(|error| errors::internal(&error))? };
+    let message = match turns_of(method.name()).or((!is_small).then_some(&aside::READS)) {
+        Some(turns) => turns.run(async { read() }).await,
+        None => read(),
+    };
     Ok(with_metadata(message?, &head)?)
 }
 

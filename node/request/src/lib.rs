@@ -5,6 +5,7 @@
 //! - [`caller`], [`origin`]: who sent the request.
 //! - [`labels`]: the labels of runs that only nodes may set.
 //! - [`admission`]: permits, so that overload causes refusals.
+//! - [`costly`]: the methods that compute for too long for a thread that serves.
 //! - [`routing`]: the shard of a run, and the way to its leader.
 //! - [`audit`]: the log of who asked for what.
 
@@ -13,6 +14,7 @@
 pub mod admission;
 pub mod audit;
 pub mod caller;
+pub mod costly;
 pub mod definitions;
 pub mod labels;
 pub mod origin;

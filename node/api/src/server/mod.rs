@@ -16,6 +16,7 @@ use quorus_node_base::{connection::Listen, observe::MeasureRpcs, trust::Trust};
 use quorus_node_leader::dispatch::{LinkService, Times};
 use quorus_node_request::{
     audit::{AttributeCalls, WriteCalls},
+    costly::BoundCostly,
     wire::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, TASK_BYTES_MAX, errors},
 };
 use quorus_node_service::ServiceContext;
@@ -157,7 +158,7 @@ pub fn in_process(
     draining: &CancellationToken,
 ) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
     let allowed = CheckAccess(api.access.clone()).layer(AttributeCalls.layer(routes::of_api(api, draining).prepare()));
-    BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(WriteCalls(api.audit.clone()).layer(allowed)))
+    BoxCloneSyncService::new(RequireTls(api.trust.clone()).layer(WriteCalls(api.audit.clone()).layer(BoundCostly.layer(allowed))))
 }
 
 impl Server {
@@ -203,6 +204,7 @@ impl Server {
             // The layers between `WriteCalls` and `AttributeCalls` identify the sender, and may refuse the
             // request.
             .layer(WriteCalls(api.audit.clone()))
+            .layer(BoundCostly)
             // `CheckAccess` comes before `ShareMarks`, because only nodes may send backup marks.
             .layer(CheckAccess(api.access.clone()))
             .layer(ShareMarks(api.system.marks().clone()))

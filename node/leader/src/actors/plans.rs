@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorus_engine::{ApprovalsBehind, FoundDefinition, Plan, Run, approvals_behind};
+use quorus_node_base::aside;
 use quorus_node_state::{
     store::{ShardStore, StoreError},
     system::SystemStore,
@@ -70,6 +71,11 @@ impl PlanCache {
         if let Some(plan) = self.cached(digest) {
             return Ok(plan);
         }
+        // Another task may compile it while this one waits for its turn.
+        aside::blocking(|| self.cached(digest).map_or_else(|| self.add(digest, definition), Ok))
+    }
+
+    fn add(&self, digest: &[u8; 32], definition: Bytes) -> Result<Arc<Plan>, PlanError> {
         let unusable = |why: String| PlanError::Unusable { digest: data_encoding::HEXLOWER.encode(digest), why };
         let workflow = Workflow::decode(definition).map_err(|error| unusable(error.to_string()))?;
         let (plan, problems) = quorus_spec::check(&workflow);

@@ -16,6 +16,7 @@ mod request_context;
 pub mod room;
 mod same_name;
 pub(crate) mod size_limit;
+pub(crate) mod step_count;
 pub mod to_proto;
 pub mod value_location;
 

@@ -1,6 +1,7 @@
 //! Checks inputs and signal payloads against the schemas that workflows declare for them.
 
 use quorus_engine::{Payload, Plan};
+use quorus_node_base::aside;
 use quorus_node_request::wire::errors;
 use quorus_node_state::store::ShardStore;
 use serde_json::Value;
@@ -8,16 +9,23 @@ use tonic::Status;
 
 use crate::ServiceContext;
 
+/// Larger values take too long for a thread that serves requests.
+const INLINE_BYTES: usize = 4 * 1024;
+
+fn by_size<T>(data: &[u8], work: impl FnOnce() -> T) -> T {
+    if data.len() <= INLINE_BYTES { work() } else { aside::blocking(work) }
+}
+
 /// Returns the input that a run gets: the given one with the defaults of the workflow's schema. Refuses an input that does
 /// not match the schema. The error has every violation.
 pub fn check_input(plan: &Plan, given: Option<&Payload>) -> Result<Payload, Status> {
     let given = given.cloned().unwrap_or_default();
     let Some(schema) = &plan.input_schema else { return Ok(given) };
-    let input = with_defaults(plan, &given).unwrap_or(given);
+    let input = by_size(&given.data, || with_defaults(plan, &given)).unwrap_or(given);
     if input.data.len() > Payload::BYTES_MAX {
         return Err(errors::invalid(vec![("input".to_owned(), "is larger than 2 MiB with the defaults of `input_schema`".to_owned())]));
     }
-    fits("input", schema, &input.data, &input.encoding).map(|()| input)
+    by_size(&input.data, || fits("input", schema, &input.data, &input.encoding)).map(|()| input)
 }
 
 /// The input with the defaults of the workflow's schema. `None` if there are none to add.
@@ -31,7 +39,7 @@ pub(crate) fn with_defaults(plan: &Plan, given: &Payload) -> Option<Payload> {
 pub(crate) fn check_signal(plan: &Plan, name: &str, payload: Option<&Payload>) -> Result<(), Status> {
     let Some(schema) = plan.signals.get(name) else { return Ok(()) };
     let (data, encoding) = payload.map(|payload| (payload.data.as_ref(), payload.encoding.as_str())).unwrap_or_default();
-    fits("payload", schema, data, encoding)
+    by_size(data, || fits("payload", schema, data, encoding))
 }
 
 /// Refuses a signal to an existing run if the payload does not match the workflow's schema. The

@@ -10,6 +10,8 @@ use quorus_spec::{DEFAULT_NAMESPACE, Diagnostic, Problem, TEXT_BYTES_MAX, applyi
 
 /// The largest number of documents in the editor.
 const DOCUMENTS_MAX: usize = 100;
+/// No further document is checked after this many steps, with those of templates.
+const STEPS_MAX: usize = 50_000;
 /// The name of the text in messages.
 const SOURCE: &str = "this text";
 
@@ -68,9 +70,7 @@ impl Checked {
 pub(super) fn check(text: &str, namespace: &str) -> Checked {
     let mut checked = Checked::default();
     if let Some(message) = too_large(text) {
-        let problem = v1::Problem { message, hint: "apply it in parts, or with `quorus apply`".to_owned(), ..v1::Problem::default() };
-        checked.diagnostics.push(Diagnostic::from_problem(&problem, "", SOURCE));
-        return checked;
+        return refused(message);
     }
     let documents = applying::documents(text);
     // The cluster adds its own templates when the text is applied.
@@ -78,6 +78,9 @@ pub(super) fn check(text: &str, namespace: &str) -> Checked {
     library.add_text(text, SOURCE);
     let mut first = BTreeMap::new();
     for document in &documents {
+        if checked.plans.iter().map(|(_, steps)| steps.len()).sum::<usize>() > STEPS_MAX {
+            return refused(format!("the workflows have more than the {STEPS_MAX} steps that the editor takes"));
+        }
         for mut definition in checked.read(document, &library) {
             let (kind, name) = (definition.kind.name, definition.metadata.name.clone());
             if let Err(problem) = adopt_namespace(&mut definition, namespace) {
@@ -94,6 +97,11 @@ pub(super) fn check(text: &str, namespace: &str) -> Checked {
     let depths = applying::depths(&checked.children);
     checked.definitions.sort_by_cached_key(|one| (one.kind.rank(), depths.get(one.metadata.name.as_str()).copied()));
     checked
+}
+
+fn refused(message: String) -> Checked {
+    let problem = v1::Problem { message, hint: "apply it in parts, or with `quorus apply`".to_owned(), ..v1::Problem::default() };
+    Checked { diagnostics: vec![Diagnostic::from_problem(&problem, "", SOURCE)], ..Checked::default() }
 }
 
 fn too_large(text: &str) -> Option<String> {

@@ -18,6 +18,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::Response,
 };
+use quorus_node_base::aside;
 use quorus_proto::{REASON_CHARS_MAX, v1};
 use quorus_spec::applying;
 use quorus_spec::applying::{Definition, Kind};
@@ -47,7 +48,7 @@ enum Stage {
 pub(crate) async fn page(visitor: Visitor, params: Params) -> Result<Response, Refusal> {
     let params = params.in_one_namespace();
     let text = first_text(&visitor, &params).await?;
-    let checked = check(&text, &params).await?;
+    let checked = check(&text, &params).await;
     Ok(show(&visitor, &params, &Params::default(), &text, &checked, &Stage::Checked))
 }
 
@@ -61,11 +62,8 @@ async fn first_text(visitor: &Visitor, params: &Params) -> Result<String, Refusa
     Ok(found.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "There is no such definition."))?.definition.yaml())
 }
 
-async fn check(text: &str, params: &Params) -> Result<Checked, Refusal> {
-    let (text, namespace) = (text.to_owned(), params.get("namespace").to_owned());
-    // A large text takes too long for a thread that serves requests.
-    let checked = tokio::task::spawn_blocking(move || check::check(&text, &namespace)).await;
-    checked.map_err(|_| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "The text could not be checked."))
+async fn check(text: &str, params: &Params) -> Checked {
+    aside::CHECKS.run(async { check::check(text, params.get("namespace")) }).await
 }
 
 /// Checks, reviews or applies the text of the form. It takes no `visitor::Form`, because visitors who may change
@@ -75,7 +73,7 @@ pub(crate) async fn send(visitor: Result<Visitor, Refusal>, params: Params, head
     let fields = visitor::fields(&headers, body).await?;
     let (visitor, params) = (visitor?, params.in_one_namespace());
     let text = applying::plain(fields.get("text").to_owned());
-    let checked = check(&text, &params).await?;
+    let checked = check(&text, &params).await;
     let stage = match fields.get("change") {
         "review" | "apply" if checked.is_valid() => Box::pin(review_or_apply(&visitor, &fields, checked.definitions.clone())).await,
         _ => Stage::Checked,

@@ -1,5 +1,6 @@
 //! The definition that a run executes, with its plan.
 
+use quorus_node_base::aside;
 use quorus_proto::v1;
 use quorus_spec::{Plan, planned_step, states};
 use tonic::{Code, Status};
@@ -24,9 +25,7 @@ impl Definition {
         let version = visitor.api.workflows().get_workflow(request).await.map_err(explain)?.into_inner().workflow;
         let workflow = version.and_then(|version| version.workflow).unwrap_or_default();
         let of_run = v1::Run { parent: run.parent.clone(), ..v1::Run::default() };
-        let planned = move || Self::of(states::workflow_of_run(&of_run, workflow));
-        // A large plan takes too long for a thread that serves requests.
-        tokio::task::spawn_blocking(planned).await.map_err(|_| Status::internal("the workflow could not be planned"))?
+        aside::READS.run(async { Self::of(states::workflow_of_run(&of_run, workflow)) }).await
     }
 
     /// The steps of the plan if the states of the run depend on them, and if they can be read. Otherwise none.
