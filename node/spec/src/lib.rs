@@ -109,7 +109,7 @@ pub use values::{
 };
 pub use workflow::{
     canonical::canonical,
-    check::check,
+    check::{check, check_new},
     compile::{DEFAULT_NAMESPACE, compile, expanded},
     engine::{Plan, Problem},
     format::{NeededFormat, needed_format},

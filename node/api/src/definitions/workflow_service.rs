@@ -415,7 +415,7 @@ pub(super) fn check(definition: Option<DefinitionSource>, library: &Library) -> 
         },
         Some(DefinitionSource::Message(mut workflow)) => {
             library.complete(&mut workflow);
-            let (plan, problems) = quorus_spec::check(&workflow);
+            let (plan, problems) = quorus_spec::check_new(&workflow);
             let warnings = problems.into_iter().map(resource::wire).collect();
             match plan {
                 Some(plan) => Ok(Checked { workflow: *workflow, plan: plan.into(), warnings }),

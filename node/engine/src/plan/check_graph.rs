@@ -54,6 +54,7 @@ pub(super) fn cycles(flat: &Flat<'_>, needs: &[Vec<usize>], problems: &mut Vec<P
     }
     let mut marks = vec![Mark::New; needs.len()];
     let mut found: Vec<Vec<usize>> = Vec::new();
+    let mut more = 0_usize;
     for start in 0..needs.len() {
         // Each entry is a step on the current path, and how many of its dependencies were followed.
         let mut path: Vec<(usize, usize)> = Vec::new();
@@ -74,6 +75,7 @@ pub(super) fn cycles(flat: &Flat<'_>, needs: &[Vec<usize>], problems: &mut Vec<P
                     marks[need] = Mark::OnPath;
                     path.push((need, 0));
                 }
+                Mark::OnPath if found.len() == CYCLES_MAX => more += 1,
                 Mark::OnPath => {
                     let begin = path.iter().position(|(step, _)| *step == need).unwrap_or_default();
                     found.push(path[begin..].iter().map(|(step, _)| *step).collect());
@@ -81,11 +83,11 @@ pub(super) fn cycles(flat: &Flat<'_>, needs: &[Vec<usize>], problems: &mut Vec<P
             }
         }
     }
-    for cycle in found.iter().take(CYCLES_MAX) {
+    for cycle in &found {
         problems.push(describe(flat, needs, cycle));
     }
-    if found.len() > CYCLES_MAX {
-        problems.push(Problem::error("spec.steps", "cycle", format!("and {} more cycles", found.len() - CYCLES_MAX)));
+    if more > 0 {
+        problems.push(Problem::error("spec.steps", "cycle", format!("and {more} more cycles")));
     }
 }
 

@@ -8,7 +8,7 @@ use super::{Problem, RetryPolicy};
 use crate::{CompensationDefinition, Definition, GuardDefinition, Kind, RetryDefinition, StepDefinition};
 
 /// Maximum number of steps. Each node that executes runs of a plan keeps it in memory.
-const STEPS_MAX: usize = 10_000;
+pub const STEPS_MAX: usize = 10_000;
 /// Maximum depth of nested containers.
 const NESTING_MAX: usize = 16;
 

@@ -94,6 +94,8 @@ impl std::ops::Deref for Hint {
 
 /// Maximum number of names that are compared, which limits the cost of a long list of mistakes.
 const CANDIDATES_MAX: usize = 1_000;
+/// Longer names get no suggestion, because a comparison costs the product of both lengths.
+pub const COMPARED_BYTES_MAX: usize = 256;
 
 /// Suggests the candidate that was probably meant, if one differs only by a few characters.
 pub(crate) fn did_you_mean<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<Hint> {
@@ -101,7 +103,7 @@ pub(crate) fn did_you_mean<'a>(word: &str, candidates: impl IntoIterator<Item = 
     candidates
         .into_iter()
         .take(CANDIDATES_MAX)
-        .filter(|candidate| candidate.len().abs_diff(word.len()) <= allowed)
+        .filter(|candidate| word.len() <= COMPARED_BYTES_MAX && candidate.len().abs_diff(word.len()) <= allowed)
         .map(|candidate| (strsim::osa_distance(word, candidate), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min()

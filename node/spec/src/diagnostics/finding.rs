@@ -18,7 +18,9 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn new(text: &str, name: &str) -> Self {
-        Self { name: name.into(), text: text.into(), lines: Lines::of(text) }
+        // Each diagnostic has a copy of the name. No path of a file is longer.
+        const NAME_CHARS_MAX: usize = 4_096;
+        Self { name: crate::text::cut(name, NAME_CHARS_MAX), text: text.into(), lines: Lines::of(text) }
     }
 }
 

@@ -70,6 +70,16 @@ pub(crate) enum Literal {
 }
 
 impl Node {
+    /// The length of the keys above each value, added up. `above` is that of this one.
+    pub(crate) fn path_bytes(&self, above: usize) -> usize {
+        above
+            + match &self.value {
+                Value::List(items) => items.iter().map(|item| item.path_bytes(above)).sum::<usize>(),
+                Value::Map(entries) => entries.iter().map(|entry| entry.value.path_bytes(above + entry.key.text.len())).sum(),
+                Value::Scalar(_) | Value::Broken => 0,
+            }
+    }
+
     /// Number of nodes in this tree.
     pub(crate) fn size(&self) -> usize {
         match &self.value {

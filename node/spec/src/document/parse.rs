@@ -34,6 +34,8 @@ pub(crate) const DEPTH_MAX: usize = 64;
 const NODES_MAX: usize = 500_000;
 /// Maximum length of the keys and values that aliases repeat, in bytes.
 const REPEATED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Maximum length of the keys, counted for each value below them. The path of each value is kept for messages.
+pub(crate) const PATH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One document of a text.
 #[derive(Debug)]
@@ -63,6 +65,7 @@ pub(crate) fn parse(text: &str) -> Vec<Document> {
         anchors: BTreeMap::new(),
         nodes: 0,
         repeated_bytes: 0,
+        path_bytes: 0,
         findings: Vec::new(),
     };
     loop {
@@ -103,6 +106,7 @@ struct Composer<'a> {
     nodes: usize,
     /// How much text aliases have repeated so far.
     repeated_bytes: usize,
+    path_bytes: usize,
     findings: Vec<Finding>,
 }
 
@@ -124,6 +128,11 @@ impl<'a> Composer<'a> {
                     self.anchors.clear();
                     let (event, span) = self.next()?;
                     let (root, _) = self.node(event, span, 1)?;
+                    self.path_bytes += root.path_bytes(0);
+                    if self.path_bytes > PATH_BYTES_MAX {
+                        let message = format!("the keys have more than {PATH_BYTES_MAX} bytes, counted for each value below them");
+                        return Err(Box::new(Finding::error("too-large", "", span, message).hint("use shorter keys")));
+                    }
                     if !root.is_null() {
                         return Ok(Some(root));
                     }

@@ -176,6 +176,7 @@ pub(crate) fn closest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a 
     let allowed = (given.rsplit('/').next().unwrap_or(given).chars().count() / 3).max(1);
     candidates
         .into_iter()
+        .filter(|candidate| given.len().max(candidate.len()) <= quorus_engine::COMPARED_BYTES_MAX)
         .map(|candidate| (strsim::osa_distance(given, candidate), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min_by_key(|(distance, _)| *distance)

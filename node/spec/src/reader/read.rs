@@ -25,7 +25,7 @@ use crate::{
 const DIAGNOSTICS_MAX: usize = 100;
 /// Maximum number of mistakes for which a position is computed. In a text with one long line,
 /// counting the columns takes time for each.
-const PLACED_MAX: usize = 10 * DIAGNOSTICS_MAX;
+pub(crate) const PLACED_MAX: usize = 10 * DIAGNOSTICS_MAX;
 
 /// The result of reading a document.
 #[derive(Clone, Debug)]

@@ -3,16 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorus_engine::{Problem, TEMPLATE_SEPARATOR, UsedTemplate};
+use quorus_engine::{Problem, STEPS_MAX, TEMPLATE_SEPARATOR, UsedTemplate};
 use quorus_proto::v1::{GroupStep, Step, Template, TemplateSpec, UseStep, WorkflowSpec, step::Kind};
 
 use super::{each_step, fields::Parameters, fixed, inner_steps, origins::Origins, parameters, shipped};
-use crate::{language::schema, workflow::defaults};
+use crate::{
+    language::schema,
+    workflow::{
+        defaults,
+        size::{Size, values_in},
+    },
+};
 
 /// Maximum size of all uses together.
 const EXPANDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Templates may use others up to this depth, as containers may be nested.
 const DEPTH_MAX: usize = 16;
+/// After this many problems, no more hints are searched.
+pub(super) const HINTED_MAX: usize = 100;
 /// The code of a use whose template is missing.
 pub(crate) const UNKNOWN_TEMPLATE: &str = "unknown-template";
 
@@ -27,11 +35,23 @@ pub(crate) struct Use {
 }
 
 /// Expands the templates of a workflow, and copies its defaults into the steps. Problems have the paths of the result.
-pub(crate) fn resolve(spec: &mut WorkflowSpec, problems: &mut Vec<Problem>) -> Origins {
+/// Stops as soon as `size` has an excess, and leaves the workflow incomplete.
+pub(crate) fn resolve(spec: &mut WorkflowSpec, size: &Size, problems: &mut Vec<Problem>) -> Origins {
     let mut templates = std::mem::take(&mut spec.templates);
     templates.values_mut().for_each(shipped::add_later_fields);
-    let mut expander =
-        Expander { templates: &templates, checks: BTreeMap::new(), within: Vec::new(), bytes: 0, origins: Origins::default(), problems };
+    let with_patterns =
+        templates.values().filter_map(|one| one.input_schema.as_ref()).filter(|schema| schema.json.contains("pattern")).count();
+    let mut expander = Expander {
+        templates: &templates,
+        checks: BTreeMap::new(),
+        within: Vec::new(),
+        bytes: 0,
+        step_count: 0,
+        with_patterns,
+        size,
+        origins: Origins::default(),
+        problems,
+    };
     let mut lists = [("spec.steps", &mut spec.steps), ("spec.finally", &mut spec.finally), ("spec.on_attention", &mut spec.on_attention)];
     for (path, steps) in &mut lists {
         expander.steps(path, steps);
@@ -42,7 +62,7 @@ pub(crate) fn resolve(spec: &mut WorkflowSpec, problems: &mut Vec<Problem>) -> O
         let problem = Problem::error(format!("spec.templates.{name}"), "unused-template", format!("no step uses the template `{name}`"));
         problems.push(problem.with_hint("its steps are not checked; use it, or remove it").as_warning());
     }
-    if let Some(defaults) = spec.defaults.take() {
+    if let Some(defaults) = spec.defaults.take().filter(|_| size.excess().is_none()) {
         defaults::apply(("spec.defaults", defaults), &mut lists, &mut origins, problems);
     }
     origins
@@ -51,10 +71,15 @@ pub(crate) fn resolve(spec: &mut WorkflowSpec, problems: &mut Vec<Problem>) -> O
 struct Expander<'t> {
     templates: &'t BTreeMap<String, TemplateSpec>,
     /// The compiled schemas, by template.
-    checks: BTreeMap<&'t str, UsedTemplate>,
+    checks: BTreeMap<&'t str, parameters::Compiled>,
+    /// How many of these schemas share the memory for regular expressions.
+    with_patterns: usize,
     /// The templates that the current step is in.
     within: Vec<&'t str>,
     bytes: usize,
+    /// The steps that were copied from templates.
+    step_count: usize,
+    size: &'t Size,
     origins: Origins,
     problems: &'t mut Vec<Problem>,
 }
@@ -62,6 +87,9 @@ struct Expander<'t> {
 impl<'t> Expander<'t> {
     fn steps(&mut self, path: &str, steps: &mut [Step]) {
         for (index, step) in steps.iter_mut().enumerate() {
+            if self.size.excess().is_some() {
+                return;
+            }
             let path = format!("{path}[{index}]");
             if !step.from_parameters.is_empty() {
                 let message = "only the steps of a template have parameters";
@@ -80,7 +108,7 @@ impl<'t> Expander<'t> {
         let (name, template) = match self.find(path, &wanted.name) {
             Ok(found) => found,
             Err(problem) => {
-                self.problems.extend(problem);
+                self.problems.push(problem);
                 // With a step in place of the template, the planner finds the other mistakes of the workflow.
                 let stand_in = Step { id: local("unknown"), kind: Some(Kind::Set(Template { json: "null".into() })), ..Step::default() };
                 step.with = None;
@@ -92,54 +120,88 @@ impl<'t> Expander<'t> {
         };
         let mut group = GroupStep { steps: template.steps.clone(), output: template.output.clone(), ..GroupStep::default() };
         each_step(&mut group.steps, &mut |inner| {
-            inner.id = local(&inner.id);
-            inner.needs.iter_mut().for_each(|need| need.step = local(&need.step));
+            self.step_count += 1;
+            if self.size.add_values(path, inner.needs.len()) && self.size.add_copied(path, (1 + inner.needs.len()) * step.id.len()) {
+                inner.id = local(&inner.id);
+                inner.needs.iter_mut().for_each(|need| need.step = local(&need.step));
+            }
         });
-        let used = self.checks.entry(name).or_insert_with(|| parameters::compile(name, template, self.problems)).clone();
-        let known = parameters::check((path, name), &mut step.with, used.input_schema.as_ref(), self.problems);
-        let given = step.with.as_ref().and_then(|with| serde_json::from_str(&with.json).ok()).unwrap_or_default();
-        let schema = used.input_schema.as_ref().unwrap_or(&serde_json::Value::Null);
-        Parameters { known: &known, given, schema, templates: self.templates }.set_fields(
-            &format!("{path}.group.steps"),
-            &mut group.steps,
-            self.problems,
-        );
-        fixed::put_in(&format!("{path}.group"), &mut group, &known, &mut self.bytes, self.problems);
+        self.bytes += template.encoded_len();
+        if !self.has_room(path) {
+            return group;
+        }
+        let used = self.give_parameters(path, (name, template), &mut step.with, &mut group);
         self.origins.uses.insert(path.to_owned(), Use { template: name.to_owned(), id: step.id.clone(), used });
 
         let inner = format!("{path}.group.steps");
         self.within.push(name);
         self.steps(&inner, &mut group.steps);
         self.within.pop();
-        if let Some(defaults) = wanted.defaults {
-            defaults::apply(
+        if let Some(defaults) = wanted.defaults.filter(|_| self.size.excess().is_none()) {
+            let copied = defaults::apply(
                 (&format!("{path}.use.defaults"), defaults),
                 &mut [(&inner, &mut group.steps)],
                 &mut self.origins,
                 self.problems,
             );
+            self.size.add_copied(path, copied);
         }
         group
     }
 
-    /// The template of a use. The error is `None` if it has been reported before.
-    fn find(&mut self, path: &str, name: &str) -> Result<(&'t str, &'t TemplateSpec), Option<Problem>> {
+    fn has_room(&self, path: &str) -> bool {
+        let (code, message) = if self.step_count > STEPS_MAX {
+            ("too-many-steps", format!("the uses of templates have more than {STEPS_MAX} steps"))
+        } else if self.bytes > EXPANDED_BYTES_MAX {
+            ("too-large", "the steps of all uses of templates have more than 16 MiB".to_owned())
+        } else {
+            return self.size.excess().is_none();
+        };
+        self.size.refuse(Problem::error(format!("{path}.use.name"), code, message).with_hint("use the template once, in a `for_each`"));
+        false
+    }
+
+    /// Checks the `with` of a use, and puts its known values into the steps.
+    fn give_parameters(
+        &mut self,
+        path: &str,
+        (name, template): (&'t str, &TemplateSpec),
+        with: &mut Option<Template>,
+        group: &mut GroupStep,
+    ) -> UsedTemplate {
+        let (size, templates, reported) = (self.size, self.templates, self.problems.len());
+        // Each use has a copy of the schema.
+        let texts = template.input_schema.iter().map(|schema| &schema.json).chain(with.iter().map(|with| &with.json));
+        if !size.add_values(path, texts.map(|json| values_in(json)).sum()) {
+            return UsedTemplate::default();
+        }
+        let compiled =
+            self.checks.entry(name).or_insert_with(|| parameters::compile(name, template, (size.age, self.with_patterns), self.problems));
+        let (known, given) = parameters::check((path, name), with, compiled, self.problems);
+        let schema = compiled.used.input_schema.as_ref().unwrap_or(&serde_json::Value::Null);
+        Parameters { known: &known, given, schema, templates, size }.set_fields(
+            &format!("{path}.group.steps"),
+            &mut group.steps,
+            self.problems,
+        );
+        fixed::put_in(&format!("{path}.group"), group, &known, (&mut self.bytes, size), self.problems);
+        // Each use repeats the mistakes of its template.
+        size.add_copied(path, self.problems[reported..].iter().map(|problem| problem.to_string().len()).sum());
+        compiled.used.clone()
+    }
+
+    /// The template of a use.
+    fn find(&self, path: &str, name: &str) -> Result<(&'t str, &'t TemplateSpec), Problem> {
         let error = |code, message: String| Problem::error(format!("{path}.use.name"), code, message);
-        let Some((name, template)) = self.templates.get_key_value(name) else { return Err(Some(self.unknown(path, name))) };
+        let Some((name, template)) = self.templates.get_key_value(name) else { return Err(self.unknown(path, name)) };
         if let Some(first) = self.within.iter().position(|outer| outer == name) {
             let message = format!("templates use each other: {} -> {name}", self.within[first..].join(" -> "));
-            return Err(Some(error("template-cycle", message).with_hint("for a recursion, start a child run with a `workflow` step")));
+            return Err(error("template-cycle", message).with_hint("for a recursion, start a child run with a `workflow` step"));
         }
         if self.within.len() == DEPTH_MAX {
-            return Err(Some(error("too-deep", format!("templates are nested more than {DEPTH_MAX} deep"))));
+            return Err(error("too-deep", format!("templates are nested more than {DEPTH_MAX} deep")));
         }
-        self.bytes += template.encoded_len();
-        if self.bytes <= EXPANDED_BYTES_MAX {
-            return Ok((name, template));
-        }
-        let is_first = self.problems.iter().all(|known| known.code != "too-large");
-        let problem = error("too-large", "the steps of all uses of templates have more than 16 MiB".to_owned());
-        Err(is_first.then(|| problem.with_hint("use the template once, in a `for_each`")))
+        Ok((name, template))
     }
 
     fn unknown(&self, path: &str, name: &str) -> Problem {
@@ -149,7 +211,7 @@ impl<'t> Expander<'t> {
                 .with_hint("for example `use: quorus/slack`");
         }
         let shipped: Vec<String> = shipped::names().collect();
-        let known = self.templates.keys().chain(&shipped).map(String::as_str);
+        let known = self.templates.keys().chain(&shipped).map(String::as_str).take_while(|_| self.problems.len() < HINTED_MAX);
         let meant = shipped.iter().map(String::as_str).find(|full| full.split_once('/').is_some_and(|(_, short)| short == name));
         let hint = match meant.or_else(|| schema::closest(name, known)) {
             Some(meant) => format!("did you mean `{meant}`?"),

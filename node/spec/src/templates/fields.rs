@@ -14,7 +14,7 @@ use super::{
     fixed::{Known, parameter},
     inner_steps,
 };
-use crate::{language::schema, reader::read::read_part};
+use crate::{language::schema, reader::read::read_part, workflow::size::Size};
 
 /// The parameters of one use.
 pub(super) struct Parameters<'p> {
@@ -23,18 +23,22 @@ pub(super) struct Parameters<'p> {
     pub(super) given: Value,
     pub(super) schema: &'p Value,
     pub(super) templates: &'p BTreeMap<String, TemplateSpec>,
+    pub(super) size: &'p Size,
 }
 
 impl Parameters<'_> {
     /// Sets the fields that `from_parameters` names, at any depth. `path` is the path of the list.
     pub(super) fn set_fields(&self, path: &str, steps: &mut [Step], problems: &mut Vec<Problem>) {
         for (index, step) in steps.iter_mut().enumerate() {
+            if self.size.excess().is_some() {
+                return;
+            }
             let path = format!("{path}[{index}]");
             for (field, name) in std::mem::take(&mut step.from_parameters) {
                 problems.extend(self.set(&path, step, &field, &name).err());
             }
             problems.extend(self.check_computed_durations(&path, step).err());
-            self.pass_on(step);
+            self.pass_on(&path, step);
             if let Some((kind, inner)) = inner_steps(step) {
                 self.set_fields(&format!("{path}.{kind}.steps"), inner, problems);
             }
@@ -50,6 +54,7 @@ impl Parameters<'_> {
             (Some(Value::Null), _) => Ok(()),
             (Some(value), _) => {
                 let part = read_field(path, field, name, value)?;
+                self.size.add_copied(path, part.len());
                 step.merge(part.as_slice()).map_err(|why| error("invalid-parameter", why.to_string()))
             }
             _ if self.is_given(name) => {
@@ -89,9 +94,10 @@ impl Parameters<'_> {
     }
 
     /// Lets a use inside of the template see which parameters are known, and which are left out.
-    fn pass_on(&self, step: &mut Step) {
+    fn pass_on(&self, path: &str, step: &mut Step) {
         let (Some(Kind::Use(used)), Some(with), Some(given)) = (&step.kind, &mut step.with, self.given.as_object()) else { return };
         let inner = self.templates.get(&used.name).and_then(|inner| inner.input_schema.as_ref());
+        let schema_bytes = inner.map_or(0, |schema| schema.json.len());
         let inner: Value = inner.and_then(|schema| serde_json::from_str(&schema.json).ok()).unwrap_or_default();
         let mut passed: Map<String, Value> = match serde_json::from_str(&with.json) {
             Ok(Value::Object(passed)) => passed,
@@ -105,6 +111,7 @@ impl Parameters<'_> {
         let is_left_out = |value: &Value| value.as_str().and_then(parameter).is_some_and(|name| self.is_left_out(name));
         passed.retain(|name, value| !is_left_out(value) || required(&inner).any(|required| required == name));
         *with = Template { json: Value::Object(passed).to_string() };
+        self.size.add_copied(path, schema_bytes + with.json.len());
     }
 
     fn is_given(&self, name: &str) -> bool {

@@ -7,11 +7,15 @@
 use std::collections::BTreeMap;
 
 use prost_reflect::{DynamicMessage, MapKey, ReflectMessage as _, Value as Wire};
-use quorus_engine::Problem;
+use quorus_engine::{Payload, Problem};
 use quorus_proto::v1::GroupStep;
 use serde_json::{Map, Value};
 
-use crate::{language::schema, render};
+use crate::{
+    language::schema,
+    render,
+    workflow::size::{Age, Size, values_in},
+};
 
 /// The parameters that can be put into the steps, by name.
 pub(super) type Known = BTreeMap<String, Value>;
@@ -112,13 +116,13 @@ fn take_secrets((path, inside): (&str, &str), value: &mut Value, problems: &mut 
 }
 
 /// Puts the known parameters into the steps and the output of a template. Adds their sizes to `bytes`.
-pub(super) fn put_in(path: &str, group: &mut GroupStep, known: &Known, bytes: &mut usize, problems: &mut Vec<Problem>) {
-    if known.is_empty() {
+pub(super) fn put_in(path: &str, group: &mut GroupStep, known: &Known, (bytes, size): (&mut usize, &Size), problems: &mut Vec<Problem>) {
+    if known.is_empty() || size.excess().is_some() {
         return;
     }
     let secret = known.iter().filter(|(_, value)| has_secret(value)).map(|(name, _)| name.as_str()).collect();
     let mut message = render::dynamic(group);
-    Filler { known, secret, bytes, problems }.message(path, &mut message);
+    Filler { known, secret, measured: BTreeMap::new(), bytes, input_bytes: None, size, problems }.message(path, &mut message);
     *group = message.transcode_to().unwrap_or_default();
 }
 
@@ -126,7 +130,12 @@ struct Filler<'k> {
     known: &'k Known,
     /// The names of the parameters that have secrets.
     secret: Vec<&'k str>,
+    /// The bytes and the values of the parameters that were read so far.
+    measured: BTreeMap<String, (usize, usize)>,
     bytes: &'k mut usize,
+    /// In the `with` of a step: the size of what was put into it.
+    input_bytes: Option<usize>,
+    size: &'k Size,
     problems: &'k mut Vec<Problem>,
 }
 
@@ -140,9 +149,15 @@ impl Filler<'_> {
             match (descriptor.full_name(), value) {
                 (schema::JSON_VALUE, _) => {}
                 (schema::TEMPLATE, Wire::String(json)) => {
-                    if let Some(mut value) = serde_json::from_str(json).ok().filter(|_| json.contains("input")) {
+                    if json.contains("input")
+                        && let Ok(mut value) = serde_json::from_str::<Value>(json)
+                    {
+                        self.input_bytes = path.ends_with(".with").then_some(0);
                         self.json(path, &mut value);
-                        *json = value.to_string();
+                        self.input_bytes = None;
+                        if self.size.excess().is_none() {
+                            *json = value.to_string();
+                        }
                     }
                 }
                 (_, value) => self.wire(&format!("{path}.{}", field.name()), value),
@@ -162,7 +177,8 @@ impl Filler<'_> {
                 // A list of texts, such as `approvers`, takes all texts of a parameter that is a list.
                 let texts = |element: &Wire| -> Option<Vec<Wire>> {
                     let list = self.known.get(parameter(element.as_str()?)?)?.as_array()?;
-                    list.iter().map(|text| Some(Wire::String(text.as_str()?.to_owned()))).collect()
+                    let has_room = |text: &&str| self.size.add_values(path, 1) && self.size.add_copied(path, text.len());
+                    list.iter().map(|text| Some(Wire::String(text.as_str().filter(has_room)?.to_owned()))).collect()
                 };
                 *elements =
                     std::mem::take(elements).into_iter().flat_map(|element| texts(&element).unwrap_or_else(|| vec![element])).collect();
@@ -190,11 +206,32 @@ impl Filler<'_> {
         }
     }
 
+    /// Counts a copy of a parameter. False if it must not be made.
+    fn may_copy(&mut self, path: &str, name: &str, value: &Value) -> bool {
+        let (bytes, values) = *self.measured.entry(name.to_owned()).or_insert_with(|| {
+            let json = value.to_string();
+            (json.len(), values_in(&json))
+        });
+        *self.bytes += bytes;
+        if *self.bytes > Self::BYTES_MAX && !self.secret.contains(&name) {
+            return false;
+        }
+        self.input_bytes = self.input_bytes.map(|before| before + bytes);
+        if self.input_bytes > Some(Payload::BYTES_MAX) && self.size.age == Age::New {
+            let message = format!("with the parameter `{name}`, the input of this step has more than 2 MiB");
+            self.size.refuse(Problem::error(path, "too-large", message).with_hint("pass a large value on only once, or as a file"));
+        }
+        self.size.add_values(path, values) && self.size.add_copied(path, bytes)
+    }
+
     /// What takes the place of a text. `None` if it stays.
     fn text(&mut self, path: &str, text: &str) -> Option<Value> {
-        if let Some(value) = parameter(text).and_then(|name| self.known.get(name)) {
-            *self.bytes += value.to_string().len();
-            return (*self.bytes <= Self::BYTES_MAX || has_secret(value)).then(|| value.clone());
+        if self.size.excess().is_some() {
+            return None;
+        }
+        let known = self.known;
+        if let Some((name, value)) = parameter(text).and_then(|name| known.get_key_value(name)) {
+            return self.may_copy(path, name, value).then(|| value.clone());
         }
         let mut filled = text.to_owned();
         for (range, source) in expressions(text).collect::<Vec<_>>().into_iter().rev() {
@@ -202,6 +239,7 @@ impl Filler<'_> {
             let value = member("input", source).and_then(|name| self.known.get(name)?.as_str());
             if let Some(value) =
                 value.filter(|value| expressions(value).any(|(whole, source)| whole.len() == value.len() && is_secret(source)))
+                && self.size.add_copied(path, value.len())
             {
                 filled.replace_range(range, value);
             }
@@ -211,6 +249,7 @@ impl Filler<'_> {
             let hint = format!(
                 "the template can only write `${{input.{name}}}`, and ask `has(input.{name})`; give the secret a parameter of its own"
             );
+            self.size.add_copied(path, path.len() + message.len() + hint.len());
             self.problems.push(Problem::error(path, "secret-not-allowed", message).with_hint(hint));
         }
         (filled != text).then(|| filled.into())

@@ -21,7 +21,7 @@ use crate::{
     read_all,
     reader::{read::read_message, typed::check_kind},
     to_json_value,
-    workflow::{check::check_traced, load::diagnose_with},
+    workflow::{check::check_traced, load::diagnose_with, size::Age},
 };
 
 /// Shared templates by their full names, such as `library/psql`. Those that come with Quorus are always there.
@@ -153,9 +153,12 @@ impl Library {
             value.and_then(|value| fixed::parameter(value.as_str()?)).is_some()
         };
         let repeats = if self.warns_of_repeats { crate::workflow::repeats::warnings(&user) } else { Vec::new() };
-        for traced in check_traced(&user, true).1.into_iter().chain(repeats) {
+        for traced in check_traced(&user, Age::New, true).1.into_iter().chain(repeats) {
             let problem = traced.problem;
             match problem.path.strip_prefix(&own).filter(|rest| rest.starts_with('.')).map(|rest| format!("spec{rest}")) {
+                path if matches!(problem.code, "too-large" | "too-many-steps") => {
+                    problems.push(Problem { path: path.unwrap_or_else(|| "spec.steps".to_owned()), ..problem });
+                }
                 Some(path) if is_parameter(&path) && problem.code != "not-in-schema" => {}
                 Some(path) => problems.push(Problem { path, ..problem }),
                 None if problem.code == "template-cycle" => problems.push(Problem { path: "spec.steps".to_owned(), ..problem }),

@@ -99,6 +99,6 @@ impl Origins {
 }
 
 /// The paths of all parts around a part, the outermost first, and its own.
-fn prefixes(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices(['.', '[']).map(|(end, _)| &path[..end]).chain([path])
 }

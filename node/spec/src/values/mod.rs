@@ -1,9 +1,12 @@
 //! Handles single values.
 //!
 //! `duration`, `expression` and `size` read the short forms that people write. `validate` applies a JSON Schema to a value.
+//! `schema_graph` and `schema_cost` find out beforehand what that takes.
 
 pub(crate) mod duration;
 pub(crate) mod expression;
+mod schema_cost;
 pub(crate) mod schema_defaults;
+mod schema_graph;
 pub(crate) mod size;
 pub(crate) mod validate;

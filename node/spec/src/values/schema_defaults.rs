@@ -6,10 +6,12 @@
 //!
 //! Invariant: defaults never make a start fail that would be accepted without them, unless the input gets too large.
 
+use std::{collections::BTreeSet, ptr};
+
 use quorus_engine::{Payload, Problem};
 use serde_json::{Map, Value};
 
-use super::validate::Schema;
+use super::{schema_cost::can_decide, schema_graph::Graph, validate::Schema};
 
 /// Maximum number of defaults that are filled into each other.
 const NESTING_MAX: usize = 16;
@@ -24,6 +26,10 @@ const CHECKED_MAX: usize = 500;
 /// assert_eq!(quorus_spec::with_defaults(&schema, &json!({"depth": 5})), Some(json!({"depth": 5, "base": "main"})));
 /// ```
 pub fn with_defaults(schema: &Value, input: &Value) -> Option<Value> {
+    // The check of the input refuses it.
+    if !can_decide(&Graph::of(schema), input) {
+        return None;
+    }
     let mut filler = Filler { root: schema, within: Vec::new(), added: 0 };
     let schemas = filler.applying(vec![schema]);
     let whole = default_of(&schemas).filter(|_| input.is_null());
@@ -49,10 +55,11 @@ impl<'s> Filler<'s> {
     /// These schemas and those that they include, each once.
     fn applying(&self, mut schemas: Vec<&'s Value>) -> Vec<&'s Value> {
         let mut next = 0;
+        let mut seen: BTreeSet<_> = schemas.iter().copied().map(ptr::from_ref).collect();
         while let Some(&schema) = schemas.get(next) {
             let target = schema["$ref"].as_str().and_then(|reference| self.root.pointer(reference.strip_prefix('#')?));
             for included in target.into_iter().chain(schema["allOf"].as_array().into_iter().flatten()) {
-                if !schemas.iter().any(|known| std::ptr::eq(*known, included)) {
+                if seen.insert(ptr::from_ref(included)) {
                     schemas.push(included);
                 }
             }
@@ -95,7 +102,7 @@ impl<'s> Filler<'s> {
     fn member(&mut self, of: &[&'s Value], key: &str) -> Option<Value> {
         let schemas = self.below(of, |schema| schema["properties"].get(key));
         let default = default_of(&schemas)?;
-        let is_endless = self.within.len() == NESTING_MAX || self.within.iter().any(|outer| std::ptr::eq(*outer, default));
+        let is_endless = self.within.len() == NESTING_MAX || self.within.iter().any(|outer| ptr::eq(*outer, default));
         if is_endless || self.added > Payload::BYTES_MAX {
             return None;
         }

@@ -1,15 +1,28 @@
 //! Checks values against the JSON Schemas of a definition: inputs of runs and payloads of signals.
 
-use jsonschema::{PatternOptions, Validator};
+use jsonschema::{PatternOptions, ValidationError, Validator};
 use serde_json::Value;
+
+use super::{
+    schema_cost::{ROUNDS_MAX, can_decide, can_list},
+    schema_graph::Graph,
+};
+use crate::workflow::size::Age;
 
 /// Maximum number of violations that are reported for a value.
 const VIOLATIONS_MAX: usize = 20;
+/// Maximum size of a compiled regular expression.
+const PATTERN_BYTES_MAX: usize = 10 * 1024 * 1024;
+/// The regular expressions of a new schema have equal shares of this.
+const PATTERNS_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// A compiled JSON Schema (draft 2020-12 by default). References may only lead to other parts of
 /// the same schema.
 #[derive(Debug)]
-pub struct Schema(Validator);
+pub struct Schema {
+    validator: Validator,
+    graph: Graph,
+}
 
 /// A part of a value that violates the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,20 +40,55 @@ impl Schema {
     /// # Errors
     /// Returns why it is not a valid schema.
     pub fn compile(schema: &Value) -> Result<Self, String> {
+        Self::compile_within(schema, Age::Stored, 1)
+    }
+
+    /// Like [`Self::compile`], with limits for a new schema. It is one of `sharing` that stay in memory together.
+    pub(crate) fn compile_within(schema: &Value, age: Age, sharing: usize) -> Result<Self, String> {
         if !schema.is_object() && !schema.is_boolean() {
             return Err("a schema is a mapping".to_owned());
         }
+        let (graph, mut pattern_bytes) = (Graph::of(schema), PATTERN_BYTES_MAX);
+        if age == Age::New {
+            graph.check_size()?;
+            pattern_bytes = pattern_bytes.min(PATTERNS_BYTES_MAX / graph.pattern_count.max(1) / sharing.max(1));
+        }
         // Use a regex engine that needs only linear time.
-        let options = jsonschema::options().with_pattern_options(PatternOptions::regex());
-        options.build(schema).map(Self).map_err(|error| format!("{}{}", at(error.instance_path().as_str()), error.masked_with("it")))
+        let options = jsonschema::options().with_pattern_options(PatternOptions::regex().size_limit(pattern_bytes));
+        options.build(schema).map(|validator| Self { validator, graph }).map_err(|error| {
+            let why = format!("{}{}", at(error.instance_path().as_str()), error.masked_with("it"));
+            if pattern_bytes < PATTERN_BYTES_MAX && matches!(error.kind(), jsonschema::error::ValidationErrorKind::Format { .. }) {
+                return format!(
+                    "{why}, or it needs more than its share of {pattern_bytes} bytes; write `maxLength` in place of a large count"
+                );
+            }
+            why
+        })
     }
 
     /// Returns the parts of `value` that violate the schema, up to a maximum number. A last entry then says that there are more.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
-        let mut found = self
-            .0
-            .iter_errors(value)
-            .map(|error| Violation { path: dotted(error.instance_path().as_str()), message: error.masked_with("it").to_string() });
+        let of_whole = |message: String| Violation { path: String::new(), message };
+        if !can_decide(&self.graph, value) {
+            return vec![of_whole(format!(
+                "takes more than {ROUNDS_MAX} rounds to check, or is nested too deep; simplify it or its schema"
+            ))];
+        }
+        if self.validator.is_valid(value) {
+            return Vec::new();
+        }
+        let violation = |error: ValidationError<'_>| Violation {
+            path: dotted(error.instance_path().as_str()),
+            message: error.masked_with("it").to_string(),
+        };
+        if !can_list(&self.graph, value) {
+            let first = if self.graph.has_branches { None } else { self.validator.validate(value).err().map(violation) };
+            return first
+                .into_iter()
+                .chain([of_whole("does not fit its schema, and is too large to list all mistakes".to_owned())])
+                .collect();
+        }
+        let mut found = self.validator.iter_errors(value).map(violation);
         let mut violations: Vec<_> = found.by_ref().take(VIOLATIONS_MAX).collect();
         if violations.len() == VIOLATIONS_MAX && found.next().is_some() {
             violations.push(Violation { path: String::new(), message: format!("has more mistakes than these {VIOLATIONS_MAX}") });

@@ -3,6 +3,7 @@
 //! This module reports only mistakes that a text can't contain but a program can send: a template
 //! that is not JSON, a duration out of range, an unknown enum value. The planner finds all others.
 
+use prost::Message as _;
 use quorus_engine::OnStepFailure;
 use quorus_engine::{Budget, BudgetPer, ConcurrencyDefinition, Definition, ExpectDefinition, OnConflict, OnFailure};
 use quorus_proto::v1::{self, Workflow};
@@ -11,7 +12,10 @@ use crate::templates::{
     expand,
     origins::{Origins, Traced},
 };
-use crate::workflow::engine::Problem;
+use crate::workflow::{
+    engine::Problem,
+    size::{Age, Size},
+};
 
 mod kind;
 mod step;
@@ -25,7 +29,7 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 /// # Errors
 /// Returns every part of the message that can't be converted.
 pub fn compile(workflow: &Workflow) -> Result<Definition, Vec<Problem>> {
-    let (definition, problems, origins) = lenient(workflow);
+    let (definition, problems, origins) = lenient(workflow, Age::Stored).map_err(|excess| vec![excess.told()])?;
     let is_valid = problems.iter().all(|problem| problem.warning);
     if is_valid { Ok(definition) } else { Err(origins.trace(problems).into_iter().map(Traced::told).collect()) }
 }
@@ -33,17 +37,24 @@ pub fn compile(workflow: &Workflow) -> Result<Definition, Vec<Problem>> {
 /// The workflow as it is planned: each `use` is a group, and the steps have their defaults.
 pub fn expanded(workflow: &Workflow) -> Workflow {
     let mut workflow = workflow.clone();
-    workflow.spec.iter_mut().for_each(|spec| drop(expand::resolve(spec, &mut Vec::new())));
+    workflow.spec.iter_mut().for_each(|spec| drop(expand::resolve(spec, &Size::default(), &mut Vec::new())));
     workflow
 }
 
 /// Converts a message and leaves out parts that can't be converted, so that the planner can find
 /// further mistakes. Also returns which parts come from `defaults` and from templates.
-pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Origins) {
-    let mut compiler = Compiler::default();
+/// Fails if the workflow grows too large to look for other mistakes.
+pub(crate) fn lenient(workflow: &Workflow, age: Age) -> Result<(Definition, Vec<Problem>, Origins), Box<Traced>> {
+    let mut compiler = Compiler { size: Size::new(age), ..Compiler::default() };
     let metadata = workflow.metadata.clone().unwrap_or_default();
     let mut spec = workflow.spec.clone().unwrap_or_default();
-    compiler.origins = expand::resolve(&mut spec, &mut compiler.problems);
+    compiler.origins = expand::resolve(&mut spec, &compiler.size, &mut compiler.problems);
+    compiler.check_size()?;
+    // The values that were copied are now counted in their places.
+    compiler.size = Size::new(age);
+    if age == Age::New {
+        compiler.size.add_expressions(&spec.encode_to_vec());
+    }
     let definition = Definition {
         namespace: if metadata.namespace.is_empty() { DEFAULT_NAMESPACE.into() } else { metadata.namespace },
         name: metadata.name,
@@ -80,16 +91,22 @@ pub(crate) fn lenient(workflow: &Workflow) -> (Definition, Vec<Problem>, Origins
         on_attention: compiler.steps("spec.on_attention", &spec.on_attention),
         output: compiler.template("spec.output", spec.output.as_ref()),
     };
-    (definition, compiler.problems, compiler.origins)
+    compiler.check_size()?;
+    Ok((definition, compiler.problems, compiler.origins))
 }
 
 #[derive(Default)]
 struct Compiler {
     problems: Vec<Problem>,
     origins: Origins,
+    size: Size,
 }
 
 impl Compiler {
+    fn check_size(&self) -> Result<(), Box<Traced>> {
+        self.origins.trace(self.size.excess().cloned().into_iter().collect()).pop().map_or(Ok(()), |excess| Err(excess.into()))
+    }
+
     fn concurrency(&mut self, concurrency: &v1::Concurrency) -> ConcurrencyDefinition {
         ConcurrencyDefinition {
             key: concurrency.key.clone(),

@@ -13,13 +13,13 @@ use crate::workflow::engine::Problem;
 /// Maximum size of the defaults, counted once for each step and compensation that gets them.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Gives the steps and compensations in these lists the defaults that are written at the path `origin`.
+/// Gives the steps and compensations in these lists the defaults that are written at the path `origin`. Returns the size of the copies.
 pub(crate) fn apply(
     (origin, defaults): (&str, StepDefaults),
     lists: &mut [(&str, &mut Vec<Step>)],
     origins: &mut Origins,
     problems: &mut Vec<Problem>,
-) {
+) -> usize {
     let exec = defaults.exec.as_ref().map(|exec| serde_json::from_str(&exec.json).unwrap_or(Value::Null));
     if exec.as_ref().is_some_and(|exec| !exec.is_object()) {
         let problem = Problem::error(format!("{origin}.exec"), "wrong-type", "`exec` must be a mapping");
@@ -34,6 +34,7 @@ pub(crate) fn apply(
         let message = format!("the defaults have {} bytes, which for all steps together is more than 16 MiB", copier.bytes);
         copier.problems.push(Problem::error(origin, "too-large", message).with_hint("put large values into `constants`"));
     }
+    copier.copied
 }
 
 struct Copier<'d> {

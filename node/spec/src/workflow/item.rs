@@ -36,7 +36,7 @@ pub struct ItemWorkflow {
 pub fn item_workflow(workflow: &Workflow, container: &str, key: &str) -> Option<ItemWorkflow> {
     let Some((group, container)) = container.rsplit_once(TEMPLATE_SEPARATOR) else { return alone(workflow, container) };
     let mut spec = workflow.spec.clone()?;
-    let origins = expand::resolve(&mut spec, &mut Vec::new());
+    let origins = expand::resolve(&mut spec, &super::size::Size::default(), &mut Vec::new());
     let mut templates = BTreeMap::new();
     unexpand("spec.steps", &mut spec.steps, 0, &origins, &mut templates);
     // The steps of the template take the place of the workflow's, and don't have its input.

@@ -15,8 +15,8 @@ use crate::{
 use crate::{
     diagnostics::{diagnostic::Diagnostic, finding::Source},
     document::parse::parse,
-    reader::read::{Read, read, read_all},
-    workflow::{check::check_traced, engine::Plan},
+    reader::read::{PLACED_MAX, Read, read, read_all},
+    workflow::{check::check_traced, engine::Plan, size::Age},
 };
 
 /// A definition without errors, in all its forms.
@@ -66,7 +66,7 @@ pub fn diagnose(read: Read) -> Result<Loaded, Vec<Diagnostic>> {
 pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded, Vec<Diagnostic>> {
     let Some(mut workflow) = read.workflow.clone() else { return Err(read.into_diagnostics()) };
     library.complete(&mut workflow);
-    let (plan, mut problems, origins, definition) = check_traced(&workflow, library.is_partial);
+    let (plan, mut problems, origins, definition) = check_traced(&workflow, Age::New, library.is_partial);
     problems.extend(origins.overruled(&read.source_map).into_iter().map(|problem| Traced { problem, within: None }));
     for Traced { problem, .. } in problems.iter_mut().filter(|traced| traced.problem.code == UNKNOWN_TEMPLATE) {
         let meant = library.meant(&workflow, &problem.message).map(|name| format!("did you mean `{name}`?").into());
@@ -86,7 +86,8 @@ pub(crate) fn diagnose_with(mut read: Read, library: &Library) -> Result<Loaded,
     if library.warns_of_repeats && plan.is_some() && read.is_ok() {
         problems.extend(super::repeats::warnings(&workflow));
     }
-    let placed: Vec<_> = problems.iter().map(|traced| (&traced.problem, in_template(&read, (&workflow, library), traced))).collect();
+    let mut places = problems.iter().take(PLACED_MAX).map(|traced| in_template(&read, (&workflow, library), traced));
+    let placed: Vec<_> = problems.iter().map(|traced| (&traced.problem, places.next().flatten())).collect();
     read.add_placed(placed);
     match plan {
         Some(plan) if read.is_ok() => Ok(Loaded { workflow, definition, plan: Arc::new(plan), warnings: read.diagnostics }),

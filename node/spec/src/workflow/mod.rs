@@ -1,7 +1,7 @@
 //! Checks workflows, and converts them to plans of the engine.
 //!
 //! Begin with `load`, which goes from a text to a plan through `check`, `defaults` and `compile`. `canonical` and `item` derive another workflow
-//! from a workflow. `planned` converts the steps of a plan to messages of the API.
+//! from a workflow. `planned` converts the steps of a plan to messages of the API. `size` limits what a workflow grows to.
 
 pub(crate) mod canonical;
 pub(crate) mod check;
@@ -14,3 +14,4 @@ pub(crate) mod item;
 pub(crate) mod load;
 pub(crate) mod planned;
 pub(crate) mod repeats;
+pub(crate) mod size;

@@ -8,6 +8,7 @@ mod defaults;
 mod diagnostics;
 mod examples;
 mod formats;
+mod growth;
 mod json;
 mod language;
 mod limits;

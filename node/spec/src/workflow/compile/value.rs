@@ -5,7 +5,7 @@ use quorus_proto::v1::{JsonValue, Template};
 use serde_json::Value;
 
 use super::Compiler;
-use crate::workflow::engine::Problem;
+use crate::workflow::{engine::Problem, size::values_in};
 
 /// The largest duration that protobuf allows, in seconds: about 10,000 years.
 const SECONDS_MAX: i64 = 315_576_000_000;
@@ -35,8 +35,11 @@ impl Compiler {
     }
 
     fn parse(&mut self, path: &str, json: &str) -> Option<Value> {
-        match serde_json::from_str(json) {
-            Ok(value) => Some(value),
+        if !self.size.add_values(path, values_in(json)) {
+            return None;
+        }
+        match serde_json::from_str::<Value>(json) {
+            Ok(value) => self.size.add_paths(path, &value).then_some(value),
             Err(error) => {
                 self.problems.push(Problem::error(path, "bad-json", format!("`{path}` is not JSON: {error}")));
                 None

@@ -1,0 +1,181 @@
+//! The parts of a JSON Schema, with their references followed. A few references can stand for billions of parts.
+//!
+//! Base URIs are not resolved. A reference leads to each part that it could mean.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ptr,
+};
+
+use serde_json::Value;
+
+/// Maximum depth of a new schema.
+const LEVELS_MAX: usize = 200;
+/// Maximum number of parts of a new schema that apply to one value.
+const PARTS_MAX: usize = 100_000;
+/// Maximum number of places in which the targets of all references are searched.
+const LOOKUPS_MAX: usize = 1_000_000;
+
+/// A part of a schema. It names others by their index.
+#[derive(Debug, Default)]
+pub(super) struct Part {
+    /// These apply to the same value.
+    pub(super) included: Vec<usize>,
+    pub(super) by_key: BTreeMap<String, usize>,
+    pub(super) by_position: Vec<usize>,
+    /// These may apply to each member or element.
+    pub(super) for_all: Vec<usize>,
+    /// These apply only through references.
+    defined: Vec<usize>,
+    /// The size of what the value is compared with, such as an `enum`.
+    pub(super) listed_bytes: usize,
+    /// True if it reads all of a text or a list.
+    pub(super) reads_all: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Graph {
+    /// The first one is the whole schema.
+    pub(super) parts: Vec<Part>,
+    /// The number of different regular expressions.
+    pub(super) pattern_count: usize,
+    /// True with `anyOf` or `oneOf`. Their violation has those of all branches, each with a copy of the value.
+    pub(super) has_branches: bool,
+    lookups: usize,
+}
+
+impl Graph {
+    pub(super) fn of(root: &Value) -> Self {
+        let mut builder = Builder { resources: vec![("", root)], ..Builder::default() };
+        builder.find_names(root);
+        builder.index(root);
+        let mut parts = Vec::new();
+        while let Some(&schema) = builder.found.get(parts.len()) {
+            parts.push(builder.part(schema));
+        }
+        Self { parts, pattern_count: builder.patterns.len(), has_branches: builder.has_branches, lookups: builder.lookups }
+    }
+
+    /// Refuses a schema that is too deep or too large to compile.
+    pub(super) fn check_size(&self) -> Result<(), String> {
+        if self.lookups > LOOKUPS_MAX {
+            return Err("it has too many references for so many parts with an `$id`".to_owned());
+        }
+        self.measure(0, 1, &mut vec![None; self.parts.len()]).map(drop)
+    }
+
+    /// Returns the levels of a part, and how many parts it applies to its value. A recursion counts once.
+    fn measure(&self, index: usize, depth: usize, known: &mut [Option<(usize, usize)>]) -> Result<(usize, usize), String> {
+        if depth + known[index].map_or(0, |(below, _)| below) > LEVELS_MAX {
+            return Err(format!("with its references followed, it is nested more than {LEVELS_MAX} deep"));
+        }
+        if let Some(measured) = known[index] {
+            return Ok(measured);
+        }
+        let (part, mut below, mut count) = (&self.parts[index], 0, 1);
+        known[index] = Some((below, count));
+        let all = part.included.iter().chain(part.by_key.values()).chain(&part.by_position).chain(&part.for_all).chain(&part.defined);
+        for (position, inner) in all.enumerate() {
+            let (levels, parts) = self.measure(*inner, depth + 1, known)?;
+            below = below.max(levels + 1);
+            count += if position < part.included.len() { parts } else { 0 };
+        }
+        if count > PARTS_MAX {
+            return Err(format!("with its references followed, it has more than {PARTS_MAX} parts for one value"));
+        }
+        known[index] = Some((below, count));
+        Ok((below, count))
+    }
+}
+
+#[derive(Default)]
+struct Builder<'s> {
+    found: Vec<&'s Value>,
+    indices: BTreeMap<*const Value, usize>,
+    /// The parts that a pointer can begin at, each after the last segment of its id.
+    resources: Vec<(&'s str, &'s Value)>,
+    anchors: BTreeMap<&'s str, Vec<&'s Value>>,
+    patterns: BTreeSet<&'s str>,
+    has_branches: bool,
+    lookups: usize,
+}
+
+impl<'s> Builder<'s> {
+    fn find_names(&mut self, value: &'s Value) {
+        for (key, member) in value.as_object().into_iter().flatten() {
+            match (key.as_str(), member.as_str()) {
+                ("$anchor" | "$dynamicAnchor", Some(name)) => self.anchors.entry(name).or_default().push(value),
+                ("$id" | "id", Some(id)) => match split(id) {
+                    (file, "") => self.resources.push((file, value)),
+                    (_, name) => self.anchors.entry(name).or_default().push(value),
+                },
+                _ => self.find_names(member),
+            }
+        }
+        value.as_array().into_iter().flatten().for_each(|element| self.find_names(element));
+    }
+
+    fn index(&mut self, schema: &'s Value) -> usize {
+        *self.indices.entry(ptr::from_ref(schema)).or_insert_with(|| {
+            self.found.push(schema);
+            self.found.len() - 1
+        })
+    }
+
+    fn targets(&mut self, reference: &str) -> BTreeSet<usize> {
+        if self.lookups > LOOKUPS_MAX {
+            return BTreeSet::new();
+        }
+        let (file, fragment) = split(reference);
+        let fragment = percent_decoded(fragment);
+        let mut targets = self.anchors.get(fragment.as_str()).cloned().unwrap_or_default();
+        self.lookups += targets.len() + self.resources.len();
+        let is_known = !file.is_empty() && self.resources.iter().any(|(name, _)| *name == file);
+        // Each draft has a schema of this name, which is no part of this one.
+        let meant = self.resources.iter().filter(|(name, _)| *name == file || (!is_known && file != "schema"));
+        targets.extend(meant.filter_map(|&(_, resource)| resource.pointer(&fragment)));
+        targets.into_iter().map(|target| self.index(target)).collect()
+    }
+
+    fn part(&mut self, schema: &'s Value) -> Part {
+        let mut part = Part::default();
+        for (keyword, value) in schema.as_object().into_iter().flatten() {
+            match (keyword.as_str(), value) {
+                ("$ref" | "$dynamicRef" | "$recursiveRef", Value::String(reference)) => part.included.extend(self.targets(reference)),
+                ("allOf" | "anyOf" | "oneOf", Value::Array(all)) => {
+                    self.has_branches |= keyword != "allOf";
+                    part.included.extend(all.iter().map(|one| self.index(one)));
+                }
+                ("not" | "if" | "then" | "else", _) => part.included.push(self.index(value)),
+                ("dependentSchemas" | "dependencies", Value::Object(all)) => part.included.extend(all.values().map(|one| self.index(one))),
+                ("$defs" | "definitions", Value::Object(all)) => part.defined.extend(all.values().map(|one| self.index(one))),
+                ("properties", Value::Object(all)) => part.by_key.extend(all.iter().map(|(key, one)| (key.clone(), self.index(one)))),
+                ("prefixItems" | "items", Value::Array(all)) => part.by_position.extend(all.iter().map(|one| self.index(one))),
+                ("patternProperties", Value::Object(all)) => {
+                    self.patterns.extend(all.keys().map(String::as_str));
+                    part.for_all.extend(all.values().map(|one| self.index(one)));
+                }
+                ("items" | "additionalItems" | "unevaluatedItems" | "contains", _)
+                | ("additionalProperties" | "unevaluatedProperties" | "propertyNames", _) => part.for_all.push(self.index(value)),
+                ("enum" | "const" | "required" | "dependentRequired", _) => part.listed_bytes += value.to_string().len(),
+                ("pattern" | "format" | "minLength" | "maxLength" | "uniqueItems", _) => {
+                    self.patterns.extend(value.as_str().filter(|_| keyword == "pattern"));
+                    part.reads_all = true;
+                }
+                _ => {}
+            }
+        }
+        part
+    }
+}
+
+/// The last segment of the path of a URI, and its fragment.
+fn split(uri: &str) -> (&str, &str) {
+    let (path, fragment) = uri.split_once('#').unwrap_or((uri, ""));
+    (path.rsplit('/').next().unwrap_or(path), fragment)
+}
+
+fn percent_decoded(text: &str) -> String {
+    let as_field = format!("={}", text.replace('+', "%2B").replace('&', "%26"));
+    url::form_urlencoded::parse(as_field.as_bytes()).map(|(_, value)| value).collect()
+}
