@@ -40,6 +40,7 @@ impl IndexService for Api {
             for namespace in namespaces::to_search(&self.context, &request_context, &message.filter).await? {
                 let part = v1::CountRunsRequest { namespace: namespace.clone(), ..message.clone() };
                 namespaces::within(&namespace, Box::pin(self.count_namespace(&request_context, part, &mut counted))).await?;
+                tokio::task::yield_now().await;
             }
         } else {
             self.count_namespace(&request_context, message, &mut counted).await?;
@@ -165,7 +166,7 @@ impl Api {
                 counted.more |= runs > left;
                 counted.add(to_proto::run_status(status).into(), runs.min(left));
             }
-            counted.scanned += count.scanned;
+            counted.scanned += count.scanned * filter.weight();
             if counted.scanned >= LIST_SCANNED_MAX {
                 counted.scanned = 0;
                 tokio::task::yield_now().await;

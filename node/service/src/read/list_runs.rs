@@ -38,6 +38,7 @@ pub async fn list_runs(
     for namespace in namespaces::to_search(context, request_context, &message.filter).await? {
         let part = v1::ListRunsRequest { namespace: namespace.clone(), ..message.clone() };
         namespaces::within(&namespace, Box::pin(page.read(context, request_context, part))).await?;
+        tokio::task::yield_now().await;
         if page.runs.len() > page.limit {
             // Older runs can't get onto the page.
             message.started_after = page.runs[page.limit].started_at;

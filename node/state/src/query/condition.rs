@@ -212,6 +212,23 @@ impl Condition {
 }
 
 impl RunFilter {
+    /// How many times as long as a usual filter this one takes for a run. A scan lets other tasks run that much more often.
+    pub fn weight(&self) -> usize {
+        const USUAL_COMPARISONS: usize = 1_024;
+        const COMPARISONS_OF_WORD: usize = 128;
+        let comparisons = |condition: &Condition| match condition {
+            Condition::RunId { any, .. }
+            | Condition::Workflow { any, .. }
+            | Condition::Parent { any, .. }
+            | Condition::ErrorType { any, .. }
+            | Condition::Label { any, .. }
+            | Condition::SearchValue { any, .. } => any.len().max(1),
+            Condition::Word(_) => COMPARISONS_OF_WORD,
+            _ => 1,
+        };
+        1 + self.conditions.iter().map(comparisons).sum::<usize>() / USUAL_COMPARISONS
+    }
+
     /// A filter that matches every run of a namespace.
     pub fn all(namespace: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), conditions: Vec::new() }

@@ -220,13 +220,14 @@ pub(crate) fn count(
     let mut count = RunCount::default();
     let mut total = 0;
     let by_status = &mut count.by_status;
-    let mut extent = Extent { runs: usize::try_from(max).unwrap_or(usize::MAX), keys_left: LIST_SCANNED_MAX };
+    let keys = LIST_SCANNED_MAX.div_ceil(filter.weight());
+    let mut extent = Extent { runs: usize::try_from(max).unwrap_or(usize::MAX), keys_left: keys };
     count.next = Scan::new(reader, group, filter)?.run(after, &mut extent, |row| {
         *by_status.entry(row.status).or_default() += 1;
         total += 1;
         Ok(if total < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
-    count.scanned = LIST_SCANNED_MAX - extent.keys_left;
+    count.scanned = keys - extent.keys_left;
     Ok(count)
 }
 

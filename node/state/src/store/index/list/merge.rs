@@ -47,7 +47,7 @@ impl<'a> ListMerge<'a> {
             limit,
             // Runs are spread evenly, so twice its share is enough for nearly every shard.
             runs_of_part: (2 * limit / count + 2).min(limit + 1),
-            keys_of_part: (keys_left / count / PARTS_MIN).clamp(1, KEYS_AT_ONCE),
+            keys_of_part: (keys_left / count / PARTS_MIN).clamp(1, KEYS_AT_ONCE.div_ceil(filter.weight())),
             keys_left,
             unread: shards.iter().map(|shard| (after, *shard)).collect(),
             found: BTreeMap::new(),
@@ -66,7 +66,7 @@ impl<'a> ListMerge<'a> {
             if is_full || (self.keys_left == 0 && from != self.after) {
                 return Ok(Some(self.page(from)));
             }
-            if before - self.keys_left >= KEYS_AT_ONCE {
+            if (before - self.keys_left) * self.filter.weight() >= KEYS_AT_ONCE {
                 return Ok(None);
             }
             let keys = self.keys_of_part.min(self.keys_left).max(1);

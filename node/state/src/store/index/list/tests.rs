@@ -191,6 +191,17 @@ fn a_filter_that_matches_little_ends_its_page_early_and_goes_on() {
     assert_eq!(page(&*disk, 1, &filter, first.next, 10).unwrap(), RunPage::default());
 }
 
+#[test]
+fn a_costly_filter_is_applied_in_smaller_parts() {
+    let disk = disk(&(0..400).map(|uid| run(0, uid)).collect::<Vec<_>>());
+    let none = Condition::ErrorType { negated: false, any: vec![Pattern::Prefix("nothing".into()); 1_000] };
+    let filter = RunFilter { conditions: vec![none; 64], ..filter() };
+    assert!(count(&*disk, 1, &filter, None, 10).unwrap().next.is_some());
+    let mut merge = ListMerge::new(&[1], 1, &filter, None, 10);
+    assert_eq!(merge.read_on(&*disk).unwrap(), None);
+    assert_eq!((0..10).find_map(|_| merge.read_on(&*disk).unwrap()), Some(RunPage::default()));
+}
+
 /// Counts the keys that are read from a disk.
 struct Counting<'a> {
     disk: &'a dyn Disk,
