@@ -268,6 +268,7 @@ impl ScheduleService for Api {
         let key = ScheduleKey::new(namespace, name);
         self.existing_schedule(&key).await?;
         let limit = limits::page_size(page_size);
+        let statuses: std::collections::BTreeSet<_> = statuses.into_iter().collect();
         let mut firings: Vec<v1::Firing> = Vec::new();
         let mut more = false;
         let visitor = |firing: log::Firing| {

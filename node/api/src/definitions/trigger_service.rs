@@ -1,6 +1,8 @@
 //! The service for triggers: apply, read, list, delete, pause, resume, test. Changes go to the
 //! leader of group 0. Events are not received here, but at the HTTP port of any node.
 
+use std::time::Duration;
+
 use prost::Message;
 use quorus_engine::Timestamp;
 use quorus_node_automation::triggers::poll::{self, Fetched};
@@ -44,6 +46,8 @@ use crate::Api;
 /// Bytes of event documents in the response to a test. The document of each alert contains the
 /// whole notification, so a few alerts can make a large response.
 const SHOWN_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// After this time, a test only counts the remaining events. A real post has no more.
+const TEST_WITHIN: Duration = Duration::from_secs(30);
 
 fn client(channel: Channel) -> TriggerServiceClient<Channel> {
     TriggerServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -185,7 +189,7 @@ impl TriggerService for Api {
         let owner = Owner { namespace: &namespace, name: &name, principal: principal.as_ref() };
         let mut post = Post::new(headers, body);
         auth::forget_proofs(&definition.auth, &mut post);
-        let found: Result<Box<dyn Iterator<Item = Result<Event, String>>>, String> = match &definition.source {
+        let found: Result<Box<dyn Iterator<Item = Result<Event, String>> + Send>, String> = match &definition.source {
             Source::Posts => events(definition.format, definition.per, &post).map(|found| Box::new(found) as _),
             Source::Ends(_) => post.json().map(|body| Box::new([Ok(Event::of_end(body))].into_iter()) as _),
             Source::Polls(_) => post.json().and_then(Fetched::of).map(|fetched| Box::new(fetched.events.into_iter().map(Ok)) as _),
@@ -221,8 +225,10 @@ impl TriggerService for Api {
         };
         let mut answer = v1::TestTriggerResponse::default();
         let mut bytes = 0;
+        let until = tokio::time::Instant::now() + TEST_WITHIN;
         for event in found {
-            if bytes >= size_limit.bytes() {
+            tokio::task::yield_now().await;
+            if bytes >= size_limit.bytes() || tokio::time::Instant::now() >= until {
                 answer.left_out += 1;
                 continue;
             }

@@ -348,7 +348,7 @@ async fn carry_out(
         async move {
             // An event that the filter ignores never waits. Thousands of them would block the
             // thread without this.
-            tokio::task::consume_budget().await;
+            tokio::task::yield_now().await;
             let (event_id, result) = match mapped {
                 Err(error) => (event_id, Err(error)),
                 Ok(mapped) => {

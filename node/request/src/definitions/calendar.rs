@@ -15,6 +15,7 @@ pub struct Calendar {
     /// The definition of the calendar.
     pub message: v1::Calendar,
     /// The first and the last day of each range, in days since 1970-01-01.
+    /// They are in order, and neither overlap nor touch.
     days: Vec<(i64, i64)>,
     /// `None` if this node does not know the time zone. Then no day is left out.
     zone: Option<Arc<Zone>>,
@@ -25,10 +26,18 @@ impl Calendar {
     pub fn new(message: v1::Calendar) -> Self {
         let spec = message.spec.clone().unwrap_or_default();
         let zone = Zone::find(if spec.time_zone.is_empty() { "UTC" } else { &spec.time_zone });
-        let days: Vec<_> = spec.days.iter().filter_map(|text| calendar_days(text)).collect();
+        let mut days: Vec<_> = spec.days.iter().filter_map(|text| calendar_days(text)).collect();
         if zone.is_none() || days.len() < spec.days.len() {
             tracing::error!(zone = spec.time_zone, "this node can't read all of a calendar, so schedules may fire on its days");
         }
+        days.sort_unstable();
+        days.dedup_by(|(first, last), (_, end)| {
+            let continues = *first <= *end + 1;
+            if continues {
+                *end = (*end).max(*last);
+            }
+            continues
+        });
         Self { message, days, zone }
     }
 
@@ -43,7 +52,7 @@ impl Calendar {
         let offset = |second: i64| i64::from(zone.offset(Timestamp(second.saturating_mul(1000))));
         let second = time.0.div_euclid(1000);
         let day = (second + offset(second)).div_euclid(DAY);
-        let (_, last) = self.days.iter().find(|(first, last)| (*first..=*last).contains(&day))?;
+        let (_, last) = self.days.get(self.days.partition_point(|(_, last)| *last < day)).filter(|(first, _)| *first <= day)?;
         let midnight = (last + 1) * DAY;
         // The offset from UTC depends on the instant that is computed here. So a first guess yields the offset for
         // the second one.
@@ -68,5 +77,12 @@ mod tests {
         assert_eq!((until("2026-12-24T00:00:00+01:00"), until("2026-12-26T22:59:59Z")), (end, end));
         assert_eq!(until("2026-12-27T00:00:00+01:00"), None);
         assert_eq!(until("2026-12-31T23:30:00Z"), parse_time("2027-01-02T00:00:00+01:00"));
+    }
+
+    #[test]
+    fn days_that_follow_each_other_are_passed_at_once() {
+        let days = ["2026-12-27", "2026-12-25", "2026-12-24..2026-12-26", "2026-12-29"].map(str::to_owned).into();
+        let calendar = Calendar::new(v1::Calendar { spec: Some(v1::CalendarSpec { days, ..Default::default() }), ..Default::default() });
+        assert_eq!(calendar.left_out_until(parse_time("2026-12-24T12:00:00Z").unwrap()), parse_time("2026-12-28T00:00:00Z"));
     }
 }

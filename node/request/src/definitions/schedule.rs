@@ -55,7 +55,8 @@ pub struct Definition {
 impl Definition {
     /// Removes the days of the schedule's calendars from its nominal times. `calendar` finds a calendar by its name.
     pub fn leave_out(&mut self, calendar: impl Fn(&str) -> Option<Arc<Calendar>>) {
-        self.timing.not_on = self.not_on.iter().filter_map(|name| calendar(name)).collect();
+        let names: std::collections::BTreeSet<_> = self.not_on.iter().collect();
+        self.timing.not_on = names.into_iter().filter_map(|name| calendar(name)).collect();
     }
 
     /// The delay of a nominal time, in milliseconds. It depends only on the schedule and the time,
@@ -255,7 +256,7 @@ impl Compiler {
     fn zone(&mut self, name: &str) -> Option<Arc<Zone>> {
         let zone = Zone::find(if name.is_empty() { "UTC" } else { name });
         if zone.is_none() {
-            let given = name.to_lowercase().replace(' ', "_");
+            let given = quorus_spec::text::cut(name, quorus_engine::COMPARED_BYTES_MAX).to_lowercase().replace(' ', "_");
             let to = |known: &str| strsim::osa_distance(&known.to_lowercase(), &given);
             // People often write only the city.
             let distance = |known: &str| to(known).min(to(known.rsplit('/').next().unwrap_or(known)));

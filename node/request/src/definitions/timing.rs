@@ -66,7 +66,7 @@ impl Timing {
         let next = match &self.when {
             TimingRule::At(time) => (*time > from).then_some(*time),
             TimingRule::Every { period, offset } => {
-                let passed = (from.0 - offset).div_euclid(*period) + 1;
+                let passed = from.0.saturating_sub(*offset).div_euclid(*period) + 1;
                 Some(Timestamp(passed.checked_mul(*period)?.checked_add(*offset)?))
             }
             TimingRule::Cron(cron) => Some(Timestamp(next_in_zone(cron, &self.zone, from.0.div_euclid(1000) + 1)? * 1000)),
@@ -82,7 +82,7 @@ impl Timing {
             && self.not_on.is_empty()
         {
             let end = self.not_after.map_or(until, |bound| bound.min(until));
-            let more = (end.0 - first.0).div_euclid(period);
+            let more = end.0.saturating_sub(first.0).div_euclid(period);
             return Some((Timestamp(first.0 + more * period), u64::try_from(more).unwrap_or(0) + 1));
         }
         let (mut last, mut count) = (first, 1);
@@ -310,5 +310,11 @@ mod tests {
         };
         assert_eq!(next(&bounded, "2026-11-01T00:00:00Z", 9).len(), 3);
         assert_eq!(bounded.span(at("2026-11-01T00:00:00Z"), at("2026-12-01T00:00:00Z"), 100), Some((at("2026-11-24T12:00:00Z"), 3)));
+    }
+
+    #[test]
+    fn the_longest_range_does_not_count_as_a_short_one() {
+        let timing = Timing { when: TimingRule::Every { period: 60_000, offset: 1_000 }, ..cron("* * * * *", "UTC") };
+        assert!(timing.span(Timestamp(i64::MIN), at("2026-01-01T00:00:00Z"), 100).unwrap().1 >= 100);
     }
 }

@@ -8,6 +8,7 @@ mod dev;
 mod dry_run;
 mod foreign_client;
 mod http_api;
+mod large_requests;
 mod on_call;
 mod policies;
 mod post_mortem;

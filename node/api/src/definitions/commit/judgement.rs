@@ -37,6 +37,8 @@ use crate::definitions::template_service;
 
 /// Maximum number of definitions in a commit.
 const DEFINITIONS_MAX: usize = 2_000;
+/// Maximum size of its workflows, with their copies of templates.
+const WORKFLOW_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum number of further namespaces that a commit prunes.
 const PRUNED_NAMESPACES_MAX: usize = 100;
 
@@ -127,6 +129,7 @@ impl Judgement {
                 library.add(template)
             }
         });
+        let mut workflow_bytes = 0;
         let mut pending: Vec<Pending> = Vec::new();
         for (key, mut definition) in definitions.into_iter().filter(|_| purpose != Purpose::Deletions) {
             let mut entry = Entry::new(key.clone(), Effect::Unspecified);
@@ -138,6 +141,7 @@ impl Judgement {
                 if let Typed::Workflow(workflow) = &mut typed {
                     // What one namespace may use, another one may not.
                     template_service::complete(&mut library.clone(), &before, workflow)?;
+                    workflow_bytes += prost::Message::encoded_len(&*workflow);
                 }
                 if let Typed::Access(access) = &typed {
                     entry.issuer = access.spec.as_ref().and_then(|spec| spec.issuer.clone());
@@ -145,9 +149,13 @@ impl Judgement {
                 Checked::of(context, &key, typed, part::principal(&key, claimed)).await
             };
             let checked = checked.await;
+            if workflow_bytes > WORKFLOW_BYTES_MAX {
+                let what = "have more than 32 MiB with their copies of templates; divide them into several sets";
+                return Err(errors::invalid(vec![("commit.definitions".to_owned(), what.to_owned())]));
+            }
             pending.extend(entry.note(checked)?.map(|(checked, command)| (judged.entries.len(), command, Some(checked))));
             judged.entries.push(entry);
-            // A large commit takes too long for a thread that serves requests.
+            // The judgement ends here if its caller has left.
             tokio::task::yield_now().await;
         }
         if let Some(set) = &set {

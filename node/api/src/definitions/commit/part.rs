@@ -56,6 +56,8 @@ pub(super) fn principal(key: &DefinitionKey, claimed: Option<&v1::Principal>) ->
 /// A definition whose fields are valid.
 pub(super) enum Checked {
     Workflow(Box<workflow_service::Checked>, Principal),
+    /// A workflow with templates or defaults. The plans of many would not fit into memory, so it is planned again.
+    Expanding(Box<v1::Workflow>, Principal),
     Schedule(Box<schedule_service::Checked>),
     Trigger(Box<trigger_service::Checked>),
     Template(Box<v1::StepTemplate>),
@@ -73,10 +75,12 @@ impl Checked {
     ) -> Result<(Self, SystemCommand), Status> {
         match definition {
             Typed::Workflow(workflow) => {
-                let checked = workflow_service::check(Some(DefinitionSource::Message(workflow.into())), &quorus_spec::Library::default());
-                let checked = checked.map_err(|problems| errors::invalid_workflow(&problems))?;
+                let checked = planned(workflow.into())?;
                 check_format(context, quorus_spec::needed_format(&checked.workflow)).await?;
                 let command = checked.command(principal.clone());
+                if checked.workflow.spec.as_ref().is_some_and(|spec| !spec.templates.is_empty() || spec.defaults.is_some()) {
+                    return Ok((Self::Expanding(checked.workflow.into(), principal), command));
+                }
                 Ok((Self::Workflow(checked.into(), principal), command))
             }
             Typed::Schedule(schedule) => {
@@ -113,12 +117,18 @@ impl Checked {
                 let of_cluster = checked.warnings_in(context, after);
                 Ok([checked.warnings, of_cluster, of_policies].concat())
             }
+            Self::Expanding(workflow, caller) => Self::Workflow(planned(workflow)?.into(), caller).judge(context, after, is_plan),
             Self::Schedule(mut checked) => checked.judge(context, after),
             Self::Trigger(checked) => checked.judge(context, after),
             Self::Template(template) => template_service::judge(&template, after),
             Self::Alone(warnings) => Ok(warnings),
         }
     }
+}
+
+fn planned(workflow: Box<v1::Workflow>) -> Result<workflow_service::Checked, Status> {
+    let checked = workflow_service::check(Some(DefinitionSource::Message(workflow)), &quorus_spec::Library::default());
+    checked.map_err(|problems| errors::invalid_workflow(&problems))
 }
 
 async fn alone<K: Kind>(
