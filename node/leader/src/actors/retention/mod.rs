@@ -29,7 +29,7 @@ use quorus_proto::log;
 use quorus_raft::ProposeError;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::{PlanCache, PlanError, RunMessages, dead_letter, export::Exporter, scan::ScanStart};
+use super::{PlanCache, RunMessages, dead_letter, export::Exporter, scan::ScanStart};
 use crate::mailboxes::LedShard;
 
 /// How often a leader looks for runs whose retention time is over.
@@ -168,7 +168,7 @@ impl Actor for Purger {
         if state.measure_in.is_zero() {
             // The disk reports damage by itself. It must not keep this actor from removing the damaged run.
             let letters = match dead_letter::measure(&state.store, &state.plans, state.clock.now()) {
-                Err(PlanError::Store(error)) if error.is_damage() => 0,
+                Err(error) if error.is_damage() => 0,
                 letters => letters?,
             };
             state.measure_in = MEASURED_EVERY.max(MEASURE_PAUSE * u32::try_from(letters).unwrap_or(u32::MAX));
