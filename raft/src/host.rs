@@ -239,6 +239,13 @@ impl Host {
         self.inner.groups().into_iter().map(Group::new).collect()
     }
 
+    /// The groups that this node leads and keeps failing to send a snapshot of, each with the node that waits for it.
+    pub fn failing_copies(&self) -> Vec<(GroupId, NodeId)> {
+        let lags = |group: Group, node| group.status().replicas.iter().any(|replica| replica.node == node && replica.lag > 0);
+        let failing = self.inner.shared.sending.failing().into_iter();
+        failing.filter(|(group, node)| self.group(*group).is_some_and(|group| lags(group, *node))).collect()
+    }
+
     /// Becomes `Some` when a write failed. The process must exit then.
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.inner.shared.writer().alarm().subscribe()

@@ -17,6 +17,7 @@ mod memory;
 mod needed;
 mod pace;
 mod rocks;
+pub mod scrub;
 mod space;
 
 use std::{ops::ControlFlow, time::Duration};
@@ -80,6 +81,9 @@ pub enum Order {
 /// Callback for each key and value of a scan. It ends the scan by returning `Break`.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
+/// Is told several times a second what [`Disk::erase`] does, in words for people. It ends the erasure by returning a reason.
+pub type Report<'a> = &'a mut dyn FnMut(&str) -> Result<(), String>;
+
 /// A database with three ordered tables and one write-ahead log.
 pub trait Disk: Send + Sync + 'static {
     /// Reads the value of a key; `None` if the key does not exist.
@@ -109,6 +113,14 @@ pub trait Disk: Send + Sync + 'static {
     /// # Errors
     /// If the disk can't be read.
     fn scan(&self, table: Table, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), DiskError>;
+
+    /// Like a forward [`Self::scan`], to look for damage: it adds nothing to the cache, and also tries the lookup of single rows.
+    ///
+    /// # Errors
+    /// If the disk can't be read.
+    fn verify(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), DiskError> {
+        self.scan(table, from, to, Order::Forward, visit)
+    }
 
     /// Reads a value that survives every crash that keeps a later logged write. It may be older than the
     /// one that [`Disk::get`] returns, or missing.
@@ -151,6 +163,22 @@ pub trait Disk: Send + Sync + 'static {
     /// # Errors
     /// See [`Disk::write`].
     fn flush_log(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    /// Makes all unlogged batches durable. Other writes go on meanwhile.
+    ///
+    /// # Errors
+    /// See [`Disk::write`].
+    fn flush_state(&self) -> Result<(), DiskError> {
+        self.write(Batch::new(), Durability::Flushed)
+    }
+
+    /// Returns when no file has a row that was deleted or overwritten before the call. That can take hours. Other calls go on meanwhile.
+    ///
+    /// # Errors
+    /// If some of these rows may be left.
+    fn erase(&self, _report: Report<'_>) -> Result<(), DiskError> {
         Ok(())
     }
 

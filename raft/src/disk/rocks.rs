@@ -25,6 +25,7 @@
 mod blobs;
 mod compression;
 mod deletion;
+mod erasure;
 mod flush_pace;
 mod flushes;
 mod holes;
@@ -71,7 +72,7 @@ use self::{
     view::RocksView,
 };
 use super::{
-    Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Table, View, Visit, create_private_folder,
+    Batch, DamagedFile, Disk, DiskError, Durability, Op, Order, Report, Table, View, Visit, create_private_folder,
     pace::{Backlog, Unmerged},
 };
 
@@ -84,6 +85,9 @@ const REWRITE_LATER: [(&str, &str); 1] = [("bottommost_file_compaction_delay", "
 
 /// RocksDB looks for this many keys in one pass over its files. A longer call would gain nothing, and could look like a disk that hangs.
 const KEYS_READ_AT_ONCE: usize = 32;
+
+/// A scan reads no filters, so [`Disk::verify`] also looks up one in so many keys. A part of a filter is for a few thousand keys.
+const LOOKED_UP_EVERY: usize = 512;
 
 /// A disk in a RocksDB database.
 pub struct RocksDisk {
@@ -220,6 +224,10 @@ impl RocksDisk {
         family(&self.db, &self.names[table as usize])
     }
 
+    fn flush(&self, table: Table) -> Result<(), DiskError> {
+        self.db.flush_cf(&self.family(table)?).map_err(|error| self.write_failed("flush", &error))
+    }
+
     /// What waits to be flushed and merged, in the table with most of it.
     fn backlog(&self) -> Backlog {
         let of_table = |(table, free): (Table, i32)| {
@@ -324,6 +332,23 @@ impl Disk for RocksDisk {
         self.reads.walk(&self.db, rows, order, visit)
     }
 
+    fn verify(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<(), DiskError> {
+        let (mut scanning, mut looking) = (bounds(from, to, Order::Forward), ReadOptions::default());
+        scanning.fill_cache(false);
+        looking.fill_cache(false);
+        let (family, mut keys, mut count) = (self.family(table)?, Vec::new(), 0_usize);
+        self.reads.walk(&self.db, self.db.raw_iterator_cf_opt(&family, scanning), Order::Forward, &mut |key, value| {
+            keys.extend(count.is_multiple_of(LOOKED_UP_EVERY).then(|| key.to_vec()));
+            count += 1;
+            visit(key, value)
+        })?;
+        for key in keys {
+            let found = self.reads.calls.during(|| self.db.get_pinned_cf_opt(&family, key, &looking));
+            found.map_err(|error| self.reads.failed(&self.db, "get", &error))?;
+        }
+        Ok(())
+    }
+
     fn get_durable(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         // This skips the memtables as soon as one unlogged write has happened.
         let mut options = ReadOptions::default();
@@ -339,7 +364,7 @@ impl Disk for RocksDisk {
         if durability == Durability::Flushed {
             let _waiting = flush_pace::waiting();
             for table in Table::ALL {
-                self.db.flush_cf(&self.family(table)?).map_err(|error| self.write_failed("flush", &error))?;
+                self.flush(table)?;
             }
         }
         if durability >= Durability::Synced {
@@ -382,7 +407,15 @@ impl Disk for RocksDisk {
     }
 
     fn flush_log(&self) -> Result<(), DiskError> {
-        self.db.flush_cf(&self.family(Table::Log)?).map_err(|error| self.write_failed("flush", &error))
+        self.flush(Table::Log)
+    }
+
+    fn flush_state(&self) -> Result<(), DiskError> {
+        self.flush(Table::State)
+    }
+
+    fn erase(&self, report: Report<'_>) -> Result<(), DiskError> {
+        crate::runtime::blocking(|| erasure::erase(self, report))
     }
 
     fn oldest_call(&self) -> Option<u64> {

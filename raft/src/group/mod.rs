@@ -2,6 +2,7 @@
 
 pub(crate) mod agreement;
 pub(crate) mod early_purge;
+mod forced_purge;
 pub(crate) mod freshness;
 pub(crate) mod membership;
 pub(crate) mod proposal;

@@ -1,12 +1,19 @@
-//! Limits how many snapshots a node sends at the same time, and how fast.
+//! Limits how many snapshots a node sends at the same time, and how fast. Counts those that fail.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep_until, timeout},
 };
+
+use crate::{GroupId, NodeId};
+
+/// A copy keeps failing once this many transfers in a row have broken.
+const FAILING_FROM: u32 = 3;
+/// Failures are forgotten after this time without another one.
+const FAILURES_KEPT: Duration = Duration::from_secs(300);
 
 /// Permits and pace for all snapshots that a node sends.
 pub(crate) struct Sending {
@@ -15,11 +22,34 @@ pub(crate) struct Sending {
     bytes_per_second: u64,
     /// The next chunk may be sent at this time.
     next: Mutex<Instant>,
+    /// For each receiver, the number of broken transfers since the last complete one, and when the last one broke.
+    failures: Mutex<BTreeMap<(GroupId, NodeId), (u32, Instant)>>,
 }
 
 impl Sending {
     pub(crate) fn new(at_once: usize, bytes_per_second: u64) -> Self {
-        Self { permits: Semaphore::new(at_once), bytes_per_second, next: Mutex::new(Instant::now()) }
+        Self { permits: Semaphore::new(at_once), bytes_per_second, next: Mutex::new(Instant::now()), failures: Mutex::default() }
+    }
+
+    /// Counts a transfer that has reached the node, and then broke.
+    pub(super) fn broke(&self, group: GroupId, node: NodeId, reason: &str) {
+        let mut failures = self.failures.lock();
+        let earlier = failures.get(&(group, node)).filter(|(_, last)| last.elapsed() < FAILURES_KEPT).map_or(0, |(count, _)| *count);
+        failures.insert((group, node), (earlier + 1, Instant::now()));
+        if earlier + 1 == FAILING_FROM {
+            tracing::error!(group, node, reason, "the copy of a replica keeps failing");
+        }
+    }
+
+    pub(super) fn installed(&self, group: GroupId, node: NodeId) {
+        self.failures.lock().remove(&(group, node));
+    }
+
+    /// The receivers whose copies keep failing.
+    pub(crate) fn failing(&self) -> Vec<(GroupId, NodeId)> {
+        let mut failures = self.failures.lock();
+        failures.retain(|_, (_, last)| last.elapsed() < FAILURES_KEPT);
+        failures.iter().filter(|(_, (count, _))| *count >= FAILING_FROM).map(|(receiver, _)| *receiver).collect()
     }
 
     /// Waits for a permit to send a snapshot. `None` if there is none within this time.

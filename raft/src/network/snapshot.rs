@@ -11,7 +11,10 @@
 //! for another one. The sender then asks the receiver how much has arrived, and sends the rest. The
 //! seal still covers all chunks.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures::{Stream, StreamExt as _, stream};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
@@ -87,8 +90,15 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
     let skipped = left_out.as_ref().map_or(0, |seal| seal.bytes);
     // Only a connection takes parts. Tries that don't reach the node would fill the log while it is down.
     let (group, replica, meta) = (target.group, target.replica, snapshot.meta);
+    let reached = Arc::new(OnceLock::new());
+    let (announced, broke) = (Arc::clone(&reached), |reason: &str| {
+        if reached.get().is_some() {
+            factory.sending.broke(group, node, reason);
+        }
+    });
     let announce = move |request: &InstallSnapshotRequest| {
         if matches!(request.part, Some(Part::Header(_))) {
+            announced.get_or_init(|| ());
             tracing::info!(group, replica, node, %meta, skipped, "sending a snapshot");
         }
     };
@@ -100,7 +110,10 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
     let response = tokio::select! {
         biased;
         response = client.install_snapshot(parts.into_stream().inspect(announce)) => response,
-        () = nothing_accepted(accepted, patience) => return Err(CallError::TimedOut),
+        () = nothing_accepted(accepted, patience) => {
+            broke("the node accepts no data");
+            return Err(CallError::TimedOut);
+        }
     };
     let response = match response {
         Ok(response) => response.into_inner(),
@@ -109,12 +122,15 @@ pub(super) async fn send(factory: &ClientFactory, node: NodeId, target: Target, 
             // opened the replica yet.
             if matches!(status.code(), Code::ResourceExhausted | Code::NotFound | Code::FailedPrecondition) {
                 counted.outcome = "refused";
+            } else {
+                broke(status.message());
             }
             return Err(unreachable(&status));
         }
     };
     counted.outcome = "installed";
     transfer.installed();
+    factory.sending.installed(group, node);
     codec::vote_from_proto(response.vote.as_ref()).map_err(|error| CallError::Refused(error.to_string()))
 }
 

@@ -181,6 +181,15 @@ impl LogStore {
         async move { synced.await.map_err(|_| write_failed()) }
     }
 
+    /// Deletes the purged entries that had to stay on disk until a flush of the state. Returns the first index that stays.
+    pub(crate) fn delete_purged(&self) -> Result<Index, StoreError> {
+        let purged = self.shared.tail.lock().purged;
+        let last = purged.map(|purged| self.shared.deletable(purged)).transpose()?.flatten();
+        let mut tail = self.shared.tail.lock();
+        self.shared.delete_through(last, &mut tail);
+        Ok(tail.stored_from)
+    }
+
     /// Index of the first entry that was not purged.
     pub(super) fn first(&self) -> Index {
         self.shared.tail.lock().first
@@ -258,11 +267,14 @@ impl Shared {
         Ok(applied.map(|applied| applied.min(purged)))
     }
 
-    fn purge_batch(&self, first: Index, id: LogId) -> Batch {
+    /// Queues the deletion of purged entries. The tail is locked meanwhile, so that the stored index never falls.
+    fn delete_through(&self, last: Option<LogId>, tail: &mut Tail) {
+        let Some(last) = last.filter(|last| last.index >= tail.stored_from) else { return };
         let mut batch = Batch::new();
-        batch.put(Table::Meta, keys::meta(self.group, Meta::Purged), codec::encode_log_id(id));
-        self.delete(first, id.index + 1, &mut batch);
-        batch
+        batch.put(Table::Meta, keys::meta(self.group, Meta::Purged), codec::encode_log_id(last));
+        self.delete(tail.stored_from, last.index + 1, &mut batch);
+        tail.stored_from = last.index + 1;
+        self.writer.queue_unsynced(batch);
     }
 
     fn delete(&self, from: Index, to: Index, batch: &mut Batch) {
@@ -432,25 +444,15 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn purge(&mut self, id: LogId) -> io::Result<()> {
         let deletable = self.shared.deletable(id)?;
-        let batch = {
-            let mut tail = self.shared.tail.lock();
-            if tail.purged.is_some_and(|purged| purged.index >= id.index) {
-                return Ok(());
-            }
-            // An entry after the end of the log is the last one of an installed snapshot, which is synced.
-            // The log must not keep older entries then, because there would be a hole after them.
-            let last = if id.index >= tail.next { Some(id) } else { deletable };
-            let last = last.filter(|last| last.index >= tail.stored_from);
-            let batch = last.map(|last| self.shared.purge_batch(tail.stored_from, last));
-            tail.purge(id);
-            if let Some(last) = last {
-                tail.stored_from = last.index + 1;
-            }
-            batch
-        };
-        if let Some(batch) = batch {
-            self.shared.writer.queue_unsynced(batch);
+        let mut tail = self.shared.tail.lock();
+        if tail.purged.is_some_and(|purged| purged.index >= id.index) {
+            return Ok(());
         }
+        // An entry after the end of the log is the last one of an installed snapshot, which is synced.
+        // The log must not keep older entries then, because there would be a hole after them.
+        let last = if id.index >= tail.next { Some(id) } else { deletable };
+        tail.purge(id);
+        self.shared.delete_through(last, &mut tail);
         Ok(())
     }
 }
