@@ -77,8 +77,15 @@ where
         let machine = Machine::new(node, MemoryDisk::new);
         let (stops, story) = (stops.clone(), story.clone());
         let replication = Options { writer: WriterMode::Task { sync_max: Duration::ZERO }, ..Options::default() };
-        simulation
-            .host(net::host(node), move || node::run(machine.clone(), config(node), replication.clone(), stops.clone(), story.clone()));
+        simulation.host(net::host(node), move || {
+            node::run(
+                machine.clone(),
+                config(node),
+                Options { tasks: quorus_tasks::Tasks::for_simulation(), ..replication.clone() },
+                stops.clone(),
+                story.clone(),
+            )
+        });
     }
     let site = Site { endpoints: (1..=NODES).map(net::address).collect(), connector: Arc::new(SimulatedNet) };
     let load = load(site);

@@ -14,6 +14,7 @@
 //! - `functions`: the feature in which leaders and the worker die while durable functions record steps and wait.
 //! - `once`: the feature in which tasks of the load have `on_crash: fail`, and the check that none begins twice.
 //! - `early-purges`, without a module: logs are purged after each flush of the state, as under a heavy load.
+//! - `restarts`: the feature in which background tasks end during the faults.
 //! - `secure`: the feature that gives the cluster certificates and keys, with an `admin` who changes them under faults.
 //!
 //! Invariant: a feature draws from streams of random numbers of its own, so a seed without it is not
@@ -29,6 +30,7 @@ pub(crate) mod members;
 pub(crate) mod once;
 pub(crate) mod operator;
 pub(crate) mod regions;
+pub(crate) mod restarts;
 pub(crate) mod restore;
 pub(crate) mod secure;
 pub(crate) mod sets;
@@ -67,13 +69,15 @@ pub(super) enum Feature {
     Functions,
     /// Entries that all replicas have are purged after each flush of the state.
     EarlyPurges,
+    /// Background tasks of nodes end, and are started again.
+    Restarts,
     /// Tasks of the load have `on_crash: fail`.
     Once,
 }
 
 /// Each feature with its name and two numbers. A seed has the feature if it leaves the second number when
 /// it is divided by the first. The first numbers have no common divisor, so all combinations occur.
-const ALL: [(Feature, &str, u64, u64); 12] = [
+const ALL: [(Feature, &str, u64, u64); 13] = [
     // Seeds 16, 23, 30, 37 and so on.
     (Feature::Regions, "regions", 7, 2),
     // Seeds 14, 22, 30, 38 and so on.
@@ -96,6 +100,8 @@ const ALL: [(Feature, &str, u64, u64); 12] = [
     (Feature::Functions, "functions", 29, 4),
     // Seeds 35, 66, 97 and so on.
     (Feature::EarlyPurges, "early-purges", 31, 4),
+    // Seeds 24, 65 and so on.
+    (Feature::Restarts, "restarts", 41, 24),
     // Seeds 32, 69, 106 and so on.
     (Feature::Once, "once", 37, 32),
 ];

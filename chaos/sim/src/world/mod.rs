@@ -26,6 +26,7 @@ use quorus_node_state::{
     system::{ClusterInfo, SystemStore},
 };
 use quorus_raft::{NodeId, Options, WriterMode, disk::MemoryDisk};
+use quorus_tasks::Tasks;
 
 use self::{
     links::Links,
@@ -118,10 +119,18 @@ impl World {
                 }
                 let writer = WriterMode::Task { sync_max: scene.sync_max };
                 let (snapshot_every, keep_logs) = (scene.snapshot_every, scene.keep_logs);
-                let replication = Options { snapshot_every, keep_logs, early_purge_bytes_min: 1, writer, ..Options::default() };
+                let tasks = Tasks::for_simulation();
+                let ends = scene.features.has(Feature::Restarts).then(|| crate::features::restarts::run(tasks.clone(), scene.turmoil));
+                let replication = Options { tasks, snapshot_every, keep_logs, early_purge_bytes_min: 1, writer, ..Options::default() };
                 let config = if machine.joins() { scene.joining(number) } else { scene.config(number) };
                 let config = restore::configure(addresses::configure(&scene, number, config));
-                node::run(machine.clone(), config, replication, stops.clone(), story.clone())
+                let node = node::run(machine.clone(), config, replication, stops.clone(), story.clone());
+                async move {
+                    if let Some(ends) = ends {
+                        tokio::spawn(ends);
+                    }
+                    node.await
+                }
             });
         }
         for worker in 1..=scene.workers {

@@ -17,7 +17,6 @@ use quorus_node_base::{
 use quorus_node_request::audit::AuditLog;
 use quorus_node_workers::gateway::StepLogs;
 use quorus_raft::{NodeId, Options, disk::MemoryDisk};
-use quorus_tasks::Tasks;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -153,7 +152,7 @@ pub(crate) async fn run(machine: Machine, config: Config, replication: Options, 
         audit: AuditLog::none(),
         space: machine.space,
         storages: storage::of_nodes(),
-        replication: Options { tasks: Tasks::for_simulation(), ..replication },
+        replication,
     };
     let ended = node::run_on(platform, config, Readiness::default(), node::HttpParts::default(), stop).await;
     story.node_ended(machine.number, ended.map_or_else(|error| with_causes(&error), |()| "stopped in order".to_owned()));

@@ -5,13 +5,15 @@ use tonic_health::pb::health_check_response::ServingStatus;
 
 use crate::harness::*;
 
+pub(super) const ALLOWED: (&str, &str) = ("QUORUS_HTTP_ALLOW_PRIVATE", "127.0.0.0/8");
+
 pub(super) fn command(cluster: &Cluster, arguments: &[&str]) {
     let output = quorus(cluster).args(arguments).stderr(std::process::Stdio::piped()).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// Leaves all built-in steps to this node.
-pub(super) fn drain_other_workers(cluster: &Cluster, node: u64) {
+fn drain_other_workers(cluster: &Cluster, node: u64) {
     for other in (1..=cluster.endpoints().len() as u64).filter(|other| *other != node) {
         command(cluster, &["workers", "drain", &format!("node-{other}/builtin")]);
     }
@@ -34,7 +36,7 @@ async fn until_not_serving(cluster: &Cluster, node: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_leaves_a_drained_node_and_serves_again_after_undrain() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, &[ALLOWED]).await;
     drain_other_workers(&cluster, 2);
     for run_id in ["first", "second"] {
         command(&cluster, &["nodes", "drain", "2"]);
@@ -49,7 +51,7 @@ async fn it_leaves_a_drained_node_and_serves_again_after_undrain() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_serves_after_its_node_was_cut_off() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, &[ALLOWED]).await;
     drain_other_workers(&cluster, 1);
     (2..=3).for_each(|node| cluster.signal(node, Signal::Pause));
     until_not_serving(&cluster, 1).await;
@@ -60,7 +62,7 @@ async fn it_serves_after_its_node_was_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_serves_after_the_link_to_a_leader_was_broken() {
-    let (cluster, names) = Cluster::start_named().await;
+    let (cluster, names) = Cluster::start_named_with(&[ALLOWED]).await;
     let leader = cluster.leader_of(1).await;
     let (name, other) = (&names[usize::try_from(leader).unwrap() - 1], leader % 3 + 1);
     drain_other_workers(&cluster, other);

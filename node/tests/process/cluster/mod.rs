@@ -2,6 +2,7 @@
 
 mod addresses;
 mod audit;
+mod background;
 mod basics;
 mod builtin_worker;
 mod confirmed;

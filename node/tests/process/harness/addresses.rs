@@ -64,9 +64,14 @@ impl Name {
 impl Cluster {
     /// Starts three nodes that know each other by names, and waits until they are ready.
     pub async fn start_named() -> (Self, [Name; 3]) {
+        Self::start_named_with(&[]).await
+    }
+
+    /// Like [`Self::start_named`], with settings for every node.
+    pub async fn start_named_with(settings: &[(&str, &str)]) -> (Self, [Name; 3]) {
         let names = [Name::new().await, Name::new().await, Name::new().await];
         let peers: Vec<_> = (1..).zip(&names).map(|(id, name): (u64, _)| format!("{id}={}", name.address)).collect();
-        let mut cluster = Self::plan(tempfile::tempdir().unwrap(), 3, &[("QUORUS_PEERS", &peers.join(","))]);
+        let mut cluster = Self::plan(tempfile::tempdir().unwrap(), 3, &[&[("QUORUS_PEERS", peers.join(",").as_str())], settings].concat());
         for (id, name) in (1..).zip(&names) {
             cluster.restart(id);
             name.lead_to(&cluster, id);

@@ -84,7 +84,12 @@ impl Cluster {
 
     /// Starts a cluster of nodes that join the first one, and waits until every node is ready.
     pub async fn start_joining(count: usize) -> Self {
-        let mut cluster = Self::init(count, &[]);
+        Self::start_joining_with(count, &[]).await
+    }
+
+    /// Like [`Self::start_joining`], with settings for every node.
+    pub async fn start_joining_with(count: usize, settings: &[(&str, &str)]) -> Self {
+        let mut cluster = Self::init(count, settings);
         for id in 2..=count as u64 {
             // The number that a node gets depends on the order in which the nodes ask.
             let first = cluster.client_of(1);
@@ -282,7 +287,7 @@ impl Cluster {
         .await
     }
 
-    fn http_port(&self, id: u64) -> u16 {
+    pub fn http_port(&self, id: u64) -> u16 {
         self.http_address(id).parse::<std::net::SocketAddr>().unwrap().port()
     }
 }

@@ -1,0 +1,22 @@
+//! Ends the restartable tasks of a node in turn, during the faults. No invariant makes an exception for that.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorus_tasks::{PlannedEnd, RESTARTABLE, Tasks};
+
+use crate::world::chance;
+
+/// Shorter than the first pause before a restart, so that a task ends once in each round.
+const PLANNED_FOR: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(1_400);
+
+/// A round takes more than a minute, so the pauses before restarts don't grow. Each start of a node begins with another kind.
+pub(crate) async fn run(tasks: Tasks, until: Duration) {
+    let first = (chance::unique() % RESTARTABLE.len() as u128) as usize;
+    for name in RESTARTABLE.iter().cycle().skip(first).take_while(|_| chance::elapsed() < until) {
+        tasks.plan_ends(BTreeMap::from([((*name).to_owned(), PlannedEnd::Return)]));
+        tokio::time::sleep(PLANNED_FOR).await;
+        tasks.plan_ends(BTreeMap::new());
+        tokio::time::sleep(PAUSE).await;
+    }
+}
