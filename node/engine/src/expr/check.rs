@@ -32,6 +32,10 @@ pub(crate) trait Steps {
     fn note_member(&self, _step: usize, _member: &str) {}
     /// Notes that an expression reads this member of `run`.
     fn note_run_member(&self, _member: &str) {}
+    /// Counts the source of an expression. False if no more can be compiled, which the implementation reports.
+    fn has_room_for(&self, _source: &str) -> bool {
+        true
+    }
     /// The constants of the workflow. `None` where expressions can't read any.
     fn constants(&self) -> Option<&Constants> {
         None

@@ -81,6 +81,9 @@ impl Expression {
                 warning: false,
             }]);
         }
+        if !steps.has_room_for(source) {
+            return Err(Vec::new());
+        }
         let (node, info) = ENV
             .parser()
             .parse_with_source_info(source)

@@ -20,6 +20,11 @@ const GUARD: Millis = Millis(365 * 24 * 60 * 60 * 1_000);
 /// Checks a definition and builds its plan. On failure, returns all errors and warnings in the
 /// order of the definition. The warnings of a valid definition are in [`Plan::warnings`].
 pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
+    plan_within(definition, usize::MAX)
+}
+
+/// Like [`plan`]. Stops when the expressions together have more than `expression_bytes`.
+pub fn plan_within(definition: &Definition, expression_bytes: usize) -> Result<Plan, Vec<Problem>> {
     let mut problems = Vec::new();
     let flat = flatten::flatten(definition, &mut problems);
     check_names::check(definition, &flat, &mut problems);
@@ -30,13 +35,17 @@ pub fn plan(definition: &Definition) -> Result<Plan, Vec<Problem>> {
     check_graph::cycles(&flat, &edges, &mut problems);
     let graph = check_graph::order(&edges);
 
-    let mut compiler = Compiler::new(definition, &flat, problems);
+    let mut compiler = Compiler::new(definition, &flat, problems, expression_bytes);
     let mut descriptions = compiler.descriptions();
     let compiled: Vec<_> = (0..flat.vertices.len()).map(|index| compiler.vertex(index)).collect();
     let end = ExpressionPosition { path: "spec".to_owned(), reader: Reader::End, reading: Reading::RUN };
     let output = definition.output.as_ref().map(|output| compiler.template(&end, ".output", output));
     let search = compiler.search_values();
     let concurrency = compiler.concurrency();
+    if compiler.is_full() {
+        let message = format!("with its templates and defaults, the workflow has more than {expression_bytes} bytes of expressions");
+        return Err(vec![Problem::error("spec.steps", "too-large", message).with_hint("write repeated steps once, in a `for_each`")]);
+    }
     let allowed_cuts = compiler.allowed_cuts();
     let since_format_4 = compiler.since_format_4();
     let Compiler { mut problems, reads, extension, since_format_5, .. } = compiler;

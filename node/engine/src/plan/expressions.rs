@@ -24,6 +24,8 @@ struct Ids<'d> {
     /// The group that uses the template in which the current expression stands.
     template: Cell<Option<usize>>,
     hinted: Cell<usize>,
+    /// How many more bytes of expressions may be compiled. `None` after one that did not fit.
+    room: Cell<Option<usize>>,
     allowed_cuts: RefCell<BTreeSet<(Root, &'static str)>>,
     since_format_4: OnceCell<String>,
 }
@@ -76,6 +78,11 @@ impl Steps for Ids<'_> {
         }
     }
 
+    fn has_room_for(&self, source: &str) -> bool {
+        self.room.set(self.room.get().and_then(|room| room.checked_sub(source.len())));
+        self.room.get().is_some()
+    }
+
     fn constants(&self) -> Option<&Constants> {
         self.template.get().is_none().then_some(&self.constants)
     }
@@ -118,13 +125,14 @@ pub(super) struct Compiler<'d> {
 }
 
 impl<'d> Compiler<'d> {
-    pub(super) fn new(definition: &'d Definition, flat: &'d Flat<'d>, problems: Vec<Problem>) -> Self {
+    pub(super) fn new(definition: &'d Definition, flat: &'d Flat<'d>, problems: Vec<Problem>, room: usize) -> Self {
         let ids = Ids {
             definition,
             flat,
             constants: shared(&definition.constants),
             template: Cell::new(None),
             hinted: Cell::new(0),
+            room: Cell::new(Some(room)),
             allowed_cuts: RefCell::default(),
             since_format_4: OnceCell::new(),
         };
@@ -139,6 +147,11 @@ impl<'d> Compiler<'d> {
             since_format_5: None,
             ids,
         }
+    }
+
+    /// True if expressions were left out for lack of room.
+    pub(super) fn is_full(&self) -> bool {
+        self.ids.room.get().is_none()
     }
 
     fn ids_at(&self, at: &ExpressionPosition) -> &Ids<'d> {

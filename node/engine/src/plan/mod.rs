@@ -29,7 +29,7 @@ mod task;
 mod types;
 
 pub use behind::{ApprovalsBehind, FoundDefinition, WorkflowApprovals, approvals_behind};
-pub use build::plan;
+pub use build::{plan, plan_within};
 pub use builtin::{BUILTIN_QUEUE, BuiltIn, SECRET_MARKER};
 pub use flatten::STEPS_MAX;
 pub use kinds::{container_cpu, container_memory};

@@ -49,7 +49,7 @@ pub(crate) fn check_traced(workflow: &Workflow, age: Age, is_partial: bool) -> (
     if let Some(schema) = definition.input_schema.as_mut().filter(|_| is_usable) {
         schema_defaults::remove_unfit("spec.input_schema", schema, &mut problems);
     }
-    let (plan, found) = engine::plan(&definition);
+    let (plan, found) = engine::plan(&definition, age);
     // Skip what the planner reports about a part that is already known to be wrong.
     let wrong: BTreeSet<&str> = problems.iter().filter(|known| !known.warning).map(|known| known.path.as_str()).collect();
     let new: Vec<Problem> = found.into_iter().filter(|new| !prefixes(&new.path).any(|outer| wrong.contains(outer))).collect();

@@ -13,6 +13,8 @@ use crate::document::parse::PATH_BYTES_MAX;
 const VALUES_MAX: usize = 2_000_000;
 /// Maximum number of `${...}`, with templates and defaults.
 const EXPRESSIONS_MAX: usize = 200_000;
+/// Maximum size of all expressions together. The planner counts it.
+pub(super) const EXPRESSION_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size of the parameters, ids and defaults that uses copy into their steps.
 const COPIED_BYTES_MAX: usize = 64 * 1024 * 1024;
 

@@ -57,6 +57,8 @@ fn all_that_uses_copy_is_counted() {
     let one = |step: Value| steps(1, &step);
     is_refused(&repeated(1_000, &one(json!({"set": vec![1; 3_000]})), &json!({})), "too-large", "values");
     is_refused(&repeated(1_000, &one(json!({"set": "${1}".repeat(300)})), &json!({})), "too-large", "expressions");
+    let condition = one(json!({"set": 1, "if": format!("'{}' != ''", "x".repeat(4_000))}));
+    is_refused(&repeated(1_100, &condition, &json!({})), "too-large", "bytes of expressions");
     let approval = one(json!({"approval": {"approvers": vec!["${input.v}"; 1_000]}}));
     is_refused(&repeated(1, &approval, &json!({"v": ["x".repeat(100_000)]})), "too-large", "copied");
     let mut long_id = repeated(1, &steps(1_000, &json!({"set": 1})), &json!({}));
