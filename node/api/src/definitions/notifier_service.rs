@@ -1,5 +1,6 @@
 //! The gRPC service for notifiers: apply, list, delete and test. Changes go to the leader of group 0.
 
+use futures::StreamExt as _;
 use quorus_engine::Formula;
 use quorus_engine::Principal;
 use quorus_node_automation::notifiers::{format::shown, message::Message, sender::Sender};
@@ -13,6 +14,9 @@ use tonic::{Code, Request, Response, Status};
 
 use super::kind::{self, Key, Kind};
 use crate::Api;
+
+/// Each receiver needs a connection.
+const TESTED_AT_ONCE: usize = 32;
 
 #[tonic::async_trait]
 impl Kind for v1::Notifier {
@@ -93,7 +97,7 @@ impl NotifierService for Api {
                 v1::TestedReceiver { receiver: shown(receiver.receiver.as_ref()), error }
             }
         };
-        let receivers = futures::future::join_all(notifier.receivers().iter().cloned().map(test)).await;
+        let receivers = futures::stream::iter(notifier.receivers().to_vec()).map(test).buffered(TESTED_AT_ONCE).collect().await;
         Ok(Response::new(v1::TestNotifierResponse { receivers }))
     }
 }

@@ -151,13 +151,10 @@ impl WorkflowService for Api {
             .system
             .list_workflows(&namespace, after, limits::page_size(page_size))
             .map_err(|error| errors::internal(&error))?;
-        let mut workflows = versions_within(&page.workflows, size_limit)?;
+        let mut workflows = page.workflows.iter().map(version).collect::<Result<Vec<_>, _>>()?;
         workflows.iter_mut().for_each(|shown| show_pause(&self.context, shown));
-        let next = if size_limit.versions(&mut workflows) || workflows.len() < page.workflows.len() {
-            workflows.last().map(|last| names(last.workflow.as_ref()).1)
-        } else {
-            page.next
-        };
+        let next =
+            if size_limit.versions(&mut workflows) { workflows.last().map(|last| names(last.workflow.as_ref()).1) } else { page.next };
         Ok(Response::new(v1::ListWorkflowsResponse { workflows, next_page_token: next.unwrap_or_default() }))
     }
 
@@ -183,12 +180,8 @@ impl WorkflowService for Api {
                 return Err(errors::workflow_not_found(&namespace, &name, 0));
             }
         }
-        let mut versions = versions_within(&page.versions, size_limit)?;
-        let next = if size_limit.versions(&mut versions) || versions.len() < page.versions.len() {
-            versions.last().map(|last| last.version)
-        } else {
-            page.next
-        };
+        let mut versions = page.versions.iter().map(version).collect::<Result<Vec<_>, _>>()?;
+        let next = if size_limit.versions(&mut versions) { versions.last().map(|last| last.version) } else { page.next };
         let next_page_token = next.map(|version| version.to_string()).unwrap_or_default();
         Ok(Response::new(v1::ListWorkflowVersionsResponse { versions, next_page_token }))
     }
@@ -430,17 +423,6 @@ pub(super) fn check(definition: Option<DefinitionSource>, library: &Library) -> 
             }
         }
     }
-}
-
-/// Converts the first versions, until they fill an answer. Decoded ones take far more memory than stored ones.
-fn versions_within(stored: &[WorkflowVersion], size_limit: SizeLimit) -> Result<Vec<v1::WorkflowVersion>, Status> {
-    let mut bytes = 0;
-    // The first one does not count, because it may be shown without its steps.
-    let further = stored.iter().skip(1).take_while(|one| {
-        bytes += one.workflow.len();
-        bytes <= size_limit.bytes()
-    });
-    stored.iter().take(1).chain(further).map(version).collect()
 }
 
 /// Converts a stored version of a workflow to the message for clients.

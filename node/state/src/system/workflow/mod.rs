@@ -194,7 +194,7 @@ pub(super) fn page(
         if decode_name(Bytes::copy_from_slice(value))?.latest_digest.is_none() {
             return Ok(ControlFlow::Continue(()));
         }
-        if page.workflows.len() == limit {
+        if is_full(&page.workflows, limit) {
             page.next = page.workflows.last().map(|workflow| workflow.name.clone());
             return Ok(ControlFlow::Break(()));
         }
@@ -220,7 +220,7 @@ pub(super) fn versions(
     }
     let mut number = if before == 0 { known.latest_version } else { known.latest_version.min(before - 1) };
     while number >= known.first_version.max(1) {
-        if page.versions.len() == limit {
+        if is_full(&page.versions, limit) {
             page.next = page.versions.last().map(|version| version.version);
             break;
         }
@@ -228,4 +228,10 @@ pub(super) fn versions(
         number -= 1;
     }
     Ok(page)
+}
+
+/// True if a page has `limit` versions, or more than an answer can hold. The first one may be shown without its steps.
+fn is_full(page: &[WorkflowVersion], limit: usize) -> bool {
+    page.len() == limit
+        || page.iter().skip(1).map(|version| version.workflow.len()).sum::<usize>() > quorus_node_request::wire::MESSAGE_BYTES_MAX
 }
