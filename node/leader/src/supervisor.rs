@@ -19,7 +19,7 @@ use quorus_node_base::causes::with_causes;
 use quorus_node_cluster::balance;
 use quorus_node_state::{store::StoreError, system::SystemStore};
 use quorus_raft::{Group, GroupId, Leadership, ProposeError, ShardId};
-use quorus_tasks::{Restartable, Tasks};
+use quorus_tasks::{Restartable, SHARD_ACTORS, Tasks};
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, concurrency::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
@@ -266,7 +266,11 @@ impl NodeState {
             self.offer(myself, group, term);
             return Ok(());
         }
-        let is_hand_over = error.as_deref().is_some_and(|error| is_not_leader(error));
+        let refusal = error.as_deref().and_then(|error| refusal_behind(error));
+        if refusal.is_none() {
+            self.context.port.tasks().note_failure(SHARD_ACTORS);
+        }
+        let is_hand_over = matches!(refusal, Some(ProposeError::NotLeader { .. }));
         let error = error.as_deref().map(|error| with_causes(error));
         if is_hand_over || self.warned.insert(group, term) == Some(term) {
             tracing::debug!(shard, term, error, "the shard's supervisor ended");
@@ -278,10 +282,9 @@ impl NodeState {
     }
 }
 
-/// True if a supervisor ended only because a record was refused. That is usual when a leadership moves, and during a split.
-fn is_not_leader(error: &(dyn Error + 'static)) -> bool {
-    std::iter::successors(Some(error), |error| (*error).source())
-        .any(|error| matches!(error.downcast_ref(), Some(ProposeError::NotLeader { .. })))
+/// The failed proposal that has ended a supervisor. That is usual when a leadership moves, during a split, and without a majority.
+fn refusal_behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a ProposeError> {
+    std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| error.downcast_ref())
 }
 
 /// Logs why the cluster is held, and what to do. Does nothing if it is not.

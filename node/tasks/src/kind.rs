@@ -148,6 +148,9 @@ pub enum Vital {
     Signals,
 }
 
+/// The actors of a shard. Their own supervisor starts them again, and only their failures are recorded here.
+pub const SHARD_ACTORS: &str = "shard-actors";
+
 /// The names of all tasks that are started again.
 pub const RESTARTABLE: &[&str] = Restartable::VARIANTS;
 /// The names of all tasks whose end stops the node.

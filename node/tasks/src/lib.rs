@@ -16,6 +16,6 @@ mod start;
 #[cfg(test)]
 mod tests;
 
-pub use kind::{RESTARTABLE, Restartable, VITAL, Vital};
+pub use kind::{RESTARTABLE, Restartable, SHARD_ACTORS, VITAL, Vital};
 pub use record::{FAILURES_METRIC, Failure, PlannedEnd, Tasks, failing_sentence};
 pub use start::short;

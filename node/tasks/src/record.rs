@@ -106,9 +106,14 @@ impl Tasks {
 
     pub(crate) fn count(&self, failure: &Failure) {
         assert!(failure.is_planned || !self.0.is_simulated, "{failure}");
-        metrics::counter!(FAILURES_METRIC, "name" => failure.name).increment(1);
+        self.note_failure(failure.name);
+    }
+
+    /// Records the failure of something that has a supervisor of its own.
+    pub fn note_failure(&self, name: &'static str) {
+        metrics::counter!(FAILURES_METRIC, "name" => name).increment(1);
         let mut failures = self.0.failures.lock();
-        let times = failures.entry(failure.name).or_default();
+        let times = failures.entry(name).or_default();
         if times.len() == FAILING_FROM {
             times.pop_front();
         }

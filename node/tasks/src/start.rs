@@ -112,6 +112,11 @@ impl Tasks {
         })
     }
 
+    /// For code that can't be interrupted: true if a test has planned its return. Panics if it has planned that.
+    pub fn ends_as_planned(&self, name: &str) -> bool {
+        self.planned_end(name).now_or_never().and_then(carry_out).is_some()
+    }
+
     fn task(&self, name: &'static str, stop: &CancellationToken) -> Task {
         Task { tasks: self.clone(), name, stop: stop.clone(), backoff: Backoff::new(PAUSE_FIRST, PAUSE_LONGEST), began: Instant::now() }
     }
@@ -172,8 +177,8 @@ impl Task {
     fn run_blocking(&mut self, work: &mut dyn FnMut()) -> Option<Failure> {
         self.began = Instant::now();
         self.judge(catch_unwind(AssertUnwindSafe(|| {
-            if let Some(end) = self.tasks.planned_end(self.name).now_or_never() {
-                return carry_out(end);
+            if self.tasks.ends_as_planned(self.name) {
+                return Some(PlannedEnd::Return);
             }
             self.log_restart();
             work();

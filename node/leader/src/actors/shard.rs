@@ -30,6 +30,7 @@ use quorus_node_state::{
 };
 use quorus_proto::log;
 use quorus_raft::{Group, disk::Disk};
+use quorus_tasks::SHARD_ACTORS;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
@@ -219,6 +220,10 @@ impl Actor for ShardSupervisor {
         state: &mut ShardState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
+            ShardMessage::Open if state.context.port.tasks().ends_as_planned(SHARD_ACTORS) => {
+                myself.stop(None);
+                Ok(())
+            }
             ShardMessage::Open => state.open(&myself).await,
             ShardMessage::Activate(key) => state.activate(&myself, key).await,
             ShardMessage::Sweep => {
@@ -257,7 +262,8 @@ impl ShardState {
         let opened = group.propose(term, self.context.system.encode_record(record)).await?;
         let epoch_in = began.elapsed();
         if RecordAnswer::decode(&opened.answer) != Some(RecordAnswer::Epoch { opened: true }) {
-            return Err("a newer leadership is open, or another group has the shard".into());
+            // A newer leadership is open, or another group has the shard.
+            return Err(quorus_raft::ProposeError::NotLeader { leader: None }.into());
         }
 
         let store = ShardStore::new(self.context.disk.clone(), shard);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorus_tasks::{RESTARTABLE, VITAL};
+use quorus_tasks::{RESTARTABLE, SHARD_ACTORS, VITAL};
 
 use super::{
     builtin_worker::{ALLOWED, an_http_step_succeeds, command},
@@ -146,5 +146,18 @@ async fn the_tasks_for_other_nodes_are_watched_and_all_nodes_show_one_that_keeps
     world.cluster.kill(2);
     for end in [PANIC, RETURN] {
         world.stops_without(VITAL_WITH_OTHER_NODES, end, true).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn actors_that_keep_failing_are_shown_and_come_back() {
+    let mut world = World::start(1, &[]).await;
+    for end in [PANIC, RETURN] {
+        world.cluster.kill(1);
+        world.plan(&[SHARD_ACTORS], end);
+        world.cluster.restart(1);
+        until_problem(&world.cluster.client(), 1, SHARD_ACTORS).await;
+        world.plan(&[], end);
+        an_http_step_succeeds(&world.cluster, end.0).await;
     }
 }
